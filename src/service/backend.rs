@@ -126,10 +126,11 @@ impl Service {
         let changed_times = deadlines.each_ref().map(|(kind, _)| writes.first_time(*kind));
         writes.apply(&mut self.state);
         for ((kind, deadline_ms), changed_ms) in deadlines.into_iter().zip(changed_times) {
-            if let Some(changed_ms) = changed_ms? {
-                // Before the last deadline are only deleted keys, of which a busy service has many.
-                let from_ms = deadline_ms.map_or(changed_ms, |deadline_ms| deadline_ms.min(changed_ms));
-                *deadline_ms = self.state.next_time(kind, from_ms)?;
+            // Later changes leave the deadline as it is. Before an earlier one are only tombstones.
+            if let Some(changed_ms) = changed_ms?
+                && deadline_ms.is_none_or(|deadline_ms| changed_ms <= deadline_ms)
+            {
+                *deadline_ms = self.state.next_time(kind, changed_ms)?;
             }
         }
         Ok(())

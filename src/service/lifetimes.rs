@@ -64,6 +64,10 @@ impl Overlay {
     }
 
     fn set_lifetime(&mut self, key: &[u8], lifetime: Option<Lifetime>) -> Result<(), StoreError> {
+        self.may_have_lifetimes |= lifetime.is_some();
+        if !self.may_have_lifetimes {
+            return Ok(());
+        }
         let place = layout::named(LIFETIME, key);
         let before = self.get(&place)?.map(|value| layout::decode_lifetime(&value)).transpose()?;
         if before == lifetime {

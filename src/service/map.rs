@@ -8,6 +8,7 @@ use std::slice::Iter;
 use std::sync::Arc;
 
 use crate::machine::Key;
+use crate::service::map_key::{NodeKey, SearchKey};
 use crate::service::{KeyRange, Order};
 
 /// The most entries of a node. More make lookups a little faster and copies slower.
@@ -24,13 +25,13 @@ pub(super) struct Map<V> {
 
 #[derive(Clone)]
 enum Node<V> {
-    Leaf(Vec<(Key, V)>),
+    Leaf(Vec<(NodeKey, V)>),
     /// Each child with a key that none of its keys is below, except in the first child.
-    Inner(Vec<(Key, Arc<Node<V>>)>),
+    Inner(Vec<(NodeKey, Arc<Node<V>>)>),
 }
 
 /// What an insertion has done to a node: the value before, and what had to move to a new node.
-type Inserted<V> = (Option<V>, Option<(Key, Arc<Node<V>>)>);
+type Inserted<V> = (Option<V>, Option<(NodeKey, Arc<Node<V>>)>);
 
 impl<V> Default for Map<V> {
     fn default() -> Self {
@@ -46,7 +47,7 @@ impl<V> Map<V> {
 
     /// The value of a key.
     pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
-        let mut node = &*self.root;
+        let (mut node, key) = (&*self.root, SearchKey::of(key));
         loop {
             match node {
                 Node::Inner(children) => node = &children[child_of(children, key)].1,
@@ -62,21 +63,22 @@ impl<V> Map<V> {
         loop {
             match (node, order) {
                 (Node::Inner(children), Order::Ascending) => {
-                    let at = child_of(children, &range.start);
+                    let at = child_of(children, SearchKey::of(&range.start));
                     found.above.push(children[at + 1..].iter());
                     node = &children[at].1;
                 }
                 (Node::Inner(children), Order::Descending) => {
-                    let at = range.end.as_ref().map_or(children.len() - 1, |end| child_of(children, end));
+                    let at =
+                        range.end.as_ref().map_or(children.len() - 1, |end| child_of(children, SearchKey::of(end)));
                     found.above.push(children[..at].iter());
                     node = &children[at].1;
                 }
                 (Node::Leaf(entries), Order::Ascending) => {
-                    found.leaf = entries[entries.partition_point(|(key, _)| *key < range.start)..].iter();
+                    found.leaf = entries[entries.partition_point(|(key, _)| key.bytes < range.start)..].iter();
                     return found;
                 }
                 (Node::Leaf(entries), Order::Descending) => {
-                    let is_inside = |(key, _): &(Key, V)| range.end.as_ref().is_none_or(|end| key < end);
+                    let is_inside = |(key, _): &(NodeKey, V)| range.end.as_ref().is_none_or(|end| key.bytes < end);
                     found.leaf = entries[..entries.partition_point(is_inside)].iter();
                     return found;
                 }
@@ -88,10 +90,15 @@ impl<V> Map<V> {
 impl<V: Clone> Map<V> {
     /// Sets the value of a key, and returns the one before.
     pub(super) fn insert(&mut self, key: Key, value: V) -> Option<V> {
-        let (before, split) = insert(&mut self.root, key, value);
+        self.update(key, |_| value)
+    }
+
+    /// The same with a value that depends on the one before.
+    pub(super) fn update(&mut self, key: Key, value: impl FnOnce(Option<&V>) -> V) -> Option<V> {
+        let (before, split) = insert(&mut self.root, key.into(), value);
         if let Some(right) = split {
             // The key of a first child is never looked at.
-            let left = (Key::new(), std::mem::replace(&mut self.root, Arc::new(Node::Leaf(Vec::new()))));
+            let left = (Key::new().into(), std::mem::replace(&mut self.root, Arc::new(Node::Leaf(Vec::new()))));
             self.root = Arc::new(Node::Inner(vec![left, right]));
         }
         self.len += usize::from(before.is_none());
@@ -102,7 +109,7 @@ impl<V: Clone> Map<V> {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<V> {
         // Nothing is copied for a key that is not there.
         self.get(key)?;
-        let removed = remove(&mut self.root, key);
+        let removed = remove(&mut self.root, SearchKey::of(key));
         if let Node::Inner(children) = &*self.root
             && let [(_, only)] = &children[..]
         {
@@ -116,8 +123,8 @@ impl<V: Clone> Map<V> {
 /// The entries of a range.
 pub(super) struct Range<'a, V> {
     /// On each level, the nodes that have yet to come.
-    above: Vec<Iter<'a, (Key, Arc<Node<V>>)>>,
-    leaf: Iter<'a, (Key, V)>,
+    above: Vec<Iter<'a, (NodeKey, Arc<Node<V>>)>>,
+    leaf: Iter<'a, (NodeKey, V)>,
     order: Order,
     range: KeyRange,
 }
@@ -155,7 +162,7 @@ impl<'a, V> Iterator for Range<'a, V> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some((key, value)) = take(&mut self.leaf, self.order) {
+            if let Some((NodeKey { bytes: key, .. }, value)) = take(&mut self.leaf, self.order) {
                 let is_inside = match self.order {
                     Order::Ascending => self.range.end.as_ref().is_none_or(|end| key < end),
                     Order::Descending => *key >= self.range.start,
@@ -176,31 +183,35 @@ fn take<'a, T>(items: &mut Iter<'a, T>, order: Order) -> Option<&'a T> {
     }
 }
 
-fn find<V>(entries: &[(Key, V)], key: &[u8]) -> Result<usize, usize> {
-    entries.binary_search_by(|(other, _)| other[..].cmp(key))
+fn find<V>(entries: &[(NodeKey, V)], key: SearchKey<'_>) -> Result<usize, usize> {
+    entries.binary_search_by(|(other, _)| other.search_key().compare(key))
 }
 
 /// The child that has a key, if any has.
-fn child_of<V>(children: &[(Key, Arc<Node<V>>)], key: &[u8]) -> usize {
-    children[1..].partition_point(|(first, _)| first[..] <= *key)
+fn child_of<V>(children: &[(NodeKey, Arc<Node<V>>)], key: SearchKey<'_>) -> usize {
+    children[1..].partition_point(|(first, _)| first.search_key().compare(key).is_le())
 }
 
-fn insert<V: Clone>(node: &mut Arc<Node<V>>, key: Key, value: V) -> Inserted<V> {
+fn insert<V: Clone>(node: &mut Arc<Node<V>>, key: NodeKey, value: impl FnOnce(Option<&V>) -> V) -> Inserted<V> {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => {
-            let at = match find(entries, &key) {
-                Ok(at) => return (Some(std::mem::replace(&mut entries[at].1, value)), None),
+            let at = match find(entries, key.search_key()) {
+                Ok(at) => {
+                    let value = value(Some(&entries[at].1));
+                    return (Some(std::mem::replace(&mut entries[at].1, value)), None);
+                }
                 Err(at) => at,
             };
-            entries.insert(at, (key, value));
+            entries.insert(at, (key, value(None)));
             // Keys that come in order fill their leaves.
             let half = if at + 1 == entries.len() { at } else { entries.len() / 2 };
             (None, split(entries, half).map(|(first, right)| (first, Arc::new(Node::Leaf(right)))))
         }
         Node::Inner(children) => {
-            let at = child_of(children, &key);
+            let at = child_of(children, key.search_key());
             let (before, new) = insert(&mut children[at].1, key, value);
-            children.splice(at + 1..at + 1, new);
+            let Some(new) = new else { return (before, None) };
+            children.insert(at + 1, new);
             let half = children.len() / 2;
             (before, split(children, half).map(|(first, right)| (first, Arc::new(Node::Inner(right)))))
         }
@@ -208,14 +219,14 @@ fn insert<V: Clone>(node: &mut Arc<Node<V>>, key: Key, value: V) -> Inserted<V> 
 }
 
 /// Moves the items from `at` on out of a node that has too many. The key is that of the first of them.
-fn split<T>(items: &mut Vec<(Key, T)>, at: usize) -> Option<(Key, Vec<(Key, T)>)> {
+fn split<T>(items: &mut Vec<(NodeKey, T)>, at: usize) -> Option<(NodeKey, Vec<(NodeKey, T)>)> {
     (items.len() > MAX_ENTRIES).then(|| {
         let right = items.split_off(at);
         (right[0].0.clone(), right)
     })
 }
 
-fn remove<V: Clone>(node: &mut Arc<Node<V>>, key: &[u8]) -> Option<V> {
+fn remove<V: Clone>(node: &mut Arc<Node<V>>, key: SearchKey<'_>) -> Option<V> {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => find(entries, key).ok().map(|at| entries.remove(at).1),
         Node::Inner(children) => {
@@ -230,7 +241,7 @@ fn remove<V: Clone>(node: &mut Arc<Node<V>>, key: &[u8]) -> Option<V> {
 }
 
 /// Moves all items of a child into the one before it, or half of both if that is too many.
-fn merge<V: Clone>(children: &mut Vec<(Key, Arc<Node<V>>)>, at: usize) {
+fn merge<V: Clone>(children: &mut Vec<(NodeKey, Arc<Node<V>>)>, at: usize) {
     let (first, right) = children.remove(at);
     let left = Arc::make_mut(&mut children[at - 1].1);
     let new = match (left, Arc::unwrap_or_clone(right)) {

@@ -24,6 +24,7 @@ mod layout;
 mod lifetimes;
 pub mod limits;
 mod map;
+mod map_key;
 mod merge;
 mod migration;
 mod overlay;

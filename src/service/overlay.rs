@@ -18,6 +18,10 @@ pub(super) struct Overlay {
     state: State,
     writes: BTreeMap<Key, Write>,
     pub(super) counters: Counters,
+    /// The key that was last read from the state, with its value. Most calls write what they have just read.
+    last_read: Option<(Key, Option<Bytes>)>,
+    /// False only if no key has a lifetime.
+    pub(super) may_have_lifetimes: bool,
 }
 
 #[derive(Debug)]
@@ -29,8 +33,8 @@ struct Write {
 
 impl Overlay {
     pub(super) fn new(state: State) -> Self {
-        let counters = state.counters();
-        Self { state, writes: BTreeMap::new(), counters }
+        let (counters, may_have_lifetimes) = (state.counters(), state.may_have_lifetimes());
+        Self { state, writes: BTreeMap::new(), counters, last_read: None, may_have_lifetimes }
     }
 
     /// The state without the changes.
@@ -45,11 +49,22 @@ impl Overlay {
         }
     }
 
+    /// Like [`get`](Self::get), for a key that may be changed next, which then needs no second lookup.
+    pub(super) fn get_for_update(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
+        if let Some(write) = self.writes.get(&key) {
+            return Ok(write.value.clone());
+        }
+        let value = self.state.get(&key)?;
+        self.last_read = Some((key, value.clone()));
+        Ok(value)
+    }
+
     /// Changes an entry. A key that the state lacks and that is deleted again leaves no trace.
     pub(super) fn set(&mut self, key: Key, value: Option<Bytes>) -> Result<(), StoreError> {
-        let size = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| (key.len() + value.len()) as u64);
+        let key_bytes = key.len();
+        let size = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| (key_bytes + value.len()) as u64);
         let new = size(&value);
-        let old = match self.writes.entry(key.clone()) {
+        let old = match self.writes.entry(key) {
             Entry::Occupied(mut write) => {
                 let old = size(&write.get().value);
                 if value.is_none() && !write.get().replaces {
@@ -60,7 +75,10 @@ impl Overlay {
                 old
             }
             Entry::Vacant(write) => {
-                let stored = self.state.get(&key)?;
+                let stored = match self.last_read.take_if(|(read, _)| read == write.key()) {
+                    Some((_, stored)) => stored,
+                    None => self.state.get(write.key())?,
+                };
                 let old = size(&stored);
                 if value.is_some() || stored.is_some() {
                     write.insert(Write { value, replaces: stored.is_some() });
@@ -92,8 +110,7 @@ impl Overlay {
 
     /// Lets go of the state below, so that the changes can be made in place.
     pub(super) fn into_writes(self) -> Writes {
-        let entries = self.writes.into_iter().map(|(key, write)| (key, write.value)).collect();
-        Writes { entries, counters: self.counters }
+        Writes { entries: self.writes.into_iter().collect(), counters: self.counters }
     }
 }
 
@@ -101,7 +118,7 @@ impl Overlay {
 #[derive(Debug)]
 pub(super) struct Writes {
     /// In the order of their keys.
-    entries: Vec<(Key, Option<Bytes>)>,
+    entries: Vec<(Key, Write)>,
     counters: Counters,
 }
 
@@ -124,12 +141,15 @@ impl Writes {
 
     /// A digest of all changes: replicas that have written the same have the same digest.
     pub(super) fn digest(&self) -> [u8; 16] {
-        let mut bytes = Vec::new();
+        let size = |(key, write): &(Key, Write)| {
+            3 * size_of::<u64>() + key.len() + write.value.as_ref().map_or(0, |value| 1 + value.len())
+        };
+        let mut bytes = Vec::with_capacity(self.entries.iter().map(size).sum());
         let mut put = |part: &[u8]| {
             bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
             bytes.extend_from_slice(part);
         };
-        for (key, value) in &self.entries {
+        for (key, Write { value, .. }) in &self.entries {
             put(key);
             put(value.as_ref().map_or(&[], |_| &[1]));
             put(value.as_deref().unwrap_or_default());
@@ -138,7 +158,7 @@ impl Writes {
     }
 
     pub(super) fn apply(self, state: &mut State) {
-        self.entries.into_iter().for_each(|(key, value)| state.set(key, value));
+        self.entries.into_iter().for_each(|(key, write)| state.set(key, write.value, write.replaces));
         state.set_counters(self.counters);
     }
 }

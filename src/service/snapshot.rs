@@ -110,7 +110,7 @@ pub(super) fn restore(chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>)
         if key[0] == layout::COUNTERS {
             counters = Counters::decode(&value).map_err(|error| error.to_string())?;
         } else {
-            state.set(key, Some(value));
+            state.set(key, Some(value), false);
         }
         Ok(())
     })?;

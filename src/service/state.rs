@@ -1,11 +1,12 @@
 //! The state of a service: one ordered map from bytes to bytes, whose keys `layout` describes.
 //!
 //! It has up to three layers: what was changed lately, what is being committed, and a base, such as a database on disk.
-//! The upper layers hide what they have deleted below. A state without a base is all in memory, and deletes for real.
+//! The upper layers hide what they have deleted below, by tombstones. Scans must pass over those, so a key that no lower
+//! layer has is deleted for real: a queue would otherwise get slower until the next commit.
 //!
 //! To commit, [`State::freeze`] sets aside what has changed, a clone of the state goes to the thread that writes
 //! [`State::frozen`] to the base, and [`State::committed`] puts the new base below. A state that was made again from the
-//! old base meanwhile can get the new one too: it has all changes since the old one, deletions included.
+//! old base meanwhile can get the new one too: it has all changes since the old one, and a tombstone for each deletion.
 
 use std::fmt;
 use std::sync::Arc;
@@ -44,14 +45,28 @@ pub trait Base: Send + Sync {
 pub struct State {
     base: Option<Arc<dyn Base>>,
     /// What is being committed to the next base.
-    frozen: Map<Option<Bytes>>,
+    frozen: Map<LayerEntry>,
     /// What has changed since.
-    recent: Map<Option<Bytes>>,
+    recent: Map<LayerEntry>,
     /// About the memory that `recent` takes. Keys that have changed several times count each time.
     recent_bytes: u64,
     /// The same of `frozen`.
     frozen_bytes: u64,
     counters: Counters,
+    /// Whether `recent` began with a [`freeze`](Self::freeze) of this state. Otherwise another one may be committing keys
+    /// that seem new here.
+    follows_freeze: bool,
+    /// False only if no key has a lifetime. Writes need not look for one then.
+    may_have_lifetimes: bool,
+}
+
+/// What a layer has for a key.
+#[derive(Clone)]
+struct LayerEntry {
+    /// None is a tombstone.
+    value: Option<Bytes>,
+    /// Whether the layers below have a value for the key.
+    hides: bool,
 }
 
 impl State {
@@ -62,7 +77,9 @@ impl State {
     pub fn of_base(base: Arc<dyn Base>) -> Result<Self, StoreError> {
         let counters = base.get(&[layout::COUNTERS]).map_err(StoreError::Host)?;
         let counters = Counters::decode(&counters.unwrap_or_default())?;
-        Ok(Self { base: Some(base), counters, ..Self::default() })
+        let lifetimes = base.range(&layout::inside(layout::LIFETIME, &KeyRange::default()), Order::Ascending, 1);
+        let may_have_lifetimes = !lifetimes.map_err(StoreError::Host)?.is_empty();
+        Ok(Self { base: Some(base), counters, may_have_lifetimes, ..Self::default() })
     }
 
     /// Sets aside what has changed, to be committed. Returns false, and does nothing, if a commit is under way.
@@ -70,7 +87,9 @@ impl State {
         if self.frozen.len() > 0 {
             return false;
         }
-        self.recent.insert(layout::named(layout::COUNTERS, &[]), Some(self.counters.encode()));
+        let counters = LayerEntry { value: Some(self.counters.encode()), hides: true };
+        self.recent.insert(layout::named(layout::COUNTERS, &[]), counters);
+        self.follows_freeze = true;
         self.frozen = std::mem::take(&mut self.recent);
         self.frozen_bytes = std::mem::take(&mut self.recent_bytes);
         true
@@ -82,9 +101,10 @@ impl State {
             return;
         }
         let recent = std::mem::replace(&mut self.recent, std::mem::take(&mut self.frozen));
-        for (key, value) in recent.range(&KeyRange::default(), Order::Ascending) {
-            self.recent.insert(key.clone(), value.clone());
+        for (key, entry) in recent.range(&KeyRange::default(), Order::Ascending) {
+            self.recent.insert(key.clone(), entry.clone());
         }
+        self.follows_freeze = false;
         self.recent_bytes += std::mem::take(&mut self.frozen_bytes);
     }
 
@@ -102,7 +122,7 @@ impl State {
 
     /// What is to be committed, in the order of the keys: new values, and none for deleted keys.
     pub fn frozen(&self) -> impl Iterator<Item = (&Key, Option<&Bytes>)> {
-        self.frozen.range(&KeyRange::default(), Order::Ascending).map(|(key, value)| (key, value.as_ref()))
+        self.frozen.range(&KeyRange::default(), Order::Ascending).map(|(key, entry)| (key, entry.value.as_ref()))
     }
 
     /// Puts the base below that has what was [set aside](Self::freeze).
@@ -125,30 +145,41 @@ impl State {
         self.counters = counters;
     }
 
+    pub(super) fn may_have_lifetimes(&self) -> bool {
+        self.may_have_lifetimes
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         match (self.recent.get(key).or_else(|| self.frozen.get(key)), &self.base) {
-            (Some(value), _) => Ok(value.clone()),
+            (Some(entry), _) => Ok(entry.value.clone()),
             (None, Some(base)) => base.get(key).map_err(StoreError::Host),
             (None, None) => Ok(None),
         }
     }
 
-    /// Changes an entry, without a change of the counters.
-    pub(super) fn set(&mut self, key: Key, value: Option<Bytes>) {
+    /// Changes an entry, without a change of the counters. `replaces` tells whether the key has a value so far.
+    pub(super) fn set(&mut self, key: Key, value: Option<Bytes>, replaces: bool) {
         self.recent_bytes += (key.len() + value.as_ref().map_or(0, Bytes::len) + WRITE_COST) as u64;
-        let hides = self.base.is_some() || self.frozen.len() > 0;
-        if value.is_none() && !hides {
+        self.may_have_lifetimes |= key[0] == layout::LIFETIME;
+        if value.is_none() && !self.needs_tombstone(&key) {
             self.recent.remove(&key);
         } else {
-            self.recent.insert(key, value);
+            self.recent
+                .update(key, |before| LayerEntry { value, hides: before.map_or(replaces, |before| before.hides) });
         }
+    }
+
+    fn needs_tombstone(&self, key: &[u8]) -> bool {
+        let has_lower_layers = self.base.is_some() || self.frozen.len() > 0;
+        let is_new = self.follows_freeze && self.recent.get(key).is_some_and(|entry| !entry.hides);
+        has_lower_layers && !is_new
     }
 
     /// The entries of a range. The range must not reach the [counters](layout::COUNTERS), of which a base has old ones.
     pub(super) fn entries(&self, range: &KeyRange, order: Order) -> Merge<'_> {
         let maps = [&self.recent, &self.frozen].into_iter().filter(|map| map.len() > 0);
         let in_memory = maps.map(|map| -> Changes<'_> {
-            Box::new(map.range(range, order).map(|(key, value)| Ok((key.clone(), value.clone()))))
+            Box::new(map.range(range, order).map(|(key, entry)| Ok((key.clone(), entry.value.clone()))))
         });
         let in_base = self.base.iter().map(|base| -> Changes<'_> { Box::new(BaseEntries::new(&**base, range, order)) });
         Merge::new(order, in_memory.chain(in_base))

@@ -24,7 +24,7 @@ impl Overlay {
     /// Removes a timer, and returns its data if there was one.
     pub(super) fn remove_timer(&mut self, name: &str) -> Result<Option<Bytes>, StoreError> {
         let place = layout::named(TIMER, name.as_bytes());
-        let Some(timer) = self.get(&place)? else { return Ok(None) };
+        let Some(timer) = self.get_for_update(place.clone())? else { return Ok(None) };
         let (at_ms, data) = layout::decode_timer(&timer)?;
         self.set(layout::numbered_and_named(TIMER_TIME, at_ms, name.as_bytes()), None)?;
         self.set(place, None)?;

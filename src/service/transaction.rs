@@ -183,10 +183,11 @@ impl Transaction {
         self.attempt(|call| {
             check_key(key)?;
             let place = layout::named(DATA, key);
-            let value = call.overlay.get(&place)?;
-            if call.is_read_only() {
-                reads::add_key(&mut call.reads, place);
+            if !call.is_read_only() {
+                return call.overlay.get_for_update(place);
             }
+            let value = call.overlay.get(&place)?;
+            reads::add_key(&mut call.reads, place);
             Ok(value)
         })
     }

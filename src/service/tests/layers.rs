@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::{TestBase, next_base};
 use crate::machine::Key;
 use crate::service::overlay::Overlay;
-use crate::service::{KeyRange, Order, State};
+use crate::service::{KeyRange, Lifetime, Order, State};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -18,6 +18,8 @@ enum Step {
     Freeze,
     /// Puts it into the base.
     Commit,
+    /// Takes it back.
+    Thaw,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -25,6 +27,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => (0u8..40, prop::option::weighted(0.6, any::<u8>())).prop_map(|(key, value)| Step::Set(key, value)),
         1 => Just(Step::Freeze),
         1 => Just(Step::Commit),
+        1 => Just(Step::Thaw),
     ]
 }
 
@@ -43,6 +46,20 @@ fn set(model: &mut BTreeMap<Key, Bytes>, key: Key, value: Option<Bytes>) {
     };
 }
 
+fn write(state: &mut State, number: u8, value: Option<Bytes>) {
+    let mut overlay = Overlay::new(state.clone());
+    overlay.set(key(number), value).unwrap();
+    overlay.into_writes().apply(state);
+}
+
+/// Commits all of a state that has no base so far.
+fn commit(state: &mut State) -> Arc<TestBase> {
+    state.freeze();
+    let base = Arc::new(TestBase(next_base(&BTreeMap::new(), state)));
+    state.committed(base.clone());
+    base
+}
+
 proptest! {
     /// Half of the steps take effect, and the others are still in the overlay when it is read.
     #[test]
@@ -54,9 +71,7 @@ proptest! {
             match step {
                 Step::Set(number, value) => {
                     let value = value.map(|value| Bytes::from(vec![value]));
-                    let mut overlay = Overlay::new(state.clone());
-                    overlay.set(key(*number), value.clone()).unwrap();
-                    overlay.into_writes().apply(&mut state);
+                    write(&mut state, *number, value.clone());
                     set(&mut model, key(*number), value);
                 }
                 Step::Freeze => _ = state.freeze(),
@@ -65,6 +80,7 @@ proptest! {
                     state.committed(Arc::new(TestBase(base.clone())));
                 }
                 Step::Commit => {}
+                Step::Thaw => state.thaw(),
             }
             old.push((state.clone(), model.clone()));
         }
@@ -72,6 +88,8 @@ proptest! {
         for step in second {
             if let Step::Set(number, value) = step {
                 let value = value.map(|value| Bytes::from(vec![value]));
+                let read = key(number & !1);
+                prop_assert_eq!(overlay.get_for_update(read.clone()).unwrap(), model.get(&read).cloned());
                 overlay.set(key(*number), value.clone()).unwrap();
                 set(&mut model, key(*number), value);
             }
@@ -104,4 +122,55 @@ fn a_base_gives_the_state_back_after_a_restart() {
     let again = State::of_base(base).unwrap();
     assert_eq!((again.size_bytes(), again.get(&key(7)).unwrap().unwrap()), (7, Bytes::from_static(b"value")));
     State::of_base(Arc::new(TestBase(BTreeMap::new()))).unwrap_err();
+}
+
+#[test]
+fn keys_that_come_and_go_between_commits_leave_no_tombstones() {
+    let mut state = State::default();
+    write(&mut state, 0, Some(Bytes::new()));
+    commit(&mut state);
+    for number in 0..100 {
+        for value in [Some("first"), Some("second"), None] {
+            write(&mut state, number, value.map(Bytes::from));
+        }
+    }
+    let mut entries = state.entries(&KeyRange { start: key(0), end: Some(key(100)) }, Order::Ascending);
+    assert_eq!((entries.next(), entries.hidden()), (None, 1), "only the key in the base needs one");
+}
+
+#[test]
+fn a_state_that_is_rebuilt_during_a_commit_hides_what_the_commit_adds() {
+    let mut state = State::default();
+    let old_base = commit(&mut state);
+    write(&mut state, 7, Some(Bytes::new()));
+    state.freeze();
+    let mut rebuilt = State::of_base(old_base.clone()).unwrap();
+    write(&mut rebuilt, 7, Some(Bytes::new()));
+    write(&mut rebuilt, 7, None);
+    rebuilt.committed(Arc::new(TestBase(next_base(&old_base.0, &state))));
+    assert_eq!(rebuilt.get(&key(7)), Ok(None));
+}
+
+#[test]
+fn a_key_that_is_deleted_again_after_a_failed_commit_stays_deleted() {
+    let mut state = State::default();
+    write(&mut state, 7, Some(Bytes::new()));
+    commit(&mut state);
+    write(&mut state, 7, None);
+    state.freeze();
+    write(&mut state, 7, Some(Bytes::new()));
+    state.thaw();
+    write(&mut state, 7, None);
+    assert_eq!(state.get(&key(7)), Ok(None));
+}
+
+#[test]
+fn a_lifetime_goes_with_its_key_after_a_restart() {
+    let mut state = State::default();
+    let mut overlay = Overlay::new(state.clone());
+    overlay.put_data(b"key", Bytes::new(), Some(Lifetime::Until(5))).unwrap();
+    overlay.into_writes().apply(&mut state);
+    let mut overlay = Overlay::new(State::of_base(commit(&mut state)).unwrap());
+    overlay.delete_data(b"key").unwrap();
+    assert_eq!(overlay.counters.bytes, 0);
 }
