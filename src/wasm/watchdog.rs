@@ -44,7 +44,12 @@ impl Watchdog {
     pub(super) fn watch(&self) -> WatchedInstance {
         let watched = WatchedInstance::default();
         let mut calls = lock(&self.calls);
-        calls.retain(|call| call.strong_count() > 0);
+        // Each call of a service comes here, and must not take longer on a node with thousands of instances.
+        if calls.len() == calls.capacity() {
+            calls.retain(|call| call.strong_count() > 0);
+            let alive = calls.len();
+            calls.reserve(alive);
+        }
         calls.push(Arc::downgrade(&watched.call));
         watched
     }
@@ -107,10 +112,10 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_instance_is_not_watched() {
+    fn dropped_instances_are_forgotten() {
         let watchdog = Watchdog::default();
-        drop(watchdog.watch());
         let _kept = watchdog.watch();
-        assert_eq!(lock(&watchdog.calls).len(), 1);
+        (0..1000).for_each(|_| drop(watchdog.watch()));
+        assert!(lock(&watchdog.calls).len() < 10);
     }
 }

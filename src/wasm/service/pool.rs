@@ -19,8 +19,8 @@ const SLOTS: std::ops::RangeInclusive<u32> = 8..=64;
 /// the most time when an instance starts.
 const RESIDENT_BYTES: usize = 8 << 20;
 
-/// The same for the tables of an instance.
-const RESIDENT_TABLE_BYTES: usize = 64 << 10;
+/// The same for each table of an instance. Up to one page, the engine cleans a table without a system call.
+const RESIDENT_TABLE_BYTES: usize = 4 << 10;
 
 /// Most core instances, tables and elements of a table in an instance from the pool. Compiled languages need a tenth of
 /// that. Components that exceed it, or have several memories, get fresh mappings.
@@ -86,8 +86,15 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
 /// The free places for instances. Who finds none waits: every call ends, since its fuel is limited.
 #[derive(Debug)]
 pub(in crate::wasm) struct Slots {
-    free: Mutex<u32>,
+    counts: Mutex<SlotCounts>,
     returned: Condvar,
+}
+
+#[derive(Debug)]
+struct SlotCounts {
+    free: u32,
+    /// Threads that wait for a place. To wake nobody would take a system call too.
+    waiting: u32,
 }
 
 /// A place for an instance. It must outlive the instance.
@@ -95,24 +102,55 @@ pub(super) struct Slot<'a>(&'a Slots);
 
 impl Slots {
     fn new(count: u32) -> Self {
-        Self { free: Mutex::new(count), returned: Condvar::new() }
+        Self { counts: Mutex::new(SlotCounts { free: count, waiting: 0 }), returned: Condvar::new() }
     }
 
     pub(super) fn take(&self) -> Slot<'_> {
-        let free = self.returned.wait_while(self.lock(), |free| *free == 0);
-        *free.unwrap_or_else(PoisonError::into_inner) -= 1;
+        let mut counts = self.lock();
+        counts.waiting += 1;
+        counts = self.returned.wait_while(counts, |counts| counts.free == 0).unwrap_or_else(PoisonError::into_inner);
+        counts.waiting -= 1;
+        counts.free -= 1;
         Slot(self)
     }
 
-    fn lock(&self) -> MutexGuard<'_, u32> {
+    fn lock(&self) -> MutexGuard<'_, SlotCounts> {
         // No code that can panic runs under the lock.
-        self.free.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        *self.0.lock() += 1;
-        self.0.returned.notify_one();
+        let mut counts = self.0.lock();
+        counts.free += 1;
+        if counts.waiting > 0 {
+            self.0.returned.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_thread_that_waits_gets_the_place_that_is_returned() {
+        let slots = Arc::new(Slots::new(1));
+        let only = slots.take();
+        let ((taken, was_taken), shared) = (mpsc::channel(), Arc::clone(&slots));
+        let other = thread::spawn(move || {
+            drop(shared.take());
+            taken.send(())
+        });
+        while slots.lock().waiting == 0 {
+            assert!(!other.is_finished(), "there is no second place");
+            thread::yield_now();
+        }
+        drop(only);
+        was_taken.recv_timeout(Duration::from_secs(30)).unwrap();
     }
 }
