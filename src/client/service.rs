@@ -197,7 +197,7 @@ impl Service {
     /// [`refresh`](Self::refresh) it first. So do if the session refuses the call with
     /// [`INTERFACE_CHANGED`](crate::protocol::INTERFACE_CHANGED).
     pub fn prepare(&self, function: &str, arguments: &Value) -> Result<Prepared, ServiceError> {
-        Prepared::new(&self.interface(), function, &Arguments::Json(arguments))
+        Prepared::new(self.interface(), function, &Arguments::Json(arguments))
     }
 
     /// Sends a call. If an upgrade has changed the function, nothing has happened, and the call is sent once more.
@@ -210,7 +210,7 @@ impl Service {
         let call = self.prepare_anew(function, arguments).await?;
         match self.send(&call, kind).await {
             Err(ServiceError::InterfaceChanged) => {
-                let call = Prepared::new(&*self.refresh().await?, function, arguments)?;
+                let call = Prepared::new(self.refresh().await?, function, arguments)?;
                 let answer = self.send(&call, kind).await?;
                 Ok((call, answer))
             }
@@ -230,14 +230,14 @@ impl Service {
 
     /// Encodes a call. If it does not fit the interface, that may be an old one.
     async fn prepare_anew(&self, function: &str, arguments: &Arguments<'_>) -> Result<Prepared, ServiceError> {
-        let refused = match Prepared::new(&self.interface(), function, arguments) {
+        let refused = match Prepared::new(self.interface(), function, arguments) {
             Err(error) => error,
             prepared => return prepared,
         };
         if self.known().since.elapsed() < MIN_INTERFACE_AGE {
             return Err(refused);
         }
-        Prepared::new(&*self.refresh().await?, function, arguments)
+        Prepared::new(self.refresh().await?, function, arguments)
     }
 
     fn session(&self) -> &LightSession {

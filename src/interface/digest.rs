@@ -12,7 +12,8 @@ impl Function {
     /// count, since calls do not depend on them.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let mut bytes = Vec::new();
+        // Each call needs it, and most types fit.
+        let mut bytes = Vec::with_capacity(128);
         put_fields(&self.params, &mut bytes);
         put_optional(self.result.as_ref(), &mut bytes);
         XxHash3_64::oneshot(&bytes)

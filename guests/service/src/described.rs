@@ -14,6 +14,8 @@ use format::{SMALL, tag};
 /// Writes a value behind some first bytes.
 pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Error> {
     let mut encoder = Encoder::default();
+    // Enough for most rows.
+    encoder.bytes.reserve(128);
     encoder.bytes.extend_from_slice(start);
     value.serialize(&mut encoder)?;
     Ok(encoder.bytes)

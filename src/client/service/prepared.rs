@@ -16,7 +16,9 @@ use crate::interface::{Call, Function, Interface, ValueError, encode_arguments};
 pub struct Prepared {
     /// What a write or a query of the cluster consists of.
     pub data: Bytes,
-    function: Arc<Function>,
+    interface: Arc<Interface>,
+    /// A function of the interface.
+    name: String,
 }
 
 /// The arguments of a call.
@@ -34,7 +36,7 @@ impl Arguments<'_> {
 }
 
 impl Prepared {
-    pub(super) fn new(interface: &Interface, name: &str, arguments: &Arguments<'_>) -> Result<Self, ServiceError> {
+    pub(super) fn new(interface: Arc<Interface>, name: &str, arguments: &Arguments<'_>) -> Result<Self, ServiceError> {
         let function = interface.find(name).ok_or_else(|| ServiceError::NoSuchFunction {
             name: name.to_owned(),
             functions: interface.functions.keys().cloned().collect(),
@@ -48,7 +50,11 @@ impl Prepared {
         let values = values.map_err(|error| ServiceError::Arguments(format!("{name}: {error}")))?;
         let arguments = encode_arguments(&values);
         let call = Call { window: 1, function: name.to_owned(), digest: function.digest(), arguments };
-        Ok(Self { data: call.encode(), function: Arc::new(function.clone()) })
+        Ok(Self { data: call.encode(), interface, name: call.function })
+    }
+
+    fn function(&self) -> &Function {
+        self.interface.find(&self.name).expect("the call was made of it")
     }
 
     /// Reads the reply to the call: what the function has returned, or null if it returns nothing.
@@ -56,7 +62,7 @@ impl Prepared {
     /// # Errors
     /// [`ServiceError::Returned`] if the function has returned an error, or [`ServiceError::Malformed`].
     pub fn read(&self, reply: &Bytes) -> Result<Value, ServiceError> {
-        self.function.answer_to_json(reply).map_err(malformed)?.map_err(ServiceError::Returned)
+        self.function().answer_to_json(reply).map_err(malformed)?.map_err(ServiceError::Returned)
     }
 
     /// Like [`read`](Self::read), as a Rust type.
@@ -64,7 +70,7 @@ impl Prepared {
     /// # Errors
     /// The same as [`read`](Self::read).
     pub fn read_as<R: DeserializeOwned>(&self, reply: &Bytes) -> Result<R, ServiceError> {
-        let result = rust_values::result(&self.function, self.read(reply)?);
+        let result = rust_values::result(self.function(), self.read(reply)?);
         serde_json::from_value(result).map_err(|error| ServiceError::Malformed(error.to_string()))
     }
 }

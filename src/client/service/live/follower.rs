@@ -162,7 +162,7 @@ impl Follower {
         let LiveQuery { service, function, arguments, .. } = &*self.query;
         match service.refresh_from(peer).await {
             Ok(interface) => {
-                self.call = Prepared::new(&interface, function, &Arguments::Json(arguments))?.into();
+                self.call = Prepared::new(interface, function, &Arguments::Json(arguments))?.into();
                 Ok(())
             }
             // The next attempt asks again.
