@@ -10,6 +10,7 @@ use crate::node::workers::backup::BackupState;
 use crate::node::workers::build::Built;
 use crate::node::workers::canary::CanaryOrder;
 use crate::node::workers::live_queries::LiveJob;
+use crate::node::workers::query_machine::Returned;
 use crate::node::workers::snapshot::SnapshotResult;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};
@@ -35,6 +36,8 @@ pub(in crate::node) enum MachineJob {
     Canary(CanaryOrder),
     /// Returns the present state, for a backup. Drops the sender if there is no machine.
     Backup(oneshot::Sender<Result<BackupState, StoreError>>),
+    /// Another thread is done with the query machine.
+    Returned(Box<Returned>),
     /// Concerns live queries only.
     Live(LiveJob),
 }

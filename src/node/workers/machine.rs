@@ -5,7 +5,7 @@
 //! given way to a snapshot that the replica is about to restore, a dead machine cannot be rebuilt before that.
 //!
 //! Unless the setting `isolation` is `shared`, queries have an instance of their own
-//! ([`query_machine`](super::query_machine)), and snapshots as well ([`snapshot`](super::snapshot)).
+//! ([`query_machine`](super::query_machine), [`lending`]), and snapshots as well ([`snapshot`](super::snapshot)).
 //!
 //! The machines of large states are made on other threads ([`large_state`]).
 //!
@@ -15,6 +15,7 @@
 mod checkpoints;
 pub(in crate::node) mod first_query_machine;
 mod large_state;
+mod lending;
 mod lost_state;
 mod views;
 
@@ -33,6 +34,7 @@ use crate::node::workers::live_queries::LiveQueries;
 use crate::node::workers::machine::checkpoints::Commits;
 pub(in crate::node) use crate::node::workers::machine::checkpoints::MAX_CHANGES_BYTES;
 use crate::node::workers::machine::large_state::{LARGE_STATE_BYTES, MakingQueryMachine, Rebuilding};
+use crate::node::workers::machine::lending::Loan;
 use crate::node::workers::missing_component::{WaitingJobs, decline, start_job_for};
 use crate::node::workers::query_machine::QueryMachine;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
@@ -54,6 +56,8 @@ pub(in crate::node) struct MachineHost {
     runner: Option<Runner>,
     /// None if the main machine answers queries.
     query_machine: Option<QueryMachine>,
+    /// Set while the query machine is on another thread.
+    loan: Option<Loan>,
     source: RebuildSource,
     /// How often a snapshot has replaced the state. Results of snapshot tasks that began earlier are dropped.
     restore_count: u64,
@@ -113,6 +117,7 @@ impl MachineHost {
                 checkpoint: None,
                 is_background: false,
             },
+            loan: None,
             restore_count: 0,
             snapshot_task: None,
             capturer: Capturer::new(capture_budget),
@@ -152,6 +157,11 @@ impl MachineHost {
             // These need no machine yet.
             MachineJob::Live(job) => {
                 self.live_queries.take(job);
+                Vec::new()
+            }
+            MachineJob::Returned(returned) => self.end_loan(*returned),
+            MachineJob::Replica(Job::Query(at, queries)) if let Some(loan) = &mut self.loan => {
+                loan.wait(at, queries);
                 Vec::new()
             }
             job if self.must_wait(&job) => {
@@ -237,8 +247,10 @@ impl MachineHost {
                 }
                 Ok(Vec::new())
             }
-            // No component was missing, and nothing was rebuilt; live queries were seen to before.
-            (MachineJob::RetryStart | MachineJob::Built(Built::Main(_)) | MachineJob::Live(_), _) => Ok(Vec::new()),
+            // No component was missing, and nothing was rebuilt.
+            (MachineJob::RetryStart | MachineJob::Built(Built::Main(_)), _) => Ok(Vec::new()),
+            // `run` has done these.
+            (MachineJob::Live(_) | MachineJob::Returned(_), _) => Ok(Vec::new()),
         };
         events.extend(result.unwrap_or_else(|error| match (error, start_job) {
             (RunError::Rebuild(RebuildError::MissingComponent(missing)), Some(job)) => {
@@ -399,7 +411,6 @@ impl MachineHost {
     /// Answers queries. If one kills its machine, it fails, and a rebuilt machine answers the rest. The backend gets no
     /// query that the client's access does not allow.
     fn query(&mut self, at: Index, queries: Vec<Query>) -> Result<Vec<MachineEvent>, RunError<RebuildError>> {
-        let must_wait = self.lacks_query_machine();
         let Some(runner) = &mut self.runner else { return Ok(Vec::new()) };
         // If the machine is missing until a snapshot is restored, queries fail below: the replica would ask declined
         // ones again and again.
@@ -410,27 +421,11 @@ impl MachineHost {
             self.query_view(&view, queries);
             return Ok(Vec::new());
         }
-        if must_wait {
-            let (queries, answers) = answer_without_backend(runner, queries);
-            if !queries.is_empty() {
-                self.make_query_machine(queries);
-            }
-            return Ok(if answers.is_empty() { Vec::new() } else { vec![MachineEvent::Answered(answers)] });
+        if self.query_machine.is_some() && runner.machine().is_some() {
+            return self.ask_query_machine(at, queries);
         }
-        let (mut queries, mut answers) = (queries.into_iter(), Vec::new());
-        while let Some(query) = queries.next() {
-            let Some(runner) = &mut self.runner else { break };
-            let (capturer, source) = (&mut self.capturer, &mut self.source);
-            answers.push(match self.query_machine.as_mut().filter(|_| runner.machine().is_some()) {
-                Some(machine) => machine.answer(query, runner, capturer, source)?,
-                None => answer(runner, query, source)?,
-            });
-            // A query that has killed a large machine must not make the main machine wait for another one.
-            if !queries.as_slice().is_empty() && self.lacks_query_machine() {
-                self.make_query_machine(queries.by_ref().collect());
-            }
-        }
-        Ok(vec![MachineEvent::Answered(answers)])
+        let answers = queries.into_iter().map(|query| answer(runner, query, &mut self.source));
+        Ok(vec![MachineEvent::Answered(answers.collect::<Result<_, _>>()?)])
     }
 
     fn end_canary(&mut self, reason: &str) {
@@ -443,19 +438,6 @@ impl MachineHost {
 /// Whether the machine offers views of its state.
 fn has_view(runner: &Runner) -> bool {
     runner.machine().and_then(Machine::view).is_some()
-}
-
-/// Answers the queries for which the backend need not be called. Returns the others.
-fn answer_without_backend(runner: &Runner, queries: Vec<Query>) -> (Vec<Query>, Vec<QueryAnswer>) {
-    let Some(machine) = runner.machine() else { return (queries, Vec::new()) };
-    let (mut others, mut answers) = (Vec::new(), Vec::new());
-    for query in queries {
-        match query.for_backend(machine) {
-            Ok(_) => others.push(query),
-            Err(result) => answers.push(QueryAnswer { requester: query.requester, index: runner.applied(), result }),
-        }
-    }
-    (others, answers)
 }
 
 /// Answers a query with the main machine.

@@ -4,8 +4,8 @@
 //! takes long, it no longer counts against the limit of the pool and a spare thread runs other jobs, so that a few
 //! peers with long computations do not hold up all.
 //!
-//! Where a machine offers views of its state, its queries run beside its jobs and beside each other, on the same threads
-//! ([`turns`](super::turns)).
+//! Queries run beside their peer's jobs, on the same threads ([`turns`](super::turns)). Where a machine offers views of its
+//! state, they also run beside each other.
 //!
 //! The threads also make the machines of large states, which takes seconds. Their peers go on meanwhile.
 //!
@@ -239,6 +239,10 @@ impl PoolShared {
     /// Queues jobs and wakes one thread, which wakes the next if more peers wait. To wake a thread for each job would
     /// take the processor from the caller, and each thread would run that one job and sleep again.
     fn give(&self, jobs: impl IntoIterator<Item = (Incarnation, MachineJob)>) {
+        self.queue(jobs, true);
+    }
+
+    fn queue(&self, jobs: impl IntoIterator<Item = (Incarnation, MachineJob)>, wakes: bool) {
         // Those of removed peers, which may hold large machines, are dropped after the lock.
         let mut dropped = Vec::new();
         let mut state = self.lock();
@@ -254,7 +258,7 @@ impl PoolShared {
                 is_any_ready = true;
             }
         }
-        if is_any_ready {
+        if is_any_ready && wakes {
             self.wake_one(state);
         }
     }
@@ -349,13 +353,15 @@ impl PoolShared {
         if !is_waiting {
             state.ready.push(Turn::View(incarnation));
         }
-        self.wake_one(state);
     }
 
     fn run_view_task(&self, incarnation: Incarnation, task: ViewTask) {
         match catch_unwind(AssertUnwindSafe(|| task.run())) {
-            Ok(ViewResult::Event(event)) => (self.sink)(incarnation, event),
-            Ok(ViewResult::Job(job)) => self.give([(incarnation, job)]),
+            Ok(ViewResult { event, job }) => {
+                event.into_iter().for_each(|event| (self.sink)(incarnation, event));
+                // This thread looks for work next.
+                job.into_iter().for_each(|job| self.queue([(incarnation, job)], false));
+            }
             Err(_) => self.panicked(incarnation),
         }
     }
@@ -389,8 +395,8 @@ impl PoolShared {
         };
         slot.host = Some(host);
         if !slot.jobs.is_empty() {
+            // Nobody is woken: this thread looks for work next, and wakes another one if there is more.
             state.ready.push(Turn::Job(incarnation));
-            self.wake_one(state);
         }
     }
 

@@ -5,13 +5,13 @@
 //! at a time. Its hash chain must then be that of the main machine: if it differs, or the component has died, the query
 //! machine is made again.
 //!
-//! It runs on the same thread as the main machine, since queries must see the entries of the jobs before them. So a
-//! long query still holds up its own peer's commands, up to the fuel of a query.
+//! It answers on another thread, while the main machine goes on (`machine/lending.rs`). The entries that it misses meanwhile
+//! are kept for it.
 //!
 //! It needs as much memory as the main machine. If it can be copied from that quickly, it is dropped after many entries
 //! without a query. That of a large state is made on another thread (`machine/large_state.rs`).
 
-use crate::machine::{BackendAnswer, Budget, Fault, Ruling, Rulings, Run, RunError, RunOutcome, Runner};
+use crate::machine::{Budget, Fault, Ruling, Rulings, Run, RunError, RunOutcome, Runner};
 use crate::node::workers::capture::Capturer;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
 use crate::protocol::{BackendFault, RequestError};
@@ -32,6 +32,15 @@ pub(super) struct QueryMachine {
     idle_entries: usize,
     /// The last query failed because the machine could not be made.
     is_failing: bool,
+    /// Another thread has the machine, and the pending entries follow those that went with it.
+    is_lent: bool,
+}
+
+/// What comes back from the thread to which the machine was lent.
+pub(in crate::node) struct Returned {
+    pub(super) machine: QueryMachine,
+    /// The queries that were left when the machine died.
+    pub(super) unanswered: Vec<Query>,
 }
 
 impl QueryMachine {
@@ -41,6 +50,9 @@ impl QueryMachine {
 
     /// Most bytes of the pending entries, which are in memory. The last entry may exceed it.
     const MAX_PENDING_BYTES: usize = 1 << 20;
+
+    /// The same while the machine is lent. With more, it is given up and made again.
+    pub(super) const MAX_MISSED_BYTES: usize = 64 << 20;
 
     /// Entries without a query after which a machine that can be copied quickly is dropped. To copy it takes as long as
     /// to apply some thousand entries, and commands wait meanwhile, so it must be rare.
@@ -56,11 +68,12 @@ impl QueryMachine {
         can_copy: bool,
         source: &mut RebuildSource,
     ) -> Result<(), RunError<RebuildError>> {
-        if self.runner.is_none() {
+        if self.runner.is_none() && !self.is_lent {
             return Ok(());
         }
         self.idle_entries = self.idle_entries.saturating_add(count);
-        if can_copy && self.idle_entries > Self::MAX_IDLE_ENTRIES {
+        let is_idle = can_copy && self.idle_entries > Self::MAX_IDLE_ENTRIES;
+        if is_idle || self.pending_bytes > Self::MAX_MISSED_BYTES {
             *self = Self::default();
             return Ok(());
         }
@@ -70,12 +83,36 @@ impl QueryMachine {
         let is_applied = |index: Index| entries.last().is_some_and(|last| index <= last.index);
         let rulings = run.rulings.rulings.iter().filter(|(index, _)| is_applied(*index));
         self.rulings.extend(rulings.cloned());
+        if self.is_far_behind() { self.catch_up(at, source) } else { Ok(()) }
+    }
+
+    /// Whether the machine is here, and must apply the pending entries.
+    pub(super) fn is_far_behind(&self) -> bool {
         let may_wait = self.pending.len() < Self::MAX_PENDING && self.pending_bytes < Self::MAX_PENDING_BYTES;
-        if may_wait { Ok(()) } else { self.catch_up(at, source) }
+        self.runner.is_some() && !may_wait
+    }
+
+    /// Takes out the machine with its pending entries, to answer queries or only to catch up.
+    pub(super) fn lend(&mut self, has_queries: bool) -> Self {
+        let idle_entries = if has_queries { 0 } else { self.idle_entries };
+        std::mem::replace(self, Self { is_lent: true, idle_entries, ..Self::default() })
+    }
+
+    /// Takes back the machine, unless it was given up meanwhile.
+    pub(super) fn take_back(&mut self, lent: Self) {
+        if !std::mem::take(&mut self.is_lent) {
+            return;
+        }
+        match lent.runner {
+            Some(runner) => self.runner = Some(runner),
+            None => *self = Self::default(),
+        }
     }
 
     /// The main machine has gone back to an entry.
     pub(super) fn rewound(&mut self, to: Index) {
+        // A machine that is lent may be ahead too.
+        self.is_lent = false;
         self.runner.take_if(|runner| runner.applied() > to);
         self.pending.retain(|entry| entry.index <= to);
         self.pending_bytes = self.pending.iter().map(Entry::size_bytes).sum();
@@ -89,9 +126,9 @@ impl QueryMachine {
         }
     }
 
-    /// Whether there is a machine.
+    /// Whether there is a machine, here or on another thread.
     pub(super) fn is_made(&self) -> bool {
-        self.runner.as_ref().is_some_and(|runner| runner.machine().is_some())
+        self.is_lent || self.runner.as_ref().is_some_and(|runner| runner.machine().is_some())
     }
 
     /// Takes over a machine with the state of the main machine.
@@ -99,104 +136,57 @@ impl QueryMachine {
         *self = Self { runner: Some(machine), ..Self::default() };
     }
 
-    /// Answers queries without the main machine, whose last state was `at`. Gives them back if there is no machine.
-    pub(super) fn answer_alone(
-        &mut self,
-        queries: Vec<Query>,
-        at: (Index, HashChain),
-        source: &mut RebuildSource,
-    ) -> Result<Vec<QueryAnswer>, Vec<Query>> {
-        // After an error the machine is gone, or lags behind.
-        let has_caught_up = self.catch_up(at, source).is_ok();
-        let is_ready = |machine: &Self| machine.runner.as_ref().is_some_and(|runner| runner.at() == at);
-        if !has_caught_up || !is_ready(self) {
-            return Err(queries);
-        }
-        let answer = |query: Query| {
-            let result = match self.runner.as_ref().and_then(Runner::machine).map(|machine| query.for_backend(machine))
-            {
-                Some(Ok(request)) => self.run(request).unwrap_or_else(|reason| Err(cannot_be_made(&reason))),
-                Some(Err(result)) => result,
-                None => Err(RequestError::Overloaded),
-            };
-            QueryAnswer { requester: query.requester, index: at.0, result }
-        };
-        Ok(queries.into_iter().map(answer).collect())
-    }
-
-    /// Runs a query. If it kills the machine, the next one gets another.
-    ///
-    /// # Errors
-    /// Why this node cannot run any query.
-    fn run(&mut self, request: &[u8]) -> Result<Result<BackendAnswer, RequestError>, String> {
-        let Some(machine) = self.runner.as_mut().and_then(Runner::machine_mut) else {
-            return Ok(Err(RequestError::Overloaded));
-        };
-        machine.query(request).map(Ok).or_else(|fault| {
-            self.runner = None;
-            match &fault {
-                Fault::Guest { kind, message } => {
-                    let message = BackendFault { kind: *kind, message: message.clone() }.to_string();
-                    Ok(Err(RequestError::BackendFault { message }))
-                }
-                Fault::Host(_) => Err(fault.to_string()),
-            }
-        })
-    }
-
-    /// Answers a query from the state of the main machine, which is alive.
+    /// Answers queries from the state that the main machine had `at` an entry. Stops early if there is no
+    /// machine, as after a query that has killed it.
     pub(super) fn answer(
         &mut self,
-        query: Query,
-        main: &mut Runner,
-        capturer: &mut Capturer,
+        queries: &[Query],
+        at: (Index, HashChain),
         source: &mut RebuildSource,
-    ) -> Result<QueryAnswer, RunError<RebuildError>> {
-        let index = main.applied();
-        let without_backend = |result| Ok(QueryAnswer { requester: query.requester, index, result });
-        let Some(machine) = main.machine() else { return without_backend(Err(RequestError::Overloaded)) };
-        let request = match query.for_backend(machine) {
-            Ok(request) => request,
-            Err(result) => return without_backend(result),
-        };
-        let answer = match self.caught_up(main, capturer, source)? {
-            Ok(()) => self.run(request),
-            Err(reason) => Err(reason),
-        };
-        let result = match answer {
-            Ok(result) => {
-                self.is_failing &= result.is_err();
-                result
-            }
-            Err(reason) => {
-                self.runner = None;
-                if !std::mem::replace(&mut self.is_failing, true) {
-                    tracing::error!(reason, "the query machine cannot be made: queries fail until it can");
-                }
-                Err(cannot_be_made(&reason))
-            }
-        };
-        Ok(QueryAnswer { requester: query.requester, index, result })
+    ) -> Vec<QueryAnswer> {
+        // An error comes again when the next machine is made, and is reported then.
+        let has_caught_up = self.catch_up(at, source).is_ok();
+        self.runner.take_if(|runner| !has_caught_up || runner.at() != at);
+        self.idle_entries = 0;
+        let mut answers = Vec::with_capacity(queries.len());
+        for query in queries {
+            let Some(machine) = self.runner.as_mut().and_then(Runner::machine_mut) else { break };
+            let result = match query.for_backend(machine) {
+                Ok(request) => machine.query(request).map_err(|fault| self.died(fault)),
+                Err(result) => result,
+            };
+            answers.push(QueryAnswer { requester: query.requester, index: at.0, result });
+        }
+        answers
     }
 
-    /// Brings the query machine into the state of the main machine, or returns why it cannot be made.
-    fn caught_up(
+    /// A query has killed the machine. Returns its answer.
+    fn died(&mut self, fault: Fault) -> RequestError {
+        self.runner = None;
+        match fault {
+            Fault::Guest { kind, message } => {
+                RequestError::BackendFault { message: BackendFault { kind, message }.to_string() }
+            }
+            Fault::Host(_) => cannot_be_made(&fault.to_string()),
+        }
+    }
+
+    /// Makes the machine in the state of the main machine, or returns why it cannot be made.
+    pub(super) fn make(
         &mut self,
         main: &mut Runner,
         capturer: &mut Capturer,
         source: &mut RebuildSource,
     ) -> Result<Result<(), String>, RunError<RebuildError>> {
-        self.catch_up(main.at(), source)?;
-        if self.runner.is_none() {
-            *self = Self { is_failing: self.is_failing, ..Self::default() };
-            let copy = capturer.copy(main, source)?;
-            match copy.map_or_else(|| as_query_failure(main.rebuild_copy(source)), |copy| Ok(Ok(copy)))? {
-                Ok(copy) => self.runner = Some(copy),
-                Err(reason) => return Ok(Err(reason)),
+        let was_failing = std::mem::take(self).is_failing;
+        let copy = capturer.copy(main, source)?;
+        let made = copy.map_or_else(|| as_query_failure(main.rebuild_copy(source)), |copy| Ok(Ok(copy)))?;
+        Ok(made.map(|copy| self.runner = Some(copy)).inspect_err(|reason| {
+            self.is_failing = true;
+            if !was_failing {
+                tracing::error!(reason, "the query machine cannot be made: queries fail until it can");
             }
-        }
-        self.idle_entries = 0;
-        Ok(Ok(()))
+        }))
     }
 
     /// Applies the pending entries. If the machine does not arrive at the hash chain of the main machine, it is

@@ -71,7 +71,7 @@ impl ViewTasks {
 
     pub(super) fn push(&mut self, task: ViewTask) {
         match task {
-            ViewTask::Query(_) => self.queries.push_back(task),
+            ViewTask::Query(_) | ViewTask::Batch(_) => self.queries.push_back(task),
             ViewTask::Live(_) => self.live.push_back(task),
         }
     }

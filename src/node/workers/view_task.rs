@@ -1,5 +1,5 @@
 //! Queries that any thread of the pool answers from a view of a machine, beside the machine's jobs and beside each
-//! other.
+//! other. A backend has no views, and its query machine stands in for one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::machine::{BackendAnswer, MachineView, ViewAnswer};
 use crate::node::workers::job::{MachineEvent, MachineJob};
 use crate::node::workers::live_queries::{LiveJob, LiveRun};
+use crate::node::workers::query_machine::{QueryMachine, Returned};
+use crate::node::workers::rebuild::RebuildSource;
 use crate::replica::{Query, QueryAnswer};
+use crate::types::{HashChain, Index};
 
 /// A query to be answered from a view.
 pub(super) enum ViewTask {
@@ -15,20 +18,32 @@ pub(super) enum ViewTask {
     Query(QueryTask),
     /// For those who want to know of changes.
     Live(LiveRun),
+    /// For the clients of a backend.
+    Batch(Box<BatchTask>),
 }
 
 /// What follows from a [`ViewTask`].
-pub(super) enum ViewResult {
+pub(super) struct ViewResult {
     /// To be reported.
-    Event(MachineEvent),
+    pub(super) event: Option<MachineEvent>,
     /// To be done by the host of the machine.
-    Job(MachineJob),
+    pub(super) job: Option<MachineJob>,
 }
 
 /// A query of a client.
 pub(super) struct QueryTask {
     pub(super) query: Query,
     pub(super) view: MachineView,
+    pub(super) state: StateMark,
+}
+
+/// Queries with the machine that answers them.
+pub(super) struct BatchTask {
+    pub(super) machine: QueryMachine,
+    pub(super) queries: Vec<Query>,
+    /// The state that it must reach first.
+    pub(super) at: (Index, HashChain),
+    pub(super) source: RebuildSource,
     pub(super) state: StateMark,
 }
 
@@ -52,8 +67,9 @@ impl ViewTask {
     /// Answers the query.
     pub(super) fn run(self) -> ViewResult {
         match self {
-            Self::Query(task) => ViewResult::Event(task.run()),
-            Self::Live(run) => ViewResult::Job(MachineJob::Live(LiveJob::Evaluated(run.run()))),
+            Self::Query(task) => ViewResult { event: Some(task.run()), job: None },
+            Self::Live(run) => ViewResult { event: None, job: Some(MachineJob::Live(LiveJob::Evaluated(run.run()))) },
+            Self::Batch(task) => task.run(),
         }
     }
 }
@@ -70,5 +86,18 @@ impl QueryTask {
         }
         let index = view.applied().index;
         MachineEvent::Answered(vec![QueryAnswer { requester: query.requester, index, result }])
+    }
+}
+
+impl BatchTask {
+    fn run(self) -> ViewResult {
+        let Self { mut machine, mut queries, at, mut source, state } = self;
+        let answers = machine.answer(&queries, at, &mut source);
+        let unanswered = queries.split_off(answers.len());
+        // As for a single query.
+        let event = (!answers.is_empty()).then(|| {
+            if state.is_replaced() { MachineEvent::Declined(queries) } else { MachineEvent::Answered(answers) }
+        });
+        ViewResult { event, job: Some(MachineJob::Returned(Box::new(Returned { machine, unanswered }))) }
     }
 }

@@ -149,10 +149,12 @@ impl MachineHost {
         let job = match (job, &mut self.query_machine) {
             (MachineJob::Built(Built::Main(result)), _) => return self.rebuilt(result),
             (MachineJob::Replica(Job::Query(at, queries)), Some(query_machine)) if rebuilding.has_state_at(at) => {
-                match query_machine.answer_alone(queries, rebuilding.at, &mut self.source) {
-                    Ok(answers) => return vec![MachineEvent::Answered(answers)],
-                    Err(queries) => MachineJob::Replica(Job::Query(at, queries)),
+                let answers = query_machine.answer(&queries, rebuilding.at, &mut self.source);
+                let rest = queries[answers.len()..].to_vec();
+                if !rest.is_empty() {
+                    rebuilding.jobs.push_back(MachineJob::Replica(Job::Query(at, rest)));
                 }
+                return if answers.is_empty() { Vec::new() } else { vec![MachineEvent::Answered(answers)] };
             }
             (job, _) => job,
         };
@@ -248,6 +250,6 @@ impl MachineHost {
         query_machine.take_over(runner.with_copy(machine));
         self.may_prepare_queries = true;
         let queries = self.making_query_machine.take().map_or_else(Vec::new, |making| making.queries);
-        if queries.is_empty() { Ok(Vec::new()) } else { self.query(Index::ZERO, queries) }
+        if queries.is_empty() { Ok(Vec::new()) } else { self.query(runner.applied(), queries) }
     }
 }

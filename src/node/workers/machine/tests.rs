@@ -5,6 +5,7 @@ mod capture;
 mod checkpoints;
 mod first_query_machine;
 mod large_state;
+mod lending;
 mod live_queries;
 mod missing_component;
 mod notes;
@@ -24,6 +25,7 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::machine::{Budget, Command, GuestFault, Outcome, Ruling, Rulings};
 use crate::node::backends::MissingComponent;
+use crate::node::workers::view_task::ViewResult;
 use crate::protocol::CommandError;
 use crate::raft::{Configuration, Entry, LogRead, LogReadPurpose, Payload, Write, WriteToken};
 use crate::replica::{Requester, Ticket, Wanted};
@@ -111,6 +113,20 @@ fn options(folder: &Path) -> StoreOptions {
 }
 
 impl MachineHost {
+    /// Does a job, and answers the queries that it leaves for other threads.
+    fn run_with_queries(&mut self, job: MachineJob) -> Vec<MachineEvent> {
+        let mut events = self.run(job);
+        for task in self.take_view_tasks() {
+            events.extend(self.finish(task));
+        }
+        events
+    }
+
+    fn finish(&mut self, task: ViewTask) -> Vec<MachineEvent> {
+        let ViewResult { event, job } = task.run();
+        event.into_iter().chain(job.into_iter().flat_map(|job| self.run_with_queries(job))).collect()
+    }
+
     fn at(&self) -> (Index, HashChain) {
         let machine = self.runner.as_ref().and_then(Runner::machine).unwrap();
         (machine.applied().index, machine.chain())
@@ -150,9 +166,13 @@ fn ask(host: &mut MachineHost, words: &[&'static str]) -> Vec<Result<(), Request
         deadline_ms: 0,
     };
     let queries = (0..).zip(words).map(query).collect();
-    let mut events = host.run(MachineJob::Replica(Job::Query(Index(3), queries)));
-    let Some(MachineEvent::Answered(answers)) = events.pop() else { panic!() };
-    answers.into_iter().map(|answer| answer.result.map(|answer| assert!(answer.reply.is_ok()))).collect()
+    let events = host.run_with_queries(MachineJob::Replica(Job::Query(Index(3), queries)));
+    let answers = |event| if let MachineEvent::Answered(answers) = event { answers } else { panic!("{event:?}") };
+    events
+        .into_iter()
+        .flat_map(answers)
+        .map(|answer| answer.result.map(|answer| assert!(answer.reply.is_ok())))
+        .collect()
 }
 
 fn is_fault(result: &Result<(), RequestError>) -> bool {

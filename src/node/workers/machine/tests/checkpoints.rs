@@ -10,7 +10,6 @@ use super::*;
 use crate::interface::Value;
 use crate::machine::BackendFactory;
 use crate::node::workers::snapshot::SnapshotTask;
-use crate::node::workers::view_task::ViewResult;
 use crate::service::ServiceFactory;
 use crate::service::testing::Seats;
 
@@ -110,7 +109,7 @@ fn free(host: &mut MachineHost) -> Value {
     let requester = Requester::Client(Ticket(1));
     let query = Query { requester, client: None, session: None, wanted, deadline_ms: 0 };
     host.run(MachineJob::Replica(Job::Query(Index::ZERO, vec![query])));
-    let ViewResult::Event(event) = host.take_view_tasks().remove(0).run() else { panic!() };
+    let Some(event) = host.take_view_tasks().remove(0).run().event else { panic!() };
     Seats::default().result("free", &answered(&event).1).unwrap()
 }
 

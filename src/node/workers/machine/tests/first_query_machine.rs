@@ -24,10 +24,10 @@ fn the_first_query_machine_needs_no_main_machine_and_catches_up_with_it() {
     let made = host.first_query_machine(Some(&meta(3))).unwrap().order().run();
     start(&mut host);
     assert!(matches!(host.run(apply(entries))[..], [MachineEvent::Applied(_)]));
-    assert!(host.run(query_at(5)).is_empty(), "it waits for the machine that was ordered");
+    assert!(host.run_with_queries(query_at(5)).is_empty(), "it waits for the machine that was ordered");
     assert!(host.take_build_tasks().is_empty(), "no other is made");
-    assert_eq!(answered_at(&host.run(MachineJob::Built(made))), Some(Index(5)));
-    assert_eq!(answered_at(&host.run(query_at(5))), Some(Index(5)));
+    assert_eq!(answered_at(&host.run_with_queries(MachineJob::Built(made))), Some(Index(5)));
+    assert_eq!(answered_at(&host.run_with_queries(query_at(5))), Some(Index(5)));
 }
 
 #[test]
@@ -37,9 +37,12 @@ fn no_machine_is_made_ahead_of_the_first_query_if_the_state_is_small() {
     let made = host.first_query_machine(Some(&meta(3))).unwrap().order().run();
     assert!(matches!(made, Built::Query { result: Ok(None), .. }));
     start(&mut host);
-    assert!(host.run(query_at(3)).is_empty());
-    assert!(matches!(host.run(MachineJob::Built(made))[..], [MachineEvent::Declined(_)]), "the replica asks again");
-    assert_eq!(answered_at(&host.run(query_at(3))), Some(Index(3)));
+    assert!(host.run_with_queries(query_at(3)).is_empty());
+    assert!(
+        matches!(host.run_with_queries(MachineJob::Built(made))[..], [MachineEvent::Declined(_)]),
+        "the replica asks again"
+    );
+    assert_eq!(answered_at(&host.run_with_queries(query_at(3))), Some(Index(3)));
 }
 
 #[test]
@@ -49,10 +52,10 @@ fn a_state_that_is_replaced_ends_the_wait_for_the_first_query_machine() {
     host.large_state_bytes = 0;
     let made = host.first_query_machine(Some(&meta(3))).unwrap().order().run();
     start(&mut host);
-    assert!(host.run(query_at(3)).is_empty());
+    assert!(host.run_with_queries(query_at(3)).is_empty());
     let events = host.run(MachineJob::Replica(Job::Restore(meta(3))));
     assert!(matches!(events[..], [MachineEvent::Declined(_), MachineEvent::Restored { .. }]), "{events:?}");
-    assert!(host.run(MachineJob::Built(made)).is_empty(), "it has the state from before");
+    assert!(host.run_with_queries(MachineJob::Built(made)).is_empty(), "it has the state from before");
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn large_host(peer: &TestPeer) -> MachineHost {
 fn build(host: &mut MachineHost) -> Vec<MachineEvent> {
     let tasks = host.take_build_tasks();
     assert!(!tasks.is_empty(), "no machine is to be made");
-    tasks.into_iter().flat_map(|task| host.run(MachineJob::Built(task.run()))).collect()
+    tasks.into_iter().flat_map(|task| host.run_with_queries(MachineJob::Built(task.run()))).collect()
 }
 
 pub(super) fn query_at(index: u64) -> MachineJob {
@@ -36,19 +36,19 @@ pub(super) fn answered_at(events: &[MachineEvent]) -> Option<Index> {
 fn queries_are_answered_while_the_main_machine_is_rebuilt() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
-    assert!(host.run(query_at(3)).is_empty());
+    assert!(host.run_with_queries(query_at(3)).is_empty());
     assert_eq!(answered_at(&build(&mut host)), Some(Index(3)));
 
     peer.append(vec![entry(4, "panic"), entry(5, "c")]);
     let events = host.run(apply(vec![entry(4, "panic")]));
     let [MachineEvent::ApplyFailure(died), MachineEvent::Rebuilding] = &events[..] else { panic!("{events:?}") };
     assert_eq!(died.on, Index(4));
-    assert_eq!(answered_at(&host.run(query_at(3))), Some(Index(3)));
+    assert_eq!(answered_at(&host.run_with_queries(query_at(3))), Some(Index(3)));
     let rulings = Rulings { budget: Budget::Configured, rulings: vec![(Index(4), Ruling::Skip(died.fault.clone()))] };
     let run = Run { entries: vec![entry(4, "panic"), entry(5, "c")], rulings };
     assert!(host.run(MachineJob::Replica(Job::Apply(run))).is_empty(), "it waits for the machine");
-    assert!(host.run(query_at(5)).is_empty(), "its client knows of a later entry");
-    assert_eq!(answered_at(&host.run(query_at(3))), Some(Index(3)));
+    assert!(host.run_with_queries(query_at(5)).is_empty(), "its client knows of a later entry");
+    assert_eq!(answered_at(&host.run_with_queries(query_at(3))), Some(Index(3)));
 
     let events = build(&mut host);
     let [MachineEvent::Started, MachineEvent::Applied(applied), _] = &events[..] else { panic!("{events:?}") };
@@ -88,13 +88,13 @@ fn a_rewound_state_is_not_read_while_the_machine_is_rebuilt() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
     let before = host.at();
-    host.run(query_at(3));
+    host.run_with_queries(query_at(3));
     build(&mut host);
     peer.append(vec![entry(4, "c"), entry(5, "panic")]);
     host.run(apply(vec![entry(4, "c")]));
     host.run(apply(vec![entry(5, "panic")]));
     assert!(host.run(MachineJob::Replica(Job::Rewind(before.0, before.1))).is_empty());
-    assert!(host.run(query_at(3)).is_empty(), "the query machine may have applied entry 4");
+    assert!(host.run_with_queries(query_at(3)).is_empty(), "the query machine may have applied entry 4");
     assert_eq!(answered_at(&build(&mut host)), Some(Index(3)));
 }
 
@@ -102,16 +102,16 @@ fn a_rewound_state_is_not_read_while_the_machine_is_rebuilt() {
 fn the_main_machine_goes_on_while_the_query_machine_is_made() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
-    assert!(host.run(query_at(3)).is_empty());
+    assert!(host.run_with_queries(query_at(3)).is_empty());
     let entries: Vec<_> = (4..=200).map(|index| entry(index, "c")).collect();
     peer.append(entries.clone());
     assert!(matches!(host.run(apply(entries))[..], [MachineEvent::Applied(_)]));
-    assert!(host.run(query_at(200)).is_empty());
+    assert!(host.run_with_queries(query_at(200)).is_empty());
     assert!(build(&mut host).is_empty(), "it is far behind by now");
     let events = build(&mut host);
     let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
     assert!(answers.iter().all(|answer| answer.index == Index(200) && answer.result.is_ok()) && answers.len() == 2);
-    assert_eq!(answered_at(&host.run(query_at(200))), Some(Index(200)));
+    assert_eq!(answered_at(&host.run_with_queries(query_at(200))), Some(Index(200)));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_leader_makes_the_query_machine_before_the_first_query_unless_that_fails() {
     assert!(matches!(&build(&mut host)[..], [MachineEvent::Answered(answers)] if answers.is_empty()));
     host.run(apply(vec![entry(6, "c")]));
     assert!(host.take_build_tasks().is_empty(), "it would fail again at every entry");
-    assert!(host.run(query_at(6)).is_empty());
+    assert!(host.run_with_queries(query_at(6)).is_empty());
     let events = build(&mut host);
     let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
     assert!(matches!(answers[0].result, Err(RequestError::BackendFault { .. })), "{answers:?}");

@@ -6,7 +6,7 @@ use super::*;
 use crate::access::{Access, AccessList};
 use crate::machine::Caller;
 use crate::node::workers::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
-use crate::node::workers::view_task::{ViewResult, ViewTask};
+use crate::node::workers::view_task::ViewTask;
 
 type Answers = watch::Receiver<Option<LiveUpdate>>;
 
@@ -33,7 +33,7 @@ fn run_queries(host: &mut MachineHost) -> usize {
 }
 
 fn finish(host: &mut MachineHost, task: ViewTask) {
-    let ViewResult::Job(job) = task.run() else { panic!("this is no live query") };
+    let Some(job) = task.run().job else { panic!("this is no live query") };
     assert!(host.run(job).is_empty());
 }
 

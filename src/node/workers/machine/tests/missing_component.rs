@@ -57,7 +57,7 @@ fn jobs_wait_for_a_missing_component() {
     missing(&host.run(MachineJob::RetryStart));
 
     peer.restore_component();
-    let events = host.run(MachineJob::RetryStart);
+    let events = host.run_with_queries(MachineJob::RetryStart);
     let [MachineEvent::Started, MachineEvent::Applied(_), MachineEvent::Answered(_)] = &events[..] else {
         panic!("{events:?}")
     };

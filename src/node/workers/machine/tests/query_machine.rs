@@ -11,7 +11,7 @@ fn ask_at(host: &mut MachineHost, index: u64, word: &'static str) -> Result<(), 
     let requester = Requester::Client(Ticket(1));
     let wanted = Wanted::Answer(Bytes::from_static(word.as_bytes()));
     let query = Query { requester, client: None, session: None, wanted, deadline_ms: 0 };
-    let mut events = host.run(MachineJob::Replica(Job::Query(Index(index), vec![query])));
+    let mut events = host.run_with_queries(MachineJob::Replica(Job::Query(Index(index), vec![query])));
     let Some(MachineEvent::Answered(mut answers)) = events.pop() else { panic!("{events:?}") };
     let answer = answers.remove(0);
     assert_eq!(answer.index, Index(index));

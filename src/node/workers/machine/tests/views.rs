@@ -7,7 +7,7 @@ use super::notes::query;
 use super::*;
 use crate::node::workers::pool::WorkerPool;
 use crate::node::workers::snapshot::MAX_PROVEN_BYTES;
-use crate::node::workers::view_task::{ViewResult, ViewTask};
+use crate::node::workers::view_task::ViewTask;
 use crate::protocol::{CanaryEnd, CanaryReport};
 
 fn query_at(index: u64, words: &[&'static str]) -> MachineJob {
@@ -15,7 +15,7 @@ fn query_at(index: u64, words: &[&'static str]) -> MachineJob {
 }
 
 fn answer(task: ViewTask) -> MachineEvent {
-    let ViewResult::Event(event) = task.run() else { panic!("this is no query of a client") };
+    let Some(event) = task.run().event else { panic!("this is no query of a client") };
     event
 }
 

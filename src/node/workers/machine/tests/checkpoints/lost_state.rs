@@ -102,7 +102,7 @@ fn damage_that_a_call_meets_takes_the_machine_until_there_is_another_state() {
 
         let events = if is_query {
             host.run(MachineJob::Replica(Job::Query(Index::ZERO, vec![query()])));
-            let ViewResult::Event(MachineEvent::Answered(answers)) = host.take_view_tasks().remove(0).run() else {
+            let Some(MachineEvent::Answered(answers)) = host.take_view_tasks().remove(0).run().event else {
                 panic!("it is answered")
             };
             assert!(matches!(answers[0].result, Err(RequestError::BackendFault { .. })), "{answers:?}");

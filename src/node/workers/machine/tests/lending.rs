@@ -1,0 +1,73 @@
+//! Tests of a host whose query machine is on another thread.
+
+use super::large_state::{answered_at, query_at};
+use super::*;
+use crate::protocol::TriggerId;
+use crate::replica::SessionStreamId;
+
+/// A host at entry 3, and its query that has not ended yet.
+fn with_long_query(peer: &TestPeer) -> (MachineHost, ViewTask) {
+    let mut host = peer.host(Isolation::Separate);
+    assert!(host.run(query_at(3)).is_empty());
+    let task = host.take_view_tasks().pop().unwrap();
+    (host, task)
+}
+
+#[test]
+fn commands_go_on_during_a_query_and_the_next_query_sees_them() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let (mut host, long) = with_long_query(&peer);
+    // It is in no log, so no other query machine could be made.
+    assert!(matches!(host.run(apply(vec![entry(4, "c")]))[..], [MachineEvent::Applied(_)]));
+    assert!(host.run_with_queries(query_at(4)).is_empty(), "it waits for the machine");
+    let events = host.finish(long);
+    assert_eq!((answered_at(&events[..1]), answered_at(&events[1..])), (Some(Index(3)), Some(Index(4))));
+}
+
+#[test]
+fn the_machine_catches_up_on_the_other_thread_unless_it_has_missed_too_much() {
+    static LARGE: [u8; 1 << 20] = [b'c'; 1 << 20];
+    let peer = TestPeer::with_log(&["a", "b"]);
+    for (count, is_kept) in [(2, true), (QueryMachine::MAX_MISSED_BYTES / LARGE.len() + 2, false)] {
+        let (mut host, long) = with_long_query(&peer);
+        for index in (4..).take(count) {
+            host.run(apply(vec![entry(index, std::str::from_utf8(&LARGE).unwrap())]));
+        }
+        assert_eq!(answered_at(&host.finish(long)), Some(Index(3)));
+        assert_eq!(host.query_machine.as_ref().unwrap().at(), is_kept.then(|| host.at()));
+    }
+}
+
+#[test]
+fn a_state_that_was_replaced_during_a_query_answers_nobody() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = peer.host(Isolation::Separate);
+    let (index, chain) = host.at();
+    peer.append(vec![entry(4, "c")]);
+    host.run(apply(vec![entry(4, "c")]));
+    host.run(query_at(4));
+    let long = host.take_view_tasks().pop().unwrap();
+    host.run(query_at(4));
+    host.run(MachineJob::Replica(Job::Rewind(index, chain)));
+    let events = host.finish(long);
+    assert!(matches!(events[..], [MachineEvent::Declined(_), MachineEvent::Declined(_)]), "{events:?}");
+    assert_eq!(host.query_machine.as_ref().unwrap().at(), None);
+    assert_eq!(answered_at(&host.run_with_queries(query_at(3))), Some(Index(3)));
+}
+
+#[test]
+fn sessions_get_their_answers_before_the_next_command_runs() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = peer.host(Isolation::Separate);
+    let requester = Requester::Session { stream: SessionStreamId(1), id: TriggerId(1), watch: false };
+    let query = |word: &'static str| Query {
+        requester,
+        client: None,
+        session: None,
+        wanted: Wanted::Answer(word.into()),
+        deadline_ms: 0,
+    };
+    let events = host.run(MachineJob::Replica(Job::Query(Index(3), ["x", "panic", "y"].map(query).into())));
+    let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
+    assert_eq!(answers.iter().map(|answer| answer.result.is_ok()).collect::<Vec<_>>(), [true, false, true]);
+}
