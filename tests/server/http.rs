@@ -107,11 +107,13 @@ fn a_node_answers_probes_and_scrapes_and_says_what_is_wrong_with_a_request() {
 
     let peer = nodes.peers("kv")[0].to_string();
     nodes.run_ok(&["kv", "put", &peer, "a", "1"]);
+    // The backend refuses it, but it is a write all the same.
+    nodes.run_err(1, &["write", &peer, "no command", "--request-id", "first"]);
     nodes.run_ok(&["kv", "get", &peer, "a"]);
     assert!(get(address, "/metrics").head.contains("text/plain; version=0.0.4"));
     for (sample, least) in [
         ("cluster_is_leader{cluster=\"kv\"}", 1.0),
-        ("cluster_writes_total{cluster=\"kv\"}", 1.0),
+        ("cluster_writes_total{cluster=\"kv\"}", 2.0),
         ("cluster_queries_total{cluster=\"kv\"}", 1.0),
         ("cluster_fuel_total{cluster=\"kv\"}", 1.0),
         ("cluster_commit_index{cluster=\"kv\"}", 2.0),

@@ -119,7 +119,7 @@ impl EventLoop {
             return None;
         }
         match request {
-            RequestKind::Write if peer.replica.raft().is_leader() => peer.usage.writes += 1,
+            RequestKind::Write | RequestKind::WriteOnce if peer.replica.raft().is_leader() => peer.usage.writes += 1,
             RequestKind::Query | RequestKind::Live => peer.usage.queries += 1,
             _ => {}
         }
