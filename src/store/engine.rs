@@ -436,8 +436,10 @@ impl StorageEngine {
                 found_bytes += u64::from(record.header_bytes);
                 purge.moved.entry(incarnation).or_default();
             }
-            for (entry, location) in record.entries.iter().zip(record.locations) {
-                if self.view.location(incarnation, entry.index) == Some(location) {
+            let runs = record.entries.chunk_by(|entry, next| entry.index.next() == next.index);
+            let present = runs.flat_map(|run| self.view.locations(incarnation, run[0].index, run[run.len() - 1].index));
+            for ((entry, location), present) in record.entries.iter().zip(record.locations).zip(present) {
+                if present == Some(location) {
                     let bytes = location.slice(row).expect("the entry was just parsed from there");
                     found_bytes += bytes.len() as u64;
                     purge.moved.entry(incarnation).or_default().push((entry.index, bytes.to_vec()));

@@ -39,8 +39,11 @@ impl EntryLocations {
         Index(self.packed_last().0 + self.tail.len() as u64)
     }
 
-    pub(super) fn get(&self, index: Index) -> Option<Location> {
-        (index > self.base).then(|| self.from(index).next())?
+    /// The location of each entry from `from` to `to`; none for those that are not in the log. Each block is unpacked
+    /// once.
+    pub(super) fn each(&self, from: Index, to: Index) -> impl Iterator<Item = Option<Location>> + '_ {
+        let mut locations = self.from(from.max(self.first()));
+        (from.0..=to.0).map(move |index| if index > self.base.0 { locations.next() } else { None })
     }
 
     /// The locations of entries `from` to `to`, or to the last entry if that comes first; at most `limit`.
@@ -252,6 +255,13 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
+
+    impl EntryLocations {
+        fn get(&self, index: Index) -> Option<Location> {
+            let from = Index(index.0.saturating_sub(3));
+            self.each(from, index).last().flatten()
+        }
+    }
 
     fn at(seq: u64, size_bytes: u32) -> Location {
         Location { seq, offset: 0, size_bytes }

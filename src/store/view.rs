@@ -127,9 +127,11 @@ impl View {
         Ok(BatchReader { table: Some(current.table()?), wal: current.wal.clone() })
     }
 
-    /// The location of an entry.
-    pub(super) fn location(&self, incarnation: Incarnation, index: Index) -> Option<Location> {
-        self.read_lock().groups.get(&incarnation)?.get(index)
+    /// The location of each entry from `from` to `to`; none for those that are not in the log.
+    pub(super) fn locations(&self, incarnation: Incarnation, from: Index, to: Index) -> Vec<Option<Location>> {
+        let current = self.read_lock();
+        let empty = EntryLocations::default();
+        current.groups.get(&incarnation).unwrap_or(&empty).each(from, to).collect()
     }
 
     /// Adds batch `seq`, which is durable, and applies its changes to the index and to the space accounts.
