@@ -16,9 +16,6 @@ pub(super) const TEMPORARY_SUFFIX: &str = ".tmp";
 /// and delay the syncs of the log, for which clients wait.
 const SYNC_STEP_BYTES: usize = 2 << 20;
 
-/// The same for files that come from a node, most often to a disk without a log: fewer syncs take less time.
-pub(super) const LARGE_SYNC_STEP_BYTES: usize = 8 << 20;
-
 /// A file that is written under a temporary name. Dropping it before it is published removes it, unless it can be
 /// resumed.
 #[derive(Debug)]
@@ -28,7 +25,6 @@ pub(super) struct AtomicFile {
     temporary: PathBuf,
     target: PathBuf,
     unsynced_bytes: usize,
-    sync_step_bytes: usize,
     keeps_file: bool,
 }
 
@@ -65,12 +61,7 @@ impl AtomicFile {
         keeps_file: bool,
     ) -> Self {
         let disk = Arc::clone(disk);
-        Self { disk, file, temporary, target, unsynced_bytes: 0, sync_step_bytes: SYNC_STEP_BYTES, keeps_file }
-    }
-
-    /// Syncs the file in larger steps.
-    pub(super) fn sync_every(&mut self, sync_step_bytes: usize) {
-        self.sync_step_bytes = sync_step_bytes;
+        Self { disk, file, temporary, target, unsynced_bytes: 0, keeps_file }
     }
 
     /// Makes a drop remove the file.
@@ -81,7 +72,7 @@ impl AtomicFile {
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.file.write_all(bytes).map_err(StoreError::io(&self.temporary, "write"))?;
         self.unsynced_bytes += bytes.len();
-        if self.unsynced_bytes < self.sync_step_bytes { Ok(()) } else { self.sync() }
+        if self.unsynced_bytes < SYNC_STEP_BYTES { Ok(()) } else { self.sync() }
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {

@@ -57,6 +57,7 @@ mod copied_log;
 mod copy_on_write;
 mod database;
 mod direct_io;
+mod direct_writer;
 mod disk;
 mod engine;
 mod entry_locations;

@@ -1,15 +1,20 @@
 //! The file of a backup, which appears under its name only once it is complete and durable.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::store::StoreError;
+use crate::store::direct_writer::DirectWriter;
 use crate::store::disk::{Disk, SystemDisk};
 use crate::store::files::{self, AtomicFile};
 
 /// A backup that is being written. Dropping it removes the unfinished file.
 #[derive(Debug)]
-pub struct BackupFile(AtomicFile);
+pub struct BackupFile {
+    writer: DirectWriter,
+    /// The same file, to publish or remove it.
+    file: AtomicFile,
+}
 
 impl BackupFile {
     /// Starts a file beside `target`. Other processes may write a backup of the same name meanwhile: the last one that is
@@ -21,10 +26,11 @@ impl BackupFile {
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let mut temporary = target.as_os_str().to_owned();
         temporary.push(format!(".{}{}", std::process::id(), files::TEMPORARY_SUFFIX));
-        let mut file = AtomicFile::resume(&disk, temporary.into(), target.to_owned(), 0)?;
+        let temporary = PathBuf::from(temporary);
+        let mut file = AtomicFile::resume(&disk, temporary.clone(), target.to_owned(), 0)?;
         file.discard();
-        file.sync_every(files::LARGE_SYNC_STEP_BYTES);
-        Ok(Self(file))
+        let writer = DirectWriter::open(&temporary).map_err(StoreError::io(&temporary, "open"))?;
+        Ok(Self { writer, file })
     }
 
     /// Appends bytes.
@@ -32,7 +38,7 @@ impl BackupFile {
     /// # Errors
     /// [`StoreError::Io`], [`StoreError::DiskFull`]. Drop the file then.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.0.write(bytes)
+        self.writer.write(bytes).map_err(StoreError::io(self.file.target(), "write"))
     }
 
     /// Makes the content durable, and gives the file its name. It replaces a file of that name.
@@ -40,6 +46,7 @@ impl BackupFile {
     /// # Errors
     /// [`StoreError::Io`], [`StoreError::DiskFull`]. The file is removed then.
     pub fn publish(self) -> Result<(), StoreError> {
-        self.0.publish().map(drop)
+        self.writer.finish().map_err(StoreError::io(self.file.target(), "write"))?;
+        self.file.publish().map(drop)
     }
 }
