@@ -11,6 +11,7 @@ use crate::load::{Latencies, Puts};
 
 const ROUNDS: usize = 3;
 const WITHOUT: Duration = Duration::from_secs(20);
+const LIMITED_RATE: &str = "32MiB";
 
 const MOST_OF_COPY: f64 = 1.5;
 const MOST_OF_QUIET: f64 = 2.0;
@@ -26,14 +27,22 @@ pub fn measure(folder: &Path, megabytes: usize) -> bool {
 
         let (backup, copy) = (folder.join("backup"), folder.join("copy"));
         let (mut ratios, mut during) = (Vec::new(), Latencies::default());
-        for _ in 0..ROUNDS {
+        let back_up = async |rate: &'static str| {
             let (certs, peer, to) = (large.nodes.certs(), large.peers[1].to_string(), backup.clone());
             let made = timed(&puts, move || {
                 let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_zraft"));
-                let made = command.args(["backup", &peer]).arg(&to).env("ZRAFT_CERTS", certs).status();
-                assert!(made.is_ok_and(|status| status.success()), "a backup is made");
+                command.args(["backup", "--max-rate", rate, &peer]).arg(&to).env("ZRAFT_CERTS", certs);
+                let made = command.output().unwrap();
+                assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
             });
-            let (seconds, latencies) = made.await;
+            made.await
+        };
+        let (seconds, limited) = back_up(LIMITED_RATE).await;
+        println!("a backup at {LIMITED_RATE}/s:   {seconds:.2} s,  writes {limited}");
+        for _ in 0..ROUNDS {
+            // Like the copy, it replaces no file.
+            fs::remove_file(&backup).unwrap();
+            let (seconds, latencies) = back_up("0").await;
             let (from, to) = (backup.clone(), copy.clone());
             let copied = timed(&puts, move || {
                 fs::copy(from, &to).unwrap();
@@ -49,8 +58,16 @@ pub fn measure(folder: &Path, megabytes: usize) -> bool {
         }
         let ratio = median(ratios);
         let is_fast = judge("time of a backup / of copying it: at most 1.5", ratio, "", ratio <= MOST_OF_COPY);
-        let slower = during.percentile(99) / quiet.percentile(99);
-        judge("p99 of writes during a backup / without: at most 2", slower, "", slower <= MOST_OF_QUIET) && is_fast
+        let are_gentle = [("at full speed", during), ("with the rate limit", limited)].map(|(how, latencies)| {
+            let slower = latencies.percentile(99) / quiet.percentile(99);
+            judge(
+                &format!("p99 of writes during a backup {how} / without: at most 2"),
+                slower,
+                "",
+                slower <= MOST_OF_QUIET,
+            )
+        });
+        is_fast && are_gentle == [true; 2]
     })
 }
 

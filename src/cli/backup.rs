@@ -23,10 +23,14 @@ use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
 use crate::cli::serve::Signals;
 use crate::client::BackupDownload;
+use crate::node::{RateLimiter, parse_size};
 use crate::types::PeerId;
 
 /// Chunks of at most half a megabyte that wait between the network and the disk.
 pub(super) const CHUNKS_AHEAD: usize = 4;
+
+/// The lowest rate limit, in bytes per second. The peer keeps its log until the backup has ended.
+const MIN_RATE: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -42,6 +46,9 @@ pub(super) struct Backup {
     /// Time until the backup must begin, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     timeout_ms: u64,
+    /// Most bytes per second, such as 32MiB: at full speed a backup delays the cluster's clients. 0 is no limit.
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate, default_value = "0")]
+    max_rate: u64,
     #[command(flatten)]
     identity: Identity,
 }
@@ -67,7 +74,7 @@ impl Backup {
             let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
             let writing = tokio::task::spawn_blocking(move || target.receive(chunks));
             let received = tokio::select! {
-                received = receive(download, sender) => received,
+                received = receive(download, RateLimiter::new(self.max_rate), sender) => received,
                 () = signals.received() => Err(Failure::failed("interrupted: no backup was made")),
             };
             // The writer ends by now, and removes an unfinished file.
@@ -86,8 +93,17 @@ pub(super) fn report(contents: &Contents, file: &Path, output: Output) {
     }
 }
 
-async fn receive(mut download: BackupDownload, sender: mpsc::Sender<Bytes>) -> Result<(), Failure> {
+fn parse_rate(text: &str) -> Result<u64, String> {
+    match parse_size(text)? {
+        1..MIN_RATE => Err("a backup needs at least 1MiB a second; 0 is no limit".to_owned()),
+        rate => Ok(rate),
+    }
+}
+
+async fn receive(mut download: BackupDownload, rate: RateLimiter, sender: mpsc::Sender<Bytes>) -> Result<(), Failure> {
     while let Some(chunk) = download.next().await? {
+        // Flow control holds back the node meanwhile.
+        rate.take(chunk.len()).await;
         // An error means that the writer has failed, and has the reason.
         if sender.send(chunk).await.is_err() {
             break;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -191,4 +191,23 @@ fn archived_snapshots_and_stopped_nodes_become_clusters_too() {
     restore(&nodes, "archived", archived, &["--backend", "kv"]);
     assert_eq!(nodes.run_ok(&["kv", "get", &elsewhere, "early 1"]), "value");
     nodes.run_err(5, &["kv", "get", &elsewhere, "late"]);
+}
+
+#[test]
+fn a_backup_is_no_faster_than_its_rate_limit() {
+    let nodes = Nodes::start(1);
+    nodes.create("kv", "kv", &[]);
+    runtime().block_on(async {
+        let kv = nodes.kv("kv");
+        for key in 0..8 {
+            kv.put([key], vec![key; 512 << 10]).await.unwrap();
+        }
+    });
+    let (peer, (_, file)) = (nodes.peers("kv")[0].to_string(), backup_file(&nodes, "kv.backup"));
+    assert!(nodes.run_err(2, &["backup", &peer, &file, "--max-rate", "32"]).contains("at least 1MiB"));
+    let begun = Instant::now();
+    nodes.run_ok(&["backup", &peer, &file, "--max-rate", "2MiB"]);
+    // Nothing waits after the last chunk.
+    assert!(begun.elapsed() >= Duration::from_millis(1750), "{:?}", begun.elapsed());
+    nodes.run_ok(&["backup", "check", &file]);
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 const BURST: Duration = Duration::from_millis(4);
 
 /// A limit in bytes per second, which all transfers of a node share.
-pub(super) struct RateLimiter {
+pub(crate) struct RateLimiter {
     /// 0 means no limit.
     bytes_per_second: u64,
     /// When the bytes that were admitted so far will have been sent at this rate.
@@ -19,7 +19,7 @@ pub(super) struct RateLimiter {
 }
 
 impl RateLimiter {
-    pub(super) fn new(bytes_per_second: u64) -> Self {
+    pub(crate) fn new(bytes_per_second: u64) -> Self {
         Self { bytes_per_second, busy_until: Mutex::new(Instant::now()) }
     }
 
@@ -28,7 +28,7 @@ impl RateLimiter {
     }
 
     /// Waits until this many bytes may be sent.
-    pub(super) async fn take(&self, bytes: usize) {
+    pub(crate) async fn take(&self, bytes: usize) {
         if self.is_limited() {
             sleep_until(self.reserve(bytes, Instant::now())).await;
         }
