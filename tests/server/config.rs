@@ -107,3 +107,22 @@ fn a_node_starts_with_the_options_of_its_allocator_in_its_environment() {
         assert!(variables.contains(&option.as_bytes()), "{option}");
     }
 }
+
+#[test]
+fn a_node_with_too_little_address_space_does_not_start_and_names_enough() {
+    let mut nodes = Nodes::start(1);
+    nodes.kill(0);
+    let limited = |kib: &str| format!("ulimit -v {kib} && exec \"$@\"");
+    let mut command = Command::new("sh");
+    command.args(["-c", &limited("8000000"), "sh", "timeout", "30", env!("CARGO_BIN_EXE_zraft"), "serve", "--config"]);
+    let refused = command.arg(nodes.folder().join("node-0.toml")).output().unwrap();
+    let complaint = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && complaint.contains("limited to 8000000 KiB"), "{complaint}");
+
+    let enough = complaint.split("to at least ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap();
+    nodes.start_node_under(&["sh", "-c", &limited(enough), "sh"], 0, "");
+    nodes.create("kv", "kv", &[]);
+    let peer = nodes.peers("kv")[0].to_string();
+    nodes.run_ok(&["kv", "put", &peer, "a", "1"]);
+    assert_eq!(nodes.run_ok(&["kv", "get", &peer, "a"]), "1");
+}
