@@ -19,7 +19,7 @@ const READ_BYTES: u64 = 256 << 10;
 
 /// Where a backup is written to.
 pub(in crate::cli) enum Target {
-    File(BackupFile),
+    File(Box<BackupFile>),
     StandardOutput,
 }
 
@@ -37,7 +37,7 @@ impl Target {
             let path = path.display();
             return Err(Failure::usage(format!("{path} is no file; `-` writes the backup to standard output")));
         }
-        Ok(Self::File(BackupFile::create(&path)?))
+        Ok(Self::File(Box::new(BackupFile::create(&path)?)))
     }
 
     fn write(&mut self, chunk: &[u8]) -> Result<(), String> {
