@@ -99,7 +99,7 @@ fn main() -> ExitCode {
     if let Some(other) = &arguments.beside {
         let other_folder = Folder::new();
         let builds = [(&other_folder, other), (&folder, &binary)].map(|(folder, binary)| Zraft::start(folder, binary));
-        own::builds::measure(builds.each_ref());
+        own::builds::measure(builds.each_ref(), &arguments.only);
         return ExitCode::SUCCESS;
     }
     if !arguments.own.is_empty() {

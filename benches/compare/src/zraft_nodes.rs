@@ -52,7 +52,8 @@ impl Zraft {
         let (certs, binary) = (folder.make("certs"), binary.to_owned());
         run(&binary, &certs, &["cert", "ca"]).unwrap_or_else(|error| panic!("{error}"));
         run(&binary, &certs, &["cert", "client", "admin", "--admin"]).unwrap_or_else(|error| panic!("{error}"));
-        run(&binary, &certs, &["cert", "token-key"]).unwrap_or_else(|error| panic!("{error}"));
+        // Builds without HTTP have no tokens, and can be compared all the same.
+        let _ = run(&binary, &certs, &["cert", "token-key"]);
         let addresses: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         let start = |address: &String| {
             run(&binary, &certs, &["cert", "node", address]).unwrap_or_else(|error| panic!("{error}"));
@@ -76,7 +77,7 @@ impl Zraft {
         Self { nodes, credentials, addresses, binary, certs }
     }
 
-    /// Creates a cluster that runs a bundled backend or service.
+    /// Creates a cluster that runs a backend or service: a bundled one, or a file.
     pub fn create(&self, name: &str, backend: &str) {
         let peers = self.peers(name).into_iter().map(|peer| peer.to_string());
         let arguments: Vec<_> = ["create", "--backend", backend].map(str::to_owned).into_iter().chain(peers).collect();
