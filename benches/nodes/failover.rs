@@ -17,7 +17,7 @@ use crate::harness::{Nodes, runtime, until};
 use crate::judge::{judge, median};
 
 const NODES: usize = 3;
-const ROUNDS: usize = 20;
+const ROUNDS: usize = 50;
 /// Writes that are started per second, whether or not earlier ones have finished.
 const RATE: u32 = 100;
 /// Writes between two rounds.
