@@ -79,31 +79,10 @@ impl Puts {
         self.kv.put(format!("key {number:08}"), self.value.to_vec()).await.expect("a write comes through in time");
     }
 
-    /// Starts writes at a steady rate until `until` completes, whether or not earlier ones have finished. Each is timed
-    /// from the moment at which it was due.
+    /// Puts at a [steady rate](at_rate).
     pub async fn at_rate(&self, per_second: u32, until: impl Future<Output = ()>) -> Latencies {
-        let step = Duration::from_secs(1) / per_second;
-        let (local, latencies) = (LocalSet::new(), Rc::new(RefCell::new(Latencies::default())));
-        let (puts, recorded) = (self.clone(), Rc::clone(&latencies));
-        let writing = async move {
-            let mut due = Instant::now();
-            loop {
-                due += step;
-                tokio::time::sleep_until(due.into()).await;
-                let (puts, recorded) = (puts.clone(), Rc::clone(&recorded));
-                tokio::task::spawn_local(async move {
-                    puts.put().await;
-                    recorded.borrow_mut().0.push(due.elapsed());
-                });
-            }
-        };
-        local
-            .run_until(async {
-                tokio::select! { () = until => {}, () = writing => {} }
-            })
-            .await;
-        local.await;
-        latencies.take()
+        let puts = self.clone();
+        at_rate(per_second, async move || puts.put().await, until).await
     }
 
     /// Writes as fast as possible until `until` completes.
@@ -131,4 +110,35 @@ impl Puts {
             .await;
         latencies.take()
     }
+}
+
+/// Starts writes at a steady rate until `until` completes, whether or not earlier ones have finished. Each is timed
+/// from the moment at which it was due.
+pub async fn at_rate(
+    per_second: u32,
+    write: impl AsyncFn() + Clone + 'static,
+    until: impl Future<Output = ()>,
+) -> Latencies {
+    let step = Duration::from_secs(1) / per_second;
+    let (local, latencies) = (LocalSet::new(), Rc::new(RefCell::new(Latencies::default())));
+    let recorded = Rc::clone(&latencies);
+    let writing = async move {
+        let mut due = Instant::now();
+        loop {
+            due += step;
+            tokio::time::sleep_until(due.into()).await;
+            let (write, recorded) = (write.clone(), Rc::clone(&recorded));
+            tokio::task::spawn_local(async move {
+                write().await;
+                recorded.borrow_mut().0.push(due.elapsed());
+            });
+        }
+    };
+    local
+        .run_until(async {
+            tokio::select! { () = until => {}, () = writing => {} }
+        })
+        .await;
+    local.await;
+    latencies.take()
 }

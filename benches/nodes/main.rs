@@ -6,6 +6,7 @@
 //! cargo bench --bench nodes -- transfer      # a snapshot of a full kv sent to a node, beside plain TCP; five minutes
 //! cargo bench --bench nodes -- transfer 100  # of 100 MB
 //! cargo bench --bench nodes -- neighbours    # writes beside clusters with hostile components; three minutes
+//! cargo bench --bench nodes -- queries       # writes beside long queries of the same cluster; a minute
 //! cargo bench --bench nodes -- hostile       # writes beside hostile clients; five minutes
 //! cargo bench --bench nodes -- hostile unread  # one kind: garbage, forged, reconnects, unfinished or unread
 //! cargo bench --bench nodes -- native        # writes with kv as a component and natively; two minutes
@@ -18,6 +19,8 @@
 //! cargo bench --bench nodes -- backup 100    # of 100 MB
 //! cargo bench --bench nodes -- full          # requests to a full kv, and its restart; two minutes
 //! cargo bench --bench nodes -- scrape        # /metrics of a node with 1,000 clusters; three minutes
+//! cargo bench --bench nodes -- service       # a service with 20 GB of state: memory and restarts; five minutes
+//! cargo bench --bench nodes -- service 2     # with 2 GB
 //! ```
 //!
 //! The data is in a new folder under `target/`, or under `ZRAFT_BENCH_DIR`, which must be on a real disk. A full kv
@@ -39,10 +42,12 @@ mod in_place;
 mod judge;
 mod large;
 mod load;
+mod long_queries;
 #[path = "../common/native.rs"]
 mod native;
 mod neighbours;
 mod scrape;
+mod service_state;
 mod start;
 mod state;
 mod transfer;
@@ -58,7 +63,7 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape";
+const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape | service [GB]";
 
 fn main() -> ExitCode {
     // Cargo adds `--bench`.
@@ -70,6 +75,7 @@ fn main() -> ExitCode {
         ["transfer"] => transfer::measure(folder().path(), large::FULL_MEGABYTES),
         ["transfer", megabytes] => transfer::measure(folder().path(), megabytes.parse().expect(USAGE)),
         ["neighbours"] => neighbours::measure(folder().path()),
+        ["queries"] => long_queries::measure(folder().path()),
         ["hostile"] => hostile::measure(folder().path(), ""),
         ["hostile", kind] => hostile::measure(folder().path(), kind),
         ["idle"] => idle::measure(folder().path()),
@@ -81,6 +87,8 @@ fn main() -> ExitCode {
         ["backup", megabytes] => backup::measure(folder().path(), megabytes.parse().expect(USAGE)),
         ["full"] => full::measure(folder().path()),
         ["scrape"] => scrape::measure(folder().path()),
+        ["service"] => service_state::measure(folder().path(), service_state::GIGABYTES),
+        ["service", gigabytes] => service_state::measure(folder().path(), gigabytes.parse().expect(USAGE)),
         ["native"] => in_place::measure(folder().path()),
         [in_place::NODE, kind, .., config] => in_place::serve(kind, Path::new(config)),
         // A plain `cargo bench` runs this too, and should not take half an hour for it.

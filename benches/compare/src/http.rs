@@ -2,7 +2,7 @@
 //!
 //! Both get the same requests by the same client: HTTP/1.1, a connection for each client that is kept open, sent to the
 //! leader's node. A call of `set-capacity` reads a row and writes it, where etcd puts a key; a query of `free` reads a
-//! row, where etcd reads a key.
+//! row, where etcd reads a key. The kv backend on the same nodes gets puts and gets, as bytes.
 
 use std::path::Path;
 
@@ -14,6 +14,8 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use zraft::client::{KvCommand, KvQuery};
+use zraft::codec;
 use zraft::load::{self, LoadClient, Measurement, Plan, key_name};
 
 use crate::Arguments;
@@ -24,6 +26,7 @@ use crate::services::{self, SEATS};
 use crate::zraft_nodes::Zraft;
 
 const NODES: usize = 3;
+const KV: &str = "kv";
 /// Clients, each with a connection of its own.
 const CLIENTS: usize = 64;
 const TARGET: Target = Target { to: etcd::NAME, least: 5.0, at_lower_p99: true };
@@ -35,28 +38,31 @@ pub fn compare(arguments: &Arguments, folder: &Folder, binary: &Path) -> String 
         format!("http_addr = \"{address}\"\nhttp_token_keys = \"{}/token.pem\"", certs.display())
     };
     let zraft = Zraft::start_nodes(folder, binary, NODES, settings);
-    services::create(&zraft);
-    let seats = Seats { authorization: format!("Bearer {}", zraft.token("bench")), zraft };
+    services::create(&zraft, SEATS);
+    zraft.create(KV, "kv");
+    let authorization = format!("Bearer {}", zraft.token("bench"));
+    let [seats, kv] = [SEATS, KV].map(|name| Cluster { zraft: &zraft, name, authorization: &authorization });
     let etcd = arguments.etcd(folder).map(Gateway);
-    let mut systems: Vec<&dyn System> = vec![&seats];
+    let mut systems: Vec<&dyn System> = vec![&seats, &kv];
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
     let scenario = |kind| Scenario { kind, clients: CLIENTS, targets: vec![TARGET] };
     arguments.comparison(systems, &[CLIENTS]).run(&[Kind::Writes, Kind::Reads].map(scenario))
 }
 
-/// The service [`SEATS`].
-struct Seats {
-    zraft: Zraft,
-    authorization: String,
+/// The cluster [`SEATS`] or [`KV`].
+struct Cluster<'a> {
+    zraft: &'a Zraft,
+    name: &'static str,
+    authorization: &'a str,
 }
 
-impl System for Seats {
+impl System for Cluster<'_> {
     fn name(&self) -> &'static str {
-        "zraft"
+        self.name
     }
 
     fn about(&self) -> String {
-        "calls and queries of seats, with a bearer token".to_owned()
+        "zraft, with a bearer token".to_owned()
     }
 
     fn nodes(&self) -> &[Process] {
@@ -64,17 +70,24 @@ impl System for Seats {
     }
 
     fn measure(&self, plan: &Plan, _connections: usize) -> Measurement {
-        let leader = until_some("an election of zraft", || runtime().block_on(self.zraft.leader(SEATS)));
-        let server = Server {
+        let leader = until_some("an election of zraft", || runtime().block_on(self.zraft.leader(self.name)));
+        let mut server = Server {
             address: leader,
-            authorization: Some(self.authorization.clone()),
+            authorization: Some(self.authorization.to_owned()),
             write: |key, value| {
                 // Some number of seats that changes, above what is held.
                 let seats = u32::from_le_bytes([value[0], value[1], value[2], 1]);
-                (format!("/v1/{SEATS}/call/set-capacity"), format!("[\"{}\",{seats}]", key_name(key)))
+                (format!("/v1/{SEATS}/call/set-capacity"), format!("[\"{}\",{seats}]", key_name(key)).into())
             },
-            read: |key| (format!("/v1/{SEATS}/query/free"), format!("[\"{}\"]", key_name(key))),
+            read: |key| (format!("/v1/{SEATS}/query/free"), format!("[\"{}\"]", key_name(key)).into()),
         };
+        if self.name == KV {
+            server.write = |key, value| {
+                let put = KvCommand::Put { key: key_name(key).into(), value: value[..4].to_vec() };
+                (format!("/v1/{KV}/write"), codec::encode(&put))
+            };
+            server.read = |key| (format!("/v1/{KV}/query"), codec::encode(&KvQuery::Get { key: key_name(key).into() }));
+        }
         load::run(&server, plan, |_, _| {}).expect("zraft can be driven over HTTP")
     }
 }
@@ -102,10 +115,13 @@ impl System for Gateway {
             authorization: None,
             write: |key, value| {
                 let (key, value) = (BASE64.encode(key_name(key).as_bytes()), BASE64.encode(&value[..4]));
-                ("/v3/kv/put".to_owned(), format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}"))
+                ("/v3/kv/put".to_owned(), format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}").into())
             },
             read: |key| {
-                ("/v3/kv/range".to_owned(), format!("{{\"key\":\"{}\"}}", BASE64.encode(key_name(key).as_bytes())))
+                (
+                    "/v3/kv/range".to_owned(),
+                    format!("{{\"key\":\"{}\"}}", BASE64.encode(key_name(key).as_bytes())).into(),
+                )
             },
         };
         load::run(&server, plan, |_, _| {}).expect("etcd can be driven over HTTP")
@@ -113,7 +129,7 @@ impl System for Gateway {
 }
 
 /// The path and the body of a request.
-type Message = (String, String);
+type Message = (String, Vec<u8>);
 
 /// An HTTP server, and the requests that it gets.
 #[derive(Clone)]

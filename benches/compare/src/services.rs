@@ -1,7 +1,7 @@
 //! Functions of a service, compared with the kv backend and with etcd; and queries on all processors and on one.
 //!
-//! The service is the bundled `seats`. Its commands are `hold` and `confirm` in turns. Each reads a row or two, writes
-//! two, and sets or cancels a timer.
+//! Each command of the service `ledger` reads a row and writes two. Those of the bundled `seats`, `hold` and `confirm` in
+//! turns, also set or cancel a timer.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,8 +16,13 @@ use crate::processes::{Folder, Process, runtime, until_some};
 use crate::zraft_nodes::{Zraft, connect, patient};
 use crate::{Arguments, CONNECTIONS, KEYS, etcd};
 
-/// The bundled service, and its cluster.
+/// The clusters of the services.
 pub const SEATS: &str = "seats";
+const LEDGER: &str = "ledger";
+const LEDGER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/ledger.wasm");
+
+/// The rows that a query of the ledger reads: so many that the load generator leaves the processors to the queries.
+const QUERIED_ROWS: u32 = 200;
 
 const CLIENTS: [usize; 3] = [1, 64, 256];
 /// Clients where queries use all processors.
@@ -39,9 +44,11 @@ pub fn compare(arguments: &Arguments, folder: &Folder, binary: &Path) -> String 
 
 fn commands(arguments: &Arguments, folder: &Folder, binary: &Path) -> String {
     let zraft = Zraft::start(folder, binary);
-    let (seats, kv) = (Seats::create(&zraft, "service", "three nodes with default settings"), Kv(&zraft));
+    let about = "three nodes with default settings";
+    let [ledger, seats] = [LEDGER, SEATS].map(|cluster| Hosted::create(&zraft, cluster, cluster, about));
+    let kv = Kv(&zraft);
     let etcd = arguments.etcd(folder);
-    let mut systems: Vec<&dyn System> = vec![&seats, &kv];
+    let mut systems: Vec<&dyn System> = vec![&ledger, &seats, &kv];
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
     let scenario = |clients| {
         let target = (clients == TARGET.0).then(|| Target::new(etcd::NAME, TARGET.1));
@@ -59,32 +66,34 @@ fn queries(arguments: &Arguments, binary: &Path) -> String {
     };
     let (all, one) = (start(&folders[0], processors), start(&folders[1], 1));
     let about = format!("one node with {processors} threads for queries");
-    let all = Seats::create(&all, "all processors", &about);
-    let one = Seats::create(&one, "one processor", "one node with one thread for queries");
+    let all = Hosted::create(&all, LEDGER, "all processors", &about);
+    let one = Hosted::create(&one, LEDGER, "one processor", "one node with one thread for queries");
     let scenario = Scenario { kind: Kind::Reads, clients: ASKING, targets: Vec::new() };
     arguments.comparison(vec![&all, &one], &CONNECTIONS).run(&[scenario])
 }
 
-/// The service on some nodes.
-struct Seats<'a> {
+/// A service on some nodes.
+struct Hosted<'a> {
     zraft: &'a Zraft,
+    cluster: &'static str,
     name: &'static str,
     about: String,
 }
 
-impl<'a> Seats<'a> {
-    fn create(zraft: &'a Zraft, name: &'static str, about: &str) -> Self {
-        create(zraft);
-        Self { zraft, name, about: format!("seats, {about}") }
+impl<'a> Hosted<'a> {
+    fn create(zraft: &'a Zraft, cluster: &'static str, name: &'static str, about: &str) -> Self {
+        create(zraft, cluster);
+        Self { zraft, cluster, name, about: format!("{cluster}, {about}") }
     }
 }
 
-/// Creates the cluster [`SEATS`], with events that have seats enough.
-pub fn create(zraft: &Zraft) {
-    zraft.create(SEATS, SEATS);
+/// Creates the cluster [`SEATS`], with events that have seats enough, or [`LEDGER`], with accounts.
+pub fn create(zraft: &Zraft, cluster: &str) {
+    let (component, function) = if cluster == LEDGER { (LEDGER_FILE, "book") } else { (SEATS, "set-capacity") };
+    zraft.create(cluster, component);
     let prepare = || {
         runtime().block_on(async {
-            let service = services(zraft, 1, 1).await?.remove(0);
+            let service = services(zraft, cluster, 1, 1).await?.remove(0);
             let mut preparing = JoinSet::new();
             for key in 0..KEYS {
                 if preparing.len() == PREPARING {
@@ -93,27 +102,27 @@ pub fn create(zraft: &Zraft) {
                 let service = service.clone();
                 preparing.spawn(async move {
                     let arguments = json!([key_name(key), CAPACITY]);
-                    service.call("set-capacity", &arguments, None).await.map_err(|error| error.to_string())
+                    service.call(function, &arguments, None).await.map_err(|error| error.to_string())
                 });
             }
             preparing.join_all().await.into_iter().collect::<Result<Vec<_>, String>>()
         })
     };
-    until_some("preparing the events", || prepare().inspect_err(|error| eprintln!("{error}")).ok());
+    until_some("preparing the service", || prepare().inspect_err(|error| eprintln!("{error}")).ok());
 }
 
 /// Clients of the service that share connections.
-async fn services(zraft: &Zraft, connections: usize, count: usize) -> Result<Vec<Service>, String> {
+async fn services(zraft: &Zraft, cluster: &str, connections: usize, count: usize) -> Result<Vec<Service>, String> {
     let clients = connect(&zraft.credentials, connections)?;
     let session = |number: usize| {
-        LightSession::with_options(clients[number % clients.len()].clone(), zraft.peers(SEATS), patient())
+        LightSession::with_options(clients[number % clients.len()].clone(), zraft.peers(cluster), patient())
     };
     let first = Service::new(session(0)).await.map_err(|error| error.to_string())?;
     let interface = first.interface();
     Ok((0..count).map(|number| Service::with_interface(session(number), Arc::clone(&interface))).collect())
 }
 
-impl System for Seats<'_> {
+impl System for Hosted<'_> {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -127,44 +136,49 @@ impl System for Seats<'_> {
     }
 
     fn measure(&self, plan: &Plan, connections: usize) -> Measurement {
-        load::run(&Asked { zraft: self.zraft, connections }, plan, |_, _| {}).expect("the service can be driven")
+        load::run(&Asked { hosted: self, connections }, plan, |_, _| {}).expect("the service can be driven")
     }
 }
 
 struct Asked<'a> {
-    zraft: &'a Zraft,
+    hosted: &'a Hosted<'a>,
     connections: usize,
 }
 
 impl load::Service for Asked<'_> {
-    type Client = SeatsClient;
+    type Client = ServiceClient;
 
-    async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<SeatsClient>, String> {
-        let services = services(self.zraft, self.connections, count).await?;
-        Ok(services.into_iter().map(|service| SeatsClient { service, held: None }).collect())
+    async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<ServiceClient>, String> {
+        let Hosted { zraft, cluster, .. } = self.hosted;
+        let services = services(zraft, cluster, self.connections, count).await?;
+        Ok(services.into_iter().map(|service| ServiceClient { service, cluster, held: None }).collect())
     }
 }
 
-struct SeatsClient {
+struct ServiceClient {
     service: Service,
+    cluster: &'static str,
     /// The ticket to confirm next.
     held: Option<Value>,
 }
 
-impl LoadClient for SeatsClient {
+impl LoadClient for ServiceClient {
     async fn write(&mut self, key: u64, _value: &[u8]) -> Result<(), String> {
         let (function, arguments) = match self.held.take() {
+            _ if self.cluster == LEDGER => ("book", json!([key_name(key), 1])),
             Some(ticket) => ("confirm", json!([ticket["id"]])),
             None => ("hold", json!([key_name(key), 1])),
         };
         let called = self.service.call(function, &arguments, None).await.map_err(|error| error.to_string())?;
-        // `confirm` returns nothing.
-        self.held = Some(called.result).filter(|result| !result.is_null());
+        // Only `hold` returns a record.
+        self.held = Some(called.result).filter(Value::is_object);
         Ok(())
     }
 
     async fn read(&mut self, key: u64) -> Result<(), String> {
-        self.service.query("free", &json!([key_name(key)])).await.map(drop).map_err(|error| error.to_string())
+        let (function, arguments) =
+            if self.cluster == LEDGER { ("turnover", json!([QUERIED_ROWS])) } else { ("free", json!([key_name(key)])) };
+        self.service.query(function, &arguments).await.map(drop).map_err(|error| error.to_string())
     }
 }
 

@@ -1,0 +1,59 @@
+//! A service for benchmarks. Its interface is `wit/ledger.wit`.
+
+use serde::{Deserialize, Serialize};
+use zraft_service::{Table, context, store};
+
+zraft_service::service!(Ledger);
+use exports::test::ledger::api::Guest;
+
+const BALANCES: Table<String, i64> = Table::new("balances");
+const BOOKINGS: Table<u64, Booking> = Table::new("bookings");
+
+#[derive(Serialize, Deserialize)]
+struct Booking {
+    account: String,
+    amount: i64,
+}
+
+/// The service.
+pub struct Ledger;
+
+impl Guest for Ledger {
+    fn book(account: String, amount: i64) -> Result<i64, String> {
+        let balance = BALANCES.get(&account).unwrap_or(0).checked_add(amount).ok_or("the balance is too large")?;
+        BALANCES.put(&account, &balance);
+        BOOKINGS.put(context::index(), &Booking { account, amount });
+        Ok(balance)
+    }
+
+    fn balance(account: String) -> i64 {
+        BALANCES.get(account).unwrap_or(0)
+    }
+
+    fn turnover(count: u32) -> i64 {
+        BOOKINGS.iter().take(count as usize).fold(0, |sum, (_, booking)| sum.saturating_add(booking.amount))
+    }
+
+    fn archive(first: u64, count: u32, size: u32) {
+        for number in (first..).take(count as usize) {
+            store::put(&document_key(number), &document(number, size));
+        }
+    }
+
+    fn is_archived(number: u64, size: u32) -> bool {
+        store::get(&document_key(number)) == Some(document(number, size))
+    }
+}
+
+fn document_key(number: u64) -> Vec<u8> {
+    [&b"documents\0"[..], &number.to_be_bytes()].concat()
+}
+
+/// Bytes that differ for each number, and that no disk compresses.
+fn document(number: u64, size: u32) -> Vec<u8> {
+    let mut bytes = vec![0; size as usize];
+    for (at, word) in (number << 20..).zip(bytes.chunks_exact_mut(8)) {
+        word.copy_from_slice(&at.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
+    }
+    bytes
+}
