@@ -1,6 +1,7 @@
 //! `componentize MODULE COMPONENT [WIT [FEATURE…]]`: converts a core module to a component. The module must be built for
 //! wasm32-unknown-unknown and contain a description of its contract, like modules built with `zraft-backend` and
 //! `zraft-service`. With the folder of a service's interface, the component has the comments of its author as well.
+//! What is a component already only gets those.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -12,6 +13,9 @@ use wit_parser::Resolve;
 
 /// The section in which zraft looks for comments.
 const DOCS_SECTION: &str = "zraft-docs";
+
+/// How a core module begins.
+const CORE_MODULE: &[u8] = b"\0asm\x01\0\0\0";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -29,9 +33,12 @@ fn main() -> ExitCode {
 }
 
 fn componentize(module: &str, component: &str, wit: &[String]) -> Result<(), Box<dyn Error>> {
-    let encoded = ComponentEncoder::default().validate(true).module(&fs::read(module)?)?.encode();
-    // The alternate form prints the whole chain of causes.
-    let mut encoded = encoded.map_err(|error| format!("{error:#}"))?;
+    let mut encoded = fs::read(module)?;
+    if encoded.starts_with(CORE_MODULE) {
+        let converted = ComponentEncoder::default().validate(true).module(&encoded)?.encode();
+        // The alternate form prints the whole chain of causes.
+        encoded = converted.map_err(|error| format!("{error:#}"))?;
+    }
     if let [folder, features @ ..] = wit {
         let docs = docs(folder, features).map_err(|error| format!("{folder}: {error}"))?;
         append_section(&mut encoded, DOCS_SECTION, &docs);
