@@ -36,6 +36,21 @@ pub(super) struct QueryMachine {
     is_lent: bool,
 }
 
+/// The query machine is on another thread.
+pub(super) struct Loan {
+    /// The last entry that its queries, and those that wait, must see.
+    pub(super) at: Index,
+    /// A replica limits its outstanding queries, and so their number.
+    pub(super) waiting: Vec<Query>,
+}
+
+impl Loan {
+    pub(super) fn wait(&mut self, at: Index, queries: Vec<Query>) {
+        self.at = self.at.max(at);
+        self.waiting.extend(queries);
+    }
+}
+
 /// What comes back from the thread to which the machine was lent.
 pub(in crate::node) struct Returned {
     pub(super) machine: QueryMachine,
@@ -95,7 +110,8 @@ impl QueryMachine {
     /// Takes out the machine with its pending entries, to answer queries or only to catch up.
     pub(super) fn lend(&mut self, has_queries: bool) -> Self {
         let idle_entries = if has_queries { 0 } else { self.idle_entries };
-        std::mem::replace(self, Self { is_lent: true, idle_entries, ..Self::default() })
+        let (is_lent, is_failing) = (self.is_made(), self.is_failing);
+        std::mem::replace(self, Self { is_lent, idle_entries, is_failing, ..Self::default() })
     }
 
     /// Takes back the machine, unless it was given up meanwhile.

@@ -16,7 +16,7 @@ use crate::node::workers::job::{MachineEvent, MachineJob};
 use crate::node::workers::machine::{MachineHost, has_view};
 use crate::node::workers::query_machine::cannot_be_made;
 use crate::node::workers::rebuild::RebuildError;
-use crate::replica::{Job, Query, QueryAnswer};
+use crate::replica::{Job, Query, QueryAnswer, Replica};
 use crate::types::{HashChain, Index};
 
 /// The memory with which an instance is large, in bytes. To restore it takes a tenth of a second.
@@ -149,7 +149,8 @@ impl MachineHost {
         let job = match (job, &mut self.query_machine) {
             (MachineJob::Built(Built::Main(result)), _) => return self.rebuilt(result),
             (MachineJob::Replica(Job::Query(at, queries)), Some(query_machine)) if rebuilding.has_state_at(at) => {
-                let answers = query_machine.answer(&queries, rebuilding.at, &mut self.source);
+                let batch = &queries[..queries.len().min(Replica::MAX_QUERIES_PER_JOB)];
+                let answers = query_machine.answer(batch, rebuilding.at, &mut self.source);
                 let rest = queries[answers.len()..].to_vec();
                 if !rest.is_empty() {
                     rebuilding.jobs.push_back(MachineJob::Replica(Job::Query(at, rest)));

@@ -8,27 +8,12 @@
 use crate::machine::{RunError, Runner};
 use crate::node::workers::job::{MachineEvent, MachineJob};
 use crate::node::workers::machine::MachineHost;
-use crate::node::workers::query_machine::{QueryMachine, Returned, cannot_be_made};
+use crate::node::workers::query_machine::{Loan, QueryMachine, Returned, cannot_be_made};
 use crate::node::workers::rebuild::RebuildError;
 use crate::node::workers::view_task::{BatchTask, ViewTask};
 use crate::protocol::RequestError;
-use crate::replica::{Job, Query, QueryAnswer, Requester};
+use crate::replica::{Job, Query, QueryAnswer, Replica, Requester};
 use crate::types::Index;
-
-/// The query machine is on another thread.
-pub(super) struct Loan {
-    /// The last entry that its queries, and those that wait, must see.
-    at: Index,
-    /// A replica limits its outstanding queries, and so their number.
-    waiting: Vec<Query>,
-}
-
-impl Loan {
-    pub(super) fn wait(&mut self, at: Index, queries: Vec<Query>) {
-        self.at = self.at.max(at);
-        self.waiting.extend(queries);
-    }
-}
 
 impl MachineHost {
     /// Has the query machine answer from the state of the main machine, which is alive and has applied entry `at`.
@@ -41,6 +26,8 @@ impl MachineHost {
             loan.wait(at, queries);
             return Ok(Vec::new());
         }
+        // Many may have waited, and the answers to a batch are all in memory at once.
+        let later = queries.split_off(queries.len().min(Replica::MAX_QUERIES_PER_JOB));
         let is_of_session = |query: &mut Query| matches!(query.requester, Requester::Session { .. });
         let mut in_order: Vec<_> = queries.extract_if(.., is_of_session).collect();
         let mut answers = Vec::new();
@@ -52,8 +39,8 @@ impl MachineHost {
             in_order.drain(..answered.len());
             answers.extend(answered);
         }
-        if self.has_machine_for(&mut queries, &mut answers)? {
-            self.lend(at, queries);
+        if self.has_machine_for(&mut queries, &mut answers)? || !later.is_empty() {
+            self.lend(queries, Loan { at, waiting: later });
         }
         Ok(if answers.is_empty() { Vec::new() } else { vec![MachineEvent::Answered(answers)] })
     }
@@ -89,12 +76,12 @@ impl MachineHost {
         Ok(false)
     }
 
-    fn lend(&mut self, at: Index, queries: Vec<Query>) {
+    fn lend(&mut self, queries: Vec<Query>, loan: Loan) {
         let (Some(runner), Some(machine)) = (&self.runner, &mut self.query_machine) else { return };
         let (machine, source, state) =
             (machine.lend(!queries.is_empty()), self.source.clone(), self.state_mark.clone());
         self.view_tasks.push(ViewTask::Batch(Box::new(BatchTask { machine, queries, at: runner.at(), source, state })));
-        self.loan = Some(Loan { at, waiting: Vec::new() });
+        self.loan = Some(loan);
     }
 
     /// The query machine is back, or has died: goes on with the queries that have waited.
@@ -107,7 +94,7 @@ impl MachineHost {
         }
         // Commands are not to wait for what it has missed either.
         if self.query_machine.as_ref().is_some_and(QueryMachine::is_far_behind) {
-            self.lend(Index::ZERO, Vec::new());
+            self.lend(Vec::new(), Loan { at: Index::ZERO, waiting: Vec::new() });
         }
         Vec::new()
     }

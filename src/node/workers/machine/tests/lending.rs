@@ -3,7 +3,7 @@
 use super::large_state::{answered_at, query_at};
 use super::*;
 use crate::protocol::TriggerId;
-use crate::replica::SessionStreamId;
+use crate::replica::{Replica, SessionStreamId};
 
 /// A host at entry 3, and its query that has not ended yet.
 fn with_long_query(peer: &TestPeer) -> (MachineHost, ViewTask) {
@@ -70,4 +70,14 @@ fn sessions_get_their_answers_before_the_next_command_runs() {
     let events = host.run(MachineJob::Replica(Job::Query(Index(3), ["x", "panic", "y"].map(query).into())));
     let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
     assert_eq!(answers.iter().map(|answer| answer.result.is_ok()).collect::<Vec<_>>(), [true, false, true]);
+}
+
+#[test]
+fn queries_that_have_waited_are_answered_in_limited_batches() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let (mut host, long) = with_long_query(&peer);
+    let most = Replica::MAX_QUERIES_PER_JOB;
+    (0..2 * most + 3).for_each(|_| drop(host.run(query_at(3))));
+    let size = |event| if let MachineEvent::Answered(answers) = event { answers.len() } else { panic!("{event:?}") };
+    assert_eq!(host.finish(long).into_iter().map(size).collect::<Vec<_>>(), [1, most, most, 3]);
 }
