@@ -128,6 +128,15 @@ impl Disk {
         File::create(&probe).and_then(|file| file.sync_all()).and_then(|()| fs::remove_file(&probe)).is_ok()
     }
 
+    /// Whether all files can be read. With some kernels, blocks whose write has failed cannot until a remount. Reads past
+    /// the page cache, which must stay as the failure has left it.
+    pub fn is_readable(&self) -> bool {
+        let read = ["-exec", "dd", "if={}", "of=/dev/null", "iflag=direct", "bs=1M", ";"];
+        let folder = self.mounted.to_string_lossy();
+        let unreadable = shell::run("find", &[&[&*folder, "-type", "f", "!"][..], &read, &["-print"]].concat());
+        unreadable.is_ok_and(|names| names.trim().is_empty())
+    }
+
     /// Whether the disk has a loop device, so that its power can be cut and its pool can be full.
     pub fn is_device(&self) -> bool {
         self.device.is_some()

@@ -78,7 +78,7 @@ impl FaultContext<'_> {
         disk.restore_capacity()?;
         let how = if let Some(status) = ended {
             self.check_stop(node, status, logged)?;
-            if !disk.takes_writes() {
+            if !disk.takes_writes() || !disk.is_readable() {
                 disk.mount_again().await?;
             }
             world.nodes.start(node)?;
