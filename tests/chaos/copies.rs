@@ -21,10 +21,11 @@ impl FilesCopy {
         &self.0
     }
 
-    /// Replaces a folder by this copy.
+    /// Replaces a folder by this copy, durably: a power cut may follow.
     pub fn put_back(&self, to: &Path) -> Result<(), String> {
         fs::remove_dir_all(to).map_err(|error| format!("{}: {error}", to.display()))?;
-        copy_folder(&self.0, to)
+        copy_folder(&self.0, to)?;
+        shell::run("sync", &["-f".as_ref(), to.as_os_str()]).map(drop)
     }
 }
 
