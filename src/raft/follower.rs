@@ -83,7 +83,11 @@ impl Raft {
         if self.is_contradicted_in_term() {
             return;
         }
-        self.log.commit_to(commit);
+        // The index counts on what this peer has acknowledged. But files that were rolled back before its start may have
+        // other entries there. A log that ends in this term is the leader's; until then appends bring the commit index.
+        if self.first_leader_term != Some(self.term()) || self.log.last_position().term == self.term() {
+            self.log.commit_to(commit);
+        }
         self.send(leader, Message::HeartbeatReply { round });
     }
 

@@ -14,6 +14,7 @@ mod machine;
 mod peer;
 mod recovery;
 mod replica_sim;
+mod rollback;
 mod sample;
 mod script;
 mod sim;

@@ -1,0 +1,37 @@
+//! A peer whose files were rolled back, before anybody has noticed that.
+
+use zraft::raft::{ConfigValues, Entry, Envelope, MemStorage, Message, Payload, Write};
+use zraft::types::{Incarnation, Index, LogPosition, Term};
+
+use crate::peer::{Peer, configuration};
+
+/// Delivers a message of the leader of a term, whose number it has.
+fn deliver(peer: &mut Peer, term: u64, message: Message) {
+    peer.raft.step(Envelope { from: Incarnation(term), to: Incarnation(1), term: Term(term), message }, 0);
+    peer.pump();
+    while peer.persist_one() {
+        peer.pump();
+    }
+}
+
+fn append_second_entry(peer: &mut Peer, term: u64) {
+    let entries = vec![Entry { term: Term(term), index: Index(2), time_ms: 0, payload: Payload::Noop }];
+    deliver(peer, term, Message::Append { prev: LogPosition::new(Term(1), Index(1)), entries, commit: Index(1) });
+}
+
+#[test]
+fn a_heartbeat_does_not_commit_an_entry_that_the_leader_had_overwritten() {
+    let (mut disk, values) = (MemStorage::default(), ConfigValues::default());
+    disk.write(&Write::bootstrap(configuration(3), 0)).unwrap();
+    let mut peer = Peer::start(Incarnation(1), &values, disk, 1);
+    append_second_entry(&mut peer, 2);
+    // These are the older files. The leader of term 3 knows that the peer has acknowledged another second entry since.
+    peer.restart(&values, 2);
+    let heartbeat = || Message::Heartbeat { commit: Index(2), round: 1 };
+    deliver(&mut peer, 3, heartbeat());
+    assert!(peer.raft.commit() < Index(2));
+
+    append_second_entry(&mut peer, 3);
+    deliver(&mut peer, 3, heartbeat());
+    assert_eq!(peer.raft.commit(), Index(2));
+}
