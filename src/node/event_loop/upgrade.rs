@@ -66,6 +66,10 @@ impl EventLoop {
     fn component_ready(&mut self, component: Digest) {
         for (incarnation, peer) in &mut self.peers {
             peer.replica.component_ready(component);
+            // The machine may get the entry from now on, and reach it only after a snapshot has replaced the log.
+            if peer.replica.raft().upgrades().iter().any(|(_, needed)| *needed == component) {
+                peer.used_components.insert(component);
+            }
             self.touched.insert(*incarnation);
             if peer.is_missing(component) {
                 self.parts.workers.give(*incarnation, MachineJob::RetryStart);

@@ -13,8 +13,8 @@ impl HostedPeer {
     }
 
     /// The components that the peer's files may need: the one that its cluster was created with, those that its machine
-    /// has run since the node was started, and those of the upgrades in its log. Only the next start of the node can
-    /// tell from the files which of them are needed.
+    /// may have run since the node was started, and those of the upgrades in its log. Only the next start of the node
+    /// can tell from the files which of them are needed.
     pub(in crate::node) fn components(&self) -> impl Iterator<Item = Digest> + '_ {
         let upgrades = self.replica.raft().upgrades().iter().map(|(_, component)| *component);
         let used = self.used_components.iter().copied();

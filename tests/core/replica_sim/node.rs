@@ -13,7 +13,7 @@ use zraft::machine::{
     Applied, ApplyFailure, BackendAnswer, BackendFactory, BackendSource, Fault, Genesis, HostPart, Machine,
     MachineView, Rebuild, Ruling, Run, RunError, RunOutcome, Runner, SessionTerms, SnapshotHead, ViewAnswer,
 };
-use zraft::raft::{Config, Entry, LogRead, LogReadPurpose, MemStorage, SnapshotMeta, Write, WriteToken};
+use zraft::raft::{Config, Entry, LogRead, LogReadPurpose, MemStorage, Payload, SnapshotMeta, Write, WriteToken};
 use zraft::replica::{Effects, Job, Now, Query, QueryAnswer, Replica, Requester, Ticket};
 use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId};
 
@@ -219,11 +219,17 @@ impl Node {
         snapshot.map_or(self.plan.genesis.component, |meta| self.files[&meta.position].component())
     }
 
-    /// The components that the node's files need: those of its snapshots, and those to which its log upgrades.
+    /// The components that the node's files need: those of its snapshots, and those to which its log upgrades. Also those
+    /// of entries that the machine was given: a snapshot may have replaced the log since.
     pub fn components_in_use(&self) -> BTreeSet<Digest> {
         let written_by = self.files.values().map(|file| file.head.backend);
         let moved_to = self.replica.raft().upgrades().iter().map(|(_, component)| *component);
-        written_by.chain(moved_to).chain([self.plan.genesis.component]).collect()
+        let runs = self.jobs.iter().filter_map(|job| if let Job::Apply(run) = job { Some(run) } else { None });
+        let given = runs.flat_map(|run| &run.entries).filter_map(|entry| match &entry.payload {
+            Payload::Upgrade(upgrade) => Some(upgrade.to),
+            _ => None,
+        });
+        written_by.chain(moved_to).chain(given).chain([self.plan.genesis.component]).collect()
     }
 
     /// Whether the log upgrades from the component of the snapshot to another one.
