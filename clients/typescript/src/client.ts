@@ -127,7 +127,7 @@ export class Zraft {
         { ...options, timeoutMs },
       );
     const sockets = new Sockets(this.#nodes, cluster, { token, WebSocket, check });
-    return new Session(sockets, await sockets.open(timeoutMs, options.signal), options.onEvent);
+    return new Session(sockets, await sockets.open(timeoutMs, options.signal, true), options.onEvent);
   }
 
   #request(wanted: Parameters<typeof request>[1], { timeoutMs, signal }: QueryOptions): Promise<unknown> {

@@ -8,8 +8,10 @@ export interface Node {
   readonly url: string;
   /** How often it has failed in a row. */
   failures: number;
-  /** It is left alone until then. */
+  /** Nothing is repeated there until then. */
   notBefore: number;
+  /** It has asked to be left alone until then. */
+  busyUntil: number;
 }
 
 /** Chooses which node is asked: the one that has answered last, until it fails. */
@@ -22,7 +24,7 @@ export class Nodes {
     this.#nodes = urls.map((url) => {
       const { protocol, href } = new URL(url);
       if (!protocol.startsWith("http")) throw new TypeError(`'${url}' does not begin with http:// or https://`);
-      return { url: href.replace(/\/+$/, ""), failures: 0, notBefore: 0 };
+      return { url: href.replace(/\/+$/, ""), failures: 0, notBefore: 0, busyUntil: 0 };
     });
   }
 
@@ -31,22 +33,30 @@ export class Nodes {
   }
 
   /**
-   * Waits until a node may be asked, and returns it. Returns none if that would last longer than `maxWaitMs`.
+   * The node for a first attempt, which waits only if all nodes have asked for that: the pauses after the failures of others may
+   * be longer than the time of this one. Returns none if the wait would be longer than `maxWaitMs`.
+   */
+  first(maxWaitMs: number, signal?: AbortSignal): Promise<Node | undefined> {
+    const now = performance.now();
+    const waitMs = (node: Node) => Math.max(0, node.busyUntil - now);
+    const best = this.#inOrder(now).sort((a, b) => waitMs(a) - waitMs(b))[0];
+    return after(best, waitMs, maxWaitMs, signal);
+  }
+
+  /**
+   * Waits until a node may be asked again, and returns it. Returns none if that would last longer than `maxWaitMs`.
    * `except` has those that lack the cluster, and never all nodes.
    */
-  async next(maxWaitMs: number, except: ReadonlySet<Node>, signal?: AbortSignal): Promise<Node | undefined> {
+  next(maxWaitMs: number, except: ReadonlySet<Node>, signal?: AbortSignal): Promise<Node | undefined> {
     const now = performance.now();
-    const inTurn = [...this.#nodes.slice(this.#current), ...this.#nodes.slice(0, this.#current)];
-    const waitMs = (node: Node) => Math.max(0, node.notBefore - now);
-    const best = inTurn.filter((node) => !except.has(node)).sort((a, b) => waitMs(a) - waitMs(b))[0];
-    if (best === undefined || waitMs(best) > maxWaitMs) return undefined;
-    if (waitMs(best) > 0) await sleep(waitMs(best), signal);
-    return best;
+    const best = this.#inOrder(now).find((node) => !except.has(node));
+    return after(best, (node) => node.notBefore - now, maxWaitMs, signal);
   }
 
   worked(node: Node): void {
     node.failures = 0;
     node.notBefore = 0;
+    node.busyUntil = 0;
     this.#current = this.#nodes.indexOf(node);
   }
 
@@ -54,7 +64,27 @@ export class Nodes {
   failed(node: Node, retryAfterMs = 0): void {
     const longest = Math.min(MAX_BACKOFF_MS, FIRST_BACKOFF_MS * 2 ** node.failures);
     node.failures += 1;
+    const now = performance.now();
+    node.busyUntil = Math.max(node.busyUntil, now + retryAfterMs);
     // Random, so that many clients do not come back at once.
-    node.notBefore = performance.now() + Math.max(retryAfterMs, (longest * (1 + Math.random())) / 2);
+    node.notBefore = Math.max(node.busyUntil, now + (longest * (1 + Math.random())) / 2);
   }
+
+  /** The nodes by the end of their pauses, and in turn from the one that has answered last. */
+  #inOrder(now: number): Node[] {
+    const inTurn = [...this.#nodes.slice(this.#current), ...this.#nodes.slice(0, this.#current)];
+    return inTurn.sort((a, b) => Math.max(now, a.notBefore) - Math.max(now, b.notBefore));
+  }
+}
+
+/** Returns the node after its pause, or none at once if that is too long. */
+async function after(
+  node: Node | undefined,
+  pauseMs: (node: Node) => number,
+  maxWaitMs: number,
+  signal: AbortSignal | undefined,
+): Promise<Node | undefined> {
+  if (node === undefined || pauseMs(node) > maxWaitMs) return undefined;
+  if (pauseMs(node) > 0) await sleep(pauseMs(node), signal);
+  return node;
 }

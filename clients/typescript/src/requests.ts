@@ -80,8 +80,10 @@ export async function request(
   let applied: Applied = "no";
   let status = 0;
   let reason = "";
-  for (;;) {
-    const node = await nodes.next(end - performance.now(), lacking, signal);
+  const first = await nodes.first(timeoutMs, signal);
+  if (first === undefined) throw new ZraftError(429, `all nodes have asked for a longer pause than ${timeoutMs} ms`);
+  const next = () => nodes.next(end - performance.now(), lacking, signal);
+  for (let node: Node | undefined = first; ; node = await next()) {
     const leftMs = Math.ceil(end - performance.now());
     if (node === undefined || leftMs <= 0) {
       throw new ZraftError(status, `no node has answered within ${timeoutMs} ms${reason}`, applied);

@@ -36,11 +36,11 @@ export class Sockets {
     this.#access = access;
   }
 
-  /** Opens one at the first node that lets it. */
-  async open(timeoutMs: number, signal: AbortSignal | undefined): Promise<OpenSocket> {
+  /** Opens one at the first node that lets it. `isFirst`: no socket of this session has failed before. */
+  async open(timeoutMs: number, signal: AbortSignal | undefined, isFirst = false): Promise<OpenSocket> {
     const end = performance.now() + timeoutMs;
-    for (;;) {
-      const node = await this.#nodes.next(end - performance.now(), new Set(), signal);
+    const next = () => this.#nodes.next(end - performance.now(), new Set(), signal);
+    for (let node = await (isFirst ? this.#nodes.first(timeoutMs, signal) : next()); ; node = await next()) {
       const leftMs = end - performance.now();
       if (node === undefined || leftMs <= 0) {
         throw new ZraftError(0, `no node has let the session in within ${Math.ceil(timeoutMs)} ms`);

@@ -108,6 +108,27 @@ test("errors say what was wrong and whether anything may have been applied", asy
   await assert.rejects(zraft.query("seats", "lost", [], { timeoutMs: 100 }), failsWith({ applied: "no" }));
 });
 
+test("the failures of earlier calls do not keep a new one from being sent", async (t) => {
+  const zraft = await client(t, (request, response) =>
+    request.url?.endsWith("/free") ? response.end("7") : refuse(response, 503),
+  );
+  // Each failure doubles the pause, up to between one and two seconds.
+  const failing = Array.from({ length: 8 }, () => zraft.query("seats", "sold", [], { timeoutMs: 900 }));
+  await Promise.all(failing.map((query) => assert.rejects(query, failsWith({ status: 503 }))));
+  assert.equal(await zraft.query("seats", "free", [], { timeoutMs: 900 }), 7);
+});
+
+test("a new call waits for a node that has asked for a pause", async (t) => {
+  let requests = 0;
+  const zraft = await client(t, (_, response) => {
+    requests += 1;
+    refuse(response, 429, {}, { "retry-after": "60" });
+  });
+  await assert.rejects(zraft.call("seats", "hold"), failsWith({ status: 429 }));
+  await assert.rejects(zraft.call("seats", "hold"), /asked for a longer pause/);
+  assert.equal(requests, 1);
+});
+
 test("what a lost answer may have applied stays in doubt if the next node refuses the token", async (t) => {
   const zraft = await client(
     t,
