@@ -2,8 +2,8 @@
 //!
 //! Time in a log never goes back, so a clock that is a month ahead for a minute would stop the time of its clusters for
 //! a month. Nodes therefore tell each other the time every few seconds, and a node whose clock is far from the
-//! majority's uses the majority's time. A node without a majority to compare with believes a jump ahead only after some
-//! minutes.
+//! majority's uses the majority's time. Without a majority, a clock that is behind does less harm than one that is ahead:
+//! the node uses the earliest clock that can be right, and follows it through a jump ahead only after some minutes.
 //!
 //! All clocks are compared by their *offset*: how far a wall clock is ahead of this node's monotonic clock.
 
@@ -24,7 +24,7 @@ const SEND_INTERVAL_MS: u64 = 5_000;
 /// How long the time of another node counts after it was received.
 const FORGET_AFTER_MS: u64 = 30_000;
 
-/// How long the own clock must stay ahead to be believed when no majority confirms it.
+/// How long a clock must stay ahead to be believed when no other confirms it.
 const BELIEVE_AFTER_MS: u64 = 300_000;
 
 /// 2025: an earlier time is that of a machine whose clock is not set yet.
@@ -42,10 +42,12 @@ pub(super) struct Clock {
     own: Offset,
     /// The offset that is used.
     trusted: Offset,
+    /// The offset on which clocks have last agreed, or that of the logs at the start. A clock behind it is wrong.
+    confirmed: Option<Offset>,
     /// The own offset when it was last found to be right. Comparing all clocks in each round of events would cost too
     /// much.
-    confirmed: Option<Offset>,
-    /// Since when the own clock differs from the trusted time and is not believed, by the monotonic clock.
+    checked: Option<Offset>,
+    /// Since when a clock is ahead of the trusted time and is not believed, by the monotonic clock.
     doubted_since_ms: Option<u64>,
     others: BTreeMap<NodeAddr, Reading>,
     /// When the time was last sent to other nodes.
@@ -62,60 +64,80 @@ struct Reading {
 
 impl Clock {
     /// `logged_ms` is the newest time in the logs of clusters whose other nodes will soon tell their time. If the own
-    /// clock is far ahead of it, the node was away, or its clock is wrong: until a majority has told its time, time
+    /// clock is far ahead of it, the node was away, or its clock is wrong: until another node confirms the clock, time
     /// goes on from the log's.
     pub(super) fn new(clocks: Now, logged_ms: Option<u64>) -> Self {
         let own = offset(clocks.wall_ms, clocks.monotonic_ms);
-        let logged = logged_ms.map(|logged_ms| offset(logged_ms, clocks.monotonic_ms));
-        let trusted = logged.filter(|logged| own > *logged && differ(own, *logged)).unwrap_or(own);
+        let confirmed = logged_ms.map(|logged_ms| offset(logged_ms, clocks.monotonic_ms));
+        let trusted = confirmed.filter(|logged| differ(own, *logged)).unwrap_or(own);
         let (others, wrong) = (BTreeMap::new(), BTreeMap::new());
-        Self { own, trusted, confirmed: None, doubted_since_ms: None, others, sent_at_ms: None, wrong }
+        Self { own, trusted, confirmed, checked: None, doubted_since_ms: None, others, sent_at_ms: None, wrong }
     }
 
     /// The time to use, given what this node's clocks show.
     pub(super) fn correct(&mut self, clocks: Now) -> Now {
         let Now { wall_ms, monotonic_ms } = clocks;
         self.own = offset(wall_ms, monotonic_ms);
-        if self.confirmed.is_some_and(|confirmed| confirmed.abs_diff(self.own) < u128::from(DRIFT_MS)) {
+        if self.checked.is_some_and(|checked| checked.abs_diff(self.own) < u128::from(DRIFT_MS)) {
             self.trusted = self.own;
             return clocks;
         }
-        let trusted = match self.majority(monotonic_ms) {
-            Some(majority) if differ(majority, self.own) => Some(majority),
-            Some(_) => Some(self.own),
-            None => self.own_if_plausible(wall_ms, monotonic_ms),
-        };
-        match trusted {
+        let agreed = self.agreed(monotonic_ms);
+        self.confirmed = agreed.or(self.confirmed);
+        match agreed.or_else(|| self.earliest_plausible(monotonic_ms)) {
             Some(trusted) => (self.trusted, self.doubted_since_ms) = (trusted, None),
             None => self.doubted_since_ms = self.doubted_since_ms.or(Some(monotonic_ms)),
         }
-        self.confirmed = Some(self.own).filter(|own| *own == self.trusted);
+        self.checked = Some(self.own).filter(|own| *own == self.trusted);
         let wall_ms = u64::try_from(self.trusted + Offset::from(monotonic_ms)).unwrap_or(0);
         Now { wall_ms, monotonic_ms }
     }
 
-    /// The own offset, unless the clock has jumped ahead and no majority confirms that.
-    fn own_if_plausible(&self, wall_ms: u64, monotonic_ms: u64) -> Option<Offset> {
-        let was_not_set = self.trusted + Offset::from(monotonic_ms) < Offset::from(EARLIEST_MS);
-        let has_jumped = self.own > self.trusted && differ(self.own, self.trusted);
+    /// The offset of the majority, or else the own one if another clock agrees with it.
+    fn agreed(&self, monotonic_ms: u64) -> Option<Offset> {
+        let agreed = match self.majority(monotonic_ms) {
+            Some(majority) => Some(if differ(majority, self.own) { majority } else { self.own }),
+            None => self.recent(monotonic_ms).any(|other| !differ(other, self.own)).then_some(self.own),
+        };
+        // Machines that have lost power together may all begin at 1970.
+        agreed.filter(|agreed| is_set(*agreed, monotonic_ms))
+    }
+
+    /// The offset of the earliest clock that can be right, unless that has only just jumped ahead.
+    fn earliest_plausible(&self, monotonic_ms: u64) -> Option<Offset> {
+        let is_behind = |offset: Offset| self.confirmed.is_some_and(|confirmed| is_ahead(confirmed, offset));
+        let all = self.recent(monotonic_ms).chain([self.own]);
+        let plausible = all.filter(|offset| is_set(*offset, monotonic_ms) && !is_behind(*offset));
+        let earliest = plausible.min().unwrap_or(self.own);
+        let known = self.confirmed.map_or(self.trusted, |confirmed| confirmed.max(self.trusted));
+        if !is_set(known, monotonic_ms) {
+            return Some(earliest);
+        }
+        if !is_set(earliest, monotonic_ms) {
+            return Some(self.trusted);
+        }
         let has_lasted = self.doubted_since_ms.is_some_and(|since_ms| monotonic_ms - since_ms >= BELIEVE_AFTER_MS);
-        (!has_jumped || was_not_set && wall_ms >= EARLIEST_MS || has_lasted).then_some(self.own)
+        (!is_ahead(earliest, known) || has_lasted).then_some(earliest)
     }
 
     /// The offset of most clocks, including the own one, if there are more than two and most of them agree.
     fn majority(&self, monotonic_ms: u64) -> Option<Offset> {
-        let is_recent = |reading: &&Reading| monotonic_ms.saturating_sub(reading.at_ms) < FORGET_AFTER_MS;
-        let others = self.others.values().filter(is_recent).map(|reading| reading.offset);
-        let mut offsets: Vec<_> = others.chain([self.own]).collect();
+        let mut offsets: Vec<_> = self.recent(monotonic_ms).chain([self.own]).collect();
         offsets.sort_unstable();
         let median = offsets[offsets.len() / 2];
         let agreeing = offsets.iter().filter(|offset| !differ(**offset, median)).count();
         (offsets.len() > 2 && agreeing > offsets.len() / 2).then_some(median)
     }
 
+    /// The offsets of the other nodes that have told their time lately.
+    fn recent(&self, monotonic_ms: u64) -> impl Iterator<Item = Offset> {
+        let is_recent = move |reading: &&Reading| monotonic_ms.saturating_sub(reading.at_ms) < FORGET_AFTER_MS;
+        self.others.values().filter(is_recent).map(|reading| reading.offset)
+    }
+
     /// Another node has told its time.
     pub(super) fn received(&mut self, node: &NodeAddr, wall_ms: u64, monotonic_ms: u64) {
-        self.confirmed = None;
+        self.checked = None;
         if self.others.len() < MAX_NODES || self.others.contains_key(node) {
             self.others.insert(node.clone(), Reading { offset: offset(wall_ms, monotonic_ms), at_ms: monotonic_ms });
         }
@@ -174,6 +196,14 @@ fn differ(one: Offset, other: Offset) -> bool {
     one.abs_diff(other) > u128::from(MAX_DIFFERENCE_MS)
 }
 
+fn is_ahead(one: Offset, other: Offset) -> bool {
+    one > other && differ(one, other)
+}
+
+fn is_set(offset: Offset, monotonic_ms: u64) -> bool {
+    offset + Offset::from(monotonic_ms) >= Offset::from(EARLIEST_MS)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -227,6 +257,58 @@ mod tests {
             }
             assert_eq!(time(&mut clock, 2_000, MONTH_MS), 2_000 + others_ahead_ms, "wrong, or away for a month");
         }
+    }
+
+    /// The time since the start that a node uses at each of these minutes, with its clock and the others so far ahead.
+    fn times(clock: &mut Clock, minutes: [u64; 3], own_ahead_ms: u64, others_ahead_ms: &[i64]) -> [u64; 3] {
+        minutes.map(|minute| {
+            let now_ms = minute * MINUTE_MS;
+            for (number, ahead_ms) in (2..).zip(others_ahead_ms) {
+                clock.received(&node(number), (START_MS + now_ms).strict_add_signed(*ahead_ms), now_ms);
+            }
+            time(clock, now_ms, own_ahead_ms) / MINUTE_MS
+        })
+    }
+
+    #[test]
+    fn a_clock_that_starts_ahead_is_not_used_while_any_other_is_right() {
+        let day_ms = 86_400_000;
+        let unset_ms = -START_MS.cast_signed();
+        for others_ahead_ms in [&[0][..], &[0, 20 * day_ms], &[0, -3 * day_ms], &[0, unset_ms], &[0, 90 * day_ms]] {
+            let mut clock = Clock::new(Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
+            assert_eq!(times(&mut clock, [0, 1, 60], MONTH_MS, others_ahead_ms), [0, 1, 60], "{others_ahead_ms:?}");
+        }
+        let mut new = Clock::new(Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, None);
+        assert_eq!(times(&mut new, [0, 1, 60], MONTH_MS, &[0]), [0, 1, 60], "a node without logs");
+    }
+
+    #[test]
+    fn a_node_that_was_away_believes_one_clock_that_agrees_at_once_and_the_earliest_later() {
+        let back = |ahead_ms| Clock::new(Now { wall_ms: START_MS + ahead_ms, monotonic_ms: 0 }, Some(START_MS));
+        let hour_ms = 60 * MINUTE_MS;
+        assert_eq!(times(&mut back(hour_ms), [0, 1, 5], hour_ms, &[hour_ms.cast_signed()]), [60, 61, 65]);
+        assert_eq!(times(&mut back(MONTH_MS), [0, 1, 5], MONTH_MS, &[hour_ms.cast_signed()]), [0, 1, 65]);
+    }
+
+    #[test]
+    fn a_clock_that_was_believed_alone_is_given_up_when_another_is_heard() {
+        let mut clock = Clock::new(Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
+        assert_eq!(times(&mut clock, [0, 4, 5], MONTH_MS, &[]), [0, 4, 5 + MONTH_MS / MINUTE_MS]);
+        assert_eq!(times(&mut clock, [6, 7, 60], MONTH_MS, &[0]), [6, 7, 60]);
+    }
+
+    #[test]
+    fn one_of_two_clocks_that_falls_behind_is_not_followed() {
+        let mut clock = clock();
+        assert_eq!(times(&mut clock, [0, 1, 2], 0, &[0]), [0, 1, 2]);
+        assert_eq!(times(&mut clock, [3, 4, 60], 0, &[-MONTH_MS.cast_signed()]), [3, 4, 60]);
+    }
+
+    #[test]
+    fn a_moment_at_1970_does_not_make_the_next_time_plausible() {
+        let mut clock = clock();
+        assert_eq!(clock.correct(Now { wall_ms: 5_000, monotonic_ms: 1_000 }).wall_ms, START_MS + 1_000);
+        assert_eq!(time(&mut clock, 2_000, MONTH_MS), 2_000);
     }
 
     #[test]

@@ -92,6 +92,8 @@ pub(super) enum Event {
     Report { reply: oneshot::Sender<NodeReport> },
     /// Returns what monitoring is told.
     Metrics { reply: oneshot::Sender<NodeMetrics> },
+    /// Returns the time that new entries get, which is not the system's if that is wrong.
+    Time { reply: oneshot::Sender<u64> },
 
     // From other nodes.
     /// A message of another node's peer to one here.

@@ -9,7 +9,6 @@ use crate::node::coordinator::members::check_peers;
 use crate::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
 use crate::node::coordinator::{Coordinator, assign_incarnations, check_digest, random_cluster};
 use crate::node::event::Event;
-use crate::node::timing::wall_clock_ms;
 use crate::node::wire::ClusterSpec;
 use crate::protocol::{CreateCluster, MAX_CONFIG_BYTES, RequestError};
 use crate::types::{ClusterId, Incarnation, PeerId};
@@ -24,7 +23,8 @@ impl Coordinator {
         request: CreateCluster,
         component: Bytes,
     ) -> Result<ClusterId, RequestError> {
-        let spec = self.cluster_spec(request)?;
+        let time_ms = self.ask(|reply| Event::Time { reply }).await.map_err(|_| RequestError::Stopping)?;
+        let spec = self.cluster_spec(request, time_ms)?;
         check_digest(&component, spec.component)?;
         let failures = self.create_peers(&spec, component).await;
         if failures.is_empty() {
@@ -54,7 +54,7 @@ impl Coordinator {
     }
 
     /// Checks a request, and describes the cluster that it asks for.
-    fn cluster_spec(&self, request: CreateCluster) -> Result<ClusterSpec, RequestError> {
+    fn cluster_spec(&self, request: CreateCluster, time_ms: u64) -> Result<ClusterSpec, RequestError> {
         let invalid = |reason: String| RequestError::Invalid { reason };
         self.check_new_peers(&request.peers)?;
         if request.config.len() > MAX_CONFIG_BYTES {
@@ -69,7 +69,7 @@ impl Coordinator {
             config: request.config,
             settings: request.settings,
             access: request.access,
-            time_ms: wall_clock_ms(),
+            time_ms,
             introduction: None,
             base: None,
         })

@@ -9,8 +9,14 @@ use crate::node::event_loop::state::EventLoop;
 use crate::node::recent::Severity;
 use crate::node::timing::wall_clock_ms;
 use crate::node::wire::NodeFrame;
+use crate::types::NodeAddr;
 
 impl EventLoop {
+    /// Sends the time to a node that has just connected: a peer that joins there may lead before the next exchange.
+    pub(super) fn send_time(&mut self, node: &NodeAddr) {
+        self.parts.network.send(node, true, &NodeFrame::Clock { wall_ms: wall_clock_ms() });
+    }
+
     /// Sends the time to the nodes that share a cluster with this one, and compares all clocks, every few seconds.
     ///
     /// The first time is right after the start, so all of these nodes get the new history of this store at once (see

@@ -203,6 +203,7 @@ impl EventLoop {
             Event::Status { reply } => drop(reply.send(self.status())),
             Event::Report { reply } => drop(reply.send(self.report())),
             Event::Metrics { reply } => drop(reply.send(self.metrics())),
+            Event::Time { reply } => drop(reply.send(self.now().wall_ms)),
 
             Event::PeerMessage { from, frame } => self.handle_peer_message(from, *frame),
             Event::RemovalCheck { from, frame } => self.handle_removal_check(&from, frame),
@@ -210,7 +211,10 @@ impl EventLoop {
             Event::Clock { node, wall_ms } => self.clock.received(&node, wall_ms, self.round_time.monotonic_ms),
             Event::ProcessEnded { node } => self.process_ended(&node),
             Event::Architecture { node, name } => self.architectures.received(&node, &name),
-            Event::Connected { node } => self.parts.network.node_connected(&node),
+            Event::Connected { node } => {
+                self.parts.network.node_connected(&node);
+                self.send_time(&node);
+            }
             Event::History(event) => self.handle_history_event(event),
             Event::AuthorizeSnapshot { from, cluster, envelope, reply } => {
                 let _ = reply.send(self.receiver_of(&from, cluster, &envelope).map(drop));

@@ -130,11 +130,12 @@ impl RestoredPeer {
         std::iter::once(self.record.genesis.component).chain(self.base_component).chain(upgrades)
     }
 
-    /// The newest time in the peer's log, if the cluster has at least two other voters, whose nodes can confirm the
-    /// time.
+    /// The newest time in the peer's log, if the cluster has members on other nodes, which can confirm the time.
     pub(in crate::node) fn comparable_time_ms(&self) -> Option<u64> {
         let restored = &self.stored.restored;
-        let voters = &restored.configuration_at(restored.last)?.voters;
-        (voters.len() > 2 && restored.last_time_ms > 0).then_some(restored.last_time_ms)
+        let configuration = restored.configuration_at(restored.last)?;
+        let mut members = configuration.voters.values().chain(configuration.learners.values());
+        let has_other_nodes = members.any(|member| member.node() != self.record.peer.node());
+        (has_other_nodes && restored.last_time_ms > 0).then_some(restored.last_time_ms)
     }
 }
