@@ -80,7 +80,12 @@ impl Replica {
     /// Reports that the machine was not at the entry at which these queries were to run. They are queued again.
     pub fn declined(&mut self, queries: Vec<Query>) {
         self.reads.answered(queries.len());
-        queries.into_iter().for_each(|query| self.reads.add(query));
+        for query in queries {
+            if let Requester::Session { stream, .. } = query.requester {
+                self.streams.events.query_returned(stream);
+            }
+            self.reads.add(query);
+        }
     }
 
     /// Reports the machine's answers to queries. Until then the queries count as waiting, which bounds the load on a

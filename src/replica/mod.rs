@@ -19,13 +19,14 @@
 //! - `idle`: an idle cluster becomes quiescent, and its machines can be unloaded.
 //! - `sessions` and `streams`: only the leader serves sessions, each on one session stream, with commands, queries,
 //!   pings, and triggers on the keys that a query has read (`triggers`). A stream carries replies and triggers in log
-//!   order.
+//!   order (`event_order`).
 
 mod apply_control;
 mod apply_queue;
 mod chains;
 mod clients;
 mod deadlines;
+mod event_order;
 mod feature_levels;
 mod idle;
 mod quarantine;
@@ -237,6 +238,7 @@ impl Replica {
         let mut settled = Vec::new();
         for Applied { position, outcome, changed, chain } in applied {
             self.divergence.applied(position.index, chain);
+            self.streams.events.advance_to(position.index);
             self.upgrade_outcome(position.index, &outcome);
             // Triggers fire first: a client that learns of an entry has learned of its changes.
             self.fire(position.index, &changed);
@@ -279,6 +281,7 @@ impl Replica {
         self.raft.applied(self.applied);
         self.raft.machine_started();
         self.streams.restored(sessions, self.clock.now_ms);
+        self.streams.events.advance_to(self.applied);
         self.triggers.skip_to(self.applied);
     }
 
@@ -329,10 +332,11 @@ impl Replica {
         self.snapshots.failed();
     }
 
-    /// Reports that the machine's snapshots are commits to a database: each costs as much as has changed, whatever the size
-    /// of the state.
-    pub fn commits_snapshots(&mut self) {
+    /// Reports that the machine runs a service. Its snapshots are commits to a database, which cost as much as has changed,
+    /// and its queries delay nothing else of their sessions.
+    pub fn runs_service(&mut self) {
         self.snapshots.are_commits();
+        self.streams.events.allow_late_answers();
     }
 
     /// Requests a snapshot, though the log has not grown much.
@@ -438,14 +442,14 @@ impl Replica {
     /// Whether [`Replica::effects`] would return anything.
     #[must_use]
     pub fn has_effects(&self) -> bool {
-        !self.answers.is_empty() || self.streams.has_events() || self.raft.has_ready()
+        !self.answers.is_empty() || self.streams.events.has_events() || self.raft.has_ready()
     }
 
     /// Returns the answers if there are no other effects, which is common after [`Replica::applied`]. The driver then
     /// need not call [`Replica::effects`], which costs much more, before the next tick.
     pub fn only_answers(&mut self) -> Option<Vec<Answer>> {
         let has_more =
-            self.streams.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
+            self.streams.events.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
         (!has_more).then(|| std::mem::take(&mut self.answers))
     }
 
@@ -479,6 +483,7 @@ impl Replica {
         let at = self.apply_queue.position().0.index;
         let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
         let (at, mut queries) = if may_answer { self.reads.servable(at) } else { (at, Vec::new()) };
+        self.hold_events_for(&queries);
         while !queries.is_empty() {
             let later = queries.split_off(queries.len().min(Self::MAX_QUERIES_PER_JOB));
             jobs.push(Job::Query(at, std::mem::replace(&mut queries, later)));
@@ -505,7 +510,7 @@ impl Replica {
             jobs,
             component: self.upgrades.take_wanted(),
             answers: std::mem::take(&mut self.answers),
-            events: self.streams.take_events(),
+            events: self.streams.events.take(),
             status: ready.status,
             stop: self.apply_control.take_stop(),
         }

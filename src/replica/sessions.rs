@@ -70,7 +70,9 @@ impl Replica {
             SessionRequest::Rearm { id, keys, since } => {
                 let misses_changes = fault_injection::is_injected(Bug::TriggerLostAtLeaderChange);
                 let since = if misses_changes { self.applied } else { since };
-                self.arm((stream, id), keys, since);
+                if let Some(reason) = self.arm((stream, id), &keys, since) {
+                    self.streams.notify(stream, SessionEvent::Fired { id, reason });
+                }
             }
             SessionRequest::Disarm { id } => self.disarm((stream, id)),
             SessionRequest::Ping { number } => self.session_ping(stream, number),
@@ -237,13 +239,11 @@ impl Replica {
         self.triggers.count(name.0) < MAX_TRIGGERS && self.streams.watch(name.0, size_bytes, MAX_WATCHED_BYTES)
     }
 
-    /// Arms a trigger that knows the state after `since`, or fires it. The caller has made room for it.
-    fn arm(&mut self, (stream, id): (SessionStreamId, TriggerId), keys: Vec<Key>, since: Index) {
-        let size_bytes = keys.iter().map(Key::len).sum();
-        if let Some(reason) = self.triggers.arm((stream, id), &keys, since) {
-            self.streams.unwatch(stream, size_bytes);
-            self.streams.notify(stream, SessionEvent::Fired { id, reason });
-        }
+    /// Arms a trigger that knows the state after `since`, or returns why it fires. The caller has made room for it.
+    fn arm(&mut self, name: (SessionStreamId, TriggerId), keys: &[Key], since: Index) -> Option<TriggerReason> {
+        let reason = self.triggers.arm(name, keys, since)?;
+        self.streams.unwatch(name.0, keys.iter().map(Key::len).sum());
+        Some(reason)
     }
 
     fn disarm(&mut self, name: (SessionStreamId, TriggerId)) {
@@ -251,8 +251,21 @@ impl Replica {
         self.streams.unwatch(name.0, freed_bytes);
     }
 
-    /// The machine has answered a query of a session. It has not reported later entries yet, so a trigger that is armed
-    /// here misses no change.
+    /// The machine is given these queries. Until it has answered those of a stream, the stream's events wait.
+    pub(super) fn hold_events_for(&mut self, queries: &[Query]) {
+        for query in queries {
+            if let Requester::Session { stream, .. } = query.requester
+                && self.streams.contains(stream)
+            {
+                self.streams.events.query_given(stream);
+            }
+        }
+        while let Some(stream) = self.streams.events.overflowing() {
+            self.end_stream(stream, RequestError::Overloaded);
+        }
+    }
+
+    /// The machine has answered a query of a session. Its trigger fires at once if a later entry has changed its keys.
     pub(super) fn session_answered(
         &mut self,
         (stream, id): (SessionStreamId, TriggerId),
@@ -271,11 +284,10 @@ impl Replica {
             Ok(answer) => (Ok(answer.reply), if watch { answer.watched } else { Vec::new() }),
             Err(error) => (Err(error), Vec::new()),
         };
-        let arms = watch && result.is_ok();
-        self.streams.notify(stream, SessionEvent::Answered { id, index, result, watched: watched.clone() });
-        if arms {
-            self.arm((stream, id), watched, index);
-        }
+        let reason = if watch && result.is_ok() { self.arm((stream, id), &watched, index) } else { None };
+        let fired =
+            reason.map(|reason| (self.triggers.first_change(&watched, index), SessionEvent::Fired { id, reason }));
+        self.streams.events.answer(stream, (index, SessionEvent::Answered { id, index, result, watched }), fired);
     }
 
     /// Answers the pings and attachments whose index the machine has reached.

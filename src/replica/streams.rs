@@ -14,6 +14,7 @@ use crate::machine::SessionTerms;
 use crate::protocol::{MAX_TRIGGERS, RequestError, SessionEnd, SessionEvent, SessionSecret};
 use crate::raft::{Raft, ReadId, ReadReady};
 use crate::replica::SessionStreamId;
+use crate::replica::event_order::EventOrder;
 use crate::replica::read_index_queue::ReadIndexQueue;
 use crate::types::{Index, SessionId, Term};
 
@@ -32,7 +33,7 @@ pub(super) struct SessionStreams {
     /// No session expires before this time. To check thousands of sessions at each tick would evict other data from the
     /// processor's caches.
     next_expiry_ms: u64,
-    events: Vec<(SessionStreamId, SessionEvent)>,
+    pub(super) events: EventOrder,
 }
 
 /// An open session.
@@ -97,31 +98,22 @@ impl SessionStreams {
     /// Most unanswered pings of a stream. More would take the capacity of other streams.
     pub(super) const MAX_PINGS: usize = 64;
 
-    /// Takes the events to send, in order.
-    pub(super) fn take_events(&mut self) -> Vec<(SessionStreamId, SessionEvent)> {
-        std::mem::take(&mut self.events)
-    }
-
-    pub(super) fn has_events(&self) -> bool {
-        !self.events.is_empty()
-    }
-
     pub(super) fn notify(&mut self, stream: SessionStreamId, event: SessionEvent) {
         if self.streams.contains(stream) {
-            self.events.push((stream, event));
+            self.events.push(stream, event);
         }
     }
 
     /// Answers a write, if its stream still exists.
     pub(super) fn written(&mut self, stream: SessionStreamId, reply: SessionEvent) {
         if self.answered(stream, RequestKind::Write).is_some() {
-            self.events.push((stream, reply));
+            self.events.push(stream, reply);
         }
     }
 
     /// Ends a stream with an error.
     pub(super) fn refuse(&mut self, stream: SessionStreamId, error: RequestError) {
-        self.events.push((stream, SessionEvent::Detached(error)));
+        self.events.push(stream, SessionEvent::Detached(error));
         self.remove(stream);
     }
 
@@ -214,6 +206,7 @@ impl SessionStreams {
     /// Removes a stream. Its session stays open.
     pub(super) fn remove(&mut self, stream: SessionStreamId) {
         self.checks.extract(|check| check.stream == stream);
+        self.events.forget(stream);
         if let Some(StreamRecord { state: StreamState::Attached(session), heard_at_ms, .. }) =
             self.streams.remove(stream)
             && let Some(open) = self.open.get_mut(&session).filter(|open| open.stream == Some(stream))
@@ -356,7 +349,7 @@ impl SessionStreams {
         let ended = std::mem::take(&mut self.streams).into_ids();
         let leader = raft.leader().and_then(|leader| raft.address(leader)).cloned();
         let event = SessionEvent::Detached(RequestError::NotLeader { leader });
-        self.events.extend(ended.map(|stream| (stream, event.clone())));
+        ended.for_each(|stream| self.events.push(stream, event.clone()));
         self.checks = ReadIndexQueue::default();
         true
     }

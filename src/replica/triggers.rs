@@ -68,6 +68,15 @@ impl Triggers {
         None
     }
 
+    /// The first entry after `since` that has changed one of these keys, or may have.
+    pub(super) fn first_change(&self, keys: &[Key], since: Index) -> Index {
+        let RecentChanges { known_after, changes, .. } = &self.recent;
+        let keys: BTreeSet<_> = keys.iter().map(|key| self.hash(key)).collect();
+        let mut later = changes.range(changes.partition_point(|(index, _)| *index <= since)..);
+        let first = if since < *known_after { None } else { later.find(|(_, key)| keys.contains(key)) };
+        first.map_or(since.next(), |(index, _)| *index)
+    }
+
     /// Disarms a trigger, and returns the size of its keys in bytes.
     pub(super) fn disarm(&mut self, name: StreamTrigger) -> usize {
         let Some(Armed { keys, size_bytes, .. }) = self.armed.remove(&name) else { return 0 };

@@ -104,7 +104,7 @@ pub enum Job {
     /// Rebuilds the machine as it was after this entry, with this hash chain.
     Rewind(Index, HashChain),
     /// Answers queries from the state after this entry or a later one. The result is
-    /// [`Replica::answered`](super::Replica::answered), after the reports of earlier jobs. It is
+    /// [`Replica::answered`](super::Replica::answered), after the reports of earlier jobs, and perhaps of later ones. It is
     /// [`Replica::declined`](super::Replica::declined) if the machine has not reached this entry, because it has died
     /// before. While the machine is rebuilt, queries may be answered before the jobs that wait for it.
     Query(Index, Vec<Query>),

@@ -99,7 +99,7 @@ impl EventLoop {
                 peer.replica.snapshot_failed();
                 peer.snapshot_failure = Some(reason);
             }
-            MachineEvent::CommitsSnapshots => peer.replica.commits_snapshots(),
+            MachineEvent::RunsService => peer.replica.runs_service(),
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::Deadline(next_ms) => {
                 peer.replica.deadline_changed(next_ms);

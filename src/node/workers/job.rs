@@ -78,8 +78,8 @@ pub(in crate::node) enum MachineEvent {
     /// The time has changed at which the backend next has something to do, in milliseconds since the Unix epoch; none if
     /// nothing depends on time. It follows the report of what has changed it.
     Deadline(Option<u64>),
-    /// The machine runs a service: its snapshots are commits of what has changed.
-    CommitsSnapshots,
+    /// The machine runs a service.
+    RunsService,
     /// So much has changed that a snapshot is due.
     SnapshotWanted,
     /// The state of a service is missing or damaged here, for this reason. The machine's jobs wait for a snapshot.

@@ -4,6 +4,7 @@
 use super::*;
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{MAX_TRIGGERS, MAX_WATCHED_BYTES, TriggerReason};
+use crate::replica::event_order::EventOrder;
 
 const TIMEOUT_MS: u64 = 10_000;
 
@@ -223,4 +224,71 @@ fn the_triggers_of_a_stream_are_bounded() {
     assert_eq!(harness.events_on(2), []);
     harness.ask(2, rearm(4, "k", last));
     assert_eq!(harness.events_on(2), too_much);
+}
+
+impl Harness {
+    /// Asks a query on stream 1, and returns it as the machine gets it.
+    fn long_query(&mut self, request: SessionRequest) -> Vec<Query> {
+        self.ask(1, request);
+        let Some(Job::Query(_, queries)) = self.jobs.pop() else { panic!("{:?}", self.jobs) };
+        queries
+    }
+}
+
+#[test]
+fn later_entries_are_shown_after_the_answer_to_a_long_query_but_to_others_at_once() {
+    let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
+    harness.open(2, TIMEOUT_MS);
+    let before = harness.last();
+    let queries = harness.long_query(query(1, "b", true));
+    for (seq, key) in [(1, "a"), (2, "b"), (3, "b")] {
+        harness.ask_and_run(command(seq, key));
+    }
+    harness.ask_and_run(ping(1));
+    assert_eq!(harness.events_on(1), [pong(1)], "the session stays alive");
+    harness.ask(2, command(1, "c"));
+    harness.run_jobs();
+    assert_eq!(harness.events_on(2), [written(1, before.0 + 4, "c")]);
+    harness.answer_queries_at(before, queries);
+    harness.settle();
+    let [a, b, b_again] = [(1, "a"), (2, "b"), (3, "b")].map(|(seq, key)| written(seq, before.0 + seq, key));
+    assert_eq!(harness.events_on(1), [answered(1, before, "b", true), a, fired(1), b, b_again]);
+}
+
+#[test]
+fn each_answer_releases_the_events_up_to_its_state() {
+    let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
+    let before = harness.last();
+    harness.ask_and_run(rearm(9, "b", before));
+    let (first, second) = (harness.long_query(query(1, "x", false)), harness.long_query(query(2, "x", false)));
+    harness.ask_and_run(command(1, "a"));
+    harness.ask_and_run(command(2, "b"));
+    harness.ask_and_run(ping(1));
+    harness.answer_queries_at(before.next(), first);
+    harness.settle();
+    assert_eq!(harness.events_on(1), [written(1, before.0 + 1, "a"), answered(1, before.next(), "x", false)]);
+    harness.replica.declined(second);
+    harness.settle();
+    assert_eq!(harness.events_on(1), [fired(9), written(2, before.0 + 2, "b"), pong(1)]);
+}
+
+#[test]
+fn a_long_query_of_a_service_delays_nothing() {
+    let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
+    harness.replica.runs_service();
+    harness.long_query(query(1, "a", true));
+    harness.ask_and_run(command(1, "a"));
+    assert_eq!(harness.events_on(1), [written(1, harness.last().0, "a")]);
+}
+
+#[test]
+fn a_stream_ends_if_too_much_waits_for_its_query() {
+    let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
+    harness.long_query(query(1, "a", false));
+    let large = "a".repeat(1 << 20);
+    for seq in 1..=(EventOrder::MAX_HELD_BYTES / large.len()) as u64 {
+        assert_eq!(harness.events_on(1), []);
+        harness.ask_and_run(command(seq, &large));
+    }
+    assert_eq!(harness.events_on(1).last(), Some(&SessionEvent::Detached(RequestError::Overloaded)));
 }

@@ -150,8 +150,8 @@ pub struct Node {
     held_report: Option<Report>,
     /// The deadline that was reported last.
     deadline_ms: Option<u64>,
-    /// Queries that are answered later, from the state that the machine had when it got them.
-    late_queries: VecDeque<(MachineView, Query)>,
+    /// Answers that are reported after the next job, since queries run beside commands.
+    late_answers: VecDeque<QueryAnswer>,
 }
 
 impl Node {
@@ -209,7 +209,7 @@ impl Node {
             missing_backend,
             held_report,
             deadline_ms: None,
-            late_queries: VecDeque::new(),
+            late_answers: VecDeque::new(),
         }
     }
 
@@ -285,7 +285,12 @@ impl Node {
     /// Whether the machine has done all its jobs, a planned divergence has happened, and the replica knows all results.
     pub fn has_done_its_jobs(&self) -> bool {
         let will_diverge = self.factory.will_diverge.load(Ordering::Relaxed);
-        self.jobs.is_empty() && self.reports.is_empty() && !will_diverge
+        self.jobs.is_empty() && self.reports.is_empty() && self.late_answers.is_empty() && !will_diverge
+    }
+
+    /// Whether the machine was restored from a snapshot, and the replica does not know yet.
+    pub fn has_unreported_restore(&self) -> bool {
+        self.reports.iter().any(|report| matches!(report, Report::Restored { .. }))
     }
 
     /// Whether a snapshot should have been taken by now. The necessary length of the log grows with each failure.
@@ -311,7 +316,7 @@ impl Node {
 
     /// Runs the machine's oldest job, and reports when something is due next.
     pub fn work_one(&mut self, snapshots_fail: bool) -> Option<Done> {
-        let late = self.late_queries.len();
+        let late = self.late_answers.len();
         if matches!(self.jobs.front(), Some(Job::Restore(_))) {
             // The state before it may be a diverged one.
             self.answer_late(late);
@@ -327,10 +332,9 @@ impl Node {
         done
     }
 
-    /// Answers the oldest of the queries that wait. Meanwhile the machine has gone on.
+    /// Reports the oldest of the answers that wait. Meanwhile the machine has gone on.
     fn answer_late(&mut self, count: usize) {
-        let answer = |(view, query): (MachineView, Query)| answer_from(&view, &query);
-        let answers: Vec<_> = self.late_queries.drain(..count.min(self.late_queries.len())).map(answer).collect();
+        let answers: Vec<_> = self.late_answers.drain(..count.min(self.late_answers.len())).collect();
         if !answers.is_empty() {
             self.reports.push_back(Report::Answered(answers));
         }
@@ -376,15 +380,9 @@ impl Node {
             }
             // The state may be newer than the read index asks for.
             Job::Query(_, queries) => {
-                let count = queries.len();
-                let view = self.runner.machine().and_then(Machine::view);
-                let is_late = |query: &mut Query| matches!(query.requester, Requester::Client(_));
-                let mut queries = queries;
-                if let Some(view) = view {
-                    self.late_queries.extend(queries.extract_if(.., is_late).map(|query| (view.clone(), query)));
-                }
-                let answers: Vec<_> = queries.into_iter().map(|query| self.answer(&query)).collect();
-                (Report::Answered(answers), Done::Answered(count))
+                let answers: Vec<_> = queries.iter().map(|query| self.answer(query)).collect();
+                self.late_answers.extend(answers);
+                return Some(Done::Answered(queries.len()));
             }
             Job::Snapshot(meta) | Job::SnapshotAsIs(meta) => match self.runner.machine_mut() {
                 Some(machine) if !snapshots_fail && machine.applied() == meta.position => {

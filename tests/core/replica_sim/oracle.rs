@@ -342,7 +342,9 @@ impl Oracle {
             "{} is in quarantine without reason",
             node.id
         );
-        assert!(node.is_diverged || applied <= node.applied(), "{} reports unapplied entries", node.id);
+        // The snapshot that ends a quarantine may be older than the state that it replaces.
+        let is_outdated = node.is_diverged || node.has_unreported_restore();
+        assert!(is_outdated || applied <= node.applied(), "{} reports unapplied entries", node.id);
         let status = node.replica.raft().status();
         assert!(status.snapshot.index <= node.applied() || !node.jobs.is_empty(), "{status:?}");
         assert_eq!(status.refused, 0, "correct peers send no invalid messages");

@@ -198,7 +198,9 @@ impl Sim {
             }
             TriggerReason::LeaderChanged if let Some(upgrade) = self.promises.first_upgrade(trigger.since) => {
                 self.count("trigger: leader-changed by an upgrade");
-                if trigger.is_first || trigger.is_known {
+                // After an answer from before the upgrade it fires at once: what has changed in between is forgotten.
+                let follows_answer = self.stream(number).seen_index == trigger.since;
+                if (trigger.is_first || trigger.is_known) && !follows_answer {
                     self.see_index(number, upgrade);
                 }
             }

@@ -117,7 +117,7 @@ impl MachineHost {
             return events;
         }
         if !std::mem::replace(&mut self.commits.is_reported, true) {
-            events.push(MachineEvent::CommitsSnapshots);
+            events.push(MachineEvent::RunsService);
         }
         let has_asked = self.commits.has_asked || self.commits.is_committing;
         if !has_asked && self.changes_bytes() > self.commits.limits_bytes.0 {

@@ -2,8 +2,6 @@
 //!
 //! There is one such machine, so later queries wait until it is back. If the peer has no other job, the same thread goes on
 //! with the queries, and none is woken.
-//!
-//! Sessions are promised their answers in the order of the log, so their queries run between the peer's jobs.
 
 use crate::machine::{RunError, Runner};
 use crate::node::workers::job::{MachineEvent, MachineJob};
@@ -12,7 +10,7 @@ use crate::node::workers::query_machine::{Loan, QueryMachine, Returned, cannot_b
 use crate::node::workers::rebuild::RebuildError;
 use crate::node::workers::view_task::{BatchTask, ViewTask};
 use crate::protocol::RequestError;
-use crate::replica::{Job, Query, QueryAnswer, Replica, Requester};
+use crate::replica::{Job, Query, QueryAnswer, Replica};
 use crate::types::Index;
 
 impl MachineHost {
@@ -28,17 +26,7 @@ impl MachineHost {
         }
         // Many may have waited, and the answers to a batch are all in memory at once.
         let later = queries.split_off(queries.len().min(Replica::MAX_QUERIES_PER_JOB));
-        let is_of_session = |query: &mut Query| matches!(query.requester, Requester::Session { .. });
-        let mut in_order: Vec<_> = queries.extract_if(.., is_of_session).collect();
         let mut answers = Vec::new();
-        // Each of them may kill the machine.
-        while self.has_machine_for(&mut in_order, &mut answers)?
-            && let (Some(runner), Some(machine)) = (&self.runner, &mut self.query_machine)
-        {
-            let answered = machine.answer(&in_order, runner.at(), &mut self.source);
-            in_order.drain(..answered.len());
-            answers.extend(answered);
-        }
         if self.has_machine_for(&mut queries, &mut answers)? || !later.is_empty() {
             self.lend(queries, Loan { at, waiting: later });
         }

@@ -33,7 +33,7 @@ impl TestPeer {
     fn seats_host(&self) -> MachineHost {
         let mut host = self.new_host(Isolation::Separate);
         let events = host.run(MachineJob::Start(None));
-        assert!(matches!(events[..], [MachineEvent::Started, MachineEvent::CommitsSnapshots]), "{events:?}");
+        assert!(matches!(events[..], [MachineEvent::Started, MachineEvent::RunsService]), "{events:?}");
         let read = LogRead { purpose: LogReadPurpose::Apply, from: Index(1), to: Index(1), max_bytes: usize::MAX };
         host.run(apply(self.store.read(PEER, &read).unwrap()));
         host

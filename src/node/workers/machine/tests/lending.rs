@@ -56,7 +56,7 @@ fn a_state_that_was_replaced_during_a_query_answers_nobody() {
 }
 
 #[test]
-fn sessions_get_their_answers_before_the_next_command_runs() {
+fn queries_of_sessions_run_on_the_other_thread_and_outlive_one_that_kills_the_machine() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
     let requester = Requester::Session { stream: SessionStreamId(1), id: TriggerId(1), watch: false };
@@ -67,9 +67,11 @@ fn sessions_get_their_answers_before_the_next_command_runs() {
         wanted: Wanted::Answer(word.into()),
         deadline_ms: 0,
     };
-    let events = host.run(MachineJob::Replica(Job::Query(Index(3), ["x", "panic", "y"].map(query).into())));
-    let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
-    assert_eq!(answers.iter().map(|answer| answer.result.is_ok()).collect::<Vec<_>>(), [true, false, true]);
+    assert!(host.run(MachineJob::Replica(Job::Query(Index(3), ["x", "panic", "y"].map(query).into()))).is_empty());
+    let task = host.take_view_tasks().pop().unwrap();
+    let answers = |event| if let MachineEvent::Answered(answers) = event { answers } else { panic!("{event:?}") };
+    let are_ok: Vec<_> = host.finish(task).into_iter().flat_map(answers).map(|answer| answer.result.is_ok()).collect();
+    assert_eq!(are_ok, [true, false, true]);
 }
 
 #[test]
