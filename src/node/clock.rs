@@ -38,6 +38,7 @@ type Offset = i128;
 
 /// This node's clock, compared with those of other nodes.
 pub(super) struct Clock {
+    node: NodeAddr,
     /// The offset of this node's own clock.
     own: Offset,
     /// The offset that is used.
@@ -47,8 +48,8 @@ pub(super) struct Clock {
     /// The own offset when it was last found to be right. Comparing all clocks in each round of events would cost too
     /// much.
     checked: Option<Offset>,
-    /// Since when a clock is ahead of the trusted time and is not believed, by the monotonic clock.
-    doubted_since_ms: Option<u64>,
+    /// A clock that is ahead of the trusted time and is not believed yet, as it was first read.
+    doubted: Option<Reading>,
     others: BTreeMap<NodeAddr, Reading>,
     /// When the time was last sent to other nodes.
     sent_at_ms: Option<u64>,
@@ -56,7 +57,7 @@ pub(super) struct Clock {
     wrong: BTreeMap<NodeAddr, Offset>,
 }
 
-/// The clock of another node when its time was received.
+/// A clock at one moment.
 struct Reading {
     offset: Offset,
     at_ms: u64,
@@ -66,12 +67,12 @@ impl Clock {
     /// `logged_ms` is the newest time in the logs of clusters whose other nodes will soon tell their time. If the own
     /// clock is far ahead of it, the node was away, or its clock is wrong: until another node confirms the clock, time
     /// goes on from the log's.
-    pub(super) fn new(clocks: Now, logged_ms: Option<u64>) -> Self {
+    pub(super) fn new(node: NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
         let own = offset(clocks.wall_ms, clocks.monotonic_ms);
         let confirmed = logged_ms.map(|logged_ms| offset(logged_ms, clocks.monotonic_ms));
         let trusted = confirmed.filter(|logged| differ(own, *logged)).unwrap_or(own);
         let (others, wrong) = (BTreeMap::new(), BTreeMap::new());
-        Self { own, trusted, confirmed, checked: None, doubted_since_ms: None, others, sent_at_ms: None, wrong }
+        Self { node, own, trusted, confirmed, checked: None, doubted: None, others, sent_at_ms: None, wrong }
     }
 
     /// The time to use, given what this node's clocks show.
@@ -84,9 +85,8 @@ impl Clock {
         }
         let agreed = self.agreed(monotonic_ms);
         self.confirmed = agreed.or(self.confirmed);
-        match agreed.or_else(|| self.earliest_plausible(monotonic_ms)) {
-            Some(trusted) => (self.trusted, self.doubted_since_ms) = (trusted, None),
-            None => self.doubted_since_ms = self.doubted_since_ms.or(Some(monotonic_ms)),
+        if let Some(trusted) = agreed.or_else(|| self.earliest_plausible(monotonic_ms)) {
+            (self.trusted, self.doubted) = (trusted, None);
         }
         self.checked = Some(self.own).filter(|own| *own == self.trusted);
         let wall_ms = u64::try_from(self.trusted + Offset::from(monotonic_ms)).unwrap_or(0);
@@ -104,7 +104,7 @@ impl Clock {
     }
 
     /// The offset of the earliest clock that can be right, unless that has only just jumped ahead.
-    fn earliest_plausible(&self, monotonic_ms: u64) -> Option<Offset> {
+    fn earliest_plausible(&mut self, monotonic_ms: u64) -> Option<Offset> {
         let is_behind = |offset: Offset| self.confirmed.is_some_and(|confirmed| is_ahead(confirmed, offset));
         let all = self.recent(monotonic_ms).chain([self.own]);
         let plausible = all.filter(|offset| is_set(*offset, monotonic_ms) && !is_behind(*offset));
@@ -116,8 +116,9 @@ impl Clock {
         if !is_set(earliest, monotonic_ms) {
             return Some(self.trusted);
         }
-        let has_lasted = self.doubted_since_ms.is_some_and(|since_ms| monotonic_ms - since_ms >= BELIEVE_AFTER_MS);
-        (!is_ahead(earliest, known) || has_lasted).then_some(earliest)
+        self.doubted.take_if(|doubted| differ(doubted.offset, earliest));
+        let doubted = self.doubted.get_or_insert(Reading { offset: earliest, at_ms: monotonic_ms });
+        (!is_ahead(earliest, known) || monotonic_ms - doubted.at_ms >= BELIEVE_AFTER_MS).then_some(earliest)
     }
 
     /// The offset of most clocks, including the own one, if there are more than two and most of them agree.
@@ -135,10 +136,10 @@ impl Clock {
         self.others.values().filter(is_recent).map(|reading| reading.offset)
     }
 
-    /// Another node has told its time.
+    /// A node has told its time. That may be this one: it connects to itself if it has hosted two peers of a cluster.
     pub(super) fn received(&mut self, node: &NodeAddr, wall_ms: u64, monotonic_ms: u64) {
         self.checked = None;
-        if self.others.len() < MAX_NODES || self.others.contains_key(node) {
+        if *node != self.node && (self.others.len() < MAX_NODES || self.others.contains_key(node)) {
             self.others.insert(node.clone(), Reading { offset: offset(wall_ms, monotonic_ms), at_ms: monotonic_ms });
         }
     }
@@ -155,9 +156,9 @@ impl Clock {
 
     /// Finds the nodes whose clocks are wrong. Returns those that are wrong since the last call, with how far they are
     /// ahead, and those that no longer are.
-    pub(super) fn find_wrong(&mut self, own: &NodeAddr, monotonic_ms: u64) -> Vec<(NodeAddr, Option<Offset>)> {
+    pub(super) fn find_wrong(&mut self, monotonic_ms: u64) -> Vec<(NodeAddr, Option<Offset>)> {
         let right = self.majority(monotonic_ms).unwrap_or(self.trusted);
-        let all = self.others.iter().map(|(node, reading)| (node, reading.offset)).chain([(own, self.own)]);
+        let all = self.others.iter().map(|(node, reading)| (node, reading.offset)).chain([(&self.node, self.own)]);
         let wrong = all.filter(|(_, offset)| differ(*offset, right));
         let wrong = wrong.map(|(node, offset)| (node.clone(), offset - right));
         let before = std::mem::replace(&mut self.wrong, wrong.collect());
@@ -218,7 +219,7 @@ mod tests {
     }
 
     fn clock() -> Clock {
-        Clock::new(Now { wall_ms: START_MS, monotonic_ms: 0 }, None)
+        Clock::new(node(1), Now { wall_ms: START_MS, monotonic_ms: 0 }, None)
     }
 
     /// The time since the start that a node uses at `monotonic_ms` when its own clock is ahead by `ahead_ms`.
@@ -242,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_machine_whose_clock_was_not_set_believes_the_first_plausible_time() {
-        let mut clock = Clock::new(Now { wall_ms: 5_000, monotonic_ms: 0 }, None);
+        let mut clock = Clock::new(node(1), Now { wall_ms: 5_000, monotonic_ms: 0 }, None);
         assert_eq!(clock.correct(Now { wall_ms: 6_000, monotonic_ms: 1_000 }).wall_ms, 6_000);
         assert_eq!(clock.correct(Now { wall_ms: START_MS, monotonic_ms: 2_000 }).wall_ms, START_MS);
     }
@@ -250,7 +251,7 @@ mod tests {
     #[test]
     fn a_node_that_starts_far_ahead_of_its_log_uses_the_logs_time_until_it_hears_others() {
         for others_ahead_ms in [0, MONTH_MS] {
-            let mut clock = Clock::new(Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
+            let mut clock = Clock::new(node(1), Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
             assert_eq!(time(&mut clock, 1_000, MONTH_MS), 1_000);
             for number in [2, 3] {
                 clock.received(&node(number), START_MS + others_ahead_ms + 2_000, 2_000);
@@ -275,16 +276,17 @@ mod tests {
         let day_ms = 86_400_000;
         let unset_ms = -START_MS.cast_signed();
         for others_ahead_ms in [&[0][..], &[0, 20 * day_ms], &[0, -3 * day_ms], &[0, unset_ms], &[0, 90 * day_ms]] {
-            let mut clock = Clock::new(Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
+            let mut clock = Clock::new(node(1), Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
             assert_eq!(times(&mut clock, [0, 1, 60], MONTH_MS, others_ahead_ms), [0, 1, 60], "{others_ahead_ms:?}");
         }
-        let mut new = Clock::new(Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, None);
+        let mut new = Clock::new(node(1), Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, None);
         assert_eq!(times(&mut new, [0, 1, 60], MONTH_MS, &[0]), [0, 1, 60], "a node without logs");
     }
 
     #[test]
     fn a_node_that_was_away_believes_one_clock_that_agrees_at_once_and_the_earliest_later() {
-        let back = |ahead_ms| Clock::new(Now { wall_ms: START_MS + ahead_ms, monotonic_ms: 0 }, Some(START_MS));
+        let back =
+            |ahead_ms| Clock::new(node(1), Now { wall_ms: START_MS + ahead_ms, monotonic_ms: 0 }, Some(START_MS));
         let hour_ms = 60 * MINUTE_MS;
         assert_eq!(times(&mut back(hour_ms), [0, 1, 5], hour_ms, &[hour_ms.cast_signed()]), [60, 61, 65]);
         assert_eq!(times(&mut back(MONTH_MS), [0, 1, 5], MONTH_MS, &[hour_ms.cast_signed()]), [0, 1, 65]);
@@ -292,9 +294,23 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_believed_alone_is_given_up_when_another_is_heard() {
-        let mut clock = Clock::new(Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
+        let mut clock = Clock::new(node(1), Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
         assert_eq!(times(&mut clock, [0, 4, 5], MONTH_MS, &[]), [0, 4, 5 + MONTH_MS / MINUTE_MS]);
         assert_eq!(times(&mut clock, [6, 7, 60], MONTH_MS, &[0]), [6, 7, 60]);
+    }
+
+    #[test]
+    fn a_node_does_not_confirm_its_own_clock() {
+        let mut clock = clock();
+        clock.received(&node(1), START_MS + MONTH_MS, 0);
+        assert_eq!(time(&mut clock, 1_000, MONTH_MS), 1_000);
+    }
+
+    #[test]
+    fn a_clock_that_jumps_again_is_doubted_anew() {
+        let mut clock = clock();
+        assert_eq!(times(&mut clock, [0, 1, 4], 60 * MINUTE_MS, &[]), [0, 1, 4]);
+        assert_eq!(times(&mut clock, [5, 9, 10], MONTH_MS, &[]), [5, 9, 10 + MONTH_MS / MINUTE_MS]);
     }
 
     #[test]
@@ -319,14 +335,14 @@ mod tests {
         receive(&mut clock, 0, 3);
         // Also when it was wrong from the start.
         assert_eq!(time(&mut clock, 1_000, MONTH_MS), 1_000);
-        assert_eq!(clock.find_wrong(&node(1), 1_000), [(node(1), Some(Offset::from(MONTH_MS)))]);
-        assert_eq!(clock.find_wrong(&node(1), 1_000), [], "it is known");
+        assert_eq!(clock.find_wrong(1_000), [(node(1), Some(Offset::from(MONTH_MS)))]);
+        assert_eq!(clock.find_wrong(1_000), [], "it is known");
         assert!(clock.warnings()[0].contains("h1:7400 is 2592000 s ahead"), "{:?}", clock.warnings());
         assert_eq!(time(&mut clock, 2_000, 0), 2_000);
-        assert_eq!(clock.find_wrong(&node(1), 2_000), [(node(1), None)]);
+        assert_eq!(clock.find_wrong(2_000), [(node(1), None)]);
         clock.received(&node(3), START_MS + MONTH_MS, 3_000);
         assert_eq!(time(&mut clock, 3_000, 0), 3_000, "another node is wrong");
-        assert_eq!(clock.find_wrong(&node(1), 3_000), [(node(3), Some(Offset::from(MONTH_MS) - 3_000))]);
+        assert_eq!(clock.find_wrong(3_000), [(node(3), Some(Offset::from(MONTH_MS) - 3_000))]);
         // The majority has moved: this machine was suspended.
         clock.received(&node(2), START_MS + MONTH_MS + 4_000, 4_000);
         clock.received(&node(3), START_MS + MONTH_MS + 4_000, 4_000);

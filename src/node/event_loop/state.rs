@@ -179,6 +179,8 @@ pub(super) struct Shutdown {
 impl EventLoop {
     /// Makes the event loop of a node with these peers in its store.
     pub(in crate::node) fn new(parts: Parts, restored: Vec<RestoredPeer>) -> Self {
+        let logged_ms = restored.iter().filter_map(RestoredPeer::comparable_time_ms).max();
+        let clock = Clock::new(parts.node.clone(), Now { wall_ms: wall_clock_ms(), monotonic_ms: 0 }, logged_ms);
         let mut event_loop = Self {
             quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
             startup_progress: StartupProgress::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
@@ -199,10 +201,7 @@ impl EventLoop {
             architectures: Architectures::default(),
             shutdown: None,
             started_at: Instant::now(),
-            clock: Clock::new(
-                Now { wall_ms: wall_clock_ms(), monotonic_ms: 0 },
-                restored.iter().filter_map(RestoredPeer::comparable_time_ms).max(),
-            ),
+            clock,
             round_time: Now { wall_ms: 0, monotonic_ms: 0 },
             round_us: 0,
         };
