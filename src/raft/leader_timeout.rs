@@ -159,6 +159,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_voter_makes_a_quiesced_follower_doubt_its_leader() {
+        for (sender, silent_ticks) in [(3, 6), (4, 0)] {
+            let mut raft = follower();
+            let Role::Follower(follower) = &mut raft.role else { panic!("it follows") };
+            follower.is_quiescent = true;
+            let message = Message::PreVote { last: raft.log.last_position() };
+            raft.step(Envelope { from: Incarnation(sender), to: ME, term: Term(2), message }, 0);
+            let Role::Follower(follower) = &raft.role else { panic!("it follows") };
+            assert_eq!((follower.is_quiescent, follower.silent_ticks), (false, silent_ticks));
+        }
+    }
+
+    #[test]
     fn voters_take_turns_beginning_with_the_node_after_the_leader() {
         let raft = follower();
         let turns = [1, 2, 3, 4].map(|id| raft.turn(Incarnation(id), LEADER));

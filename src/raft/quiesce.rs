@@ -94,7 +94,8 @@ impl Raft {
             (Role::Leader(_), Message::QuiesceReply { .. }) | (Role::Follower(_), Message::Quiesce { .. }) => {}
             // The leader is awake itself.
             (Role::Follower(follower), _) if follower.leader == Some(envelope.from) => self.wake_follower(),
-            (Role::Follower(_), Message::PreVote { .. }) => {
+            // A peer that was removed and does not know it misses every leader.
+            (Role::Follower(_), Message::PreVote { .. }) if self.log.configuration().is_voter(envelope.from) => {
                 self.wake();
                 self.expect_sign_of_leader();
             }
