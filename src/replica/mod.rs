@@ -482,11 +482,11 @@ impl Replica {
         // Jobs run in order, so a query sees all entries of earlier jobs.
         let at = self.apply_queue.position().0.index;
         let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
-        let (at, mut queries) = if may_answer { self.reads.servable(at) } else { (at, Vec::new()) };
+        let (at, queries) = if may_answer { self.reads.servable(at) } else { (at, Vec::new()) };
         self.hold_events_for(&queries);
-        while !queries.is_empty() {
-            let later = queries.split_off(queries.len().min(Self::MAX_QUERIES_PER_JOB));
-            jobs.push(Job::Query(at, std::mem::replace(&mut queries, later)));
+        let mut queries = queries.into_iter();
+        while queries.len() > 0 {
+            jobs.push(Job::Query(at, queries.by_ref().take(Self::MAX_QUERIES_PER_JOB).collect()));
         }
         if !self.raft.is_leader() && self.writes.has_new() {
             self.writes.refuse_new(self.leader().as_ref(), &mut settled);
