@@ -56,7 +56,12 @@ impl Sim {
         // A machine that dies of a query is rebuilt, maybe from an old snapshot.
         self.step_until(HEALED_STEPS, |sim| sim.answered() == expected);
         self.check_sessions();
-        assert_eq!(self.answered(), expected, "a healed cluster serves requests");
+        assert_eq!(
+            self.answered(),
+            expected,
+            "a healed cluster serves requests at {leader}; {}",
+            self.describe_nodes()
+        );
     }
 
     /// Takes steps without faults until the condition holds, but no more than `most`.

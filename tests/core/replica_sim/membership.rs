@@ -116,11 +116,11 @@ impl Sim {
             }
             is_settled
         });
-        assert!(is_settled, "after {SETTLED_STEPS} more quiet steps: {}", self.describe_unsettled());
+        assert!(is_settled, "after {SETTLED_STEPS} more quiet steps: {}", self.describe_nodes());
         self.leaders()[0]
     }
 
-    fn describe_unsettled(&self) -> String {
+    pub(super) fn describe_nodes(&self) -> String {
         let state = |(id, node): (&Incarnation, &Node)| {
             let raft = node.replica.raft();
             let lacks = (node.missing_backend, node.wanted, node.replica.quarantine());

@@ -297,7 +297,8 @@ impl Node {
     pub fn is_snapshot_overdue(&self, log_bytes: u64) -> bool {
         let (status, settings) = (self.replica.raft().status(), &self.plan.genesis.settings);
         let (attempt, failures) = self.snapshot_attempt;
-        let since_last = status.applied.0 - attempt.max(status.snapshot.index).0;
+        // A snapshot is requested together with the entries before it.
+        let since_last = status.applied.0.saturating_sub(attempt.max(status.snapshot.index).0);
         let least = settings.max_log_count << failures.saturating_sub(1).min(MAX_DOUBLINGS);
         let size_bytes = self.files.get(&status.snapshot).map_or(0, File::size_bytes);
         let is_due = since_last >= least && log_bytes * 100 >= size_bytes * settings.min_log_percent;
