@@ -21,6 +21,7 @@ fn a_canary_reports_what_an_upgrade_would_change_and_changes_nothing() {
     let leader = nodes.leader("kv");
     let follower = peers[(leader + 1) % 3].to_string();
     let same = write_component(&nodes, "same.wasm", &kv_with(2));
+    nodes.provide_compiled(&kv_with(2));
     let other = write_component(&nodes, "other.wasm", &wat::parse_str(MINIMAL).unwrap());
     let canary = |peer: &str, file: &str, more: &[&str]| {
         nodes.zraft(&[&["upgrade", peer, "--backend", file, "--canary"], more].concat())

@@ -144,8 +144,9 @@ fn a_component_that_computes_for_long_does_not_keep_its_node_from_stopping() {
         // The queries of one job take longer than a shutdown waits, even on a fast machine.
         let budgets = Budgets { query_fuel: 20 * Budgets::default().query_fuel, ..Budgets::default() };
         let settings = Settings { budgets, ..Settings::default() };
-        let component = std::fs::read(HOSTILE).unwrap().into();
-        let new = NewCluster { settings, ..NewCluster::new(nodes.peers("bad"), component) };
+        let component = std::fs::read(HOSTILE).unwrap();
+        nodes.provide_compiled(&component);
+        let new = NewCluster { settings, ..NewCluster::new(nodes.peers("bad"), component.into()) };
         nodes.client().create(new).await.unwrap();
         let session = Arc::new(LightSession::new(nodes.client(), nodes.peers("bad")));
         session.query("up").await.unwrap();

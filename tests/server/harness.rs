@@ -195,8 +195,15 @@ impl Nodes {
             .unwrap()
     }
 
-    /// Runs `zraft`, which must succeed, and returns its output.
+    /// Runs `zraft`, which must succeed, and returns its output. The nodes need not compile the component that it uploads.
     pub fn run_ok(&self, arguments: &[&str]) -> String {
+        if let [command, ..] = arguments
+            && ["create", "upgrade"].contains(command)
+            && let Some(option) = arguments.windows(2).find(|option| ["--backend", "--service"].contains(&option[0]))
+        {
+            let bundled = format!("{}/guests/dist/{}.wasm", env!("CARGO_MANIFEST_DIR"), option[1]);
+            self.provide_compiled(&std::fs::read(bundled).or_else(|_| std::fs::read(option[1])).unwrap());
+        }
         let output = self.zraft(arguments);
         assert!(output.status.success(), "zraft {arguments:?}: {}", text(&output.stderr));
         text(&output.stdout).trim_end().to_owned()
@@ -212,8 +219,6 @@ impl Nodes {
 
     /// Creates a cluster with a peer on each node.
     pub fn create(&self, name: &str, backend: &str, options: &[&str]) {
-        let bundled = format!("{}/guests/dist/{backend}.wasm", env!("CARGO_MANIFEST_DIR"));
-        self.provide_compiled(&std::fs::read(bundled).or_else(|_| std::fs::read(backend)).unwrap());
         let peers: Vec<_> = self.peers(name).iter().map(ToString::to_string).collect();
         let mut arguments = vec!["create", "--backend", backend];
         arguments.extend(options);
@@ -221,11 +226,12 @@ impl Nodes {
         self.run_ok(&arguments);
     }
 
-    /// Gives all nodes the compiled form of a component. Few tests are about its compilation, which takes seconds.
+    /// Gives the nodes that have started the compiled form of a component. Few tests are about its compilation, which takes seconds.
     pub fn provide_compiled(&self, component: &[u8]) {
         let Some((file, compiled)) = compiled(component) else { return };
-        for number in 0..self.addresses.len() {
-            std::fs::write(self.data(number).join("compiled").join(&file), &*compiled).unwrap();
+        let folders = (0..self.addresses.len()).map(|number| self.data(number).join("compiled"));
+        for folder in folders.filter(|folder| folder.is_dir()) {
+            std::fs::write(folder.join(&file), &*compiled).unwrap();
         }
     }
 

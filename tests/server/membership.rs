@@ -15,7 +15,7 @@ use zraft::codec;
 use zraft::protocol::{ChangeRefusal, MAX_DATA_BYTES, RequestError};
 use zraft::types::PeerId;
 
-use crate::harness::{KV, MAX_WAIT, Nodes, runtime, until, until_some};
+use crate::harness::{MAX_WAIT, Nodes, runtime, until, until_some};
 
 /// Creates a cluster on the first nodes. Returns the names of its peers on all nodes.
 fn create_on(nodes: &Nodes, count: usize) -> Vec<PeerId> {
@@ -278,8 +278,11 @@ fn an_invalid_change_is_refused_and_changes_nothing() {
 
 #[test]
 fn one_of_two_changes_at_the_same_time_is_refused() {
-    let nodes = Nodes::start(5);
+    let mut nodes = Nodes::prepare(5);
+    (0..3).for_each(|number| nodes.start_node(number));
     let peers = create_on(&nodes, 3);
+    // Only now, so that they have no file of the component.
+    (3..5).for_each(|number| nodes.start_node(number));
     leader_among(&nodes, &peers[..3]);
     until("the leader has committed something", || members(&nodes, &peers[0])["stable"] == true);
     runtime().block_on(async {
@@ -471,7 +474,6 @@ fn a_blocked_port_for_snapshots_is_named() {
     nodes.start_node(0);
     nodes.start_node_with(1, &format!("snapshot_advertised_addr = \"{port}\""));
     // Otherwise the change may end while the second node compiles.
-    nodes.provide_compiled(KV);
     let peers = nodes.peers("kv");
     let first = peers[0].to_string();
     nodes.run_ok(&["create", "--backend", "kv", "--max-log-count", "5", "--kept-log-count", "0", &first]);

@@ -30,6 +30,7 @@ const SMALL: Budgets =
 
 fn create(nodes: &Nodes, component: &[u8]) {
     let settings = Settings { budgets: SMALL, ..Settings::default() };
+    nodes.provide_compiled(component);
     let new = NewCluster { settings, ..NewCluster::new(nodes.peers(NAME), component.to_vec().into()) };
     runtime().block_on(async { nodes.client().create(new).await.unwrap() });
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-use crate::harness::{KV, Nodes, runtime, until};
+use crate::harness::{Nodes, runtime, until};
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
@@ -112,7 +112,6 @@ fn a_node_that_comes_back_with_an_empty_folder_gets_a_new_peer() {
 fn a_peer_that_was_alone_in_the_older_copy_is_replaced_though_nobody_uses_the_cluster() {
     let mut nodes = Nodes::start(3);
     let (first, second) = (nodes.peers("kv")[0].to_string(), nodes.peers("kv")[1].to_string());
-    nodes.provide_compiled(KV);
     nodes.run_ok(&["create", "--backend", "kv", &first]);
     nodes.run_ok(&["kv", "put", &first, "before", "1"]);
     let old = nodes.folder().join("old");
