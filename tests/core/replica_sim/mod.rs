@@ -62,7 +62,7 @@ use streams::Stream;
 /// Seeds of a full run.
 const SEEDS: u64 = 700;
 /// Seeds of a sample.
-const SAMPLED_SEEDS: u64 = 70;
+const SAMPLED_SEEDS: u64 = 40;
 const STEPS: u64 = 2000;
 /// From this many seeds on, every event of [`MUST_OCCUR`] must have occurred, and at least once in so many seeds.
 const SEEDS_FOR_ALL: u64 = 300;

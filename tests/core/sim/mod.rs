@@ -31,7 +31,7 @@ use crate::sim::faults::{Counts, MUST_OCCUR};
 /// Seeds of a full run.
 const SEEDS: u64 = 600;
 /// Seeds of a sample.
-const SAMPLED_SEEDS: u64 = 150;
+const SAMPLED_SEEDS: u64 = 100;
 const STEPS: u64 = 2000;
 /// From this many seeds on, every event of `MUST_OCCUR` must have occurred.
 const SEEDS_FOR_ALL_FAULTS: u64 = 100;

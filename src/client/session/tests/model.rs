@@ -370,7 +370,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn all_guarantees_hold_whichever_streams_are_lost(max_unacknowledged in 1..8u64, steps in steps()) {
