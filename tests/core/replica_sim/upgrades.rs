@@ -96,6 +96,7 @@ impl Sim {
 
     /// Whether only an operator can help a node that waits for a component. That is so at the end of a run, if no other
     /// member has a later state to send: members that had one may have left the cluster, and taken the component along.
+    /// Or if a member has lost its files, and the others lack entries of this node, so that nobody can lead.
     fn is_stuck(&self, id: Incarnation) -> bool {
         let members = self.nodes[&id].replica.raft().configuration().members();
         let own = self.nodes[&id].replica.machine().0;
@@ -103,7 +104,11 @@ impl Sim {
             let other = self.nodes.get(other).filter(|other| !self.rollbacks.has_lost(other.id));
             other.is_some_and(|other| other.missing_backend.is_none() && other.replica.machine().0 > own)
         };
-        self.is_healed && !members.iter().any(has_later)
+        let last = |id: &Incarnation| self.nodes.get(id).map(|node| node.replica.raft().status().last);
+        let (lost, left): (Vec<_>, Vec<_>) = members.iter().partition(|member| self.rollbacks.has_lost(**member));
+        let has_longest_log = || left.iter().all(|other| *other == id || last(other) < last(&id));
+        let nobody_can_lead = || !lost.is_empty() && self.leaders().is_empty() && has_longest_log();
+        self.is_healed && (!members.iter().any(has_later) || nobody_can_lead())
     }
 
     /// A node without a machine, because the component of its snapshot is missing, gets that from another node, or the
