@@ -208,12 +208,12 @@ impl Runner {
         &self.target
     }
 
-    /// Builds a second machine with the same state from snapshot and log.
+    /// Builds a machine from snapshot and log, with the state of the one whose target this is.
     ///
     /// # Errors
     /// [`RunError`]: there is no such machine.
-    pub fn rebuild_copy<P: Rebuild>(&self, source: &mut P) -> Result<Self, RunError<P::Error>> {
-        Ok(Self { machine: self.target.replay(source)?.map(Box::new), is_unloaded: false, target: self.target.clone() })
+    pub fn replayed<P: Rebuild>(target: ReplayTarget, source: &mut P) -> Result<Self, RunError<P::Error>> {
+        Ok(Self { machine: target.replay(source)?.map(Box::new), is_unloaded: false, target })
     }
 
     /// Takes over a copy of this machine. If it dies, it is rebuilt from the same snapshot and log.

@@ -51,6 +51,15 @@ pub enum Wanted {
 }
 
 impl Query {
+    /// The session stream that waits for it, if any.
+    #[must_use]
+    pub fn stream(&self) -> Option<SessionStreamId> {
+        match self.requester {
+            Requester::Client(_) => None,
+            Requester::Session { stream, .. } => Some(stream),
+        }
+    }
+
     /// Checks the client's access, and returns the request for the backend.
     ///
     /// # Errors

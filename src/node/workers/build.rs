@@ -1,5 +1,5 @@
-//! Makes the machines of large states on another thread than that of the peer's jobs, because it takes seconds. The
-//! peer goes on meanwhile (`machine/large_state.rs`).
+//! Makes machines on another thread than that of the peer's jobs, which go on meanwhile: those of large states, because it
+//! takes seconds (`machine/large_state.rs`), and spare query machines, because nobody waits for them.
 
 use crate::machine::{Machine, ReplayTarget, Run, RunError, RunOutcome, Runner};
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
@@ -13,6 +13,8 @@ pub(super) enum BuildTask {
     Query { number: u64, machine: Option<Box<Machine>>, target: ReplayTarget, source: RebuildSource },
     /// The query machine, with the state of the snapshot with which the peer starts.
     FirstQuery { number: u64, snapshot: SnapshotMeta, source: RebuildSource, large_bytes: u64 },
+    /// A spare query machine, with the state of the main machine at `target`.
+    Spare { number: u64, target: ReplayTarget, source: RebuildSource },
 }
 
 /// What came of a [`BuildTask`], or why there is no machine.
@@ -21,6 +23,8 @@ pub(in crate::node) enum Built {
     Main(Result<(Runner, Option<(Run, RunOutcome)>), String>),
     /// The query machine. None if another snapshot has replaced the log, or if none is needed yet.
     Query { number: u64, result: Result<Option<Box<Machine>>, String> },
+    /// A spare query machine, if it could be made. If not, the next long query leads to another attempt.
+    Spare { number: u64, copy: Option<Runner> },
 }
 
 impl BuildTask {
@@ -45,6 +49,11 @@ impl BuildTask {
             Self::FirstQuery { number, snapshot, source, large_bytes } => {
                 let machine = source.restore_first_query_machine(&snapshot, large_bytes);
                 Built::Query { number, result: Ok(machine.map(Box::new)) }
+            }
+            Self::Spare { number, target, mut source } => {
+                let copy = Runner::replayed(target, &mut source);
+                let copy = copy.inspect_err(|error| tracing::debug!(%error, "a spare query machine cannot be made"));
+                Built::Spare { number, copy: copy.ok() }
             }
         }
     }

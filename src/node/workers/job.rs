@@ -10,7 +10,7 @@ use crate::node::workers::backup::BackupState;
 use crate::node::workers::build::Built;
 use crate::node::workers::canary::CanaryOrder;
 use crate::node::workers::live_queries::LiveJob;
-use crate::node::workers::query_machine::Returned;
+use crate::node::workers::query_batch::Returned;
 use crate::node::workers::snapshot::SnapshotResult;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};
@@ -30,13 +30,13 @@ pub(in crate::node) enum MachineJob {
     /// The end of a snapshot task. The replica learns of the snapshot only when the host can rebuild its machines from
     /// it, since the replica then deletes the log before it.
     SnapshotDone(SnapshotResult),
-    /// Another thread has made a machine with a large state.
+    /// Another thread has made a machine.
     Built(Built),
     /// Runs another component beside the machine. It replaces a canary that is running.
     Canary(CanaryOrder),
     /// Returns the present state, for a backup. Drops the sender if there is no machine.
     Backup(oneshot::Sender<Result<BackupState, StoreError>>),
-    /// Another thread is done with the query machine.
+    /// Another thread is done with a query machine.
     Returned(Box<Returned>),
     /// Concerns live queries only.
     Live(LiveJob),

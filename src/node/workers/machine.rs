@@ -35,7 +35,7 @@ use crate::node::workers::machine::checkpoints::Commits;
 pub(in crate::node) use crate::node::workers::machine::checkpoints::MAX_CHANGES_BYTES;
 use crate::node::workers::machine::large_state::{LARGE_STATE_BYTES, MakingQueryMachine, Rebuilding};
 use crate::node::workers::missing_component::{WaitingJobs, decline, start_job_for};
-use crate::node::workers::query_machine::{Loan, QueryMachine};
+use crate::node::workers::query_machines::QueryMachines;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
 use crate::node::workers::snapshot::{SnapshotFailure, SnapshotResult, SnapshotTask, ViewedState, WrittenSnapshot};
 use crate::node::workers::view_task::{StateMark, ViewTask};
@@ -54,9 +54,7 @@ pub(in crate::node) struct MachineHost {
     /// The main machine. None before the host has started, and after it has stopped for good.
     runner: Option<Runner>,
     /// None if the main machine answers queries.
-    query_machine: Option<QueryMachine>,
-    /// Set while the query machine is on another thread.
-    loan: Option<Loan>,
+    query_machines: Option<QueryMachines>,
     source: RebuildSource,
     /// How often a snapshot has replaced the state. Results of snapshot tasks that began earlier are dropped.
     restore_count: u64,
@@ -105,7 +103,7 @@ impl MachineHost {
         let (meter, snapshot) = (Arc::default(), None);
         Self {
             runner: None,
-            query_machine: (isolation == Isolation::Separate).then(QueryMachine::default),
+            query_machines: (isolation == Isolation::Separate).then(QueryMachines::new),
             source: RebuildSource {
                 incarnation,
                 genesis,
@@ -116,7 +114,6 @@ impl MachineHost {
                 checkpoint: None,
                 is_background: false,
             },
-            loan: None,
             restore_count: 0,
             snapshot_task: None,
             capturer: Capturer::new(capture_budget),
@@ -159,8 +156,12 @@ impl MachineHost {
                 Vec::new()
             }
             MachineJob::Returned(returned) => self.end_loan(*returned),
-            MachineJob::Replica(Job::Query(at, queries)) if let Some(loan) = &mut self.loan => {
-                loan.wait(at, queries);
+            MachineJob::Built(Built::Spare { number, copy }) => {
+                self.spare_made(number, copy);
+                Vec::new()
+            }
+            MachineJob::Replica(Job::Query(at, queries)) if self.has_loans() => {
+                self.queue_queries(at, queries);
                 Vec::new()
             }
             job if self.must_wait(&job) => {
@@ -178,6 +179,7 @@ impl MachineHost {
         }
         events.extend(self.report_changes());
         events.extend(self.run_waiting_for_commit());
+        self.query_machines.iter_mut().for_each(QueryMachines::drop_needless_spares);
         self.note_memory();
         events
     }
@@ -208,7 +210,7 @@ impl MachineHost {
             self.live_queries.state_replaced();
         }
         let start_job = start_job_for(&job);
-        let query_machine = self.query_machine.as_mut();
+        let query_machines = self.query_machines.as_mut();
         let result = match (job, &mut self.runner) {
             (MachineJob::Start(None), _) => self.start(None).map(|()| vec![MachineEvent::Started]),
             (MachineJob::Start(Some(meta)), _) => self.restore(meta),
@@ -216,19 +218,21 @@ impl MachineHost {
             (MachineJob::Replica(Job::Restore(meta)), _) => self.restore(meta),
             (MachineJob::Replica(Job::Apply(run)), Some(_)) => self.apply(run),
             (MachineJob::Replica(Job::Rewind(to, chain)), Some(runner)) => {
-                query_machine.into_iter().for_each(|query_machine| query_machine.rewound(to));
+                query_machines.into_iter().for_each(|machines| machines.rewound(to));
                 runner.rewind((to, chain), &mut self.source).map(|()| Vec::new())
             }
             (MachineJob::Replica(Job::Query(at, queries)), Some(_)) => self.query(at, queries),
             (MachineJob::Replica(Job::Snapshot(meta) | Job::SnapshotAsIs(meta)), Some(runner)) if has_view(runner) => {
                 self.begin_snapshot(meta)
             }
-            (MachineJob::Replica(Job::Snapshot(meta)), Some(_)) if query_machine.is_some() => self.begin_snapshot(meta),
+            (MachineJob::Replica(Job::Snapshot(meta)), Some(_)) if query_machines.is_some() => {
+                self.begin_snapshot(meta)
+            }
             (MachineJob::Replica(Job::Snapshot(meta) | Job::SnapshotAsIs(meta)), Some(runner)) => {
-                take_snapshot(runner, query_machine, meta, &mut self.source)
+                take_snapshot(runner, query_machines, meta, &mut self.source)
             }
             (MachineJob::Unload, runner) => {
-                query_machine.into_iter().for_each(|query_machine| *query_machine = QueryMachine::default());
+                query_machines.into_iter().for_each(QueryMachines::clear);
                 runner.iter_mut().for_each(Runner::unload);
                 self.close_database();
                 Ok(Vec::new())
@@ -249,7 +253,9 @@ impl MachineHost {
             // No component was missing, and nothing was rebuilt.
             (MachineJob::RetryStart | MachineJob::Built(Built::Main(_)), _) => Ok(Vec::new()),
             // `run` has done these.
-            (MachineJob::Live(_) | MachineJob::Returned(_), _) => Ok(Vec::new()),
+            (MachineJob::Live(_) | MachineJob::Returned(_) | MachineJob::Built(Built::Spare { .. }), _) => {
+                Ok(Vec::new())
+            }
         };
         events.extend(result.unwrap_or_else(|error| match (error, start_job) {
             (RunError::Rebuild(RebuildError::MissingComponent(missing)), Some(job)) => {
@@ -314,7 +320,7 @@ impl MachineHost {
         self.runner = None;
         self.restore_count += 1;
         self.capturer.forbid();
-        self.query_machine = self.query_machine.take().map(|_| QueryMachine::default());
+        self.query_machines.iter_mut().for_each(QueryMachines::clear);
         self.start(Some(meta.clone()))?;
         // It may have been ordered meanwhile.
         self.note_first_query_machine();
@@ -375,7 +381,7 @@ impl MachineHost {
                 committed.into_iter().for_each(|(checkpoint, frozen)| self.committed(checkpoint, frozen));
                 read_time.into_iter().for_each(|read_time| self.capturer.allow(read_time));
                 self.runner.iter_mut().for_each(|runner| runner.snapshot_taken(meta.position.index));
-                self.query_machine.iter_mut().for_each(|machine| machine.snapshot_taken(meta.position.index));
+                self.query_machines.iter_mut().for_each(|machines| machines.snapshot_taken(meta.position.index));
                 self.source.snapshot = Some(meta.clone());
                 MachineEvent::SnapshotTaken(meta, size_bytes)
             }
@@ -394,14 +400,14 @@ impl MachineHost {
         self.canary = target.and_then(|target| CanaryFeed::begin(target, &self.source, order));
     }
 
-    /// Passes entries that were applied on to the query machine and the canary.
+    /// Passes entries that were applied on to the query machines and the canary.
     fn applied(&mut self, run: &Run, outcome: RunOutcome) -> Result<Vec<MachineEvent>, RunError<RebuildError>> {
         let RunOutcome { applied, died } = outcome;
         self.canary.take_if(|canary| !canary.applied(run, &applied));
         self.live_queries.applied(&applied);
-        if let (Some(query_machine), Some(runner)) = (&mut self.query_machine, &self.runner) {
+        if let (Some(machines), Some(runner)) = (&mut self.query_machines, &self.runner) {
             let can_copy = self.capturer.is_fast();
-            query_machine.applied(run, applied.len(), runner.at(), can_copy, &mut self.source)?;
+            machines.applied(run, applied.len(), runner.at(), can_copy, &mut self.source)?;
         }
         let applied = Some(applied).filter(|applied| !applied.is_empty()).map(MachineEvent::Applied);
         Ok(applied.into_iter().chain(died.map(MachineEvent::ApplyFailure)).collect())
@@ -420,7 +426,7 @@ impl MachineHost {
             self.query_view(&view, queries);
             return Ok(Vec::new());
         }
-        if self.query_machine.is_some() && runner.machine().is_some() {
+        if self.query_machines.is_some() && runner.machine().is_some() {
             return self.ask_query_machine(at, queries);
         }
         let answers = queries.into_iter().map(|query| answer(runner, query, &mut self.source));
@@ -466,7 +472,7 @@ fn answer(
 /// Takes a snapshot with the main machine, which applies nothing meanwhile.
 fn take_snapshot(
     runner: &mut Runner,
-    query_machine: Option<&mut QueryMachine>,
+    query_machines: Option<&mut QueryMachines>,
     meta: SnapshotMeta,
     source: &mut RebuildSource,
 ) -> Result<Vec<MachineEvent>, RunError<RebuildError>> {
@@ -480,7 +486,7 @@ fn take_snapshot(
     match verified {
         Ok(size_bytes) => {
             runner.snapshot_taken(meta.position.index);
-            query_machine.into_iter().for_each(|machine| machine.snapshot_taken(meta.position.index));
+            query_machines.into_iter().for_each(|machines| machines.snapshot_taken(meta.position.index));
             source.snapshot = Some(meta.clone());
             Ok(vec![MachineEvent::SnapshotTaken(meta, size_bytes)])
         }

@@ -2,10 +2,10 @@
 //!
 //! Each peer has a [`MachineHost`](machine::MachineHost) in the [`pool`]. It does one [`job`](job::MachineJob) at a
 //! time, in the order in which the replica gives them, so queries and snapshots see the state that the replica means. A
-//! peer has up to three machines, each with a component instance and so with a copy of the state:
+//! peer has several machines, each with a component instance and so with a copy of the state:
 //!
 //! - the *main machine* applies the log ([`machine`]);
-//! - the *query machine* answers queries ([`query_machine`]);
+//! - the *query machine* answers queries ([`query_machine`]), and spares help it where these take long ([`query_machines`]);
 //! - a *background machine* makes a snapshot, and another verifies it ([`snapshot`]). Most snapshots of small states
 //!   come from the main machine instead ([`capture`]).
 //!
@@ -34,7 +34,9 @@ pub(super) mod machine;
 pub(super) mod missing_component;
 pub(super) mod pool;
 pub(super) mod processor;
+pub(super) mod query_batch;
 pub(super) mod query_machine;
+pub(super) mod query_machines;
 pub(super) mod read_ahead;
 pub(super) mod rebuild;
 pub(super) mod snapshot;

@@ -73,7 +73,7 @@ struct PoolState {
     /// the job needs.
     idle: Vec<usize>,
     peers: BTreeMap<Incarnation, PeerSlot>,
-    /// Machines to be made, at most three for each peer.
+    /// Machines to be made, a few for each peer at most.
     build_tasks: VecDeque<(Incarnation, BuildTask)>,
     /// Snapshots to be made, at most one for each peer.
     snapshot_tasks: VecDeque<(Incarnation, SnapshotTask)>,

@@ -6,13 +6,12 @@
 //! machine is made again.
 //!
 //! It answers on another thread, while the main machine goes on (`machine/lending.rs`). The entries that it misses meanwhile
-//! are kept for it.
+//! are kept for it. Where queries take long, a peer has several ([`query_machines`](super::query_machines)).
 //!
 //! It needs as much memory as the main machine. If it can be copied from that quickly, it is dropped after many entries
 //! without a query. That of a large state is made on another thread (`machine/large_state.rs`).
 
 use crate::machine::{Budget, Fault, Ruling, Rulings, Run, RunError, RunOutcome, Runner};
-use crate::node::workers::capture::Capturer;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
 use crate::protocol::{BackendFault, RequestError};
 use crate::raft::Entry;
@@ -21,7 +20,7 @@ use crate::types::{HashChain, Index};
 
 #[derive(Default)]
 pub(super) struct QueryMachine {
-    /// None before the first query, and while the machine must be made again.
+    /// None while it is lent, and after it has died or was given up.
     runner: Option<Runner>,
     /// Entries that the main machine has applied and this one has not.
     pending: Vec<Entry>,
@@ -30,32 +29,8 @@ pub(super) struct QueryMachine {
     rulings: Vec<(Index, Ruling)>,
     /// Entries applied since the last query.
     idle_entries: usize,
-    /// The last query failed because the machine could not be made.
-    is_failing: bool,
     /// Another thread has the machine, and the pending entries follow those that went with it.
     is_lent: bool,
-}
-
-/// The query machine is on another thread.
-pub(super) struct Loan {
-    /// The last entry that its queries, and those that wait, must see.
-    pub(super) at: Index,
-    /// A replica limits its outstanding queries, and so their number.
-    pub(super) waiting: Vec<Query>,
-}
-
-impl Loan {
-    pub(super) fn wait(&mut self, at: Index, queries: Vec<Query>) {
-        self.at = self.at.max(at);
-        self.waiting.extend(queries);
-    }
-}
-
-/// What comes back from the thread to which the machine was lent.
-pub(in crate::node) struct Returned {
-    pub(super) machine: QueryMachine,
-    /// The queries that were left when the machine died.
-    pub(super) unanswered: Vec<Query>,
 }
 
 impl QueryMachine {
@@ -73,6 +48,16 @@ impl QueryMachine {
     /// to apply some thousand entries, and commands wait meanwhile, so it must be rare.
     pub(super) const MAX_IDLE_ENTRIES: usize = 1 << 16;
 
+    /// A machine with the state of the main machine.
+    pub(super) fn new(copy: Runner) -> Self {
+        Self { runner: Some(copy), ..Self::default() }
+    }
+
+    /// Stands for a machine with the state of the main machine that will come from another thread.
+    pub(super) fn expected() -> Self {
+        Self { is_lent: true, ..Self::default() }
+    }
+
     /// The main machine has applied the first `count` entries of a run, and is now `at` this entry and hash chain.
     /// `can_copy`: whether this machine can be copied from it quickly.
     pub(super) fn applied(
@@ -83,9 +68,6 @@ impl QueryMachine {
         can_copy: bool,
         source: &mut RebuildSource,
     ) -> Result<(), RunError<RebuildError>> {
-        if self.runner.is_none() && !self.is_lent {
-            return Ok(());
-        }
         self.idle_entries = self.idle_entries.saturating_add(count);
         let is_idle = can_copy && self.idle_entries > Self::MAX_IDLE_ENTRIES;
         if is_idle || self.pending_bytes > Self::MAX_MISSED_BYTES {
@@ -104,25 +86,18 @@ impl QueryMachine {
     /// Whether the machine is here, and must apply the pending entries.
     pub(super) fn is_far_behind(&self) -> bool {
         let may_wait = self.pending.len() < Self::MAX_PENDING && self.pending_bytes < Self::MAX_PENDING_BYTES;
-        self.runner.is_some() && !may_wait
+        self.is_here() && !may_wait
     }
 
     /// Takes out the machine with its pending entries, to answer queries or only to catch up.
     pub(super) fn lend(&mut self, has_queries: bool) -> Self {
         let idle_entries = if has_queries { 0 } else { self.idle_entries };
-        let (is_lent, is_failing) = (self.is_made(), self.is_failing);
-        std::mem::replace(self, Self { is_lent, idle_entries, is_failing, ..Self::default() })
+        std::mem::replace(self, Self { idle_entries, ..Self::expected() })
     }
 
-    /// Takes back the machine, unless it was given up meanwhile.
+    /// Takes the machine from the other thread, where it may have died.
     pub(super) fn take_back(&mut self, lent: Self) {
-        if !std::mem::take(&mut self.is_lent) {
-            return;
-        }
-        match lent.runner {
-            Some(runner) => self.runner = Some(runner),
-            None => *self = Self::default(),
-        }
+        (self.runner, self.is_lent) = (lent.runner, false);
     }
 
     /// The main machine has gone back to an entry.
@@ -144,36 +119,33 @@ impl QueryMachine {
 
     /// Whether there is a machine, here or on another thread.
     pub(super) fn is_made(&self) -> bool {
-        self.is_lent || self.runner.as_ref().is_some_and(|runner| runner.machine().is_some())
+        self.is_lent || self.is_here()
     }
 
-    /// Takes over a machine with the state of the main machine.
-    pub(super) fn take_over(&mut self, machine: Runner) {
-        *self = Self { runner: Some(machine), ..Self::default() };
+    /// Whether the machine is on this thread, and alive.
+    pub(super) fn is_here(&self) -> bool {
+        self.runner.as_ref().is_some_and(|runner| runner.machine().is_some())
     }
 
-    /// Answers queries from the state that the main machine had `at` an entry. Stops early if there is no
-    /// machine, as after a query that has killed it.
-    pub(super) fn answer(
-        &mut self,
-        queries: &[Query],
-        at: (Index, HashChain),
-        source: &mut RebuildSource,
-    ) -> Vec<QueryAnswer> {
+    /// Brings the machine to the state that the main machine had `at` an entry. It is dropped if it does not get there.
+    pub(super) fn reach(&mut self, at: (Index, HashChain), source: &mut RebuildSource) {
         // An error comes again when the next machine is made, and is reported then.
         let has_caught_up = self.catch_up(at, source).is_ok();
         self.runner.take_if(|runner| !has_caught_up || runner.at() != at);
+    }
+
+    /// Answers a query from the state that the machine has reached. The query may kill it.
+    pub(super) fn answer(&mut self, query: &Query) -> QueryAnswer {
         self.idle_entries = 0;
-        let mut answers = Vec::with_capacity(queries.len());
-        for query in queries {
-            let Some(machine) = self.runner.as_mut().and_then(Runner::machine_mut) else { break };
-            let result = match query.for_backend(machine) {
+        let index = self.runner.as_ref().map_or(Index::ZERO, Runner::applied);
+        let result = match self.runner.as_mut().and_then(Runner::machine_mut) {
+            Some(machine) => match query.for_backend(machine) {
                 Ok(request) => machine.query(request).map_err(|fault| self.died(fault)),
                 Err(result) => result,
-            };
-            answers.push(QueryAnswer { requester: query.requester, index: at.0, result });
-        }
-        answers
+            },
+            None => Err(RequestError::Overloaded),
+        };
+        QueryAnswer { requester: query.requester, index, result }
     }
 
     /// A query has killed the machine. Returns its answer.
@@ -185,24 +157,6 @@ impl QueryMachine {
             }
             Fault::Host(_) => cannot_be_made(&fault.to_string()),
         }
-    }
-
-    /// Makes the machine in the state of the main machine, or returns why it cannot be made.
-    pub(super) fn make(
-        &mut self,
-        main: &mut Runner,
-        capturer: &mut Capturer,
-        source: &mut RebuildSource,
-    ) -> Result<Result<(), String>, RunError<RebuildError>> {
-        let was_failing = std::mem::take(self).is_failing;
-        let copy = capturer.copy(main, source)?;
-        let made = copy.map_or_else(|| as_query_failure(main.rebuild_copy(source)), |copy| Ok(Ok(copy)))?;
-        Ok(made.map(|copy| self.runner = Some(copy)).inspect_err(|reason| {
-            self.is_failing = true;
-            if !was_failing {
-                tracing::error!(reason, "the query machine cannot be made: queries fail until it can");
-            }
-        }))
     }
 
     /// Applies the pending entries. If the machine does not arrive at the hash chain of the main machine, it is
@@ -238,7 +192,9 @@ pub(super) fn cannot_be_made(reason: &str) -> RequestError {
 
 /// Turns an error of the query machine into the failure of a query, since the main machine is alive. A missing
 /// component stays an error, so that the node gets it.
-fn as_query_failure<T>(result: Result<T, RunError<RebuildError>>) -> Result<Result<T, String>, RunError<RebuildError>> {
+pub(super) fn as_query_failure<T>(
+    result: Result<T, RunError<RebuildError>>,
+) -> Result<Result<T, String>, RunError<RebuildError>> {
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(error @ RunError::Rebuild(RebuildError::MissingComponent(_))) => Err(error),

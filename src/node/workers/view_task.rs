@@ -7,10 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::machine::{BackendAnswer, MachineView, ViewAnswer};
 use crate::node::workers::job::{MachineEvent, MachineJob};
 use crate::node::workers::live_queries::{LiveJob, LiveRun};
-use crate::node::workers::query_machine::{QueryMachine, Returned};
-use crate::node::workers::rebuild::RebuildSource;
+use crate::node::workers::query_batch::BatchTask;
 use crate::replica::{Query, QueryAnswer};
-use crate::types::{HashChain, Index};
 
 /// A query to be answered from a view.
 pub(super) enum ViewTask {
@@ -37,16 +35,6 @@ pub(super) struct QueryTask {
     pub(super) state: StateMark,
 }
 
-/// Queries with the machine that answers them.
-pub(super) struct BatchTask {
-    pub(super) machine: QueryMachine,
-    pub(super) queries: Vec<Query>,
-    /// The state that it must reach first.
-    pub(super) at: (Index, HashChain),
-    pub(super) source: RebuildSource,
-    pub(super) state: StateMark,
-}
-
 /// Tells whether the state of a machine was replaced since its view was made. It may have been wrong.
 #[derive(Clone, Default)]
 pub(super) struct StateMark(Arc<AtomicBool>);
@@ -58,7 +46,7 @@ impl StateMark {
         *self = Self::default();
     }
 
-    fn is_replaced(&self) -> bool {
+    pub(super) fn is_replaced(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 }
@@ -86,18 +74,5 @@ impl QueryTask {
         }
         let index = view.applied().index;
         MachineEvent::Answered(vec![QueryAnswer { requester: query.requester, index, result }])
-    }
-}
-
-impl BatchTask {
-    fn run(self) -> ViewResult {
-        let Self { mut machine, mut queries, at, mut source, state } = self;
-        let answers = machine.answer(&queries, at, &mut source);
-        let unanswered = queries.split_off(answers.len());
-        // As for a single query.
-        let event = (!answers.is_empty()).then(|| {
-            if state.is_replaced() { MachineEvent::Declined(queries) } else { MachineEvent::Answered(answers) }
-        });
-        ViewResult { event, job: Some(MachineJob::Returned(Box::new(Returned { machine, unanswered }))) }
     }
 }

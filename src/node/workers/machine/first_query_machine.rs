@@ -40,7 +40,7 @@ impl FirstQueryMachine {
 impl MachineHost {
     /// The order for a query machine beside the main one, if the peer starts with a snapshot.
     pub(in crate::node) fn first_query_machine(&self, snapshot: Option<&SnapshotMeta>) -> Option<FirstQueryMachine> {
-        let snapshot = snapshot.filter(|_| self.query_machine.is_some())?.clone();
+        let snapshot = snapshot.filter(|_| self.query_machines.is_some())?.clone();
         let (source, is_ordered) = (self.source.clone(), Arc::clone(&self.is_first_ordered));
         Some(FirstQueryMachine { snapshot, source, large_bytes: self.large_state_bytes, is_ordered })
     }

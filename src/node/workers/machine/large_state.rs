@@ -146,11 +146,11 @@ impl MachineHost {
             },
             job => job,
         };
-        let job = match (job, &mut self.query_machine) {
+        let job = match (job, &mut self.query_machines) {
             (MachineJob::Built(Built::Main(result)), _) => return self.rebuilt(result),
-            (MachineJob::Replica(Job::Query(at, queries)), Some(query_machine)) if rebuilding.has_state_at(at) => {
+            (MachineJob::Replica(Job::Query(at, queries)), Some(machines)) if rebuilding.has_state_at(at) => {
                 let batch = &queries[..queries.len().min(Replica::MAX_QUERIES_PER_JOB)];
-                let answers = query_machine.answer(batch, rebuilding.at, &mut self.source);
+                let answers = machines.answer(batch, rebuilding.at, &mut self.source);
                 let rest = queries[answers.len()..].to_vec();
                 if !rest.is_empty() {
                     rebuilding.jobs.push_back(MachineJob::Replica(Job::Query(at, rest)));
@@ -189,7 +189,7 @@ impl MachineHost {
 
     /// Whether queries must wait until another thread has made a machine for them.
     pub(super) fn lacks_query_machine(&self) -> bool {
-        let is_missing = self.query_machine.as_ref().is_some_and(|machine| !machine.is_made());
+        let is_missing = self.query_machines.as_ref().is_some_and(|machines| !machines.is_made());
         let needs_one = || !self.runner.as_ref().is_some_and(has_view);
         is_missing && (self.making_query_machine.is_some() || self.is_large() && needs_one())
     }
@@ -245,10 +245,10 @@ impl MachineHost {
         }
         // If that fails, the queries come again, and another machine is made.
         let machine = runner.target().advance(*machine, &mut self.source);
-        let (Ok(Some(machine)), Some(query_machine)) = (machine, &mut self.query_machine) else {
+        let (Ok(Some(machine)), Some(machines)) = (machine, &mut self.query_machines) else {
             return Ok(self.stop_making_query_machine().into_iter().collect());
         };
-        query_machine.take_over(runner.with_copy(machine));
+        machines.take_over(runner.with_copy(machine));
         self.may_prepare_queries = true;
         let queries = self.making_query_machine.take().map_or_else(Vec::new, |making| making.queries);
         if queries.is_empty() { Ok(Vec::new()) } else { self.query(runner.applied(), queries) }

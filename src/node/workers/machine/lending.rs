@@ -1,36 +1,43 @@
-//! Lends the query machine to another thread for each batch of queries, so that a long query delays no command.
+//! Lends query machines to other threads, so that a long query delays no command.
 //!
-//! There is one such machine, so later queries wait until it is back. If the peer has no other job, the same thread goes on
-//! with the queries, and none is woken.
+//! If the peer has no other job, the same thread goes on with the queries, and none is woken.
 
-use crate::machine::{RunError, Runner};
+use crate::machine::{Machine, RunError, Runner};
+use crate::node::workers::build::BuildTask;
 use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::machine::MachineHost;
-use crate::node::workers::query_machine::{Loan, QueryMachine, Returned, cannot_be_made};
+use crate::node::workers::machine::{MachineHost, has_view};
+use crate::node::workers::query_batch::{BatchTask, Returned};
+use crate::node::workers::query_machine::{QueryMachine, cannot_be_made};
+use crate::node::workers::query_machines::{Loan, QueryMachines};
 use crate::node::workers::rebuild::RebuildError;
-use crate::node::workers::view_task::{BatchTask, ViewTask};
+use crate::node::workers::view_task::ViewTask;
 use crate::protocol::RequestError;
-use crate::replica::{Job, Query, QueryAnswer, Replica};
+use crate::replica::{Job, Query, QueryAnswer};
 use crate::types::Index;
 
 impl MachineHost {
-    /// Has the query machine answer from the state of the main machine, which is alive and has applied entry `at`.
+    /// Has query machines answer from the state of the main machine, which is alive and has applied entry `at`.
     pub(super) fn ask_query_machine(
         &mut self,
         at: Index,
         mut queries: Vec<Query>,
     ) -> Result<Vec<MachineEvent>, RunError<RebuildError>> {
-        if let Some(loan) = &mut self.loan {
-            loan.wait(at, queries);
-            return Ok(Vec::new());
-        }
-        // Many may have waited, and the answers to a batch are all in memory at once.
-        let later = queries.split_off(queries.len().min(Replica::MAX_QUERIES_PER_JOB));
         let mut answers = Vec::new();
-        if self.has_machine_for(&mut queries, &mut answers)? || !later.is_empty() {
-            self.lend(queries, Loan { at, waiting: later });
+        if self.has_loans() || self.has_machine_for(&mut queries, &mut answers)? {
+            self.queue_queries(at, queries);
         }
         Ok(if answers.is_empty() { Vec::new() } else { vec![MachineEvent::Answered(answers)] })
+    }
+
+    pub(super) fn has_loans(&self) -> bool {
+        self.query_machines.as_ref().is_some_and(QueryMachines::has_loans)
+    }
+
+    /// Gives queries to a machine that is here, or lets them wait for one that is lent.
+    pub(super) fn queue_queries(&mut self, at: Index, queries: Vec<Query>) {
+        let Some(machines) = &mut self.query_machines else { return };
+        machines.wait(at, queries);
+        self.lend();
     }
 
     /// Makes the query machine if queries need it, and returns whether any are left for it. The others are answered
@@ -41,19 +48,19 @@ impl MachineHost {
         answers: &mut Vec<QueryAnswer>,
     ) -> Result<bool, RunError<RebuildError>> {
         let must_wait = self.lacks_query_machine();
-        let (Some(runner), Some(machine)) = (&mut self.runner, &mut self.query_machine) else { return Ok(false) };
-        if !machine.is_made() {
+        let (Some(runner), Some(machines)) = (&mut self.runner, &mut self.query_machines) else { return Ok(false) };
+        if !machines.is_made() {
             answer_without_backend(runner, queries, answers);
         }
-        if machine.is_made() || queries.is_empty() {
+        if machines.is_made() || queries.is_empty() {
             return Ok(!queries.is_empty());
         }
         if must_wait {
             self.make_query_machine(std::mem::take(queries));
             return Ok(false);
         }
-        let error = match machine.make(runner, &mut self.capturer, &mut self.source)? {
-            Ok(()) if machine.is_made() => return Ok(true),
+        let error = match machines.make(runner, &mut self.capturer, &mut self.source)? {
+            Ok(()) if machines.is_made() => return Ok(true),
             // A snapshot has replaced the log, and is restored soon.
             Ok(()) => RequestError::Overloaded,
             Err(reason) => cannot_be_made(&reason),
@@ -64,27 +71,40 @@ impl MachineHost {
         Ok(false)
     }
 
-    fn lend(&mut self, queries: Vec<Query>, loan: Loan) {
-        let (Some(runner), Some(machine)) = (&self.runner, &mut self.query_machine) else { return };
-        let (machine, source, state) =
-            (machine.lend(!queries.is_empty()), self.source.clone(), self.state_mark.clone());
-        self.view_tasks.push(ViewTask::Batch(Box::new(BatchTask { machine, queries, at: runner.at(), source, state })));
-        self.loan = Some(loan);
+    fn lend(&mut self) {
+        // Otherwise the queries come again as a job when the last loan has ended.
+        let runner = self.runner.as_ref().filter(|runner| runner.machine().is_some() && !has_view(runner));
+        let (Some(runner), Some(machines)) = (runner, &mut self.query_machines) else { return };
+        for Loan { number, machine, batch } in machines.lend(runner.applied()) {
+            let (at, source, state) = (runner.at(), self.source.clone(), self.state_mark.clone());
+            self.view_tasks.push(ViewTask::Batch(Box::new(BatchTask { number, machine, batch, at, source, state })));
+        }
     }
 
-    /// The query machine is back, or has died: goes on with the queries that have waited.
-    pub(super) fn end_loan(&mut self, Returned { machine, mut unanswered }: Returned) -> Vec<MachineEvent> {
-        let (Some(loan), Some(own)) = (self.loan.take(), &mut self.query_machine) else { return Vec::new() };
-        own.take_back(machine);
-        unanswered.extend(loan.waiting);
-        if !unanswered.is_empty() {
-            return self.run(MachineJob::Replica(Job::Query(loan.at, unanswered)));
+    /// A query machine is back, or has died: goes on with the queries that have waited.
+    pub(super) fn end_loan(&mut self, returned: Returned) -> Vec<MachineEvent> {
+        if self.query_machines.as_mut().is_some_and(|machines| machines.end_loan(returned)) {
+            self.make_spares();
         }
-        // Commands are not to wait for what it has missed either.
-        if self.query_machine.as_ref().is_some_and(QueryMachine::is_far_behind) {
-            self.lend(Vec::new(), Loan { at: Index::ZERO, waiting: Vec::new() });
+        self.lend();
+        let stranded = self.query_machines.as_mut().and_then(QueryMachines::take_stranded);
+        stranded.map_or_else(Vec::new, |(at, queries)| self.run(MachineJob::Replica(Job::Query(at, queries))))
+    }
+
+    fn make_spares(&mut self) {
+        let (Some(runner), Some(machines)) = (&self.runner, &mut self.query_machines) else { return };
+        let Some(memory) = runner.machine().and_then(Machine::memory) else { return };
+        for number in machines.order_spares(memory.used_bytes) {
+            let (target, source) = (runner.target().clone(), self.source.clone());
+            self.build_tasks.push(BuildTask::Spare { number, target, source });
         }
-        Vec::new()
+    }
+
+    /// Another thread has made a spare, or has failed to.
+    pub(super) fn spare_made(&mut self, number: u64, copy: Option<Runner>) {
+        let Some(machines) = &mut self.query_machines else { return };
+        machines.take_back(number, copy.map(QueryMachine::new).unwrap_or_default());
+        self.lend();
     }
 }
 

@@ -11,10 +11,13 @@ mod missing_component;
 mod notes;
 mod query_machine;
 mod snapshot;
+mod spares;
 mod views;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::Path;
+use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -25,6 +28,7 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::machine::{Budget, Command, GuestFault, Outcome, Ruling, Rulings};
 use crate::node::backends::MissingComponent;
+use crate::node::workers::query_machine::QueryMachine;
 use crate::node::workers::view_task::ViewResult;
 use crate::protocol::CommandError;
 use crate::raft::{Configuration, Entry, LogRead, LogReadPurpose, Payload, Write, WriteToken};
@@ -36,6 +40,14 @@ use crate::wasm::Wasm;
 
 const HOSTILE: &[u8] = include_bytes!("../../../../tests/components/hostile.wasm");
 const PEER: Incarnation = Incarnation(7);
+
+/// The name and content of the file in which the component is cached. To compile it takes longer than most tests.
+static COMPILED: LazyLock<(OsString, Vec<u8>)> = LazyLock::new(|| {
+    let folder = tempfile::tempdir().unwrap();
+    Wasm::in_process(folder.path()).unwrap().compile(HOSTILE).unwrap();
+    let file = folder.path().read_dir().unwrap().next().unwrap().unwrap();
+    (file.file_name(), std::fs::read(file.path()).unwrap())
+});
 
 struct Sink(Sender<Completion>);
 
@@ -66,7 +78,9 @@ impl TestPeer {
         let (store, _) = Store::open(options(folder.path()), Box::new(Sink(sender))).unwrap();
         let component = Digest::of(HOSTILE);
         store.components().put(component, HOSTILE).unwrap();
-        let wasm = Wasm::in_process(&folder.path().join("compiled")).unwrap();
+        let compiled = folder.path().join("compiled");
+        let wasm = Wasm::in_process(&compiled).unwrap();
+        std::fs::write(compiled.join(&COMPILED.0), &COMPILED.1).unwrap();
         let backends = Arc::new(Backends::new(wasm, store.components()));
         let genesis = Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() };
         store.create_peer(PEER, Bytes::new(), Write::bootstrap(Configuration::default(), 0));
@@ -87,7 +101,10 @@ impl TestPeer {
 
     fn new_host(&self, isolation: Isolation) -> MachineHost {
         let (genesis, backends, store) = (self.genesis.clone(), Arc::clone(&self.backends), self.store.clone());
-        MachineHost::new(PEER, genesis, backends, store, isolation, CaptureBudget::new())
+        let mut host = MachineHost::new(PEER, genesis, backends, store, isolation, CaptureBudget::new());
+        // On a busy processor, any query may be long.
+        host.query_machines.iter_mut().for_each(|machines| machines.long_query = Duration::MAX);
+        host
     }
 
     /// Returns a host that has applied the whole log.
@@ -125,6 +142,11 @@ impl MachineHost {
     fn finish(&mut self, task: ViewTask) -> Vec<MachineEvent> {
         let ViewResult { event, job } = task.run();
         event.into_iter().chain(job.into_iter().flat_map(|job| self.run_with_queries(job))).collect()
+    }
+
+    /// The entry and the hash chain of the query machine, if it is here.
+    fn query_machine_at(&self) -> Option<(Index, HashChain)> {
+        self.query_machines.as_ref().unwrap().states().pop()
     }
 
     fn at(&self) -> (Index, HashChain) {

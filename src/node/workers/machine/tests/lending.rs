@@ -34,7 +34,7 @@ fn the_machine_catches_up_on_the_other_thread_unless_it_has_missed_too_much() {
             host.run(apply(vec![entry(index, std::str::from_utf8(&LARGE).unwrap())]));
         }
         assert_eq!(answered_at(&host.finish(long)), Some(Index(3)));
-        assert_eq!(host.query_machine.as_ref().unwrap().at(), is_kept.then(|| host.at()));
+        assert_eq!(host.query_machine_at(), is_kept.then(|| host.at()));
     }
 }
 
@@ -51,7 +51,7 @@ fn a_state_that_was_replaced_during_a_query_answers_nobody() {
     host.run(MachineJob::Replica(Job::Rewind(index, chain)));
     let events = host.finish(long);
     assert!(matches!(events[..], [MachineEvent::Declined(_), MachineEvent::Declined(_)]), "{events:?}");
-    assert_eq!(host.query_machine.as_ref().unwrap().at(), None);
+    assert_eq!(host.query_machine_at(), None);
     assert_eq!(answered_at(&host.run_with_queries(query_at(3))), Some(Index(3)));
 }
 

@@ -4,7 +4,7 @@ use super::*;
 
 /// Returns the entry and the hash chain at which the query machine is. It must exist.
 fn query_machine_at(host: &MachineHost) -> (Index, HashChain) {
-    host.query_machine.as_ref().and_then(QueryMachine::at).unwrap()
+    host.query_machine_at().unwrap()
 }
 
 fn ask_at(host: &mut MachineHost, index: u64, word: &'static str) -> Result<(), RequestError> {
@@ -51,7 +51,7 @@ fn only_queries_fail_if_the_query_machine_cannot_be_made() {
 fn the_query_machine_follows_the_main_machine() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
-    assert!(host.query_machine.as_ref().unwrap().at().is_none(), "there was no query");
+    assert!(host.query_machine_at().is_none(), "there was no query");
     ask_at(&mut host, 3, "x").unwrap();
     assert_eq!(query_machine_at(&host), host.at());
 
@@ -76,9 +76,9 @@ fn a_query_machine_that_differs_is_made_again() {
     ask_at(&mut host, 3, "x").unwrap();
     peer.append(vec![entry(4, "c")]);
     let run = |word| Run { entries: vec![entry(4, word)], rulings: Rulings::default() };
-    let MachineHost { runner: Some(runner), query_machine: Some(machine), source, .. } = &mut host else { panic!() };
+    let MachineHost { runner: Some(runner), query_machines: Some(machines), source, .. } = &mut host else { panic!() };
     runner.apply(&run("c"), source).unwrap();
-    machine.applied(&run("another"), 1, runner.at(), false, source).unwrap();
+    machines.applied(&run("another"), 1, runner.at(), false, source).unwrap();
     ask_at(&mut host, 4, "x").unwrap();
     assert_eq!(query_machine_at(&host), host.at());
 }
@@ -98,7 +98,7 @@ fn the_query_machine_is_never_far_behind_nor_ahead() {
     host.run(apply(vec![entry(last + 1, std::str::from_utf8(&LARGE).unwrap())]));
     assert_eq!(query_machine_at(&host), host.at(), "large entries do not wait, however few they are");
     host.run(MachineJob::Replica(Job::Rewind(before.0, before.1)));
-    assert_eq!(host.query_machine.as_ref().unwrap().at(), None, "it was dropped, since it was ahead");
+    assert_eq!(host.query_machine_at(), None, "it was dropped, since it was ahead");
     host.run(apply(vec![entry(4, "d")]));
     host.run(MachineJob::Replica(Job::Rewind(before.0, before.1)));
     ask_at(&mut host, 3, "x").unwrap();
@@ -118,7 +118,7 @@ fn an_idle_query_machine_is_dropped_if_it_can_be_copied_quickly() {
         host.run(apply((4..=last).map(|index| entry(index, "c")).collect()));
         assert_eq!(query_machine_at(&host), host.at(), "it is kept so far");
         host.run(apply(vec![entry(last + 1, "c")]));
-        assert_eq!(host.query_machine.as_ref().unwrap().at().is_none(), can_copy);
+        assert_eq!(host.query_machine_at().is_none(), can_copy);
         // These entries are in no log: the machine can only be copied from the main machine.
         ask_at(&mut host, last + 1, "x").unwrap();
         assert_eq!(query_machine_at(&host), host.at());
