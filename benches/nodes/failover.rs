@@ -15,6 +15,7 @@ use zraft::transport::{Credentials, TlsFiles};
 
 use crate::harness::{Nodes, runtime, until};
 use crate::judge::{judge, median};
+use crate::load::start_with_defaults;
 
 const NODES: usize = 3;
 const ROUNDS: usize = 50;
@@ -31,13 +32,14 @@ const CLIENTS: usize = 64;
 /// Targets in milliseconds.
 const MOST_AFTER_FREEZE: f64 = 800.0;
 const MOST_AFTER_KILL: f64 = 150.0;
+const WORST_AFTER_KILL: f64 = 500.0;
 const MOST_AFTER_STOP: f64 = 200.0;
 
 /// Measures, prints, and returns whether the targets hold.
 pub fn measure(folder: &Path, load_seconds: u64) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(folder);
-    (0..NODES).for_each(|number| nodes.start_node(number));
+    (0..NODES).for_each(|number| start_with_defaults(&mut nodes, number));
     nodes.create("kv", "kv", &[]);
     println!("{NODES} nodes with default settings, {RATE} puts a second are begun, {ROUNDS} rounds each\n");
     let mut held = has_no_elections_under_load(&nodes, load_seconds);
@@ -58,7 +60,7 @@ pub fn measure(folder: &Path, load_seconds: u64) -> bool {
     drop(writer);
 
     let writer = Writer::start(&nodes, false);
-    let killed = rounds(&mut nodes, &writer, "kill -9", |nodes, leader| nodes.kill(leader), Nodes::start_node);
+    let killed = rounds(&mut nodes, &writer, "kill -9", |nodes, leader| nodes.kill(leader), start_with_defaults);
     // The result of writes that were sent to the killed node is unknown.
     println!("kill -9: {} writes done, {} failed or unknown\n", writer.done(), writer.failed());
     let median_ms = median(killed.clone());
@@ -68,11 +70,13 @@ pub fn measure(folder: &Path, load_seconds: u64) -> bool {
         " ms",
         median_ms <= MOST_AFTER_KILL,
     );
+    let worst = killed.into_iter().fold(0.0, f64::max);
+    held &= judge("the worst of these: at most 500 ms", worst, " ms", worst <= WORST_AFTER_KILL);
     drop(writer);
 
     let writer = Writer::start(&nodes, false);
     let terminate = |nodes: &mut Nodes, leader| assert!(nodes.terminate(leader), "it ends well");
-    let stopped = rounds(&mut nodes, &writer, "stopped", terminate, Nodes::start_node);
+    let stopped = rounds(&mut nodes, &writer, "stopped", terminate, start_with_defaults);
     println!("stopped: {} writes done, {} failed or unknown\n", writer.done(), writer.failed());
     let longest = stopped.into_iter().fold(0.0, f64::max);
     held &= judge(

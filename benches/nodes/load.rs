@@ -19,6 +19,12 @@ pub fn patient() -> SessionOptions {
     SessionOptions { request_timeout: long, attempt_timeout: long, ..SessionOptions::default() }
 }
 
+/// Starts a node with as many wasm workers as it has by default. The nodes of tests have one.
+pub fn start_with_defaults(nodes: &mut Nodes, number: usize) {
+    let threads = std::thread::available_parallelism().unwrap();
+    nodes.start_node_with(number, &format!("guest_threads = {threads}"));
+}
+
 /// A key-value session with long timeouts.
 pub fn kv(nodes: &Nodes, name: &str) -> Kv {
     Kv::new(LightSession::with_options(nodes.client(), nodes.peers(name), patient()))

@@ -1,42 +1,48 @@
-//! Write latency of a cluster while its leader answers one long query after the other.
+//! Latency of a cluster's writes and short queries while its leader answers one long query after the other.
 
 use std::path::Path;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde_json::json;
 use tokio::task::JoinSet;
-use zraft::client::{LightSession, Service};
+use zraft::client::{LightSession, Service, Session};
 
-use crate::harness::{Nodes, runtime};
+use crate::harness::{MAX_WAIT, Nodes, runtime};
 use crate::judge::{judge, median};
-use crate::load::{at_rate, patient};
+use crate::load::{Latencies, at_rate, patient, start_with_defaults};
 use crate::service_state::LEDGER;
 
 const HOSTILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/hostile.wasm");
 
 const NODES: usize = 3;
-/// Writes per second.
+/// Writes per second, and as many short queries.
 const RATE: u32 = 200;
 const TURN: Duration = Duration::from_secs(4);
-const TURNS: usize = 3;
+const TURNS: usize = 5;
 /// The rows that a query of the service reads, and the clients that write them first.
 const ROWS: usize = 100_000;
 const WRITERS: usize = 250;
 
+const KINDS: [&str; 2] = ["writes", "queries"];
 const MOST_OF_ALONE: f64 = 2.0;
 
 /// Measures, prints, and returns whether the targets hold.
 pub fn measure(folder: &Path) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(folder);
-    let threads = std::thread::available_parallelism().unwrap();
-    (0..NODES).for_each(|number| nodes.start_node_with(number, &format!("guest_threads = {threads}")));
+    (0..NODES).for_each(|number| start_with_defaults(&mut nodes, number));
     nodes.create("backend", HOSTILE, &[]);
     nodes.create("service", LEDGER, &[]);
     runtime().block_on(async {
         // This query runs until it has no more fuel.
-        let holds = compare(&nodes, "backend", "x".into(), "loop".into()).await;
+        let (light, short) = (at_leader(&nodes, "backend"), Short::of(&nodes, "backend", "x".into(), "x".into()));
+        let mut holds = short.compare("a backend", async || drop(light.query("loop").await)).await;
+        let (session, _) =
+            Session::connect_with(nodes.client(), nodes.peers("backend"), MAX_WAIT, patient()).await.unwrap();
+        holds &= short.compare("a backend, in a session", async || drop(session.query("loop").await)).await;
+
         let ledger = Service::new(at_leader(&nodes, "service")).await.unwrap();
         let book = async |ledger: Service| {
             for _ in 0..ROWS / WRITERS {
@@ -45,7 +51,9 @@ pub fn measure(folder: &Path) -> bool {
         };
         (0..WRITERS).map(|_| book(ledger.clone())).collect::<JoinSet<_>>().join_all().await;
         let call = |function, arguments| ledger.prepare(function, &arguments).unwrap().data;
-        compare(&nodes, "service", call("book", json!(["a", 1])), call("turnover", json!([ROWS]))).await && holds
+        let short = Short::of(&nodes, "service", call("book", json!(["a", 1])), call("turnover", json!([1])));
+        let (light, long) = (at_leader(&nodes, "service"), call("turnover", json!([ROWS])));
+        short.compare("a service", async || drop(light.query(long.clone()).await)).await && holds
     })
 }
 
@@ -53,27 +61,52 @@ fn at_leader(nodes: &Nodes, name: &str) -> LightSession {
     LightSession::with_options(nodes.client(), vec![nodes.peers(name).swap_remove(nodes.leader(name))], patient())
 }
 
-async fn compare(nodes: &Nodes, name: &str, command: Bytes, query: Bytes) -> bool {
-    let (writer, reader) = (std::rc::Rc::new(at_leader(nodes, name)), at_leader(nodes, name));
-    let write = async move || drop(writer.write(command.clone()).await.unwrap());
-    write().await;
-    let mut ratios = Vec::new();
-    for _ in 0..TURNS {
-        let alone = at_rate(RATE, write.clone(), tokio::time::sleep(TURN)).await;
-        let (begun, mut count) = (Instant::now(), 0);
-        let asking = async {
-            while begun.elapsed() < TURN {
-                let _ = reader.query(query.clone()).await;
-                count += 1;
-            }
-        };
-        let beside = at_rate(RATE, write.clone(), asking).await;
-        println!(
-            "{name} alone:  {alone}\n{name} beside: {beside}; queries of {} ms",
-            begun.elapsed().as_millis() / count
-        );
-        ratios.push(beside.percentile(99) / alone.percentile(99));
+/// The requests of other clients.
+struct Short {
+    session: Rc<LightSession>,
+    command: Bytes,
+    query: Bytes,
+}
+
+impl Short {
+    fn of(nodes: &Nodes, name: &str, command: Bytes, query: Bytes) -> Self {
+        Self { session: Rc::new(at_leader(nodes, name)), command, query }
     }
-    let ratio = median(ratios);
-    judge(&format!("p99 of a {name} beside long queries / alone: at most 2"), ratio, "", ratio <= MOST_OF_ALONE)
+
+    /// The latencies of writes and of queries in one turn.
+    async fn measure(&self) -> [Latencies; 2] {
+        let (session, command) = (Rc::clone(&self.session), self.command.clone());
+        let write = async move || drop(session.write(command.clone()).await.unwrap());
+        let (session, query) = (Rc::clone(&self.session), self.query.clone());
+        let read = async move || drop(session.query(query.clone()).await.unwrap());
+        let turn = || tokio::time::sleep(TURN);
+        tokio::join!(at_rate(RATE, write, turn()), at_rate(RATE, read, turn())).into()
+    }
+
+    async fn compare(&self, name: &str, ask_long: impl AsyncFn()) -> bool {
+        self.session.write(self.command.clone()).await.unwrap();
+        let mut ratios = [Vec::new(), Vec::new()];
+        for _ in 0..TURNS {
+            let alone = self.measure().await;
+            let (begun, mut count) = (Instant::now(), 0);
+            let asking = async {
+                while begun.elapsed() < TURN {
+                    ask_long().await;
+                    count += 1;
+                }
+            };
+            let (beside, ()) = tokio::join!(self.measure(), asking);
+            println!("{name}, long queries of {} ms", begun.elapsed().as_millis() / count);
+            for (kind, (alone, beside)) in alone.iter().zip(&beside).enumerate() {
+                println!("  {0:<7} alone:  {alone}\n  {0:<7} beside: {beside}", KINDS[kind]);
+                ratios[kind].push(beside.percentile(99) / alone.percentile(99));
+            }
+        }
+        let mut holds = true;
+        for (kind, ratio) in KINDS.into_iter().zip(ratios.map(median)) {
+            let target = format!("{name}: p99 of {kind} beside long queries / alone: at most 2");
+            holds &= judge(&target, ratio, "", ratio <= MOST_OF_ALONE);
+        }
+        holds
+    }
 }

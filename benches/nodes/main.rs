@@ -6,7 +6,7 @@
 //! cargo bench --bench nodes -- transfer      # a snapshot of a full kv sent to a node, beside plain TCP; five minutes
 //! cargo bench --bench nodes -- transfer 100  # of 100 MB
 //! cargo bench --bench nodes -- neighbours    # writes beside clusters with hostile components; three minutes
-//! cargo bench --bench nodes -- queries       # writes beside long queries of the same cluster; a minute
+//! cargo bench --bench nodes -- queries       # requests beside long queries of the same cluster; two minutes
 //! cargo bench --bench nodes -- hostile       # writes beside hostile clients; five minutes
 //! cargo bench --bench nodes -- hostile unread  # one kind: garbage, forged, reconnects, unfinished or unread
 //! cargo bench --bench nodes -- native        # writes with kv as a component and natively; two minutes
