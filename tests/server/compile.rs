@@ -96,6 +96,7 @@ fn a_killed_compiler_is_reported_and_the_next_one_works() {
     nodes.create("kv", "kv", &[]);
 }
 
+/// Takes over 20 s on a busy machine: a large component is built, and clients wait for a node that has gone.
 #[test]
 fn a_node_that_stops_or_dies_leaves_no_compiler_behind() {
     let mut nodes = Nodes::start(1);

@@ -136,7 +136,7 @@ fn large_values_are_replicated_and_too_large_ones_are_refused() {
     nodes.until_equal("kv");
 }
 
-/// Takes about 20 s: the node computes for longer than a shutdown waits.
+/// Takes over 20 s: the node computes for longer than a shutdown waits.
 #[test]
 fn a_component_that_computes_for_long_does_not_keep_its_node_from_stopping() {
     let mut nodes = Nodes::start(1);

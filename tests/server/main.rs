@@ -10,6 +10,8 @@ mod bundled;
 mod canary;
 mod catching_up;
 mod certificates;
+#[path = "../chaos/parts/mod.rs"]
+mod chaos;
 mod commands;
 mod compile;
 mod config;
@@ -48,3 +50,6 @@ mod store_command;
 mod upgrade;
 mod upgrade_files;
 mod upgrade_kills;
+
+// Where the files of the chaos harness look for each other.
+use chaos::{check, history, shell, timeline};

@@ -72,6 +72,7 @@ fn write_a_batch(nodes: &Nodes, poison: (&'static str, GuestFault, &str)) {
     });
 }
 
+/// Takes over 20 s on a busy machine: for each kind of fault, nodes are killed and started again.
 #[test]
 fn a_poisoned_command_has_one_verdict_whenever_it_comes() {
     let mut nodes = Nodes::start(3);

@@ -1,7 +1,7 @@
 //! All clients against three nodes: undisturbed, or while nodes are killed and paused.
 //!
 //! With the feature `planted` each node has a bug on purpose, which the checkers must find:
-//! `cargo test --features planted --test chaos_parts planted`. Without it, the same disturbances must break no promise.
+//! `cargo test --features planted --test server planted`. Without it, the same disturbances must break no promise.
 //! Each test writes a report to `target/tmp`.
 
 use std::path::Path;
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use zraft::transport::TlsFiles;
 
+use super::report::{self, RunInfo};
+use super::work::{Target, Workloads};
 use crate::check::{self, Outcome, Verdict};
 use crate::harness::{Nodes, runtime};
 use crate::history::{History, Outcome as Ended, Workload};
-use crate::report::{self, RunInfo};
 use crate::timeline::FaultRecord;
-use crate::work::{Target, Workloads};
 
 const SEED: u64 = 7;
 /// How long clients work undisturbed: long enough for several snapshots of each cluster.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use crate::clock::has_time;
-use crate::copies::FilesCopy;
-use crate::plan::{Kind, MAX_AT_ONCE, Plan};
-use crate::rules::{Effect, Rules};
+use super::clock::has_time;
+use super::copies::FilesCopy;
+use super::plan::{Kind, MAX_AT_ONCE, Plan};
+use super::rules::{Effect, Rules};
 
 const RUN: Duration = Duration::from_secs(180);
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use super::report::{self, RunInfo};
 use crate::check::{self, Outcome, Verdict};
 use crate::history::{Answer, Call, History, Notice, Operation, Outcome as Ended, SessionNotice, Workload};
-use crate::report::{self, RunInfo};
 use crate::timeline::FaultRecord;
 
 fn history() -> History {

@@ -1,18 +1,18 @@
 //! Tests the parts of the chaos harness that need no root: the checkers on small histories, the report, the plan, the
 //! router's rules, and the clients against nodes that run, are killed or are paused.
+//!
+//! They are part of the tests of the binary (`tests/server`), so that others run while these wait.
 #![allow(dead_code, reason = "only the harness uses all of it")]
 
 mod brute_force;
 #[path = "../check/mod.rs"]
-mod check;
+pub mod check;
 #[path = "../clock.rs"]
 mod clock;
 #[path = "../copies.rs"]
 mod copies;
-#[path = "../../server/harness.rs"]
-mod harness;
 #[path = "../history.rs"]
-mod history;
+pub mod history;
 mod plain;
 #[path = "../plan.rs"]
 mod plan;
@@ -25,8 +25,8 @@ mod rules;
 mod seats;
 mod sessions;
 #[path = "../shell.rs"]
-mod shell;
+pub mod shell;
 #[path = "../timeline.rs"]
-mod timeline;
+pub mod timeline;
 #[path = "../work/mod.rs"]
 mod work;
