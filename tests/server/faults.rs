@@ -15,6 +15,35 @@ const LONG: Duration = Duration::from_secs(60);
 const HOSTILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/hostile.wasm");
 
 #[test]
+fn short_queries_are_answered_during_long_ones() {
+    /// Far more than may slip in before a long query begins.
+    const SHORT: usize = 30;
+    let nodes = Nodes::start(1);
+    nodes.create("bad", HOSTILE, &[]);
+    runtime().block_on(async {
+        let options = SessionOptions { request_timeout: LONG, attempt_timeout: LONG, ..SessionOptions::default() };
+        let light = LightSession::with_options(nodes.client(), nodes.peers("bad"), options);
+        let (session, _) = Session::connect_with(nodes.client(), nodes.peers("bad"), LONG, options).await.unwrap();
+        // To connect could take longer than all short queries.
+        light.query("x").await.unwrap();
+        let short = async || {
+            for _ in 0..SHORT {
+                session.query("x").await.unwrap();
+            }
+        };
+        // The first one leads to spares, and a later one may come before they are made.
+        for _ in 0..10 {
+            let mut long = std::pin::pin!(light.query("loop"));
+            tokio::select! {
+                answer = &mut long => drop(answer.unwrap_err()),
+                () = short() => return drop(long.await.unwrap_err()),
+            }
+        }
+        panic!("short queries have waited for each long one");
+    });
+}
+
+#[test]
 fn a_query_that_kills_the_backend_fails_alone() {
     let nodes = Nodes::start(3);
     nodes.create("bad", HOSTILE, &[]);
