@@ -82,7 +82,8 @@ struct PoolState {
 
 /// What a thread does now.
 struct Running {
-    since: Instant,
+    /// Since when it counts against the limit of the pool. None if it is known to be long.
+    counted_since: Option<Instant>,
     /// Set if it answers a query of this peer from a view.
     view_of: Option<Incarnation>,
 }
@@ -95,6 +96,16 @@ enum Work {
     View(Incarnation, Box<ViewTask>),
     /// A machine for a peer.
     Build(Incarnation, Box<BuildTask>),
+}
+
+impl Running {
+    fn of(work: &Work, now: Instant) -> Self {
+        match work {
+            Work::Job(_) => Self { counted_since: Some(now), view_of: None },
+            Work::View(incarnation, _) => Self { counted_since: Some(now), view_of: Some(*incarnation) },
+            Work::Build(..) => Self { counted_since: None, view_of: None },
+        }
+    }
 }
 
 impl PoolState {
@@ -296,11 +307,11 @@ impl PoolShared {
                 continue;
             }
             let now = Instant::now();
-            let wait = time_to_wait(self.max_running, state.running.values().map(|running| running.since), now);
+            let starts = state.running.values().filter_map(|running| running.counted_since);
+            let wait = time_to_wait(self.max_running, starts, now);
             if wait.is_zero() {
                 let Some(work) = state.next_work() else { continue };
-                let view_of = if let Work::View(incarnation, _) = &work { Some(*incarnation) } else { None };
-                state.running.insert(thread, Running { since: now, view_of });
+                state.running.insert(thread, Running::of(&work, now));
                 if state.has_work() {
                     self.wake_one(state);
                 }
