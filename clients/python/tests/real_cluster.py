@@ -110,7 +110,7 @@ def until(look: Callable[[], T | None], timeout_s: float = 60) -> T:
 def free_ports(count: int) -> list[int]:
     """Ports that neither TCP nor UDP uses now, below those that the system gives to clients."""
     ports: list[int] = []
-    port = 20_000 + os.getpid() % 10_000
+    port = 24_000 + os.getpid() % 900
     while len(ports) < count:
         port += 1
         with socket.socket(type=socket.SOCK_DGRAM) as udp, socket.socket() as tcp:
