@@ -1,4 +1,4 @@
-//! Applies entries: decides what each has to do, calls the backend for as many as possible at once, then computes the
+//! Applies entries: decides what each has to do, calls the backend for many at once, then computes the
 //! outcome of each, in order.
 //!
 //! Replicas split entries into different batches, which must not show. So decisions depend only on earlier entries, and
@@ -29,6 +29,10 @@ use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
 
 impl Machine {
+    /// Most entries in a batch. An entry takes most of a kilobyte on its way through the host and the component, and those of
+    /// a small batch stay in the processor's nearest caches.
+    pub(crate) const MAX_BATCH_ENTRIES: usize = 64;
+
     /// Applies the entries after the last applied one, and returns the outcome of each. `rulings` must contain all
     /// rulings on them; `backends` provides the backends of upgrades.
     ///
@@ -45,6 +49,20 @@ impl Machine {
     ) -> Result<Vec<Applied>, Fault> {
         self.backend.set_budget(rulings.budget);
         let mut applied = Vec::with_capacity(entries.len());
+        for entries in entries.chunks(Self::MAX_BATCH_ENTRIES) {
+            self.apply_chunk(entries, rulings, backends, &mut applied)?;
+        }
+        Ok(applied)
+    }
+
+    /// Applies entries in as few batches as they allow, and appends their outcomes.
+    fn apply_chunk(
+        &mut self,
+        entries: &[Entry],
+        rulings: &Rulings,
+        backends: &mut dyn BackendSource,
+        applied: &mut Vec<Applied>,
+    ) -> Result<(), Fault> {
         let mut batch = Batch::of(entries.len());
         let commands: Vec<_> = entries.iter().map(command).collect();
         self.sessions.prefetch(commands.iter().flatten().flatten().filter_map(Command::writer));
@@ -53,23 +71,23 @@ impl Machine {
             let is_kept = ruling == Some(&Ruling::Keep);
             let mut budget = rulings.budget;
             if is_kept {
-                self.run(std::mem::take(&mut batch), &mut applied)?;
+                self.run(std::mem::take(&mut batch), applied)?;
                 budget = Budget::Unlimited;
                 self.backend.set_budget(budget);
             }
             let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
             if let Step::Upgrade(upgrade) = &step {
                 // The new backend takes over the state after all earlier entries.
-                self.run(std::mem::take(&mut batch), &mut applied)?;
+                self.run(std::mem::take(&mut batch), applied)?;
                 let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
                 let (outcome, changed) = self.upgrade(at, upgrade, budget, backends)?;
-                self.record(entry, outcome, changed, None, &mut applied);
+                self.record(entry, outcome, changed, None, applied);
             } else {
                 let is_level = matches!(step, Step::Level(_));
                 let ends_batch = is_kept || step.ends_batch(&*self.backend);
                 batch.steps.push((entry, step, cursor));
                 if ends_batch {
-                    self.run(std::mem::take(&mut batch), &mut applied)?;
+                    self.run(std::mem::take(&mut batch), applied)?;
                 }
                 if is_level {
                     self.backend.set_level(self.level);
@@ -79,8 +97,7 @@ impl Machine {
                 self.backend.set_budget(rulings.budget);
             }
         }
-        self.run(batch, &mut applied)?;
-        Ok(applied)
+        self.run(batch, applied)
     }
 
     /// Decides what to do for an entry, and returns the state of its session after it. `command` is the entry's decoded

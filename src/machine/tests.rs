@@ -62,6 +62,7 @@ impl Backend for Total {
                     Ok(Bytes::from(self.sum.to_string()))
                 }
                 Err(_) if text == "level" => Ok(Bytes::from(self.level.to_string())),
+                Err(_) if text == "batch" => Ok(Bytes::from(commands.len().to_string())),
                 Err(_) if text == "outdated" => Err(INTERFACE_CHANGED.to_owned()),
                 Err(_) => Err(format!("'{text}' is not a number")),
             };
@@ -131,6 +132,17 @@ fn how_entries_are_split_into_batches_does_not_matter() {
         parts.apply(&log()[split..], &Rulings::default(), &mut NoOtherBackends).unwrap();
         assert_eq!((parts.chain(), parts.applied()), (whole.chain(), whole.applied()), "split at {split}");
     }
+}
+
+#[test]
+fn a_long_run_is_applied_in_several_batches() {
+    let count = 2 * Machine::MAX_BATCH_ENTRIES as u64 + 1;
+    let log: Vec<_> = (1..=count).map(|index| write(index, "batch")).collect();
+    let applied = machine().apply(&log, &Rulings::default(), &mut NoOtherBackends).unwrap();
+    let in_batch_of = |size: usize| Outcome::Written(Ok(size.to_string().into()));
+    let mut expected = vec![in_batch_of(Machine::MAX_BATCH_ENTRIES); 2 * Machine::MAX_BATCH_ENTRIES];
+    expected.push(in_batch_of(1));
+    assert_eq!(applied.into_iter().map(|applied| applied.outcome).collect::<Vec<_>>(), expected);
 }
 
 #[test]

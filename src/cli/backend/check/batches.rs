@@ -9,7 +9,7 @@ use super::promises::{CheckAbort, Finding, Promise};
 use crate::machine::{Machine, NoOtherBackends};
 
 /// The largest batch size, for each instance.
-const MAX_BATCH_SIZES: [usize; 3] = [1000, 30, 3];
+const MAX_BATCH_SIZES: [usize; 3] = [Machine::MAX_BATCH_ENTRIES, 30, 3];
 
 pub(super) fn check(context: &CheckContext<'_>, first: &ReferenceRun, seed: u64) -> Result<Vec<Finding>, CheckAbort> {
     let mut findings = Vec::new();
