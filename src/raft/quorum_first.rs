@@ -21,8 +21,8 @@ use crate::raft::progress::{Progress, ProgressState};
 use crate::raft::role::Role;
 use crate::types::{Incarnation, PeerId};
 
-/// The most entries that are deferred for a follower.
-const MAX_DEFERRED_ENTRIES: u64 = 256;
+/// The most entries that are deferred for a follower. So many small ones still fit into one append, and into one sync.
+const MAX_DEFERRED_ENTRIES: u64 = 1024;
 
 impl Raft {
     /// Whether work that no client waits for is deferred.

@@ -27,8 +27,8 @@ pub(super) struct ApplyQueue {
 }
 
 impl ApplyQueue {
-    /// Most log that waits here for the next tick.
-    const MAX_WAITING_BYTES: u64 = 64 << 10;
+    /// Most log that waits here for the next tick. It takes a few milliseconds to apply, which the first read here waits for.
+    const MAX_WAITING_BYTES: u64 = 256 << 10;
 
     pub(super) fn new(snapshot: Option<&SnapshotMeta>) -> Self {
         let reported = snapshot.map_or((LogPosition::ZERO, 0), |meta| (meta.position, meta.time_ms));

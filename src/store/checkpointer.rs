@@ -21,8 +21,9 @@ use super::database::{self, BatchTable, Checkpoint};
 use super::space_usage::PurgeLimits;
 use super::view::View;
 
-/// The number of database commits for the batches that come between two checks for a purge.
-const STEPS: u64 = 8;
+/// The number of database commits for the batches that come between two checks for a purge. Each costs a sync and some pages of
+/// its own, while a larger one holds up a sync of the WAL for longer.
+const STEPS: u64 = 4;
 
 /// The database, and the thread that writes to it.
 pub(super) struct Checkpointer {

@@ -117,7 +117,7 @@ fn with_quorum_first_replication_an_unread_follower_applies_at_ticks() {
     harness.receive_entries(TWO, 2, (2, 4), vec![entry(2, 5, Payload::Noop)], 5);
     harness.receive_entries(TWO, 2, (2, 5), vec![entry(2, 6, Payload::Noop)], 6);
     assert_eq!(applied(&mut harness), None);
-    let large = Payload::Data(vec![0; 64 << 10].into());
+    let large = Payload::Data(vec![0; 256 << 10].into());
     harness.receive_entries(TWO, 2, (2, 6), vec![entry(2, 7, large)], 7);
     assert_eq!(applied(&mut harness), Some(7));
     harness.query(1);
