@@ -125,6 +125,21 @@ impl Client {
         }
     }
 
+    /// Like [`ask`](Self::ask), if the request can be sent `now`. Otherwise returns `None` and has sent nothing:
+    /// `ask` then waits, or tells why it cannot be sent.
+    pub(super) fn try_ask(
+        &self,
+        node: &NodeAddr,
+        request: &Request,
+        (now, timeout): (Instant, Duration),
+        on_silence: OnSilence,
+    ) -> Option<CallFuture> {
+        let stream = self.ready_stream(node).filter(|_| request.may_be_multiplexed())?;
+        let permit = stream.multiplexed().try_permit()?;
+        let reply = stream.multiplexed().ask_with(permit, request, (now, now + timeout), on_silence).ok()?;
+        Some(CallFuture { stream, reply, timeout })
+    }
+
     /// Sends a request and its body on a stream of their own, and waits for the answer. If nothing arrives from the
     /// node for the silence timeout, new requests go elsewhere, and this one goes on waiting.
     pub(super) async fn call_with_body(

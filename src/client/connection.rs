@@ -103,6 +103,18 @@ impl Client {
         stream.map_err(|error| error.into_call_error(node, timeout))
     }
 
+    /// Returns the multiplexed stream to a node, if that takes no waiting.
+    pub(super) fn ready_stream(&self, node: &NodeAddr) -> Option<StreamHandle> {
+        if self.on_behalf_of.is_some() {
+            return None;
+        }
+        let connections = self.inner.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*connections.get(node)?.borrow() {
+            Some(Ok(connection)) if !connection.drain.is_draining() => Some(StreamHandle::of(Arc::clone(connection))),
+            _ => None,
+        }
+    }
+
     /// Encodes a request that begins a stream.
     pub(super) fn encode(&self, request: &Request) -> Vec<u8> {
         let Some(client) = &self.on_behalf_of else { return codec::encode(request) };

@@ -134,6 +134,12 @@ enum CallKind {
     WriteOnce,
 }
 
+impl CallKind {
+    fn on_silence(self) -> OnSilence {
+        if self == Self::Write { OnSilence::Wait } else { OnSilence::Fail }
+    }
+}
+
 /// When to make the next attempt.
 enum RetryDecision {
     /// At once, at another peer: this one has failed or has named the leader.
@@ -256,41 +262,57 @@ impl LightSession {
 
     /// Tries one peer after another until one answers or the time is up.
     async fn run(&self, request: impl Fn(&PeerId, u64) -> Request, kind: CallKind) -> Result<Reply, SessionError> {
-        let mut attempts = Attempts::default();
-        let result = self.run_attempts(request, kind, &mut attempts).await;
-        result.map_err(|error| if attempts.may_have_run { SessionError::Unknown(error.to_string()) } else { error })
+        let (started, peer) = (Instant::now(), self.choose()?);
+        let timeout = self.options.request_timeout.min(self.options.attempt_timeout);
+        let on_silence = kind.on_silence();
+        let call =
+            self.client.try_ask(peer.node(), &request(&peer, node_timeout_ms(timeout)), (started, timeout), on_silence);
+        let result = match call {
+            Some(call) => match call.await {
+                Ok(reply) if !matches!(reply, Reply::Failed(_)) => {
+                    self.peers().succeeded(&peer, kind != CallKind::Query);
+                    return Ok(reply);
+                }
+                failed => Some(failed),
+            },
+            None => None,
+        };
+        // Boxed, so that the futures of all other calls stay small: hundreds of them take turns in the processor's cache.
+        Box::pin(async move {
+            let mut attempts = Attempts::default();
+            let result = self.run_attempts(request, kind, (started, peer, result), &mut attempts).await;
+            result.map_err(|error| if attempts.may_have_run { SessionError::Unknown(error.to_string()) } else { error })
+        })
+        .await
     }
 
+    /// The peer to ask next.
+    fn choose(&self) -> Result<PeerId, SessionError> {
+        let chosen = self.peers().choose_unless_lost(self.client.losses(), |node| self.client.take_lost(node));
+        chosen.ok_or(SessionError::NoPeers)
+    }
+
+    /// Goes on with a call that has `started` at a peer. `first` is the result there, if the request was sent.
     async fn run_attempts(
         &self,
         request: impl Fn(&PeerId, u64) -> Request,
         kind: CallKind,
+        (started, mut peer, mut first): (Instant, PeerId, Option<Result<Reply, CallError>>),
         attempts: &mut Attempts,
     ) -> Result<Reply, SessionError> {
-        let (started, request_timeout) = (Instant::now(), self.options.request_timeout);
+        let request_timeout = self.options.request_timeout;
         let (mut began, deadline) = (started, started + request_timeout);
         let mut rounds = 0;
-        let on_silence = if kind == CallKind::Write { OnSilence::Wait } else { OnSilence::Fail };
         loop {
-            let chosen = self.peers().choose_unless_lost(self.client.losses(), |node| self.client.take_lost(node));
-            let peer = chosen.ok_or(SessionError::NoPeers)?;
             // If all peers were too slow, a node that has lost its leader may have to load a large state first: each
             // round gives them twice the time.
             let slow_rounds = (attempts.timeouts / self.peers().len()).min(MAX_DOUBLINGS) as u32;
             let attempt_timeout = self.options.attempt_timeout * 2_u32.pow(slow_rounds);
             let timeout = deadline.saturating_duration_since(began).min(attempt_timeout);
             attempts.is_cut_short = timeout < attempt_timeout;
-            // The node gives up slightly earlier than the client, so that its own error still arrives.
-            let node_timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
-            let request = request(&peer, node_timeout_ms);
-            let result = if request.may_be_multiplexed() {
-                match self.client.ask(peer.node(), &request, timeout, on_silence).await {
-                    Ok(call) => call.await,
-                    Err(error) => Err(error),
-                }
-            } else {
-                // Boxed because it is rare, and the other futures stay small.
-                Box::pin(self.client.call(peer.node(), &request, timeout)).await
+            let result = match first.take() {
+                Some(result) => result,
+                None => self.attempt(&peer, &request(&peer, node_timeout_ms(timeout)), timeout, kind).await,
             };
             let is_later = match self.handle_result((&peer, began), result, kind, attempts)? {
                 Ok(reply) => return Ok(reply),
@@ -314,7 +336,22 @@ impl LightSession {
             if rounds % self.peers().len() == 0 {
                 tokio::time::sleep(self.options.retry_pause).await;
             }
-            began = Instant::now();
+            (began, peer) = (Instant::now(), self.choose()?);
+        }
+    }
+
+    async fn attempt(
+        &self,
+        peer: &PeerId,
+        request: &Request,
+        timeout: Duration,
+        kind: CallKind,
+    ) -> Result<Reply, CallError> {
+        if request.may_be_multiplexed() {
+            self.client.ask(peer.node(), request, timeout, kind.on_silence()).await?.await
+        } else {
+            // Boxed because it is rare and large.
+            Box::pin(self.client.call(peer.node(), request, timeout)).await
         }
     }
 
@@ -411,6 +448,11 @@ impl LightSession {
     fn peers(&self) -> MutexGuard<'_, PeerSelector> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The node gives up slightly earlier than the client, so that its own error still arrives.
+fn node_timeout_ms(timeout: Duration) -> u64 {
+    (timeout.as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX)
 }
 
 /// Returns whether a peer that has failed like this may answer soon: its node may be starting again, or busy.

@@ -200,13 +200,29 @@ impl MultiplexedStream {
         deadline: Instant,
         on_silence: OnSilence,
     ) -> Result<ReplyFuture, ReplyError> {
-        let permit = match Arc::clone(&self.shared.request_permits).try_acquire_owned() {
-            Ok(permit) => permit,
-            Err(_) => self.shared.permit_until(deadline).await.ok_or(ReplyError::Timeout)?,
+        let permit = match self.try_permit() {
+            Some(permit) => permit,
+            None => self.shared.permit_until(deadline).await.ok_or(ReplyError::Timeout)?,
         };
+        self.ask_with(permit, request, (Instant::now(), deadline), on_silence)
+    }
+
+    /// The permit for a request, unless [`MAX_MULTIPLEXED_REQUESTS`] are unanswered.
+    pub(super) fn try_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.shared.request_permits).try_acquire_owned().ok()
+    }
+
+    /// Like [`ask`](Self::ask), for a request that has its permit.
+    pub(super) fn ask_with(
+        &self,
+        permit: OwnedSemaphorePermit,
+        request: &Request,
+        (now, deadline): (Instant, Instant),
+        on_silence: OnSilence,
+    ) -> Result<ReplyFuture, ReplyError> {
         let (reply_sender, answer) = oneshot::channel();
         let received = self.shared.connection.received_datagrams();
-        let pending = PendingRequest { reply_sender, sent_at: Instant::now(), deadline, received, on_silence };
+        let pending = PendingRequest { reply_sender, sent_at: now, deadline, received, on_silence };
         let number = self.shared.state().ask(request, pending)?;
         self.shared.asked.notify_one();
         Ok(ReplyFuture { shared: Arc::clone(&self.shared), number, answer, _permit: permit })

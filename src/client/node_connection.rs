@@ -100,6 +100,11 @@ impl NodeConnection {
 }
 
 impl StreamHandle {
+    /// The stream of the connection itself.
+    pub(super) fn of(connection: Arc<NodeConnection>) -> Self {
+        Self { connection, of_client: None }
+    }
+
     pub(super) fn multiplexed(&self) -> &MultiplexedStream {
         let of_client = self.of_client.as_ref().and_then(|stream| stream.get());
         of_client.unwrap_or(&self.connection.multiplexed)

@@ -242,6 +242,23 @@ async fn a_node_that_shuts_down_is_skipped_and_answers_pending_requests() {
 }
 
 #[tokio::test]
+async fn a_request_is_sent_at_once_only_on_a_usable_stream_of_its_own_client_that_has_room() {
+    let (client, node, ..) = client_and_node(None);
+    let try_ask =
+        |client: &Client, text| client.try_ask(&node, &query(text), (Instant::now(), TIMEOUT), OnSilence::Wait);
+    assert!(try_ask(&client, "a").is_none(), "there is no connection");
+    client.call(&node, &query("a"), TIMEOUT).await.unwrap();
+    assert_eq!(try_ask(&client, "b").unwrap().await.unwrap(), Reply::Answered { reply: Ok("b".into()) });
+    let other = client.on_behalf_of(&Role::Client("bob".to_owned()));
+    assert!(try_ask(&other, "c").is_none(), "it would have the rights of this client");
+    let unanswered: Vec<_> = (0..MAX_MULTIPLEXED_REQUESTS).map(|_| try_ask(&client, "never").unwrap()).collect();
+    assert!(try_ask(&client, "d").is_none(), "too many are unanswered");
+    drop(unanswered);
+    client.ready_stream(&node).unwrap().connection.drain.start();
+    assert!(try_ask(&client, "e").is_none(), "the connection is drained");
+}
+
+#[tokio::test]
 async fn a_request_that_was_not_applied_because_the_leader_changed_is_repeated() {
     let (client, node, ..) = client_and_node(None);
     let peer = PeerId::new("kv", node).unwrap();
