@@ -1,12 +1,14 @@
 //! The state of the event loop, and how the other files of this folder find a peer in it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
 
 use crate::feature_level::FeatureLevel;
+use crate::id_map::IdHasher;
 use crate::node::architectures::Architectures;
 use crate::node::backends::Backends;
 use crate::node::clock::Clock;
@@ -80,7 +82,7 @@ pub(in crate::node) struct EventLoop {
     pub(super) starting: Vec<StartingPeers>,
 
     /// The clients whose requests a replica has.
-    pub(super) waiting_clients: HashMap<Ticket, WaitingClient>,
+    pub(super) waiting_clients: HashMap<Ticket, WaitingClient, BuildHasherDefault<IdHasher>>,
     pub(super) next_ticket: u64,
     pub(super) session_streams: HashMap<SessionStreamId, ServedSession>,
     pub(super) traces: RequestTraces,
@@ -189,7 +191,7 @@ impl EventLoop {
             by_name: BTreeMap::new(),
             reservations: Reservations::default(),
             starting: Vec::new(),
-            waiting_clients: HashMap::new(),
+            waiting_clients: HashMap::default(),
             next_ticket: 0,
             session_streams: HashMap::new(),
             traces: RequestTraces::default(),
