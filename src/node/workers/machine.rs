@@ -20,7 +20,7 @@ mod lost_state;
 mod views;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::machine::{Genesis, Machine, Rebuild as _, Run, RunError, RunOutcome, Runner};
 use crate::node::backends::Backends;
@@ -179,8 +179,9 @@ impl MachineHost {
         }
         events.extend(self.report_changes());
         events.extend(self.run_waiting_for_commit());
-        self.query_machines.iter_mut().for_each(QueryMachines::drop_needless_spares);
         self.note_memory();
+        let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
+        self.query_machines.iter_mut().for_each(|machines| machines.trim_spares(memory_bytes));
         events
     }
 

@@ -206,7 +206,7 @@ impl QueryMachines {
     /// A query was long. Returns the numbers of the spares to be made of the present state, which takes `memory_bytes`.
     pub(super) fn order_spares(&mut self, memory_bytes: u64) -> Vec<u64> {
         self.last_long = Some(Instant::now());
-        let spares = MAX_SPARES.min(MAX_SPARE_BYTES / memory_bytes.max(1));
+        let spares = max_spares(memory_bytes);
         // The first machine is made by the query that needs it.
         let missing = (spares + u64::from(self.is_made())).saturating_sub(self.machines.len() as u64);
         (0..missing).map(|_| self.add(QueryMachine::expected())).collect()
@@ -218,9 +218,10 @@ impl QueryMachines {
         self.drop_dead();
     }
 
-    /// Drops the spares if long queries have ceased.
-    pub(super) fn drop_needless_spares(&mut self) {
-        if self.last_long.take_if(|last| last.elapsed() >= self.spares_kept).is_some() {
+    /// Drops the spares if long queries have ceased, or if the state has grown to `memory_bytes` and they take too much.
+    pub(super) fn trim_spares(&mut self, memory_bytes: u64) {
+        let are_too_large = self.machines.len() as u64 > 1 + max_spares(memory_bytes);
+        if self.last_long.take_if(|last| are_too_large || last.elapsed() >= self.spares_kept).is_some() {
             let is_ready = |number: &u64| self.machines[number].is_here() || self.loans.contains_key(number);
             let kept = self.machines.keys().copied().find(is_ready);
             self.machines.retain(|number, _| Some(*number) == kept);
@@ -268,4 +269,9 @@ impl QueryMachines {
     pub(super) fn states(&self) -> Vec<(Index, HashChain)> {
         self.machines.values().filter_map(QueryMachine::at).collect()
     }
+}
+
+/// How many spares a state may have that takes `memory_bytes`.
+fn max_spares(memory_bytes: u64) -> u64 {
+    MAX_SPARES.min(MAX_SPARE_BYTES / memory_bytes.max(1))
 }

@@ -146,3 +146,13 @@ fn larger_states_get_fewer_spares() {
         assert_eq!(machines(&mut host).order_spares(memory_bytes).len(), spares);
     }
 }
+
+#[test]
+fn spares_go_when_the_state_has_outgrown_them() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = with_spares(&peer);
+    for (memory_bytes, left) in [(MAX_SPARE_BYTES / 2, 3), (MAX_SPARE_BYTES / 2 + 1, 1)] {
+        machines(&mut host).trim_spares(memory_bytes);
+        assert_eq!(machines(&mut host).states().len(), left);
+    }
+}
