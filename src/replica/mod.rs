@@ -76,7 +76,7 @@ use deadlines::Deadlines;
 use feature_levels::FeatureLevels;
 use quarantine::Divergence;
 use reads::Reads;
-use snapshots::{Due, Snapshots};
+use snapshots::Snapshots;
 use streams::SessionStreams;
 use triggers::Triggers;
 use upgrades::Upgrades;
@@ -292,56 +292,11 @@ impl Replica {
         self.applied >= snapshot && !self.divergence.is_replacing()
     }
 
-    /// Reports that the snapshot of a job is durable, and takes `size_bytes`.
-    pub fn snapshot_taken(&mut self, meta: SnapshotMeta, size_bytes: u64) {
-        let at = meta.position.index;
-        if self.snapshots.taken(at, size_bytes) {
-            let kept = self.kept_behind(at);
-            self.raft.snapshot_taken(meta, kept);
-        }
-    }
-
-    /// How many entries behind a snapshot at `at` stay in the log.
-    fn kept_behind(&self, at: Index) -> u64 {
-        // A follower that was sent the previous snapshot continues from there. If the log after that were deleted, the
-        // follower would need this snapshot, then the next one, and would never catch up.
-        let floor = self.snapshots.floor();
-        let held_after = self.held_after.filter(|held_after| *held_after >= floor);
-        let needed_behind = self.raft.log_needed_after(floor).into_iter().chain(held_after).min().unwrap_or(at);
-        let needed = at.0.saturating_sub(needed_behind.0);
-        self.snapshots.kept_count(&self.settings).max(needed)
-    }
-
-    /// Reports whether the disk is full. If it is, snapshots replace as much of the log as they can.
-    pub fn disk_full_changed(&mut self, is_full: bool) {
-        self.snapshots.disk_full_changed(is_full);
-        if is_full {
-            let kept = self.kept_behind(self.raft.snapshot_index());
-            self.raft.discard_covered_log(kept);
-        }
-    }
-
-    /// Keeps the log after this entry when the next snapshots are taken, since a backup is made of it; none when no
-    /// backup is being made. If the log grows by more than is kept for followers, it goes all the same.
-    pub fn hold_log_after(&mut self, index: Option<Index>) {
-        self.held_after = index;
-    }
-
-    /// Reports that the snapshot of a job could not be written. The next one is due after `max_log_count` more entries.
-    pub fn snapshot_failed(&mut self) {
-        self.snapshots.failed();
-    }
-
     /// Reports that the machine runs a service. Its snapshots are commits to a database, which cost as much as has changed,
     /// and its queries delay nothing else of their sessions.
     pub fn runs_service(&mut self) {
         self.snapshots.are_commits();
         self.streams.events.allow_late_answers();
-    }
-
-    /// Requests a snapshot, though the log has not grown much.
-    pub fn want_snapshot(&mut self) {
-        self.snapshots.want();
     }
 
     /// Reports that a snapshot has reached its receiver, or could not be sent.
@@ -521,23 +476,6 @@ impl Replica {
     fn shown(&self) -> Option<Index> {
         let is_current = self.raft.is_leader() && self.apply_queue.reported().term == self.raft.term();
         is_current.then_some(self.applied)
-    }
-
-    /// The snapshot that is due after the jobs so far.
-    fn snapshot_due(&mut self) -> Option<Job> {
-        let (position, time_ms) = self.apply_queue.position();
-        if !self.apply_control.has_no_retry() || self.quarantine().is_some() {
-            return None;
-        }
-        let log_bytes = self.apply_queue.log_bytes();
-        let due = self.snapshots.due(position.index, log_bytes, &self.settings)?;
-        self.snapshots.begin(position.index, log_bytes);
-        let configuration = self.raft.configuration_at(position.index);
-        let meta = SnapshotMeta { position, time_ms, configuration };
-        Some(match due {
-            Due::Log => Job::Snapshot(meta),
-            Due::Wanted => Job::SnapshotAsIs(meta),
-        })
     }
 
     /// Checks whether this leader knows already that a client lacks the needed access, so that its write does not take

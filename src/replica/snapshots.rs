@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 
 use crate::raft::SnapshotMeta;
+use crate::replica::{Job, Replica};
 use crate::settings::Settings;
 use crate::types::Index;
 
@@ -47,7 +48,7 @@ pub(super) struct Snapshots {
 struct Marks(VecDeque<(Index, u64)>);
 
 /// Why a snapshot is due.
-pub(super) enum Due {
+enum Due {
     /// The log has grown enough.
     Log,
     /// It is to replace the state of a replica in quarantine.
@@ -135,7 +136,7 @@ impl Snapshots {
     }
 
     /// Whether to write a snapshot of the state after entry `at`, and why. `log_bytes` is the log size before it.
-    pub(super) fn due(&self, at: Index, log_bytes: u64, settings: &Settings) -> Option<Due> {
+    fn due(&self, at: Index, log_bytes: u64, settings: &Settings) -> Option<Due> {
         if self.writing.is_some() {
             return None;
         }
@@ -207,13 +208,13 @@ impl Snapshots {
     }
 
     /// A snapshot of the state after entry `at` is being written.
-    pub(super) fn begin(&mut self, at: Index, log_bytes: u64) {
+    fn begin(&mut self, at: Index, log_bytes: u64) {
         (self.latest_index, self.begun_bytes, self.is_wanted_soon) = (at, log_bytes, false);
         self.writing = Some(Writing { log_bytes, is_stale: false });
     }
 
     /// The snapshot that was being written is durable. Returns whether it is valid.
-    pub(super) fn taken(&mut self, at: Index, size_bytes: u64) -> bool {
+    fn taken(&mut self, at: Index, size_bytes: u64) -> bool {
         let Some(Writing { log_bytes, is_stale }) = self.writing.take() else { return false };
         // Another replica's snapshot may have arrived meanwhile.
         if self.latest_index == at && !is_stale {
@@ -224,12 +225,12 @@ impl Snapshots {
         !is_stale
     }
 
-    pub(super) fn disk_full_changed(&mut self, is_full: bool) {
+    fn disk_full_changed(&mut self, is_full: bool) {
         self.is_disk_full = is_full;
     }
 
     /// How many entries stay behind the latest durable snapshot, for followers that are a little behind.
-    pub(super) fn kept_count(&self, settings: &Settings) -> u64 {
+    fn kept_count(&self, settings: &Settings) -> u64 {
         if self.is_disk_full {
             return 0;
         }
@@ -237,14 +238,14 @@ impl Snapshots {
     }
 
     /// Entries after this one may be kept for followers.
-    pub(super) fn floor(&self) -> Index {
+    fn floor(&self) -> Index {
         self.marks.floor()
     }
 
     /// The snapshot could not be written. The log has grown by the necessary share already, so the next attempt waits
     /// for as much log again, and each further one for twice as much. Otherwise a backend that cannot write its state
     /// would keep a processor busy.
-    pub(super) fn failed(&mut self) {
+    fn failed(&mut self) {
         self.writing = None;
         self.failures = self.failures.saturating_add(1);
     }
@@ -276,6 +277,70 @@ impl Marks {
 
     fn floor(&self) -> Index {
         self.0.front().map_or(Index::ZERO, |(at, _)| *at)
+    }
+}
+
+impl Replica {
+    /// Reports that the snapshot of a job is durable, and takes `size_bytes`.
+    pub fn snapshot_taken(&mut self, meta: SnapshotMeta, size_bytes: u64) {
+        let at = meta.position.index;
+        if self.snapshots.taken(at, size_bytes) {
+            let kept = self.kept_behind(at);
+            self.raft.snapshot_taken(meta, kept);
+        }
+    }
+
+    /// How many entries behind a snapshot at `at` stay in the log.
+    fn kept_behind(&self, at: Index) -> u64 {
+        // A follower that was sent the previous snapshot continues from there. If the log after that were deleted, the
+        // follower would need this snapshot, then the next one, and would never catch up.
+        let floor = self.snapshots.floor();
+        let held_after = self.held_after.filter(|held_after| *held_after >= floor);
+        let needed_behind = self.raft.log_needed_after(floor).into_iter().chain(held_after).min().unwrap_or(at);
+        let needed = at.0.saturating_sub(needed_behind.0);
+        self.snapshots.kept_count(&self.settings).max(needed)
+    }
+
+    /// Reports whether the disk is full. If it is, snapshots replace as much of the log as they can.
+    pub fn disk_full_changed(&mut self, is_full: bool) {
+        self.snapshots.disk_full_changed(is_full);
+        if is_full {
+            let kept = self.kept_behind(self.raft.snapshot_index());
+            self.raft.discard_covered_log(kept);
+        }
+    }
+
+    /// Keeps the log after this entry when the next snapshots are taken, since a backup is made of it; none when no
+    /// backup is being made. If the log grows by more than is kept for followers, it goes all the same.
+    pub fn hold_log_after(&mut self, index: Option<Index>) {
+        self.held_after = index;
+    }
+
+    /// Reports that the snapshot of a job could not be written. The next one is due after `max_log_count` more entries.
+    pub fn snapshot_failed(&mut self) {
+        self.snapshots.failed();
+    }
+
+    /// Requests a snapshot, though the log has not grown much.
+    pub fn want_snapshot(&mut self) {
+        self.snapshots.want();
+    }
+
+    /// The snapshot that is due after the jobs so far.
+    pub(super) fn snapshot_due(&mut self) -> Option<Job> {
+        let (position, time_ms) = self.apply_queue.position();
+        if !self.apply_control.has_no_retry() || self.quarantine().is_some() {
+            return None;
+        }
+        let log_bytes = self.apply_queue.log_bytes();
+        let due = self.snapshots.due(position.index, log_bytes, &self.settings)?;
+        self.snapshots.begin(position.index, log_bytes);
+        let configuration = self.raft.configuration_at(position.index);
+        let meta = SnapshotMeta { position, time_ms, configuration };
+        Some(match due {
+            Due::Log => Job::Snapshot(meta),
+            Due::Wanted => Job::SnapshotAsIs(meta),
+        })
     }
 }
 
