@@ -89,8 +89,10 @@ impl Raft {
         }
     }
 
-    /// How many voters campaign before this one when the leader is lost. None if it does not vote.
-    fn turn(&self, candidate: Incarnation, leader: Incarnation) -> Option<u32> {
+    /// How many voters campaign before this one when the leader is lost. None if it does not vote. The follower
+    /// that the leader preferred is first: it most likely has all entries, without which it gets no majority.
+    #[must_use]
+    pub fn turn(&self, candidate: Incarnation, leader: Incarnation) -> Option<u32> {
         let voters = &self.log.configuration().voters;
         let node = |voter: Incarnation| voters.get(&voter).map(PeerId::node);
         let order = |voter: Incarnation| (preference(node(leader), node(voter)), voter);

@@ -20,13 +20,12 @@ const TURN: Duration = Duration::from_millis(150);
 
 impl EventLoop {
     pub(super) fn process_ended(&mut self, node: &NodeAddr) {
-        let mut candidates_by_turn: BTreeMap<usize, Vec<Incarnation>> = BTreeMap::new();
+        let mut candidates_by_turn: BTreeMap<u32, Vec<Incarnation>> = BTreeMap::new();
         for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.stopped.is_none()) {
             let raft = peer.replica.raft();
             let is_there = |leader: &Incarnation| raft.address(*leader).is_some_and(|peer| peer.node() == node);
             let Some(leader) = raft.leader().filter(is_there) else { continue };
-            let mut others = raft.configuration().all_voters().into_iter().filter(|voter| *voter != leader);
-            if let Some(turn) = others.position(|voter| voter == *incarnation) {
+            if let Some(turn) = raft.turn(*incarnation, leader) {
                 candidates_by_turn.entry(turn).or_default().push(*incarnation);
             }
             peer.replica.forget_leader();
@@ -38,7 +37,7 @@ impl EventLoop {
         for (turn, peers) in candidates_by_turn {
             let events = self.parts.events.clone();
             tokio::spawn(async move {
-                tokio::time::sleep(NOTICED_EVERYWHERE + TURN * turn as u32).await;
+                tokio::time::sleep(NOTICED_EVERYWHERE + TURN * turn).await;
                 // If the event loop has ended, the node is stopping.
                 let _ = events.send(Event::Campaign { peers }).await;
             });
