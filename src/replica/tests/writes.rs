@@ -264,3 +264,18 @@ fn a_snapshot_makes_earlier_writes_unknown_and_later_ones_wait() {
     harness.run_jobs();
     assert_eq!(harness.answer(2), Some(&Err(RequestError::NotApplied)));
 }
+
+#[test]
+fn only_so_many_entries_are_deferred_for_a_follower() {
+    let mut harness = Harness::new(3, settings(), ConfigValues { is_quorum_first: true, ..values() });
+    harness.win_election();
+    let accepted = Message::AppendReply(AppendReply::Accepted { matched: harness.last() });
+    [TWO, THREE].into_iter().for_each(|from| harness.receive(from, harness.term(), accepted.clone()));
+    let mut receivers = |tickets: std::ops::Range<u64>| {
+        harness.clear_effects();
+        tickets.for_each(|ticket| harness.write(ticket, "a"));
+        harness.settle();
+        [TWO, THREE].into_iter().filter(|to| harness.messages.iter().any(|envelope| envelope.to == *to)).count()
+    };
+    assert_eq!([receivers(0..1024), receivers(1024..1025)], [1, 2]);
+}
