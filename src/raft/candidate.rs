@@ -1,7 +1,7 @@
 //! Elections (thesis section 3.4) with a pre-vote round (section 9.6).
 
 use crate::raft::quorum::{self, Tally};
-use crate::raft::role::{Candidacy, Role};
+use crate::raft::role::{Candidacy, Follower, Role};
 use crate::raft::{Envelope, HardState, Message, Raft};
 use crate::types::{Incarnation, LogPosition, Term};
 
@@ -27,9 +27,9 @@ impl Raft {
     /// Reports that the leader's process has ended. A follower forgets the leader, so that it votes for another one. It
     /// runs for election itself after the election timeout.
     pub fn forget_leader(&mut self) {
-        if matches!(&self.role, Role::Follower(_)) && self.leader().is_some() {
-            self.become_follower(self.term(), None);
-        }
+        let Role::Follower(Follower { leader: ended_leader @ Some(_), .. }) = self.role else { return };
+        let timeout_ticks = self.election_timeout();
+        self.change_role(Role::Follower(Follower { ended_leader, timeout_ticks, ..Follower::default() }));
     }
 
     /// Starts an election at once if no leader is known, instead of after the election timeout. Lets a new cluster

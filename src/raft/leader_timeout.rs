@@ -81,7 +81,8 @@ impl Raft {
     /// Campaigns at once if the candidate, which lacks entries, has had its turn before this follower.
     pub(super) fn campaign_instead_of(&mut self, candidate: Incarnation) {
         let Role::Follower(follower) = &self.role else { return };
-        let Some(leader) = follower.leader.filter(|_| follower.silent_ticks >= self.leader_timeout()) else { return };
+        let silent_leader = follower.leader.filter(|_| follower.silent_ticks >= self.leader_timeout());
+        let Some(leader) = silent_leader.or(follower.ended_leader) else { return };
         if let (Some(own), Some(other)) = (self.turn(self.id, leader), self.turn(candidate, leader))
             && own <= other + 1
         {
@@ -90,19 +91,22 @@ impl Raft {
     }
 
     /// How many voters campaign before this one when the leader is lost. None if it does not vote. The follower
-    /// that the leader preferred is first: it most likely has all entries, without which it gets no majority.
+    /// that the leader preferred is first: it most likely has all entries, without which it gets no majority. Voters
+    /// that a change of members removes are last.
     #[must_use]
     pub fn turn(&self, candidate: Incarnation, leader: Incarnation) -> Option<u32> {
-        let voters = &self.log.configuration().voters;
-        let node = |voter: Incarnation| voters.get(&voter).map(PeerId::node);
-        let order = |voter: Incarnation| (preference(node(leader), node(voter)), voter);
+        let configuration = self.log.configuration();
+        let node = |voter: Incarnation| configuration.address(voter).map(PeerId::node);
+        let order = |voter| (configuration.voters.contains_key(&voter), preference(node(leader), node(voter)), voter);
         let is_earlier = |voter: &&Incarnation| **voter != leader && order(**voter) > order(candidate);
-        voters.contains_key(&candidate).then(|| voters.keys().filter(is_earlier).count() as u32)
+        configuration.is_voter(candidate).then(|| configuration.all_voters().iter().filter(is_earlier).count() as u32)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::raft::{Config, Configuration, Envelope, MemStorage, Message, RoleName, Write};
     use crate::types::{Index, Term};
@@ -112,9 +116,16 @@ mod tests {
 
     /// A follower that hears its leader.
     fn follower() -> Raft {
+        follower_in(Configuration::of(peers(&[1, 2, 3])))
+    }
+
+    fn peers(ids: &[u64]) -> BTreeMap<Incarnation, PeerId> {
+        ids.iter().map(|id| (Incarnation(*id), format!("p{id}@h{id}:1").parse().unwrap())).collect()
+    }
+
+    fn follower_in(configuration: Configuration) -> Raft {
         let mut disk = MemStorage::default();
-        let voters = [ME, LEADER, Incarnation(3)].map(|id| (id, format!("p{}@h{}:1", id.0, id.0).parse().unwrap()));
-        disk.write(&Write::bootstrap(Configuration::of(voters.into()), 0)).unwrap();
+        disk.write(&Write::bootstrap(configuration, 0)).unwrap();
         let mut raft = Raft::new(ME, Config::default(), disk.restored(), 7);
         hear(&mut raft);
         raft
@@ -178,5 +189,11 @@ mod tests {
         let raft = follower();
         let turns = [1, 2, 3, 4].map(|id| raft.turn(Incarnation(id), LEADER));
         assert_eq!([turns[0], turns[2], turns[3]], [Some(1), Some(0), None]);
+    }
+
+    #[test]
+    fn voters_that_leave_have_the_last_turns() {
+        let raft = follower_in(Configuration { outgoing: peers(&[1, 2, 3]), ..Configuration::of(peers(&[1, 2, 4])) });
+        assert_eq!([4, 1, 3].map(|id| raft.turn(Incarnation(id), LEADER)), [Some(0), Some(1), Some(2)]);
     }
 }

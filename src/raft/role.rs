@@ -26,6 +26,8 @@ pub(super) enum Role {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Follower {
     pub(super) leader: Option<Incarnation>,
+    /// The leader that was forgotten because its process has ended.
+    pub(super) ended_leader: Option<Incarnation>,
     /// Ticks since the leader was heard, a vote was granted, or this role began.
     pub(super) silent_ticks: u32,
     /// The random election timeout. With a leader, `leader_timeout` decides instead.
