@@ -79,33 +79,51 @@ impl Replica {
 
     /// Reports that the machine was not at the entry at which these queries were to run. They are queued again.
     pub fn declined(&mut self, queries: Vec<Query>) {
-        self.reads.answered(queries.len());
         for query in queries {
             if let Requester::Session { stream, .. } = query.requester {
                 self.streams.events.query_returned(stream);
             }
-            self.reads.add(query);
+            self.reads.declined(query);
         }
     }
 
     /// Reports the machine's answers to queries. Until then the queries count as waiting, which bounds the load on a
     /// slow machine.
     pub fn answered(&mut self, answers: Vec<QueryAnswer>) {
-        self.reads.answered(answers.len());
-        for QueryAnswer { requester, index, result } in answers {
-            let result = match result {
-                _ if self.divergence.is_suspect() => Err(RequestError::Quarantined),
-                // The machine has retried an entry on which no verdict is known yet.
-                _ if index > self.applied => Err(RequestError::Overloaded),
-                result => result,
-            };
-            match requester {
-                Requester::Client(ticket) => {
-                    let result = result.map(|answer| (index, answer.reply));
-                    self.answers.push(Answer { ticket, result });
-                }
-                Requester::Session { stream, id, watch } => self.session_answered((stream, id), watch, index, result),
+        for mut answer in answers {
+            // Also before an answer is held: the state that it shows may be replaced meanwhile.
+            self.check_state(&mut answer);
+            if let Some(answer) = self.reads.answered(answer) {
+                self.answer_read(answer);
             }
+        }
+    }
+
+    /// Passes on the answers of early reads that are now confirmed.
+    pub(super) fn answer_early_reads(&mut self, answers: Vec<QueryAnswer>) {
+        for mut answer in answers {
+            self.check_state(&mut answer);
+            self.answer_read(answer);
+        }
+    }
+
+    /// Turns an answer into an error if no client may see the state that it shows.
+    fn check_state(&self, answer: &mut QueryAnswer) {
+        if self.divergence.is_suspect() {
+            answer.result = Err(RequestError::Quarantined);
+        } else if answer.index > self.applied {
+            // The machine has retried an entry on which no verdict is known yet.
+            answer.result = Err(RequestError::Overloaded);
+        }
+    }
+
+    fn answer_read(&mut self, QueryAnswer { requester, index, result }: QueryAnswer) {
+        match requester {
+            Requester::Client(ticket) => {
+                let result = result.map(|answer| (index, answer.reply));
+                self.answers.push(Answer { ticket, result });
+            }
+            Requester::Session { stream, id, watch } => self.session_answered((stream, id), watch, index, result),
         }
     }
 

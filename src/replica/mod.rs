@@ -8,7 +8,8 @@
 //! - `clients`: requests without a session, and their answers.
 //! - `writes`: all writes since the last `effects` are proposed as one append.
 //! - `reads`: reads are linearizable (ReadIndex, thesis section 6.4). All reads since the last `effects` share one
-//!   confirmation, and run once the machine has applied the confirmed index.
+//!   confirmation, and run once the machine has applied the confirmed index. A leader runs them meanwhile, and holds
+//!   back their answers (`early_reads`).
 //! - `snapshots`: when the replica takes a snapshot of its machine.
 //! - `apply_control`: the leader decides how far machines may apply the log, and what happens to entries on which a
 //!   backend dies. `apply_queue` holds committed entries until they are applied.
@@ -26,6 +27,7 @@ mod apply_queue;
 mod chains;
 mod clients;
 mod deadlines;
+mod early_reads;
 mod event_order;
 mod feature_levels;
 mod idle;
@@ -48,8 +50,8 @@ use crate::access::{Access, AccessControl, AccessDenied};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Applied, Outcome, SessionTerms};
 use crate::raft::{
-    self, Entry, Envelope, LogRead, MembershipError, Message, PersistentState, Raft, SnapshotMeta, TransferError,
-    WriteToken,
+    self, Entry, Envelope, LogRead, MembershipError, Message, PersistentState, Raft, ReadId, SnapshotMeta,
+    TransferError, WriteToken,
 };
 use crate::settings::Settings;
 use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId, SessionId};
@@ -413,7 +415,7 @@ impl Replica {
         self.clock.now_ms = now.monotonic_ms;
         let mut settled = Vec::new();
         self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
-        self.reads.ask(&mut self.raft);
+        let read_request = self.reads.ask(&mut self.raft);
         self.streams.ask(&mut self.raft);
         let ready = self.raft.ready();
         let mut jobs = Vec::new();
@@ -430,19 +432,12 @@ impl Replica {
         jobs.extend(self.snapshot_due());
         self.reads.lost(&ready.reads_lost);
         let shown = self.shown();
-        self.reads.confirmed(&ready.reads, shown);
+        let early_answers = self.reads.confirmed(&ready.reads, shown);
+        self.answer_early_reads(early_answers);
         self.streams.lost(&ready.reads_lost);
         self.streams.confirmed(&ready.reads);
         self.serve_checks();
-        // Jobs run in order, so a query sees all entries of earlier jobs.
-        let at = self.apply_queue.position().0.index;
-        let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
-        let (at, queries) = if may_answer { self.reads.servable(at) } else { (at, Vec::new()) };
-        self.hold_events_for(&queries);
-        let mut queries = queries.into_iter();
-        while queries.len() > 0 {
-            jobs.push(Job::Query(at, queries.by_ref().take(Self::MAX_QUERIES_PER_JOB).collect()));
-        }
+        self.schedule_queries(read_request, &mut jobs);
         if !self.raft.is_leader() && self.writes.has_new() {
             self.writes.refuse_new(self.leader().as_ref(), &mut settled);
         }
@@ -468,6 +463,23 @@ impl Replica {
             events: self.streams.events.take(),
             status: ready.status,
             stop: self.apply_control.take_stop(),
+        }
+    }
+
+    /// Adds jobs for the reads that may run now. `request` was just made for the newest ones.
+    fn schedule_queries(&mut self, request: Option<ReadId>, jobs: &mut Vec<Job>) {
+        let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
+        // Jobs run in order, so a query sees all entries of earlier jobs.
+        let position = self.apply_queue.position().0.index;
+        let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };
+        if let (true, Some(request), Some(shown)) = (may_answer, request, self.shown()) {
+            queries.extend(self.reads.early(request));
+            at = at.max(shown);
+        }
+        self.hold_events_for(&queries);
+        let mut queries = queries.into_iter();
+        while queries.len() > 0 {
+            jobs.push(Job::Query(at, queries.by_ref().take(Self::MAX_QUERIES_PER_JOB).collect()));
         }
     }
 

@@ -43,15 +43,23 @@ impl<T> ReadIndexQueue<T> {
     }
 
     /// Requests a current index for all new items. Without a leader they continue to wait.
-    pub(super) fn ask(&mut self, raft: &mut Raft) {
+    pub(super) fn ask(&mut self, raft: &mut Raft) -> Option<ReadId> {
         if self.new.is_empty() {
-            return;
+            return None;
         }
-        if let Ok(id) = raft.read_index() {
-            let items = std::mem::take(&mut self.new);
-            self.waiting += items.len();
-            self.asked.insert(id, items);
-        }
+        let id = raft.read_index().ok()?;
+        let items = std::mem::take(&mut self.new);
+        self.waiting += items.len();
+        self.asked.insert(id, items);
+        Some(id)
+    }
+
+    /// Takes out the first items that match, up to `max`, of those that still wait for this request.
+    pub(super) fn take_asked(&mut self, id: ReadId, max: usize, is_wanted: impl Fn(&T) -> bool) -> Vec<T> {
+        let Some(items) = self.asked.get_mut(&id) else { return Vec::new() };
+        let taken: Vec<_> = items.extract_if(.., |item| is_wanted(item)).take(max).collect();
+        self.waiting -= taken.len();
+        taken
     }
 
     /// These requests were lost.

@@ -6,16 +6,18 @@
 
 use crate::protocol::RequestError;
 use crate::raft::{Raft, ReadId, ReadReady};
-use crate::replica::Query;
+use crate::replica::early_reads::{EarlyReads, Fate};
 use crate::replica::read_index_queue::{Extracted, ReadIndexQueue};
+use crate::replica::{Query, QueryAnswer};
 use crate::types::Index;
 
 /// The waiting reads of one replica.
 #[derive(Default)]
 pub(super) struct Reads {
     queries: ReadIndexQueue<Query>,
-    /// Reads that the machine was given and has not answered.
+    /// Reads that the machine was given and has not answered, or whose answers `early` holds.
     given: usize,
+    early: EarlyReads,
 }
 
 impl Reads {
@@ -27,19 +29,32 @@ impl Reads {
         self.queries.add(query);
     }
 
-    pub(super) fn ask(&mut self, raft: &mut Raft) {
-        self.queries.ask(raft);
+    pub(super) fn ask(&mut self, raft: &mut Raft) -> Option<ReadId> {
+        self.queries.ask(raft)
     }
 
     pub(super) fn lost(&mut self, ids: &[ReadId]) {
         self.queries.lost(ids);
+        self.early.lost(ids).into_iter().for_each(|query| self.repeat(query));
     }
 
-    /// These requests were answered. `shown` is the last entry that they need see, if this replica leads.
-    pub(super) fn confirmed(&mut self, reads: &[ReadReady], shown: Option<Index>) {
+    /// These requests were answered. `shown` is the last entry that they need see, if this replica leads. Returns
+    /// the answers that have waited for them.
+    pub(super) fn confirmed(&mut self, reads: &[ReadReady], shown: Option<Index>) -> Vec<QueryAnswer> {
         let needed =
             |read: &ReadReady| ReadReady { index: shown.map_or(read.index, |shown| read.index.min(shown)), ..*read };
         self.queries.confirmed(&reads.iter().map(needed).collect::<Vec<_>>());
+        let answers = self.early.confirmed(reads);
+        self.returned(answers.len());
+        answers
+    }
+
+    /// Takes out the reads that a leader's machine may run before this request of theirs is answered.
+    pub(super) fn early(&mut self, request: ReadId) -> Vec<Query> {
+        let queries = self.queries.take_asked(request, self.early.room(), EarlyReads::accepts);
+        self.early.add(&queries, request);
+        self.given += queries.len();
+        queries
     }
 
     /// Takes out the reads that a machine at `applied` may answer, and the index that they need.
@@ -50,26 +65,58 @@ impl Reads {
         (needed, queries)
     }
 
-    /// The machine has answered this many of the reads that it was given.
-    pub(super) fn answered(&mut self, count: usize) {
+    /// The machine has answered a read. Returns the answer if it is confirmed.
+    pub(super) fn answered(&mut self, answer: QueryAnswer) -> Option<QueryAnswer> {
+        match self.early.answered(answer) {
+            Fate::Valid(answer) => {
+                self.returned(1);
+                return Some(answer);
+            }
+            Fate::Held => {}
+            Fate::Dropped(query) => self.repeat(query),
+        }
+        None
+    }
+
+    /// The machine has returned a read without an answer.
+    pub(super) fn declined(&mut self, query: Query) {
+        self.early.declined(&query);
+        self.repeat(query);
+    }
+
+    fn repeat(&mut self, query: Query) {
+        self.returned(1);
+        self.queries.add(query);
+    }
+
+    fn returned(&mut self, count: usize) {
         self.given = self.given.saturating_sub(count);
     }
 
-    /// Removes all reads that the machine was not given.
+    /// Removes the reads that match, except for those that the machine has.
+    fn extract(&mut self, is_wanted: impl Fn(&Query) -> bool) -> Extracted<Query> {
+        let mut extracted = self.queries.extract(&is_wanted);
+        let early = self.early.extract(is_wanted);
+        self.returned(early.len());
+        extracted.unconfirmed.extend(early);
+        extracted
+    }
+
+    /// Removes all reads that the machine does not have.
     pub(super) fn take_all(&mut self) -> Vec<Query> {
-        let Extracted { mut unconfirmed, confirmed } = self.queries.extract(|_| true);
+        let Extracted { mut unconfirmed, confirmed } = self.extract(|_| true);
         unconfirmed.extend(confirmed);
         unconfirmed
     }
 
     /// Removes the reads of clients that have gone.
     pub(super) fn forget(&mut self, has_gone: impl Fn(&Query) -> bool) {
-        self.queries.extract(has_gone);
+        self.extract(has_gone);
     }
 
     /// Removes the reads whose deadline has passed, and returns them with the reason why they were not answered.
     pub(super) fn expired(&mut self, monotonic_ms: u64) -> impl Iterator<Item = (Query, RequestError)> {
-        let Extracted { unconfirmed, confirmed } = self.queries.extract(|query| query.deadline_ms <= monotonic_ms);
+        let Extracted { unconfirmed, confirmed } = self.extract(|query| query.deadline_ms <= monotonic_ms);
         let leaderless = unconfirmed.into_iter().map(|query| (query, RequestError::NoLeader));
         leaderless.chain(confirmed.into_iter().map(|query| (query, RequestError::Overloaded)))
     }

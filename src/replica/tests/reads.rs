@@ -3,6 +3,7 @@
 use super::*;
 use crate::machine::{ApplyFailure, Budget};
 use crate::protocol::{BackendFault, GuestFault};
+use crate::replica::early_reads::EarlyReads;
 
 fn read_requests_to(harness: &Harness, to: Incarnation) -> Vec<raft::ReadId> {
     let read_request = |envelope: &Envelope| match envelope.message {
@@ -21,20 +22,120 @@ fn follower() -> Harness {
     harness
 }
 
+/// Has `TWO` answer the leader's latest heartbeat round.
+fn confirm(harness: &mut Harness) {
+    let round = *harness.heartbeat_rounds().last().unwrap();
+    harness.receive(TWO, harness.term(), Message::HeartbeatReply { round });
+}
+
+fn answered(harness: &Harness) -> Vec<u64> {
+    harness.answers.iter().filter(|(_, result)| result.is_ok()).map(|(ticket, _)| ticket.0).collect()
+}
+
 #[test]
 fn concurrent_reads_share_a_confirmation_and_later_ones_do_not() {
     let mut harness = Harness::settled_leader();
     (1..=3).for_each(|ticket| harness.query(ticket));
     harness.settle();
-    let [first] = harness.heartbeat_rounds()[..] else { panic!("{:?}", harness.messages) };
     harness.query(4);
     harness.settle();
-    assert_eq!(harness.queries(), Vec::<Vec<u64>>::new(), "not confirmed");
-    harness.receive(TWO, harness.term(), Message::HeartbeatReply { round: first });
-    assert_eq!(harness.queries(), [[1, 2, 3]]);
-    let [_, second] = harness.heartbeat_rounds()[..] else { panic!("{:?}", harness.messages) };
-    harness.receive(TWO, harness.term(), Message::HeartbeatReply { round: second });
-    assert_eq!(harness.queries(), [vec![1, 2, 3], vec![4]]);
+    assert_eq!(harness.queries(), [vec![1, 2, 3], vec![4]], "they run meanwhile");
+    harness.run_jobs();
+    assert_eq!((harness.answers.len(), harness.heartbeat_rounds().len()), (0, 1), "not confirmed");
+    confirm(&mut harness);
+    assert_eq!(answered(&harness), [1, 2, 3]);
+    confirm(&mut harness);
+    assert_eq!(answered(&harness), [1, 2, 3, 4]);
+    assert_eq!((harness.jobs.len(), harness.replica.reads.len()), (0, 0), "each has run once");
+}
+
+#[test]
+fn an_early_read_that_is_confirmed_first_is_answered_when_it_has_run() {
+    let mut harness = Harness::settled_leader();
+    harness.query(1);
+    harness.settle();
+    confirm(&mut harness);
+    assert_eq!(harness.queries(), [[1]]);
+    harness.run_jobs();
+    assert_eq!((answered(&harness), harness.replica.reads.len()), (vec![1], 0));
+}
+
+#[test]
+fn an_early_read_sees_all_that_the_leader_has_applied() {
+    let mut harness = Harness::settled_leader();
+    harness.write(1, "a");
+    harness.settle();
+    harness.replicate();
+    harness.run_jobs();
+    harness.query(2);
+    harness.settle();
+    assert!(matches!(harness.jobs[..], [Job::Query(at, _)] if at == harness.last()), "{:?}", harness.jobs);
+}
+
+#[test]
+fn the_early_reads_of_a_deposed_leader_run_again_on_the_state_of_the_new_one() {
+    let mut harness = Harness::settled_leader();
+    harness.query(1);
+    harness.settle();
+    harness.run_jobs();
+    // The machine still has the second one when the leader is deposed.
+    harness.query(2);
+    harness.settle();
+    let (last, term) = (harness.last().0, harness.term());
+    harness.receive(TWO, term + 1, Message::Heartbeat { commit: Index(last), round: 1 });
+    harness.run_jobs();
+    for id in read_requests_to(&harness, TWO) {
+        harness.receive(TWO, term + 1, Message::ReadIndexReply { id, index: Index(last + 1) });
+    }
+    assert_eq!(harness.answers, BTreeMap::new());
+    harness.receive_entries(TWO, term + 1, (term, last), vec![entry(term + 1, last + 1, Payload::Noop)], last + 1);
+    harness.run_jobs();
+    let current = Ok((Index(last + 1), Ok(Bytes::new())));
+    assert_eq!(harness.answers, [(Ticket(1), current.clone()), (Ticket(2), current)].into());
+    assert_eq!(harness.replica.reads.len(), 0);
+}
+
+#[test]
+fn an_early_read_that_the_machine_declines_needs_a_confirmation_of_its_own() {
+    let mut harness = Harness::settled_leader();
+    harness.query(1);
+    harness.settle();
+    let Some(Job::Query(_, queries)) = harness.jobs.pop() else { panic!("{:?}", harness.jobs) };
+    harness.replica.declined(queries);
+    harness.settle();
+    harness.run_jobs();
+    confirm(&mut harness);
+    assert_eq!(harness.answers, BTreeMap::new());
+    confirm(&mut harness);
+    assert_eq!((answered(&harness), harness.replica.reads.len()), (vec![1], 0));
+}
+
+#[test]
+fn an_early_answer_from_an_entry_that_is_not_applied_stays_unseen() {
+    let mut harness = Harness::settled_leader();
+    harness.query(1);
+    harness.settle();
+    let Some(Job::Query(at, queries)) = harness.jobs.pop() else { panic!("{:?}", harness.jobs) };
+    harness.answer_queries_at(at.next(), queries);
+    // The verdict on that entry may be to skip it.
+    harness.write(2, "a");
+    harness.settle();
+    harness.replicate();
+    harness.run_jobs();
+    confirm(&mut harness);
+    assert_eq!(harness.answer(1), Some(&Err(RequestError::Overloaded)));
+}
+
+#[test]
+fn only_so_many_reads_run_early() {
+    let mut harness = Harness::settled_leader();
+    let most = EarlyReads::MAX as u64;
+    (0..=most).for_each(|ticket| harness.query(ticket));
+    harness.settle();
+    assert!(harness.queries().concat().into_iter().eq(0..most));
+    harness.run_jobs();
+    confirm(&mut harness);
+    assert_eq!(harness.queries(), [[most]]);
 }
 
 #[test]
@@ -82,8 +183,7 @@ fn a_read_does_not_wait_for_an_entry_on_which_the_backend_has_died() {
 
     harness.query(2);
     harness.settle();
-    let round = *harness.heartbeat_rounds().last().unwrap();
-    harness.receive(TWO, harness.term(), Message::HeartbeatReply { round });
+    confirm(&mut harness);
     assert_eq!(harness.queries(), [[2]]);
     assert!(harness.jobs.iter().any(|job| matches!(job, Job::Query(at, _) if *at == applied)), "{:?}", harness.jobs);
     // The same holds for the reads of followers.
@@ -142,8 +242,7 @@ fn a_new_leader_reads_nothing_before_an_entry_of_its_term_is_committed() {
     let mut harness = Harness::leader();
     harness.query(1);
     harness.settle();
-    let round = *harness.heartbeat_rounds().last().unwrap();
-    harness.receive(TWO, harness.term(), Message::HeartbeatReply { round });
+    confirm(&mut harness);
     assert_eq!(harness.queries(), Vec::<Vec<u64>>::new());
     harness.replicate();
     assert_eq!(harness.queries(), [[1]]);
@@ -186,6 +285,7 @@ fn a_deposed_leader_asks_the_new_leader() {
     let mut harness = Harness::settled_leader();
     harness.query(1);
     harness.settle();
+    harness.run_jobs();
     harness.receive(TWO, harness.term() + 1, Message::Heartbeat { commit: Index(1), round: 1 });
     assert_eq!(read_requests_to(&harness, TWO).len(), 1, "asks the new leader");
 }
@@ -208,11 +308,11 @@ fn a_read_without_a_confirmation_fails_with_no_leader() {
     let mut harness = Harness::settled_leader();
     harness.query_by(1, harness.now_ms + TICK_MS);
     harness.settle();
+    harness.run_jobs();
     harness.tick();
     assert_eq!(harness.answers, [(Ticket(1), Err(RequestError::NoLeader))].into());
-    let round = *harness.heartbeat_rounds().last().unwrap();
-    harness.receive(TWO, harness.term(), Message::HeartbeatReply { round });
-    assert!(harness.queries().iter().all(Vec::is_empty), "{:?}", harness.jobs);
+    confirm(&mut harness);
+    assert_eq!((harness.jobs.len(), harness.replica.reads.len()), (0, 0));
 }
 
 #[test]
