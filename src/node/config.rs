@@ -170,6 +170,9 @@ pub struct Tuning {
     /// How long a cluster is quiescent before its component instances are dropped from memory, in milliseconds; 0 for
     /// never. The next request restores them.
     pub drop_idle_after_ms: u64,
+    /// Whether the node polls for a moment before it sleeps, while single requests follow each other closely. They are
+    /// answered sooner, for more processor time.
+    pub busy_poll: bool,
     /// Memory for the database's cache, in bytes.
     pub cache_bytes: usize,
     /// The largest commit batch of the log, over all peers, in bytes.
@@ -247,6 +250,7 @@ impl fmt::Display for Tuning {
             feature_level,
             quiesce,
             drop_idle_after_ms,
+            busy_poll,
             cache_bytes,
             max_segment_size,
             min_free_bytes,
@@ -265,7 +269,7 @@ impl fmt::Display for Tuning {
         write!(
             f,
             "election_timeout_ms = {election_timeout_ms}\nquiesce = {quiesce}\n\
-             drop_idle_after_ms = {drop_idle_after_ms}\nguest_threads = {guest_threads}\n\
+             drop_idle_after_ms = {drop_idle_after_ms}\nbusy_poll = {busy_poll}\nguest_threads = {guest_threads}\n\
              isolation = \"{isolation}\"\nfeature_level = {feature_level}\ncache_bytes = {cache_bytes}\n\
              max_segment_size = {max_segment_size}\nmin_free_bytes = {min_free_bytes}\n\
              snapshot_bytes_per_second = {snapshot_bytes_per_second}\nsnapshot_backup = {snapshot_backup}\n\
@@ -288,6 +292,7 @@ impl Default for Tuning {
             feature_level: FeatureLevel::NEWEST,
             quiesce: true,
             drop_idle_after_ms: 600_000,
+            busy_poll: true,
             cache_bytes: 64 << 20,
             max_segment_size: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,
             min_free_bytes: 64 << 20,

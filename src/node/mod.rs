@@ -66,6 +66,7 @@
 
 mod architectures;
 mod backends;
+mod busy_poll;
 mod certificates;
 mod clock;
 mod config;

@@ -116,6 +116,11 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_DROP_IDLE_AFTER_MS", value_name = "MS", value_parser = written::millis::<u64>)]
     #[serde(deserialize_with = "written::in_file::millis")]
     pub drop_idle_after_ms: Option<u64>,
+    /// Whether the node spends processor time to answer lone clients sooner [default: true].
+    #[arg(long, env = "ZRAFT_BUSY_POLL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
+        value_parser = written::switch)]
+    #[serde(deserialize_with = "written::in_file::switch")]
+    pub busy_poll: Option<bool>,
     /// How many threads run components [default: the number of processors].
     #[arg(long, env = "ZRAFT_GUEST_THREADS", value_name = "N", value_parser = written::number::<usize>)]
     #[serde(deserialize_with = "written::in_file::number")]
@@ -245,6 +250,7 @@ impl Settings {
             election_timeout_ms: self.election_timeout_ms.or(fallback.election_timeout_ms),
             quiesce: self.quiesce.or(fallback.quiesce),
             drop_idle_after_ms: self.drop_idle_after_ms.or(fallback.drop_idle_after_ms),
+            busy_poll: self.busy_poll.or(fallback.busy_poll),
             guest_threads: self.guest_threads.or(fallback.guest_threads),
             isolation: self.isolation.or(fallback.isolation),
             feature_level: self.feature_level.or(fallback.feature_level),
@@ -307,6 +313,7 @@ impl Settings {
             election_timeout_ms: self.election_timeout_ms.unwrap_or(default.election_timeout_ms),
             quiesce: self.quiesce.unwrap_or(default.quiesce),
             drop_idle_after_ms: self.drop_idle_after_ms.unwrap_or(default.drop_idle_after_ms),
+            busy_poll: self.busy_poll.unwrap_or(default.busy_poll),
             guest_threads: self.guest_threads.unwrap_or(default.guest_threads),
             isolation: self.isolation.unwrap_or(default.isolation),
             feature_level: self.feature_level.map_or(default.feature_level, FeatureLevel),
@@ -481,6 +488,7 @@ mod tests {
         );
         assert_eq!(settings.max_segment_size, Some(default.max_segment_size));
         assert_eq!((settings.quiesce, settings.drop_idle_after_ms), (Some(true), Some(default.drop_idle_after_ms)));
+        assert_eq!(settings.busy_poll, Some(default.busy_poll));
         assert_eq!(settings.isolation, Some(default.isolation));
         assert_eq!(settings.feature_level, Some(default.feature_level.0));
         assert_eq!(settings.snapshot_bytes_per_second, Some(default.snapshot_bytes_per_second));

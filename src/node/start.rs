@@ -132,6 +132,7 @@ fn start_parts(
     let parts = Parts {
         node,
         raft: raft_config(tuning.quiesce),
+        busy_poll: tuning.busy_poll,
         drop_machines_after_ms: Some(tuning.drop_idle_after_ms).filter(|after_ms| *after_ms > 0),
         tick: Duration::from_millis(tuning.election_timeout_ms) / ELECTION_TICKS,
         seed: getrandom::u64()?,

@@ -3,7 +3,8 @@
 //! It works in rounds ([`EventLoop::run`]). A round takes the events that have arrived, passes them to the replicas,
 //! and carries out what the replicas then want (`effects`): messages leave at once, while writes for the store and jobs
 //! for the wasm workers are collected and given to them at the end of the round, so one sync and one wake-up serve
-//! many. Batches thus form under load, without delaying a single request.
+//! many. Batches thus form under load, without delaying a single request. Between rounds it may poll for a moment
+//! instead of sleeping (`busy_poll`).
 //!
 //! The event loop never waits for the disk, a component or the network. They have threads, tasks and queues of their
 //! own, and report with an [`Event`].
@@ -45,17 +46,19 @@ pub(super) mod status;
 pub(super) mod store_histories;
 pub(super) mod upgrade;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use crate::access::Access;
+use crate::node::busy_poll::BusyPoll;
 use crate::node::event::Event;
 use crate::node::event_loop::state::{EventLoop, Parts, RequestKind};
 use crate::node::timing::{to_ms, wall_clock_ms};
+use crate::node::workers::job::MachineJob;
 use crate::protocol::RequestError;
-use crate::replica::Now;
+use crate::replica::{Job, Now};
 use crate::store::StoreError;
 
 /// How long a node that stops waits for its wasm workers.
@@ -80,6 +83,7 @@ impl EventLoop {
         // After a stall, one tick stands for all that were missed: the other nodes had no more time either.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut round = Vec::with_capacity(MAX_EVENTS_PER_ROUND);
+        let mut busy_poll = self.parts.busy_poll.then(|| BusyPoll::new(Instant::now()));
         let ended = loop {
             let is_tick = tokio::select! {
                 biased;
@@ -104,6 +108,7 @@ impl EventLoop {
                 self.remove_if_left(incarnation, is_tick);
                 self.update_quiescence(incarnation, is_tick);
             }
+            let requests = self.requests_of_round();
             if !self.writes.is_empty() {
                 // The messages before are still queued in this thread, so the disk starts no later than the network.
                 self.parts.store.write_all(self.writes.drain(..));
@@ -114,11 +119,24 @@ impl EventLoop {
             if self.advance_shutdown() {
                 break Ended::Stopped;
             }
+            if let Some(busy_poll) = &mut busy_poll {
+                busy_poll.wait(requests, || !events.is_empty()).await;
+            }
         };
         // From here on, senders of events must not wait.
         events.close();
         self.close().await;
         ended
+    }
+
+    /// How many entries this round has for the store, and queries for the wasm workers.
+    fn requests_of_round(&self) -> usize {
+        let entries = self.writes.iter().map(|(_, write)| write.entries.len());
+        let queries = self.jobs.iter().map(|(_, job)| match job {
+            MachineJob::Replica(Job::Query(_, queries)) => queries.len(),
+            _ => 0,
+        });
+        entries.chain(queries).sum()
     }
 
     /// Fails the requests that are still open, and closes the node's other parts.

@@ -47,6 +47,8 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) node: NodeAddr,
     pub(in crate::node) raft: raft::Config,
     pub(in crate::node) tick: Duration,
+    /// Whether the event loop polls before it sleeps.
+    pub(in crate::node) busy_poll: bool,
     /// How long a peer is quiescent before its machine is dropped from memory; none for never.
     pub(in crate::node) drop_machines_after_ms: Option<u64>,
     /// A random number of this process.
