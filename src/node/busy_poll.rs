@@ -19,6 +19,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// A useful poll takes this fraction off the pause. So the pause grows if more than about one poll in six is useless.
 const PAUSE_DECAY_DIVISOR: u32 = 8;
 
+/// The pause after a round with several requests. Under load many rounds have only one, and polls would seem useful.
+const PAUSE_AFTER_BATCH: Duration = Duration::from_millis(20);
+
 /// Decides when to poll.
 pub(super) struct BusyPoll {
     next_pause: Duration,
@@ -51,8 +54,8 @@ impl BusyPoll {
 
     /// Whether to poll now.
     fn begin(&mut self, now: Instant, requests: usize) -> bool {
-        if now >= self.resumes_at && requests > 1 {
-            self.pause(now);
+        if requests > 1 {
+            self.resumes_at = self.resumes_at.max(now + PAUSE_AFTER_BATCH);
         }
         now >= self.resumes_at
     }
@@ -60,15 +63,11 @@ impl BusyPoll {
     /// A poll is useless if it has seen no event within the window, also because the thread was not running.
     fn end(&mut self, begun: Instant, now: Instant) {
         if now - begun >= WINDOW {
-            self.pause(now);
+            self.resumes_at = now + self.next_pause;
+            self.next_pause = MAX_PAUSE.min(2 * self.next_pause);
         } else {
             self.next_pause = MIN_PAUSE.max(self.next_pause - self.next_pause / PAUSE_DECAY_DIVISOR);
         }
-    }
-
-    fn pause(&mut self, now: Instant) {
-        self.resumes_at = now + self.next_pause;
-        self.next_pause = MAX_PAUSE.min(2 * self.next_pause);
     }
 }
 
@@ -104,7 +103,7 @@ mod tests {
         let mut percent = |rounds: &[_]| polled_percent(&mut poll, &mut now, rounds);
         let lone = [(1, SOON), (0, SOON), (0, SOON), (0, SOON)];
         assert_eq!(percent(&lone), 100);
-        assert_eq!(percent(&[(2, SOON), (0, SOON), (0, SOON), (0, SOON)]), 0, "batches");
+        assert_eq!(percent(&[vec![(2, SOON)], lone.repeat(5)].concat()), 0, "some batches among them");
         assert!(percent(&lone) >= 90, "a pause ends");
         assert!(percent(&[(1, SOON), (0, SOON), (0, SOON), (0, 10 * WINDOW)]) < 10, "requests with time between them");
         let with_hiccups = [lone.repeat(25), vec![(0, 3 * WINDOW)]].concat();
