@@ -37,7 +37,7 @@ impl BusyPoll {
     /// meanwhile. `requests` is how many the last round has passed on to the store and the wasm workers.
     pub(super) async fn wait(&mut self, requests: usize, has_event: impl Fn() -> bool) {
         let begun = Instant::now();
-        if has_event() || !self.begin(begun, requests) {
+        if !self.begin(begun, requests) || has_event() {
             return;
         }
         loop {
