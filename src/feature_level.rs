@@ -31,13 +31,29 @@ impl FeatureLevel {
     pub const SERVICES: Self = Self(5);
     /// A backend's calls of WASI cost fuel.
     pub const WASI_FUEL: Self = Self(5);
+    /// The settings of a running cluster can change.
+    pub const SETTINGS: Self = Self(6);
+    /// A service's timer that fails is retried, and an entry of timers ends by their fuel.
+    pub const TIMER_RETRIES: Self = Self(6);
+    /// Reads of a service hide expired keys, and its queries have the present time.
+    pub const PRESENT_TIME: Self = Self(6);
+    /// Neither ephemeral calls nor migrations change the lifetime of a service's existing keys.
+    pub const KEPT_LIFETIMES: Self = Self(6);
+    /// All work of a service's store costs fuel.
+    pub const STORE_FUEL: Self = Self(6);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self::SERVICES;
+    pub const NEWEST: Self = Self::SETTINGS;
 
     /// Whether this version supports the level.
     #[must_use]
     pub fn is_supported(self) -> bool {
         self <= Self::NEWEST
+    }
+}
+
+impl Default for FeatureLevel {
+    fn default() -> Self {
+        Self::FIRST
     }
 }
 

@@ -16,6 +16,7 @@ mod session;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod upgrade;
 
 use bytes::Bytes;
@@ -37,6 +38,7 @@ pub use status::{
     ComponentMemory, FollowerContact, FollowerStatus, MachineStatus, NodeReport, NodeStatus, PeerStatus, Sending,
     SnapshotProgress,
 };
+pub use timers::{TimerAction, TimerFailure, TimerInfo};
 pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeCluster, UpgradeRefusal, UpgradeStatus};
 
 use crate::access::{AccessControl, AccessList};

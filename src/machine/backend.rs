@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Budget, ReadSet};
-use crate::protocol::GuestFault;
+use crate::protocol::{GuestFault, TimerAction, TimerInfo};
+use crate::settings::Budgets;
 use crate::types::Digest;
 
 /// Identifies a piece of a backend's data for triggers. Only the backend knows its meaning.
@@ -127,6 +128,17 @@ impl MemoryUse {
     }
 }
 
+/// What the state of a service holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StateUsage {
+    /// The bytes of its keys and values, which count against its quota.
+    pub bytes: u64,
+    /// How many timers it has.
+    pub timers: u64,
+    /// How many of them have failed, and wait for a retry.
+    pub failing_timers: u64,
+}
+
 /// A running instance of a user's state machine. After a [`Fault`] it is dead: drop it.
 ///
 /// Its behaviour must depend only on its state and the arguments of each call. Replicas split commands into different
@@ -141,6 +153,30 @@ pub trait Backend: Send {
     /// Sets the budget of later calls of [`apply`](Self::apply) and [`expire_session`](Self::expire_session). Backends
     /// without metering ignore it.
     fn set_budget(&mut self, _budget: Budget) {}
+
+    /// Replaces the configured budgets from the next call on. Backends without metering ignore it.
+    fn set_budgets(&mut self, _budgets: Budgets) {}
+
+    /// What the state holds, if the host keeps it.
+    fn usage(&self) -> Option<StateUsage> {
+        None
+    }
+
+    /// Has a timer run now, or drops it, and returns the changed keys. `None` if the host keeps no such timer.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node cannot read the state.
+    fn change_timer(&mut self, _at: Moment, _name: &str, _action: TimerAction) -> Result<Option<Vec<Key>>, Fault> {
+        Ok(None)
+    }
+
+    /// How much work its entries have done so far, as a number of bytes that would take as long to write.
+    ///
+    /// Only a backend whose entries are transactions has this: a [`Fault::Guest`] leaves it alive, with the state from
+    /// before the call. It gets one entry at a time.
+    fn transaction_work(&self) -> Option<u64> {
+        None
+    }
 
     /// The memory of the instance. `None` for backends without metering.
     fn memory(&self) -> Option<MemoryUse> {
@@ -257,6 +293,14 @@ pub trait StateView: Send + Sync {
     /// # Errors
     /// [`Fault::Host`] if this node cannot read it.
     fn read_state(&self) -> Result<Box<dyn StateReader + '_>, Fault>;
+
+    /// Up to `limit` of the timers that the host keeps, in the order of their names, from the first name after `after`.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node cannot read them.
+    fn timers(&self, _after: Option<&str>, _only_failing: bool, _limit: usize) -> Result<Vec<TimerInfo>, Fault> {
+        Ok(Vec::new())
+    }
 }
 
 /// The answer to a query of a [`StateView`].

@@ -41,7 +41,8 @@ use serde::{Deserialize, Serialize};
 
 pub use backend::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, BackendSource, Caller, Fault,
-    Key, MemoryUse, Moment, NoOtherBackends, Origin, SnapshotError, StartError, StateReader, StateView, ViewAnswer,
+    Key, MemoryUse, Moment, NoOtherBackends, Origin, SnapshotError, StartError, StateReader, StateUsage, StateView,
+    ViewAnswer,
 };
 pub use command::Command;
 pub use outcome::{Applied, Outcome};
@@ -300,6 +301,12 @@ impl Machine {
     #[must_use]
     pub fn memory(&self) -> Option<MemoryUse> {
         self.backend.memory()
+    }
+
+    /// What the state of a service holds. `None` for other backends.
+    #[must_use]
+    pub fn usage(&self) -> Option<StateUsage> {
+        self.backend.usage()
     }
 
     /// The machine's cluster.

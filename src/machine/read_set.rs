@@ -12,6 +12,8 @@ pub struct ReadSet {
     pub keys: BTreeSet<Key>,
     /// Ranges: each from its first key up to, not including, its end; without an end to the last key.
     pub ranges: Vec<(Key, Option<Key>)>,
+    /// Whether it has read the time.
+    pub clock: bool,
 }
 
 impl ReadSet {
@@ -47,7 +49,7 @@ mod tests {
     #[test]
     fn the_trigger_of_a_query_with_a_range_watches_everything() {
         let keys = BTreeSet::from([Key::from_static(b"a"), Key::from_static(b"b")]);
-        let single = ReadSet { keys: keys.clone(), ranges: Vec::new() };
+        let single = ReadSet { keys: keys.clone(), ..ReadSet::default() };
         assert_eq!(single.clone().into_trigger_keys(), keys.into_iter().collect::<Vec<_>>());
         let with_range = ReadSet { ranges: vec![(Key::new(), None)], ..single };
         assert_eq!(with_range.into_trigger_keys(), [ReadSet::ANY_CHANGE]);
@@ -57,7 +59,7 @@ mod tests {
     fn a_range_has_its_start_and_not_its_end() {
         let key = |name: &'static str| Key::from_static(name.as_bytes());
         let ranges = vec![(key("b"), Some(key("d"))), (key("x"), None)];
-        let reads = ReadSet { keys: BTreeSet::from([key("a")]), ranges };
+        let reads = ReadSet { keys: BTreeSet::from([key("a")]), ranges, clock: false };
         let contained: Vec<_> = ["", "a", "aa", "b", "cz", "d", "w", "x", "zz"]
             .into_iter()
             .filter(|name| reads.contains(&key(name)))

@@ -99,7 +99,7 @@ impl Restoration {
                 BackupPart::Component(component) => drop(components.add(component)?),
                 BackupPart::Entries(entries) => {
                     apply(&mut machine, &entries, &rulings, &mut components)?;
-                    if state_of(&mut machine).is_some_and(|state| state.recent_bytes() > MAX_CHANGES_BYTES) {
+                    if state_of(&mut machine).is_some_and(|state| state.written_bytes() > MAX_CHANGES_BYTES) {
                         checkpoint = Some(self.commit(&mut machine, checkpoint)?);
                     }
                 }

@@ -57,9 +57,7 @@ pub(in crate::node) fn create(
     let Some(state) = state_of(machine) else { return Ok(None) };
     let mut loader = snapshots.load_state(peer)?;
     state.freeze();
-    for (key, value) in state.frozen() {
-        value.map(|value| loader.insert(key.clone(), value.clone())).transpose()?;
-    }
+    loader.insert_frozen(state)?;
     let checkpoint = Arc::new(loader.finish(&header)?);
     state.committed(Arc::clone(&checkpoint) as Arc<dyn Base>);
     Ok(Some(checkpoint))

@@ -1,23 +1,28 @@
 //! A service as a backend of the replicated machine.
 
 use std::any::Any;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::feature_level::FeatureLevel;
 use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, Moment, Origin,
-    StartError, StateReader, StateView, ViewAnswer,
+    StartError, StateReader, StateUsage, StateView, ViewAnswer,
 };
-use crate::service::calls::Component;
+use crate::protocol::{TimerAction, TimerInfo};
+use crate::service::calls::{Called, Component};
 use crate::service::changes::{self, Changed};
 use crate::service::overlay::{Overlay, Writes};
 use crate::service::snapshot::{self, Reader};
-use crate::service::{Functions, State, StoreError, layout, migration};
+use crate::service::{Functions, State, StoreError, migration};
+use crate::settings::Budgets;
 
 /// Names the format of the state. All components have the same, so any service can go on with that of another.
 pub const VERSION: &str = "zraft service 1";
+
+/// So much fuel takes about as long as writing a byte.
+const FUEL_PER_BYTE: u64 = 16;
 
 /// Makes the backends of one cluster that runs a service.
 pub struct ServiceFactory {
@@ -32,24 +37,42 @@ impl ServiceFactory {
         Self { functions, max_state_bytes }
     }
 
-    fn component(&self, config: Bytes) -> Component {
-        Component { functions: self.functions.clone(), config, max_state_bytes: self.max_state_bytes }
+    /// A backend that begins with the state of an origin, which it migrates if this is an upgrade.
+    fn begin(&self, at: Moment, origin: &Origin, handover: Handover) -> Result<Box<dyn Backend>, StartError> {
+        let mut service = self.service(origin.config.clone(), handover);
+        if let Some(argument) = &origin.migration {
+            service.state = migration::upgrade(&service.component, at, argument, service.state)?;
+        }
+        Ok(Box::new(service))
     }
 
-    /// A backend that begins with the state of an origin, which it migrates if this is an upgrade.
-    fn begin(&self, at: Moment, origin: &Origin, state: State) -> Result<Box<dyn Backend>, StartError> {
-        let component = self.component(origin.config.clone());
-        let state = match &origin.migration {
-            Some(argument) => migration::migrate(&component, at, argument, state)?,
-            None => state,
-        };
-        Ok(Box::new(Service::new(component, state)?))
+    fn service(&self, config: Bytes, Handover { state, level, budgets }: Handover) -> Service {
+        let Self { functions, max_state_bytes } = self;
+        let component = Component { functions: functions.clone(), config, max_state_bytes: *max_state_bytes, level };
+        let mut service = Service { component, state, budget: Budget::Configured, budgets, work: 0, failure: None };
+        budgets.into_iter().for_each(|budgets| service.set_budgets(budgets));
+        service
+    }
+}
+
+/// A state, with the rules that a migration of it must follow already.
+#[derive(Default)]
+pub(super) struct Handover {
+    pub(super) state: State,
+    level: FeatureLevel,
+    /// None for those of the factory.
+    budgets: Option<Budgets>,
+}
+
+impl From<State> for Handover {
+    fn from(state: State) -> Self {
+        Self { state, ..Self::default() }
     }
 }
 
 impl BackendFactory for ServiceFactory {
     fn init(&self, _at: Moment, config: &[u8]) -> Result<Box<dyn Backend>, StartError> {
-        Ok(Box::new(Service::new(self.component(Bytes::copy_from_slice(config)), State::default())?))
+        Ok(Box::new(self.service(Bytes::copy_from_slice(config), Handover::default())))
     }
 
     fn restore(
@@ -65,7 +88,7 @@ impl BackendFactory for ServiceFactory {
                 origin.version
             )));
         }
-        self.begin(at, origin, snapshot::restore(chunks)?)
+        self.begin(at, origin, snapshot::restore(chunks)?.into())
     }
 
     fn take_over(
@@ -74,7 +97,11 @@ impl BackendFactory for ServiceFactory {
         origin: &Origin,
         state: Box<dyn Any>,
     ) -> Option<Result<Box<dyn Backend>, StartError>> {
-        state.downcast::<State>().ok().map(|state| self.begin(at, origin, *state))
+        let handover = match state.downcast::<State>() {
+            Ok(state) => Handover::from(*state),
+            Err(other) => *other.downcast().ok()?,
+        };
+        Some(self.begin(at, origin, handover))
     }
 }
 
@@ -86,54 +113,26 @@ pub(super) struct Service {
     pub(super) component: Component,
     pub(super) state: State,
     pub(super) budget: Budget,
-    pub(super) deadlines: Deadlines,
+    /// Set if they have replaced those of the factory.
+    budgets: Option<Budgets>,
+    /// [`Backend::transaction_work`].
+    work: u64,
     /// What went wrong where it could not be returned.
     failure: Option<Fault>,
 }
 
-/// What comes next without a call from outside.
-pub(super) struct Deadlines {
-    /// When the first key expires.
-    pub(super) expiry_ms: Option<u64>,
-    /// When the first timer is due.
-    pub(super) timer_ms: Option<u64>,
-}
-
-impl Deadlines {
-    /// The times of keys that have expired.
-    pub(super) fn expired(&self, at: Moment) -> RangeInclusive<u64> {
-        self.expiry_ms.unwrap_or(u64::MAX)..=at.time_ms
-    }
-
-    /// The times of timers that are due.
-    pub(super) fn due(&self, at: Moment) -> RangeInclusive<u64> {
-        self.timer_ms.unwrap_or(u64::MAX)..=at.time_ms
-    }
-}
-
 impl Service {
-    fn new(component: Component, state: State) -> Result<Self, Fault> {
-        let next = |kind| state.next_time(kind, 0);
-        let deadlines = Deadlines { expiry_ms: next(layout::EXPIRY)?, timer_ms: next(layout::TIMER_TIME)? };
-        Ok(Self { component, state, budget: Budget::Configured, deadlines, failure: None })
-    }
-
     /// Lets changes take effect.
     pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
         changed.add(&writes);
-        let Deadlines { expiry_ms, timer_ms } = &mut self.deadlines;
-        let deadlines = [(layout::EXPIRY, expiry_ms), (layout::TIMER_TIME, timer_ms)];
-        let changed_times = deadlines.each_ref().map(|(kind, _)| writes.first_time(*kind));
-        writes.apply(&mut self.state);
-        for ((kind, deadline_ms), changed_ms) in deadlines.into_iter().zip(changed_times) {
-            // Later changes leave the deadline as it is. Before an earlier one are only tombstones.
-            if let Some(changed_ms) = changed_ms?
-                && deadline_ms.is_none_or(|deadline_ms| changed_ms <= deadline_ms)
-            {
-                *deadline_ms = self.state.next_time(kind, changed_ms)?;
-            }
-        }
+        let before_bytes = self.state.written_bytes();
+        writes.apply(&mut self.state)?;
+        self.work += self.state.written_bytes() - before_bytes;
         Ok(())
+    }
+
+    pub(super) fn count_fuel(&mut self, fuel: u64) {
+        self.work += fuel / FUEL_PER_BYTE;
     }
 
     /// Makes a change of the host itself.
@@ -148,13 +147,32 @@ impl Service {
         Ok(result)
     }
 
+    /// Runs an entry that commits more than once, and takes all of it back if it fails.
+    fn atomically<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
+        self.check()?;
+        let before = self.state.clone();
+        run(self).inspect_err(|_| self.state = before)
+    }
+
     /// Runs one command.
     fn run(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
-        let mut changed = Changed::default();
-        self.delete_expired(command.at, &mut changed)?;
+        if self.hides_expired_keys() || !self.has_expired_keys(command.at) {
+            return self.call(command, Changed::default());
+        }
+        self.atomically(|service| {
+            let mut changed = Changed::default();
+            service.delete_expired(command.at, &mut changed)?;
+            service.call(command, changed)
+        })
+    }
+
+    fn call(&mut self, command: &BackendCommand, mut changed: Changed) -> Result<BackendOutcome, Fault> {
         let caller = command.caller.as_deref().cloned().unwrap_or_default();
         let transaction = self.component.command(&self.state, command.at, caller, command.session);
-        let (reply, writes) = self.component.call(&command.data, transaction, self.budget)?;
+        let Called { reply, writes, fuel } = self.component.call(&command.data, transaction, self.budget)?;
+        self.count_fuel(fuel);
+        // Replies stay in memory until their batch has ended.
+        self.work += reply.as_ref().map_or(0, Bytes::len) as u64;
         if let Some(writes) = writes {
             self.commit(writes, &mut changed)?;
         }
@@ -175,6 +193,36 @@ impl Backend for Service {
         self.budget = budget;
     }
 
+    fn set_budgets(&mut self, budgets: Budgets) {
+        if let Some(functions) = self.component.functions.with_budgets(budgets) {
+            self.component.functions = functions;
+        }
+        (self.component.max_state_bytes, self.budgets) = (budgets.memory_bytes, Some(budgets));
+    }
+
+    fn set_level(&mut self, level: FeatureLevel) {
+        self.component.level = level;
+    }
+
+    fn usage(&self) -> Option<StateUsage> {
+        let (counters, failing_timers) = (self.state.counters(), self.state.summary().failing_timers);
+        Some(StateUsage { bytes: counters.bytes, timers: counters.timers, failing_timers })
+    }
+
+    fn change_timer(&mut self, at: Moment, name: &str, action: TimerAction) -> Result<Option<Vec<Key>>, Fault> {
+        self.check()?;
+        let mut changed = Changed::default();
+        let exists = self.change(&mut changed, |overlay| match action {
+            TimerAction::Run => overlay.reschedule_timer(name, at.time_ms),
+            TimerAction::Drop => overlay.remove_timer(name).map(|timer| timer.is_some()),
+        })?;
+        Ok(exists.then(|| changed.into_keys()))
+    }
+
+    fn transaction_work(&self) -> Option<u64> {
+        Some(self.work)
+    }
+
     fn needs_callers(&self) -> bool {
         true
     }
@@ -184,12 +232,12 @@ impl Backend for Service {
     }
 
     fn next_deadline_ms(&self) -> Option<u64> {
-        self.deadlines.expiry_ms.into_iter().chain(self.deadlines.timer_ms).min()
+        let summary = self.state.summary();
+        summary.expiry_ms.into_iter().chain(summary.timer_ms).min()
     }
 
     fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
-        self.check()?;
-        self.run_timers(at)
+        self.atomically(|service| service.run_timers(at))
     }
 
     fn skip_due(&mut self, at: Moment) -> Vec<Key> {
@@ -200,7 +248,7 @@ impl Backend for Service {
     }
 
     fn state(&self) -> Option<Box<dyn Any>> {
-        Some(Box::new(self.state.clone()))
+        Some(Box::new(Handover { state: self.state.clone(), level: self.component.level, budgets: self.budgets }))
     }
 
     fn state_mut(&mut self) -> Option<&mut dyn Any> {
@@ -225,8 +273,7 @@ impl Backend for Service {
     }
 
     fn expire_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault> {
-        self.check()?;
-        self.end_session(at, session)
+        self.atomically(|service| service.end_session(at, session))
     }
 
     fn read_state(&mut self, _at: Moment, _budget: Budget) -> Result<Box<dyn StateReader + '_>, Fault> {
@@ -247,6 +294,10 @@ impl StateView for View {
 
     fn read_state(&self) -> Result<Box<dyn StateReader + '_>, Fault> {
         Ok(Box::new(Reader::new(&self.state)))
+    }
+
+    fn timers(&self, after: Option<&str>, only_failing: bool, limit: usize) -> Result<Vec<TimerInfo>, Fault> {
+        Ok(Overlay::new(self.state.clone()).timers(after, only_failing, limit)?)
     }
 }
 

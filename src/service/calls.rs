@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
 use crate::machine::{BackendReply, Budget, Caller, Fault, Moment, ViewAnswer};
 use crate::protocol::MAX_REPLY_BYTES;
@@ -18,6 +19,15 @@ pub(super) struct Component {
     pub(super) functions: Arc<dyn Functions>,
     pub(super) config: Bytes,
     pub(super) max_state_bytes: u64,
+    pub(super) level: FeatureLevel,
+}
+
+/// What came of a command.
+pub(super) struct Called {
+    pub(super) reply: BackendReply,
+    /// None if it has failed.
+    pub(super) writes: Option<Writes>,
+    pub(super) fuel: u64,
 }
 
 impl Component {
@@ -26,18 +36,18 @@ impl Component {
         Transaction::command(state.clone(), self.context(at, caller), owner, self.max_state_bytes)
     }
 
-    /// Runs the call that a command consists of. Returns the reply, and what is to be written if the call succeeds.
-    pub(super) fn call(
-        &self,
-        data: &Bytes,
-        transaction: Transaction,
-        budget: Budget,
-    ) -> Result<(BackendReply, Option<Writes>), Fault> {
-        let (reply, transaction) = self.run_call(data, transaction, budget)?;
-        let Some(transaction) = transaction else { return Ok((reply, None)) };
-        Ok(match written(transaction)? {
-            Ok(writes) => (reply, Some(writes)),
-            Err(reason) => (Err(reason), None),
+    /// Runs the call that a command consists of.
+    pub(super) fn call(&self, data: &Bytes, transaction: Transaction, budget: Budget) -> Result<Called, Fault> {
+        let (function, arguments) = match decode(self.functions.interface(), data) {
+            Ok(call) => call,
+            Err(reason) => return Ok(Called { reply: Err(reason), writes: None, fuel: 0 }),
+        };
+        let completed = self.functions.run(Invocation::Call { function: &function, arguments }, transaction, budget)?;
+        let fuel = completed.fuel;
+        let (reply, transaction) = answer(completed)?;
+        Ok(match transaction.map(written).transpose()?.transpose() {
+            Ok(writes) => Called { reply, writes, fuel },
+            Err(reason) => Called { reply: Err(reason), writes: None, fuel },
         })
     }
 
@@ -63,23 +73,7 @@ impl Component {
     }
 
     fn context(&self, at: Moment, caller: Caller) -> CallContext {
-        CallContext { at, caller, config: self.config.clone() }
-    }
-
-    /// Returns the transaction only if it may take effect.
-    fn run_call(
-        &self,
-        data: &Bytes,
-        transaction: Transaction,
-        budget: Budget,
-    ) -> Result<(BackendReply, Option<Transaction>), Fault> {
-        match decode(self.functions.interface(), data) {
-            Ok((function, arguments)) => {
-                let call = Invocation::Call { function: &function, arguments };
-                answer(self.functions.run(call, transaction, budget)?)
-            }
-            Err(reason) => Ok((Err(reason), None)),
-        }
+        CallContext { at, caller, config: self.config.clone(), level: self.level }
     }
 }
 
@@ -108,7 +102,7 @@ fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), S
 
 /// The reply of a completed call, and its transaction if that may take effect.
 fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), Fault> {
-    let Completed { transaction, result } = completed;
+    let Completed { transaction, result, .. } = completed;
     if let Some(StoreError::Host(reason)) = transaction.failure() {
         return Err(Fault::Host(reason.clone()));
     }

@@ -1,94 +1,141 @@
 //! What happens without a call from outside: keys expire, timers fire, and sessions end.
+//!
+//! Each entry does a bounded part of what is due, and leaves the rest to the next one. Other calls run in between.
 
+use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Fault, Key, Moment};
 use crate::service::Invocation;
 use crate::service::backend::Service;
 use crate::service::calls::written;
 use crate::service::changes::Changed;
-use crate::service::limits::{MAX_EXPIRED_KEYS, MAX_TIMERS_PER_ENTRY};
+use crate::service::limits::{MAX_TIMER_ENTRY_FUEL, MAX_TIMERS_PER_ENTRY, MAX_WRITTEN_BYTES, TIMER_FUEL};
 use crate::service::overlay::Overlay;
+use crate::service::timers::Timer;
 
 impl Service {
-    /// Deletes the keys whose time has come. This happens before each call, so that no call sees them, however late the
-    /// entry is that ends them.
+    /// Deletes the first keys whose time has come.
     pub(super) fn delete_expired(&mut self, at: Moment, changed: &mut Changed) -> Result<(), Fault> {
-        let expired = self.deadlines.expired(at);
-        if !expired.is_empty() {
-            self.change(changed, |overlay| overlay.delete_expired(&expired, MAX_EXPIRED_KEYS))?;
+        if self.has_expired_keys(at) {
+            let max_bytes = if self.hides_expired_keys() { MAX_WRITTEN_BYTES as u64 } else { u64::MAX };
+            self.change(changed, |overlay| overlay.delete_expired(at.time_ms, max_bytes))?;
         }
         Ok(())
+    }
+
+    pub(super) fn has_expired_keys(&self, at: Moment) -> bool {
+        self.state.summary().expiry_ms.is_some_and(|expiry_ms| expiry_ms <= at.time_ms)
+    }
+
+    /// Whether reads hide the keys whose time has come. If not, they are deleted before each call.
+    pub(super) fn hides_expired_keys(&self) -> bool {
+        self.component.level >= FeatureLevel::PRESENT_TIME
     }
 
     /// Deletes what has expired, and calls the component for the timers that are due, in the order of their times and
-    /// names. What exceeds the limits of an entry stays due.
+    /// names.
     pub(super) fn run_timers(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let mut changed = Changed::default();
         self.delete_expired(at, &mut changed)?;
-        // A timer must not see a key that ends before it.
         let limit = match Overlay::new(self.state.clone()).lone_timers()? {
-            _ if !self.deadlines.expired(at).is_empty() => 0,
-            0 => MAX_TIMERS_PER_ENTRY,
+            // A timer must not see a key that ends before it.
+            _ if !self.hides_expired_keys() && self.has_expired_keys(at) => 0,
+            0 => self.max_timers_per_entry(),
             _ => 1,
         };
+        let mut fuel = 0;
         for _ in 0..limit {
-            let due = self.deadlines.due(at);
-            if due.is_empty() {
+            let is_due = self.state.summary().timer_ms.is_some_and(|timer_ms| timer_ms <= at.time_ms);
+            if !is_due || self.retries_timers() && fuel >= MAX_TIMER_ENTRY_FUEL {
                 break;
             }
-            let timer = self.change(&mut changed, |overlay| overlay.take_due_timer(&due))?;
-            let Some((name, data)) = timer else { break };
-            let timer = Invocation::Timer { name: &name, data: &data };
-            self.tell(at, timer, &format!("timer \"{name}\""), &mut changed)?;
+            let Some(timer) = self.change(&mut changed, |overlay| overlay.take_due_timer(at.time_ms))? else { break };
+            let event = Invocation::Timer { name: &timer.name, data: &timer.data };
+            let (used_fuel, failure) = self.notify(at, event, &mut changed)?;
+            fuel += TIMER_FUEL + used_fuel;
+            if let Some(reason) = failure {
+                self.timer_failed(at, timer, &reason, &mut changed)?;
+            }
         }
         Ok(changed.into_keys())
     }
 
-    /// Goes on after the component has died of one of the timers that are due. Nobody knows of which, so the next ones
-    /// are called one at each entry. When it dies again, it is the first one's fault, and that one is dropped.
+    /// Continues after one of the timers that are due has overflowed the stack. It is not known which, so the next ones are
+    /// called one at each entry. When it happens again, the first one has failed.
     pub(super) fn skip_timers(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let mut changed = Changed::default();
         self.delete_expired(at, &mut changed)?;
-        let due = self.deadlines.due(at);
-        let dropped = self.change(&mut changed, |overlay| {
-            let count = overlay.due_timers(&due, MAX_TIMERS_PER_ENTRY)?;
+        let limit = self.max_timers_per_entry();
+        let failed = self.change(&mut changed, |overlay| {
+            let count = overlay.due_timers(at.time_ms, limit)?;
             if overlay.lone_timers()? == 0 && count > 1 {
                 return overlay.set_lone_timers(count).map(|()| None);
             }
-            overlay.take_due_timer(&due)
+            overlay.take_due_timer(at.time_ms)
         })?;
-        if let Some((name, _)) = dropped {
-            tracing::warn!(index = at.index, name, "dropped a timer of which the service has died");
+        if let Some(timer) = failed {
+            self.timer_failed(at, timer, "it has overflowed the stack", &mut changed)?;
         }
         Ok(changed.into_keys())
     }
 
-    /// Deletes the keys of a session, and tells the component.
+    /// Deletes the keys of a session, and notifies the component.
     pub(super) fn end_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault> {
         let mut changed = Changed::default();
-        self.delete_expired(at, &mut changed)?;
+        if !self.hides_expired_keys() {
+            self.delete_expired(at, &mut changed)?;
+        }
         let deleted = self.change(&mut changed, |overlay| overlay.end_session(session))?;
         if self.component.functions.has_events() {
             let end = Invocation::SessionEnded { session, deleted: &deleted };
-            self.tell(at, end, &format!("the end of session {session}"), &mut changed)?;
+            if let (_, Some(reason)) = self.notify(at, end, &mut changed)? {
+                tracing::warn!(index = at.index, session, reason, "the service has failed at the end of a session");
+            }
         }
         Ok(changed.into_keys())
     }
 
-    /// Tells the component of an event. If that fails, nothing of it takes effect, and it does not come again: it would
-    /// fail again.
-    fn tell(&mut self, at: Moment, event: Invocation<'_>, what: &str, changed: &mut Changed) -> Result<(), Fault> {
-        let component = &self.component;
-        let failure = if component.functions.has_events() {
-            let transaction = component.command(&self.state, at, Caller::default(), None);
-            let completed = component.functions.run(event, transaction, self.budget)?;
-            match (written(completed.transaction)?, completed.result) {
-                (Ok(writes), Ok(_)) => return self.commit(writes, changed),
-                (_, Err(reason)) | (Err(reason), Ok(_)) => reason,
-            }
-        } else {
-            "the component does not export zraft:service/events".to_owned()
-        };
-        tracing::warn!(index = at.index, "the service failed at {what}, which is dropped: {failure}");
+    fn retries_timers(&self) -> bool {
+        self.component.level >= FeatureLevel::TIMER_RETRIES
+    }
+
+    fn max_timers_per_entry(&self) -> u64 {
+        if self.retries_timers() { MAX_TIMER_ENTRY_FUEL / TIMER_FUEL } else { MAX_TIMERS_PER_ENTRY }
+    }
+
+    fn timer_failed(&mut self, at: Moment, timer: Timer, reason: &str, changed: &mut Changed) -> Result<(), Fault> {
+        let (index, name) = (at.index, timer.name.clone());
+        if !self.retries_timers() {
+            tracing::warn!(index, name, reason, "a timer has failed, and is dropped at this feature level");
+            return Ok(());
+        }
+        let attempts = self.change(changed, |overlay| overlay.retry_timer(timer, at.time_ms, reason))?;
+        // A bad version may fail a million timers again and again.
+        if attempts == 1 && self.state.summary().failing_timers.is_power_of_two() {
+            let failing = self.state.summary().failing_timers;
+            tracing::warn!(index, name, reason, failing, "a timer has failed, and will be retried");
+        }
         Ok(())
+    }
+
+    /// Calls the component for an event. Returns the fuel that it took, and the reason if it has failed. Nothing of it takes
+    /// effect then.
+    fn notify(
+        &mut self,
+        at: Moment,
+        event: Invocation<'_>,
+        changed: &mut Changed,
+    ) -> Result<(u64, Option<String>), Fault> {
+        let component = &self.component;
+        if !component.functions.has_events() {
+            return Ok((0, Some("the component does not export zraft:service/events".to_owned())));
+        }
+        let transaction = component.command(&self.state, at, Caller::default(), None);
+        let completed = component.functions.run(event, transaction, self.budget)?;
+        self.count_fuel(completed.fuel);
+        let failure = match (written(completed.transaction)?, completed.result) {
+            (Ok(writes), Ok(_)) => self.commit(writes, changed).map(|()| None)?,
+            (_, Err(reason)) | (Err(reason), Ok(_)) => Some(reason),
+        };
+        Ok((completed.fuel, failure))
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::interface::{Interface, Value};
 use crate::machine::{Budget, Fault, Key};
 use crate::service::Transaction;
+use crate::settings::Budgets;
 
 /// The functions of one component.
 pub trait Functions: Send + Sync {
@@ -18,6 +19,11 @@ pub trait Functions: Send + Sync {
 
     /// Whether the component can migrate the state of an earlier version.
     fn has_migration(&self) -> bool;
+
+    /// The same functions with other budgets. None if they have none.
+    fn with_budgets(&self, _budgets: Budgets) -> Option<Arc<dyn Functions>> {
+        None
+    }
 
     /// Calls the component in a fresh instance, over this transaction. `budget` is that of a command; a transaction that
     /// can only be read has the budget of a query.
@@ -68,6 +74,8 @@ pub struct Completed {
     pub transaction: Transaction,
     /// What it has returned, or why it was ended.
     pub result: Result<Returned, String>,
+    /// The fuel that it has used.
+    pub fuel: u64,
 }
 
 /// What a call has returned.

@@ -11,6 +11,8 @@
 //! | 6, time, name | nothing: that timer is due at that time |
 //! | 7, session | an open session: how many keys end with it |
 //! | 8 | how many of the next timers are called one at each entry (`events`) |
+//! | 8, 0, name | that timer has failed: how often, since when, and why |
+//! | 8, 1 | how many timers have failed |
 //! | 9 | the [`Counters`] |
 //!
 //! Sessions, times and counts are 64-bit numbers with the highest byte first, so their keys are in their order.
@@ -18,6 +20,7 @@
 use bytes::Bytes;
 
 use crate::machine::Key;
+use crate::protocol::TimerFailure;
 use crate::service::{KeyRange, Lifetime, StoreError};
 
 pub(super) const DATA: u8 = 1;
@@ -27,8 +30,14 @@ pub(super) const EXPIRY: u8 = 4;
 pub(super) const TIMER: u8 = 5;
 pub(super) const TIMER_TIME: u8 = 6;
 pub(super) const SESSION: u8 = 7;
-pub(super) const LONE_TIMERS: u8 = 8;
+const TIMER_STATUS: u8 = 8;
 pub(super) const COUNTERS: u8 = 9;
+
+pub(super) const LONE_TIMERS: Key = Key::from_static(&[TIMER_STATUS]);
+pub(super) const TIMER_FAILURE: Key = Key::from_static(&[TIMER_STATUS, 0]);
+pub(super) const FAILING_TIMERS: Key = Key::from_static(&[TIMER_STATUS, 1]);
+/// The key of the counters, before which all others are.
+pub(super) const END: Key = Key::from_static(&[COUNTERS]);
 
 const ENDS_WITH_SESSION: u8 = 0;
 const ENDS_AT_TIME: u8 = 1;
@@ -106,12 +115,32 @@ pub(super) fn decode_timer(value: &Bytes) -> Result<(u64, Bytes), StoreError> {
     number(value, 0).map(|at_ms| (at_ms, value.slice(8..))).ok_or_else(|| damaged("a timer"))
 }
 
+pub(super) fn timer_failure(name: &str) -> Key {
+    [&TIMER_FAILURE, name.as_bytes()].concat().into()
+}
+
+pub(super) fn encode_failure(TimerFailure { attempts, since_ms, reason }: &TimerFailure) -> Bytes {
+    [&attempts.to_be_bytes(), &since_ms.to_be_bytes(), reason.as_bytes()].concat().into()
+}
+
+pub(super) fn decode_failure(value: &[u8]) -> Result<TimerFailure, StoreError> {
+    let decode = || {
+        let reason = std::str::from_utf8(value.get(16..)?).ok()?.to_owned();
+        Some(TimerFailure { attempts: number(value, 0)?, since_ms: number(value, 8)?, reason })
+    };
+    decode().ok_or_else(|| damaged("a timer's failure"))
+}
+
 pub(super) fn encode_count(count: u64) -> Bytes {
     Bytes::copy_from_slice(&count.to_be_bytes())
 }
 
 pub(super) fn decode_count(value: &[u8]) -> Result<u64, StoreError> {
     number(value, 0).filter(|_| value.len() == 8).ok_or_else(|| damaged("a count"))
+}
+
+pub(super) fn count_or_zero(value: Option<&Bytes>) -> Result<u64, StoreError> {
+    value.map_or(Ok(0), |count| decode_count(count))
 }
 
 /// All keys that begin with a prefix.
@@ -121,9 +150,9 @@ pub(super) fn all(prefix: Key) -> KeyRange {
     KeyRange { start: prefix, end }
 }
 
-/// All keys of a kind that begin with a time, from this one on.
-pub(super) fn from_time(kind: u8, time_ms: u64) -> KeyRange {
-    KeyRange { start: numbered(kind, time_ms), end: Some(vec![kind + 1].into()) }
+/// All keys of a kind that begin with a time, up to and including this one.
+pub(super) fn up_to_time(kind: u8, time_ms: u64) -> KeyRange {
+    KeyRange { start: named(kind, &[]), end: all(numbered(kind, time_ms)).end }
 }
 
 /// The same range as the host has it, of this kind.
@@ -140,7 +169,10 @@ pub(super) fn check(key: &Key, value: &Bytes) -> Result<(), StoreError> {
         Some(&(SESSION_KEY | EXPIRY | TIMER_TIME)) if value.is_empty() => number_and_name(key).map(|_| ()),
         Some(&TIMER) if std::str::from_utf8(&key[1..]).is_ok() => decode_timer(value).map(|_| ()),
         Some(&SESSION) if key.len() == 9 => decode_count(value).map(|_| ()),
-        Some(&LONE_TIMERS) if key.len() == 1 => decode_count(value).map(|_| ()),
+        Some(&TIMER_STATUS) if *key == LONE_TIMERS || *key == FAILING_TIMERS => decode_count(value).map(|_| ()),
+        Some(&TIMER_STATUS) if key[1] == TIMER_FAILURE[1] && std::str::from_utf8(&key[2..]).is_ok() => {
+            decode_failure(value).map(|_| ())
+        }
         Some(&COUNTERS) if key.len() == 1 => Counters::decode(value).map(|_| ()),
         _ => Err(damaged("an entry")),
     }

@@ -3,13 +3,11 @@
 //! A key has at most one lifetime. It stands beside the key, and once more by its session or time, so that both ways are
 //! short.
 
-use std::ops::RangeInclusive;
-
 use bytes::Bytes;
 
 use crate::machine::Key;
 use crate::service::layout::{self, DATA, LIFETIME, SESSION};
-use crate::service::limits::MAX_SESSION_KEYS;
+use crate::service::limits::{MAX_EXPIRED_KEYS, MAX_SESSION_KEYS};
 use crate::service::overlay::Overlay;
 use crate::service::{Lifetime, Order, StoreError};
 
@@ -49,27 +47,44 @@ impl Overlay {
         Ok(keys)
     }
 
-    /// Deletes up to `limit` keys that end at a time in `due`. None ends before it.
-    pub(super) fn delete_expired(&mut self, due: &RangeInclusive<u64>, limit: usize) -> Result<(), StoreError> {
-        let range = layout::from_time(layout::EXPIRY, *due.start());
-        let mut expired = Vec::new();
-        for entry in self.entries(&range, Order::Ascending).take(limit) {
-            let (at_ms, key) = layout::number_and_name(&entry?.0)?;
-            if at_ms > *due.end() {
+    /// Deletes the first keys whose time has come, until they have `max_bytes`.
+    pub(super) fn delete_expired(&mut self, now_ms: u64, max_bytes: u64) -> Result<(), StoreError> {
+        let expired = self.entries(&layout::up_to_time(layout::EXPIRY, now_ms), Order::Ascending);
+        let expired = expired.take(MAX_EXPIRED_KEYS).collect::<Result<Vec<_>, _>>()?;
+        let before_bytes = self.counters.bytes;
+        for (reference, _) in expired {
+            self.delete_data(&layout::number_and_name(&reference)?.1)?;
+            if before_bytes - self.counters.bytes >= max_bytes {
                 break;
             }
-            expired.push(key);
         }
-        expired.iter().try_for_each(|key| self.delete_data(key))
+        Ok(())
+    }
+
+    /// The lifetime of a key of the component.
+    pub(super) fn lifetime(&self, key: &[u8]) -> Result<Option<Lifetime>, StoreError> {
+        self.read_lifetime(key, |place| self.get(place))
+    }
+
+    /// The same in the state, whatever has changed since.
+    pub(super) fn original_lifetime(&self, key: &[u8]) -> Result<Option<Lifetime>, StoreError> {
+        self.read_lifetime(key, |place| self.state().get(place))
+    }
+
+    fn read_lifetime(
+        &self,
+        key: &[u8],
+        get: impl FnOnce(&[u8]) -> Result<Option<Bytes>, StoreError>,
+    ) -> Result<Option<Lifetime>, StoreError> {
+        if !self.may_have_lifetimes {
+            return Ok(None);
+        }
+        get(&layout::named(LIFETIME, key))?.map(|value| layout::decode_lifetime(&value)).transpose()
     }
 
     fn set_lifetime(&mut self, key: &[u8], lifetime: Option<Lifetime>) -> Result<(), StoreError> {
+        let before = self.lifetime(key)?;
         self.may_have_lifetimes |= lifetime.is_some();
-        if !self.may_have_lifetimes {
-            return Ok(());
-        }
-        let place = layout::named(LIFETIME, key);
-        let before = self.get(&place)?.map(|value| layout::decode_lifetime(&value)).transpose()?;
         if before == lifetime {
             return Ok(());
         }
@@ -81,7 +96,7 @@ impl Overlay {
             self.count_key(lifetime, |count| count + 1)?;
             self.set(layout::reference(key, lifetime), Some(Bytes::new()))?;
         }
-        self.set(place, lifetime.map(layout::encode_lifetime))
+        self.set(layout::named(LIFETIME, key), lifetime.map(layout::encode_lifetime))
     }
 
     /// Changes how many keys end with a session, if it is open and the lifetime is one.

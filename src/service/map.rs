@@ -56,6 +56,11 @@ impl<V> Map<V> {
         }
     }
 
+    /// The last entry whose key is not after this one.
+    pub(super) fn floor(&self, key: &[u8]) -> Option<(&Key, &V)> {
+        floor(&self.root, SearchKey::of(key)).map(|(key, value)| (&key.bytes, value))
+    }
+
     /// The entries of a range in order.
     pub(super) fn range(&self, range: &KeyRange, order: Order) -> Range<'_, V> {
         let mut found = Range { above: Vec::new(), leaf: [].iter(), order, range: range.clone() };
@@ -192,6 +197,16 @@ fn child_of<V>(children: &[(NodeKey, Arc<Node<V>>)], key: SearchKey<'_>) -> usiz
     children[1..].partition_point(|(first, _)| first.search_key().compare(key).is_le())
 }
 
+fn floor<'a, V>(node: &'a Node<V>, key: SearchKey<'_>) -> Option<&'a (NodeKey, V)> {
+    match node {
+        Node::Leaf(entries) => entries[..find(entries, key).map_or_else(|at| at, |at| at + 1)].last(),
+        // All keys of the child that would have it may be later ones. The one before then has the answer.
+        Node::Inner(children) => {
+            children[..=child_of(children, key)].iter().rev().find_map(|(_, child)| floor(child, key))
+        }
+    }
+}
+
 fn insert<V: Clone>(node: &mut Arc<Node<V>>, key: NodeKey, value: impl FnOnce(Option<&V>) -> V) -> Inserted<V> {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => {
@@ -322,6 +337,7 @@ mod tests {
                 prop_assert_eq!(map.len(), model.len());
                 prop_assert!((0..4_600).all(|number| map.get(&key(number)) == model.get(&key(number))));
                 for (start, end) in &ranges {
+                    prop_assert_eq!(map.floor(&key(*start)), model.range(..=key(*start)).next_back());
                     let range = range(*start, *end);
                     let is_inside = |key: &Key| *key >= range.start && range.end.as_ref().is_none_or(|end| key < end);
                     let mut expected: Vec<_> =

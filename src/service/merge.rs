@@ -1,89 +1,174 @@
-//! Reads layers of entries as one: an entry in an upper layer hides the same key in those below.
-
-use std::cmp::Ordering;
+//! Reads layers of entries as one. A layer hides the keys below it that it has too, or has deleted.
 
 use bytes::Bytes;
 
 use crate::machine::Key;
-use crate::service::{Order, StoreError};
+use crate::service::ranges::Span;
+use crate::service::{Base, KeyRange, Order, StoreError};
 
-/// A key with its value, or none where a layer hides what is below.
-pub(super) type Change = (Key, Option<Bytes>);
+/// How many entries a scan requests from a base at first, unless it knows that it needs fewer. Most scans are short.
+const FIRST_PAGE_ENTRIES: usize = 16;
+/// The most entries that a scan requests from a base at once. Each page is twice as long as the one before.
+const MAX_PAGE_ENTRIES: usize = 1024;
 
-/// The changes of one layer in the order of the merge.
-pub(super) type Changes<'a> = Box<dyn Iterator<Item = Result<Change, StoreError>> + 'a>;
+/// A key with its value.
+pub(super) type Entry = (Key, Bytes);
+
+/// One of the layers that are merged.
+pub(super) trait Source {
+    /// The layer's own entries in a range that is not empty.
+    fn cursor(&self, range: &KeyRange, order: Order) -> Cursor<'_>;
+
+    /// A range around this key that the layer has deleted from those below, if it has deleted the key.
+    fn deleted(&self, key: &[u8]) -> Result<Option<Span>, StoreError>;
+}
+
+/// The entries of one layer.
+pub(super) enum Cursor<'a> {
+    InMemory(Box<dyn Iterator<Item = Entry> + 'a>),
+    Paged(Pages<'a>),
+}
 
 /// The entries of all layers in order.
 pub(super) struct Merge<'a> {
     order: Order,
-    /// Uppermost first, each with its next change.
-    layers: Vec<(Option<Change>, Changes<'a>)>,
-    failure: Option<StoreError>,
-    hidden: usize,
+    /// The range to read, without what was skipped.
+    range: KeyRange,
+    first_page_entries: usize,
+    /// Uppermost first. Empty after an error: without what could not be read, no later entry is certain.
+    layers: Vec<Input<'a>>,
+}
+
+struct Input<'a> {
+    source: &'a dyn Source,
+    /// None once the layer has no more entries.
+    cursor: Option<Cursor<'a>>,
+    /// The next entry, if it was read already. Entries are read only when they are needed, since values may be large.
+    head: Option<Entry>,
 }
 
 impl<'a> Merge<'a> {
-    pub(super) fn new(order: Order, layers: impl IntoIterator<Item = Changes<'a>>) -> Self {
-        let layers = layers.into_iter().map(|changes| (None, changes)).collect::<Vec<_>>();
-        let mut merge = Self { order, layers, failure: None, hidden: 0 };
-        (0..merge.layers.len()).for_each(|layer| _ = merge.advance(layer));
-        merge
+    /// Merges layers, the uppermost first.
+    pub(super) fn new(range: &KeyRange, order: Order, layers: impl Iterator<Item = &'a dyn Source>) -> Self {
+        let input = |source: &'a dyn Source| Input { source, cursor: Some(source.cursor(range, order)), head: None };
+        let layers = if range.is_empty() { Vec::new() } else { layers.map(input).collect() };
+        Self { order, range: range.clone(), first_page_entries: FIRST_PAGE_ENTRIES, layers }
     }
 
-    /// How many keys were passed over because a layer says that they are deleted.
-    pub(super) fn hidden(&self) -> usize {
-        self.hidden
+    /// Says how many entries the caller needs, so that no more are read from the disk.
+    pub(super) fn expecting(mut self, entries: usize) -> Self {
+        self.first_page_entries = entries.clamp(1, FIRST_PAGE_ENTRIES);
+        self
     }
 
-    /// Takes the next change of a layer, and reads the one after it.
-    fn advance(&mut self, layer: usize) -> Option<Change> {
-        let (head, rest) = &mut self.layers[layer];
-        let next = rest.next().transpose().unwrap_or_else(|error| {
-            self.failure.get_or_insert(error);
-            None
-        });
-        std::mem::replace(head, next)
+    /// Skips ahead to `rest`, a later part of the range.
+    pub(super) fn narrow(&mut self, rest: KeyRange) {
+        self.layers.iter_mut().for_each(|layer| layer.skip_to(&rest, self.order));
+        self.range = rest;
     }
 
-    /// The layer whose change comes next: the uppermost of those with the same key.
-    fn next_layer(&self) -> Option<usize> {
-        let comes_before = |key: &Key, other: &Key| match self.order {
-            Order::Ascending => key.cmp(other) == Ordering::Less,
-            Order::Descending => key.cmp(other) == Ordering::Greater,
-        };
-        let mut best: Option<(usize, &Key)> = None;
-        for (layer, (head, _)) in self.layers.iter().enumerate() {
-            if let Some((key, _)) = head
-                && best.is_none_or(|(_, other)| comes_before(key, other))
-            {
-                best = Some((layer, key));
+    fn next_entry(&mut self) -> Result<Option<Entry>, StoreError> {
+        'entries: loop {
+            self.layers.iter_mut().try_for_each(|layer| layer.read_head(self.first_page_entries))?;
+            let Some((first, key)) = self.first_head() else { return Ok(None) };
+            for upper in 0..first {
+                if let Some((start, end)) = self.layers[upper].source.deleted(key)? {
+                    let rest = match self.order {
+                        Order::Ascending => KeyRange { start: end, end: self.range.end.clone() },
+                        Order::Descending => KeyRange { start: self.range.start.clone(), end: Some(start) },
+                    };
+                    self.layers[upper + 1..].iter_mut().for_each(|layer| layer.skip_to(&rest, self.order));
+                    continue 'entries;
+                }
             }
+            let Some((key, value)) = self.layers[first].head.take() else { return Ok(None) };
+            for lower in &mut self.layers[first + 1..] {
+                lower.head.take_if(|(other, _)| *other == key);
+            }
+            return Ok(Some((key, value)));
         }
-        best.map(|(layer, _)| layer)
+    }
+
+    /// The key that comes next, and the uppermost layer that has it.
+    fn first_head(&self) -> Option<(usize, &Key)> {
+        let heads = self.layers.iter().enumerate().filter_map(|(at, layer)| Some((at, &layer.head.as_ref()?.0)));
+        heads.min_by(|(_, key), (_, other)| match self.order {
+            Order::Ascending => key.cmp(other),
+            Order::Descending => other.cmp(key),
+        })
     }
 }
 
 impl Iterator for Merge<'_> {
-    type Item = Result<(Key, Bytes), StoreError>;
+    type Item = Result<Entry, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let Some(failure) = &self.failure {
-                // Without what could not be read, no later entry is certain.
-                self.layers.clear();
-                return Some(Err(failure.clone()));
+        self.next_entry().inspect_err(|_| self.layers.clear()).transpose()
+    }
+}
+
+impl Input<'_> {
+    fn read_head(&mut self, first_page_entries: usize) -> Result<(), StoreError> {
+        if self.head.is_none() {
+            self.head = match &mut self.cursor {
+                None => return Ok(()),
+                Some(Cursor::InMemory(entries)) => entries.next(),
+                Some(Cursor::Paged(pages)) => pages.next(first_page_entries)?,
+            };
+            self.cursor.take_if(|_| self.head.is_none());
+        }
+        Ok(())
+    }
+
+    /// Drops the entries before `rest`. The last entry that the layer has returned must be before it.
+    fn skip_to(&mut self, rest: &KeyRange, order: Order) {
+        if self.head.as_ref().is_some_and(|(key, _)| rest.contains(key)) {
+            return;
+        }
+        self.head = None;
+        match &mut self.cursor {
+            None => {}
+            Some(_) if rest.is_empty() => self.cursor = None,
+            Some(Cursor::Paged(pages)) => pages.skip_to(rest),
+            Some(cursor) => *cursor = self.source.cursor(rest, order),
+        }
+    }
+}
+
+/// The entries of a base, page by page.
+pub(super) struct Pages<'a> {
+    base: &'a dyn Base,
+    order: Order,
+    page: std::vec::IntoIter<Entry>,
+    /// What follows the page.
+    rest: KeyRange,
+    /// The length of the next page. Zero for the first page, and after a seek.
+    limit: usize,
+}
+
+impl<'a> Pages<'a> {
+    pub(super) fn new(base: &'a dyn Base, range: KeyRange, order: Order) -> Self {
+        Self { base, order, page: Vec::new().into_iter(), rest: range, limit: 0 }
+    }
+
+    pub(super) fn next(&mut self, first_page_entries: usize) -> Result<Option<Entry>, StoreError> {
+        if self.page.len() == 0 && !self.rest.is_empty() {
+            let limit = self.limit.max(first_page_entries);
+            let page = self.base.range(&self.rest, self.order, limit).map_err(StoreError::Host)?;
+            if let Some((last, _)) = page.last() {
+                self.rest = self.rest.after(last, self.order);
             }
-            let upper = self.next_layer()?;
-            let (key, value) = self.advance(upper)?;
-            for lower in upper + 1..self.layers.len() {
-                if self.layers[lower].0.as_ref().is_some_and(|(other, _)| *other == key) {
-                    self.advance(lower);
-                }
-            }
-            match value {
-                Some(value) => return Some(Ok((key, value))),
-                None => self.hidden += 1,
-            }
+            (self.page, self.limit) = (page.into_iter(), MAX_PAGE_ENTRIES.min(2 * limit));
+        }
+        Ok(self.page.next())
+    }
+
+    fn skip_to(&mut self, rest: &KeyRange) {
+        while self.page.as_slice().first().is_some_and(|(key, _)| !rest.contains(key)) {
+            self.page.next();
+        }
+        if self.page.len() == 0 {
+            (self.rest, self.limit) = (rest.clone(), 0);
         }
     }
 }

@@ -5,15 +5,28 @@ use bytes::Bytes;
 use crate::machine::{Budget, Caller, Fault, Moment, StartError};
 use crate::service::calls::{Component, written};
 use crate::service::limits::MAX_MIGRATION_PIECES;
-use crate::service::{Completed, Invocation, Returned, State};
+use crate::service::overlay::Overlay;
+use crate::service::{Completed, Invocation, Returned, Scratch, State, StoreError};
 
-/// Has the component migrate a state, piece by piece. If one fails, the caller still has the old state, since this one is
-/// a clone.
-pub(super) fn migrate(
+/// A migration's changes go to disk when they take this much memory.
+const MAX_MEMORY_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 32 << 20 };
+/// How many failing timers are rescheduled at a time. Each may have 64 KiB of data.
+const TIMERS_AT_A_TIME: usize = 256;
+
+/// Prepares a state for another component. If that fails, the caller still has the old state, since this one is a clone.
+pub(super) fn upgrade(component: &Component, at: Moment, argument: &Bytes, state: State) -> Result<State, StartError> {
+    let mut scratch = None;
+    let state = migrate(component, at, argument, state, &mut scratch)?;
+    Ok(retry_timers(at, state, &mut scratch).map_err(Fault::from)?)
+}
+
+/// Has the component migrate a state, piece by piece.
+fn migrate(
     component: &Component,
     at: Moment,
     argument: &Bytes,
     mut state: State,
+    scratch: &mut Option<Box<dyn Scratch>>,
 ) -> Result<State, StartError> {
     if !component.functions.has_migration() {
         if argument.is_empty() {
@@ -25,11 +38,12 @@ pub(super) fn migrate(
     let mut progress = None;
     for _ in 0..MAX_MIGRATION_PIECES {
         let piece = Invocation::Migrate { argument, progress: progress.as_ref() };
-        let transaction = component.command(&state, at, Caller::default(), None);
-        let Completed { transaction, result } = component.functions.run(piece, transaction, Budget::Configured)?;
+        let transaction = component.command(&state, at, Caller::default(), None).for_migration();
+        let Completed { transaction, result, .. } = component.functions.run(piece, transaction, Budget::Configured)?;
         let writes = written(transaction)?;
         let returned = result.map_err(StartError::Refused)?;
-        writes.map_err(StartError::Refused)?.apply(&mut state);
+        writes.map_err(StartError::Refused)?.apply(&mut state).map_err(Fault::from)?;
+        state.spill(scratch, MAX_MEMORY_BYTES).map_err(Fault::from)?;
         progress = match returned {
             Returned::Progress(Some(progress)) => Some(progress),
             Returned::Progress(None) => return Ok(state),
@@ -40,4 +54,18 @@ pub(super) fn migrate(
     }
     let reason = format!("the migration is not complete after {MAX_MIGRATION_PIECES} pieces: do more in each");
     Err(StartError::Refused(reason))
+}
+
+/// Makes the failing timers due at once: the upgrade may be their fix.
+fn retry_timers(at: Moment, mut state: State, scratch: &mut Option<Box<dyn Scratch>>) -> Result<State, StoreError> {
+    let mut after = None;
+    loop {
+        let mut overlay = Overlay::new(state.clone());
+        let mut timers = overlay.timers(after.as_deref(), true, TIMERS_AT_A_TIME)?;
+        timers.iter().try_for_each(|timer| overlay.reschedule_timer(&timer.name, at.time_ms).map(drop))?;
+        let Some(last) = timers.pop() else { return Ok(state) };
+        overlay.into_writes().apply(&mut state)?;
+        state.spill(scratch, MAX_MEMORY_BYTES)?;
+        after = Some(last.name);
+    }
 }

@@ -5,7 +5,8 @@
 //! returns an error, the transaction is dropped, and nothing has happened.
 //!
 //! - `state`: the ordered keys with their values, and a copy of them in an instant. `layout` says what they mean. Most of
-//!   them are in a database of the node, a [`Base`].
+//!   them are in a database of the node, a [`Base`]. The rest is in layers above it (`layer`, `spill`), which `merge`
+//!   reads as one, skipping what they have deleted (`ranges`).
 //! - `transaction`: what a call reads and writes, within the limits of `limits`. `overlay` holds the changes until they
 //!   take effect.
 //! - `functions`: the interface to whatever runs the component.
@@ -20,6 +21,8 @@ mod calls;
 mod changes;
 mod events;
 mod functions;
+mod key_range;
+mod layer;
 mod layout;
 mod lifetimes;
 pub mod limits;
@@ -28,8 +31,10 @@ mod map_key;
 mod merge;
 mod migration;
 mod overlay;
+mod ranges;
 mod reads;
 mod snapshot;
+mod spill;
 mod state;
 #[doc(hidden)]
 pub mod testing;
@@ -43,6 +48,9 @@ pub use crate::protocol::INTERFACE_CHANGED;
 pub use backend::{ServiceFactory, VERSION};
 pub use changes::{ANY_CHANGE, DIGEST};
 pub use functions::{Completed, Functions, Invocation, Returned};
+pub use key_range::{KeyRange, Order};
+pub use layer::{Change, ChangeSize};
 pub use snapshot::{BaseReader, read_entries};
+pub use spill::Scratch;
 pub use state::{Base, State};
-pub use transaction::{CallContext, KeyRange, Lifetime, Order, Page, StoreError, Transaction};
+pub use transaction::{CallContext, Lifetime, Page, StoreError, Transaction};

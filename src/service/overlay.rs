@@ -1,40 +1,67 @@
 //! Changes over a state that have not taken effect yet.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use bytes::Bytes;
 use twox_hash::XxHash3_128;
 
 use crate::machine::Key;
 use crate::service::layout::{self, Counters};
-use crate::service::merge::{Changes, Merge};
-use crate::service::{KeyRange, Order, State, StoreError};
+use crate::service::merge::{Cursor, Merge, Source};
+use crate::service::ranges::{Ranges, Span};
+use crate::service::{KeyRange, Order, State, StoreError, reads};
 
 /// A state with changes over it, which are dropped with it, or taken out for the state itself.
-#[derive(Debug)]
 pub(super) struct Overlay {
     state: State,
-    writes: BTreeMap<Key, Write>,
+    /// The new values, and whether the state has each key.
+    values: BTreeMap<Key, (Bytes, bool)>,
+    /// The deleted keys of the state.
+    deleted: BTreeSet<Key>,
+    /// Those of them that were [merged](Self::merge_deletions), for scans to skip. Most calls never need them.
+    ranges: Option<Ranges>,
+    unmerged: Vec<Key>,
     pub(super) counters: Counters,
     /// The key that was last read from the state, with its value. Most calls write what they have just read.
     last_read: Option<(Key, Option<Bytes>)>,
     /// False only if no key has a lifetime.
     pub(super) may_have_lifetimes: bool,
+    pub(super) work: Work,
 }
 
+/// What the changes have cost so far. It is the same on every replica.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Work {
+    /// How many entries were set or deleted.
+    pub(super) entries: u64,
+    /// The bytes of the values that were read only to learn their size.
+    pub(super) replaced_bytes: u64,
+}
+
+/// The change of one key.
 #[derive(Debug)]
-struct Write {
-    value: Option<Bytes>,
-    /// Whether the state below has the key.
-    replaces: bool,
+pub(super) struct Write {
+    /// None deletes it.
+    pub(super) value: Option<Bytes>,
+    /// Whether the state has the key.
+    pub(super) replaces: bool,
 }
 
 impl Overlay {
     pub(super) fn new(state: State) -> Self {
-        let (counters, may_have_lifetimes) = (state.counters(), state.may_have_lifetimes());
-        Self { state, writes: BTreeMap::new(), counters, last_read: None, may_have_lifetimes }
+        Self {
+            counters: state.counters(),
+            may_have_lifetimes: state.summary().may_have_lifetimes,
+            state,
+            values: BTreeMap::new(),
+            deleted: BTreeSet::new(),
+            ranges: None,
+            unmerged: Vec::new(),
+            last_read: None,
+            work: Work::default(),
+        }
     }
 
     /// The state without the changes.
@@ -43,17 +70,16 @@ impl Overlay {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.writes.get(key) {
-            Some(write) => Ok(write.value.clone()),
-            None => self.state.get(key),
-        }
+        self.changed(key).map_or_else(|| self.state.get(key), Ok)
     }
 
     /// Like [`get`](Self::get), for a key that may be changed next, which then needs no second lookup.
     pub(super) fn get_for_update(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
-        if let Some(write) = self.writes.get(&key) {
-            return Ok(write.value.clone());
-        }
+        self.changed(&key).map_or_else(|| self.get_original(key), Ok)
+    }
+
+    /// The value that a key has in the state, whatever has changed since.
+    pub(super) fn get_original(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
         let value = self.state.get(&key)?;
         self.last_read = Some((key, value.clone()));
         Ok(value)
@@ -62,30 +88,41 @@ impl Overlay {
     /// Changes an entry. A key that the state lacks and that is deleted again leaves no trace.
     pub(super) fn set(&mut self, key: Key, value: Option<Bytes>) -> Result<(), StoreError> {
         let key_bytes = key.len();
-        let size = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| (key_bytes + value.len()) as u64);
-        let new = size(&value);
-        let old = match self.writes.entry(key) {
-            Entry::Occupied(mut write) => {
-                let old = size(&write.get().value);
-                if value.is_none() && !write.get().replaces {
-                    write.remove();
-                } else {
-                    write.get_mut().value = value;
-                }
-                old
+        let size = |value: &Bytes| (key_bytes + value.len()) as u64;
+        let new = value.as_ref().map_or(0, size);
+        let (old, deleted) = match (self.values.entry(key), value) {
+            (Entry::Occupied(mut write), Some(value)) => {
+                (size(&std::mem::replace(&mut write.get_mut().0, value)), None)
             }
-            Entry::Vacant(write) => {
+            (Entry::Occupied(write), None) => {
+                let (key, (old, replaces)) = write.remove_entry();
+                (size(&old), replaces.then_some(key))
+            }
+            (Entry::Vacant(write), None) if self.deleted.contains(write.key()) => (0, None),
+            (Entry::Vacant(write), Some(value)) if self.deleted.remove(write.key()) => {
+                write.insert((value, true));
+                (0, None)
+            }
+            (Entry::Vacant(write), value) => {
                 let stored = match self.last_read.take_if(|(read, _)| read == write.key()) {
                     Some((_, stored)) => stored,
-                    None => self.state.get(write.key())?,
+                    None => self.state.get(write.key())?.inspect(|stored| self.work.replaced_bytes += size(stored)),
                 };
-                let old = size(&stored);
-                if value.is_some() || stored.is_some() {
-                    write.insert(Write { value, replaces: stored.is_some() });
+                let old = stored.as_ref().map_or(0, size);
+                match value {
+                    Some(value) => {
+                        write.insert((value, stored.is_some()));
+                        (old, None)
+                    }
+                    None => (old, stored.map(|_| write.into_key())),
                 }
-                old
             }
         };
+        if let Some(key) = deleted {
+            self.unmerged.push(key.clone());
+            self.deleted.insert(key);
+        }
+        self.work.entries += 1;
         self.counters.bytes =
             (self.counters.bytes + new).checked_sub(old).ok_or_else(|| layout::damaged("the size"))?;
         Ok(())
@@ -93,24 +130,63 @@ impl Overlay {
 
     /// The entries of a range as they are now.
     pub(super) fn entries(&self, range: &KeyRange, order: Order) -> Merge<'_> {
-        let state = self.state.entries(range, order).map(|entry| entry.map(|(key, value)| (key, Some(value))));
-        let mut layers: Vec<Changes<'_>> = Vec::with_capacity(2);
-        let end = range.end.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-        if !self.writes.is_empty() && range.end.as_ref().is_none_or(|end| range.start < *end) {
-            let writes = self.writes.range::<Key, _>((Bound::Included(&range.start), end));
-            let writes = writes.map(|(key, write)| Ok((key.clone(), write.value.clone())));
-            layers.push(match order {
-                Order::Ascending => Box::new(writes),
-                Order::Descending => Box::new(writes.rev()),
-            });
+        let has_changes = !self.values.is_empty() || !self.deleted.is_empty();
+        Merge::new(range, order, has_changes.then_some(self as &dyn Source).into_iter().chain(self.state.layers()))
+    }
+
+    /// Lets later scans skip runs of the keys that were deleted so far, instead of visiting each.
+    pub(super) fn merge_deletions(&mut self) -> Result<(), StoreError> {
+        if self.unmerged.is_empty() {
+            return Ok(());
         }
-        layers.push(Box::new(state));
-        Merge::new(order, layers)
+        let mut keys = std::mem::take(&mut self.unmerged);
+        keys.sort_unstable();
+        keys.dedup();
+        self.ranges.get_or_insert_default().add_keys(&keys, |range| self.state.entries(range, Order::Ascending))
+    }
+
+    /// How many keys of a range were deleted from the state.
+    pub(super) fn count_deleted(&self, range: &KeyRange) -> usize {
+        if range.is_empty() { 0 } else { self.deleted.range::<Key, _>(range.bounds()).count() }
     }
 
     /// Lets go of the state below, so that the changes can be made in place.
     pub(super) fn into_writes(self) -> Writes {
-        Writes { entries: self.writes.into_iter().collect(), counters: self.counters }
+        let values =
+            self.values.into_iter().map(|(key, (value, replaces))| (key, Write { value: Some(value), replaces }));
+        let deleted = self.deleted.into_iter().map(|key| (key, Write { value: None, replaces: true }));
+        let mut entries: Vec<_> = values.chain(deleted).collect();
+        // The stable sort merges the two sorted runs in linear time.
+        entries.sort_by(|(key, _), (other, _)| key.cmp(other));
+        Writes { entries, counters: self.counters }
+    }
+
+    fn changed(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let value = self.values.get(key).map(|(value, _)| Some(value.clone()));
+        value.or_else(|| self.deleted.contains(key).then_some(None))
+    }
+}
+
+impl Source for Overlay {
+    fn cursor(&self, range: &KeyRange, order: Order) -> Cursor<'_> {
+        let values = self.values.range::<Key, _>(range.bounds()).map(|(key, (value, _))| (key.clone(), value.clone()));
+        Cursor::InMemory(match order {
+            Order::Ascending => Box::new(values),
+            Order::Descending => Box::new(values.rev()),
+        })
+    }
+
+    fn deleted(&self, key: &[u8]) -> Result<Option<Span>, StoreError> {
+        let merged = self.ranges.as_ref().and_then(|ranges| ranges.containing(key));
+        Ok(merged.or_else(|| self.deleted.get(key).map(|key| (key.clone(), reads::after(key)))))
+    }
+}
+
+impl fmt::Debug for Overlay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { state, values, deleted, .. } = self;
+        let mut fields = f.debug_struct("Overlay");
+        fields.field("state", state).field("values", values).field("deleted", deleted).finish_non_exhaustive()
     }
 }
 
@@ -125,13 +201,6 @@ pub(super) struct Writes {
 impl Writes {
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
-    }
-
-    /// The first time in the keys of a kind among them.
-    pub(super) fn first_time(&self, kind: u8) -> Result<Option<u64>, StoreError> {
-        let first = self.entries.get(self.entries.partition_point(|(key, _)| key[0] < kind));
-        let first = first.filter(|(key, _)| key[0] == kind);
-        first.map(|(key, _)| Ok(layout::number_and_name(key)?.0)).transpose()
     }
 
     /// The keys of the component's data among them, with the byte that stands before each.
@@ -157,8 +226,7 @@ impl Writes {
         XxHash3_128::oneshot(&bytes).to_be_bytes()
     }
 
-    pub(super) fn apply(self, state: &mut State) {
-        self.entries.into_iter().for_each(|(key, write)| state.set(key, write.value, write.replaces));
-        state.set_counters(self.counters);
+    pub(super) fn apply(self, state: &mut State) -> Result<(), StoreError> {
+        state.apply(self.entries, self.counters)
     }
 }

@@ -110,12 +110,11 @@ pub(super) fn restore(chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>)
         if key[0] == layout::COUNTERS {
             counters = Counters::decode(&value).map_err(|error| error.to_string())?;
         } else {
-            state.set(key, Some(value), false);
+            state.insert(key, value);
         }
         Ok(())
     })?;
-    state.set_counters(counters);
-    Ok(state)
+    state.restored(counters).map_err(|error| StartError::Source(error.to_string()))
 }
 
 /// Reads the entries of a state from chunks of any size, and gives each to `sink`, in the order of their keys. Together

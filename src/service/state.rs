@@ -1,12 +1,11 @@
 //! The state of a service: one ordered map from bytes to bytes, whose keys `layout` describes.
 //!
-//! It has up to three layers: what was changed lately, what is being committed, and a base, such as a database on disk.
-//! The upper layers hide what they have deleted below, by tombstones. Scans must pass over those, so a key that no lower
-//! layer has is deleted for real: a queue would otherwise get slower until the next commit.
+//! It is a stack of layers over a base, such as a database on disk. The top layer takes all writes. Those between are
+//! sealed: they are being committed, their commit has failed, or a migration has spilled them to disk. There are few.
 //!
-//! To commit, [`State::freeze`] sets aside what has changed, a clone of the state goes to the thread that writes
-//! [`State::frozen`] to the base, and [`State::committed`] puts the new base below. A state that was made again from the
-//! old base meanwhile can get the new one too: it has all changes since the old one, and a tombstone for each deletion.
+//! To commit, [`State::freeze`] seals the top layer, a clone of the state goes to the thread that writes
+//! [`State::frozen`] to the base, and [`State::committed`] replaces the frozen layers by the new base. Neither step changes
+//! what the top layer sees below it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,16 +13,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::machine::Key;
+use crate::service::layer::Layer;
 use crate::service::layout::{self, Counters};
 use crate::service::limits::WRITE_COST;
-use crate::service::map::Map;
-use crate::service::merge::{Changes, Merge};
-use crate::service::{KeyRange, Order, StoreError};
-
-/// How many entries a scan asks a base for at first; then always twice as many. Most scans are short.
-const FIRST_BASE_PAGE: usize = 16;
-/// The most entries that a scan asks a base for at once.
-const MAX_BASE_PAGE: usize = 1024;
+use crate::service::merge::{Cursor, Merge, Pages, Source};
+use crate::service::overlay::Write;
+use crate::service::ranges::Span;
+use crate::service::spill::Spilled;
+use crate::service::{Change, ChangeSize, KeyRange, Order, Scratch, StoreError};
 
 /// Entries that do not change, below those in memory.
 pub trait Base: Send + Sync {
@@ -38,35 +35,53 @@ pub trait Base: Send + Sync {
     /// # Errors
     /// Why this node cannot read them.
     fn range(&self, range: &KeyRange, order: Order, limit: usize) -> Result<Vec<(Key, Bytes)>, String>;
+
+    /// Creates a temporary database beside this one. None if the base is not on a disk.
+    ///
+    /// # Errors
+    /// Why this node cannot create it.
+    fn scratch(&self) -> Result<Option<Box<dyn Scratch>>, String> {
+        Ok(None)
+    }
 }
 
-/// All keys with their values, and what the host keeps with them. A clone takes an instant, and stays as it is.
+/// All keys with their values, and what the host keeps with them. A clone takes constant time, and is a snapshot.
 #[derive(Clone, Default)]
 pub struct State {
-    base: Option<Arc<dyn Base>>,
-    /// What is being committed to the next base.
-    frozen: Map<LayerEntry>,
-    /// What has changed since.
-    recent: Map<LayerEntry>,
-    /// About the memory that `recent` takes. Keys that have changed several times count each time.
-    recent_bytes: u64,
-    /// The same of `frozen`.
-    frozen_bytes: u64,
+    top: Layer,
+    below: Arc<Below>,
+    /// All that was written since the last [`freeze`](Self::freeze), also what was overwritten since.
+    written_bytes: u64,
     counters: Counters,
-    /// Whether `recent` began with a [`freeze`](Self::freeze) of this state. Otherwise another one may be committing keys
-    /// that seem new here.
-    follows_freeze: bool,
-    /// False only if no key has a lifetime. Writes need not look for one then.
-    may_have_lifetimes: bool,
+    summary: Summary,
 }
 
-/// What a layer has for a key.
+/// What is below the top layer.
+#[derive(Clone, Default)]
+struct Below {
+    /// Oldest first.
+    sealed: Vec<Sealed>,
+    /// How many of them are being committed.
+    frozen: usize,
+    base: Option<Arc<dyn Base>>,
+}
+
 #[derive(Clone)]
-struct LayerEntry {
-    /// None is a tombstone.
-    value: Option<Bytes>,
-    /// Whether the layers below have a value for the key.
-    hides: bool,
+enum Sealed {
+    InMemory(Layer),
+    Spilled(Spilled),
+}
+
+/// What follows from the entries, and is needed too often to be looked up.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Summary {
+    /// When the first key expires.
+    pub(super) expiry_ms: Option<u64>,
+    /// When the first timer is due.
+    pub(super) timer_ms: Option<u64>,
+    pub(super) failing_timers: u64,
+    /// False only if no key has a lifetime. Unlike the other fields, it may differ between replicas.
+    pub(super) may_have_lifetimes: bool,
 }
 
 impl State {
@@ -77,58 +92,79 @@ impl State {
     pub fn of_base(base: Arc<dyn Base>) -> Result<Self, StoreError> {
         let counters = base.get(&[layout::COUNTERS]).map_err(StoreError::Host)?;
         let counters = Counters::decode(&counters.unwrap_or_default())?;
-        let lifetimes = base.range(&layout::inside(layout::LIFETIME, &KeyRange::default()), Order::Ascending, 1);
-        let may_have_lifetimes = !lifetimes.map_err(StoreError::Host)?.is_empty();
-        Ok(Self { base: Some(base), counters, may_have_lifetimes, ..Self::default() })
+        let below = Arc::new(Below { base: Some(base), ..Below::default() });
+        Self { below, counters, ..Self::default() }.summarized()
     }
 
-    /// Sets aside what has changed, to be committed. Returns false, and does nothing, if a commit is under way.
+    /// Seals what has changed, to be committed. Returns false, and does nothing, if a commit is under way.
     pub fn freeze(&mut self) -> bool {
-        if self.frozen.len() > 0 {
+        if self.below.frozen > 0 {
             return false;
         }
-        let counters = LayerEntry { value: Some(self.counters.encode()), hides: true };
-        self.recent.insert(layout::named(layout::COUNTERS, &[]), counters);
-        self.follows_freeze = true;
-        self.frozen = std::mem::take(&mut self.recent);
-        self.frozen_bytes = std::mem::take(&mut self.recent_bytes);
+        self.top.put(layout::END, self.counters.encode(), true);
+        let (top, below) = (std::mem::take(&mut self.top), Arc::make_mut(&mut self.below));
+        match below.sealed.last_mut() {
+            // Failed commits must not pile up layers.
+            Some(Sealed::InMemory(last)) => last.absorb(&top),
+            _ => below.sealed.push(Sealed::InMemory(top)),
+        }
+        (below.frozen, self.written_bytes) = (below.sealed.len(), 0);
         true
     }
 
-    /// Takes back what was [set aside](Self::freeze), since it could not be committed.
+    /// Leaves the [frozen](Self::freeze) changes to the next commit, since this one has failed.
     pub fn thaw(&mut self) {
-        if self.frozen.len() == 0 {
-            return;
-        }
-        let recent = std::mem::replace(&mut self.recent, std::mem::take(&mut self.frozen));
-        for (key, entry) in recent.range(&KeyRange::default(), Order::Ascending) {
-            self.recent.insert(key.clone(), entry.clone());
-        }
-        self.follows_freeze = false;
-        self.recent_bytes += std::mem::take(&mut self.frozen_bytes);
+        Arc::make_mut(&mut self.below).frozen = 0;
     }
 
-    /// About how many bytes of memory the changes take that were not [set aside](Self::freeze) yet.
+    /// What turns the base into the state that was [frozen](Self::freeze), in this order.
+    pub fn frozen(&self) -> impl Iterator<Item = Result<Change, StoreError>> {
+        self.below.sealed[..self.below.frozen].iter().flat_map(|layer| -> Box<dyn Iterator<Item = _> + '_> {
+            match layer {
+                Sealed::InMemory(layer) => Box::new(layer.changes().map(Ok)),
+                Sealed::Spilled(layer) => Box::new(layer.changes()),
+            }
+        })
+    }
+
+    /// How much that is at most.
     #[must_use]
-    pub fn recent_bytes(&self) -> u64 {
-        self.recent_bytes
+    pub fn frozen_size(&self) -> ChangeSize {
+        self.below.sealed[..self.below.frozen].iter().fold(ChangeSize::default(), |sum, layer| {
+            let size = match layer {
+                Sealed::InMemory(layer) => layer.size(),
+                Sealed::Spilled(layer) => layer.size(),
+            };
+            ChangeSize { bytes: sum.bytes + size.bytes, keys: sum.keys + size.keys }
+        })
     }
 
-    /// The same of what was set aside.
+    /// Replaces the [frozen](Self::freeze) changes by the base that has them. Returns false, and does nothing, if it was
+    /// another state that was frozen.
+    pub fn committed(&mut self, base: Arc<dyn Base>) -> bool {
+        let Below { sealed, frozen, .. } = &*self.below;
+        if *frozen == 0 {
+            return false;
+        }
+        self.below = Arc::new(Below { sealed: sealed[*frozen..].to_vec(), frozen: 0, base: Some(base) });
+        true
+    }
+
+    /// How many bytes were written since the last [`freeze`](Self::freeze), with a constant for each key. A key counts
+    /// each time, so this is a measure of the work that a restart would repeat.
     #[must_use]
-    pub fn frozen_bytes(&self) -> u64 {
-        self.frozen_bytes
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes
     }
 
-    /// What is to be committed, in the order of the keys: new values, and none for deleted keys.
-    pub fn frozen(&self) -> impl Iterator<Item = (&Key, Option<&Bytes>)> {
-        self.frozen.range(&KeyRange::default(), Order::Ascending).map(|(key, entry)| (key, entry.value.as_ref()))
-    }
-
-    /// Puts the base below that has what was [set aside](Self::freeze).
-    pub fn committed(&mut self, base: Arc<dyn Base>) {
-        self.base = Some(base);
-        (self.frozen, self.frozen_bytes) = (Map::default(), 0);
+    /// About how much memory the changes take that the base does not have yet.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        let sealed = self.below.sealed.iter().map(|layer| match layer {
+            Sealed::InMemory(layer) => layer.memory_bytes(),
+            Sealed::Spilled(_) => 0,
+        });
+        self.top.memory_bytes() + sealed.sum::<u64>()
     }
 
     /// The bytes of all keys and values, with those that the host keeps for lifetimes and timers.
@@ -141,104 +177,154 @@ impl State {
         self.counters
     }
 
-    pub(super) fn set_counters(&mut self, counters: Counters) {
-        self.counters = counters;
-    }
-
-    pub(super) fn may_have_lifetimes(&self) -> bool {
-        self.may_have_lifetimes
+    pub(super) fn summary(&self) -> Summary {
+        self.summary
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match (self.recent.get(key).or_else(|| self.frozen.get(key)), &self.base) {
-            (Some(entry), _) => Ok(entry.value.clone()),
-            (None, Some(base)) => base.get(key).map_err(StoreError::Host),
-            (None, None) => Ok(None),
+        if let Some(value) = self.top.get(key) {
+            return Ok(value);
         }
-    }
-
-    /// Changes an entry, without a change of the counters. `replaces` tells whether the key has a value so far.
-    pub(super) fn set(&mut self, key: Key, value: Option<Bytes>, replaces: bool) {
-        self.recent_bytes += (key.len() + value.as_ref().map_or(0, Bytes::len) + WRITE_COST) as u64;
-        self.may_have_lifetimes |= key[0] == layout::LIFETIME;
-        if value.is_none() && !self.needs_tombstone(&key) {
-            self.recent.remove(&key);
-        } else {
-            self.recent
-                .update(key, |before| LayerEntry { value, hides: before.map_or(replaces, |before| before.hides) });
+        for layer in self.below.sealed.iter().rev() {
+            let value = match layer {
+                Sealed::InMemory(layer) => layer.get(key),
+                Sealed::Spilled(layer) => layer.get(key)?,
+            };
+            if let Some(value) = value {
+                return Ok(value);
+            }
         }
-    }
-
-    fn needs_tombstone(&self, key: &[u8]) -> bool {
-        let has_lower_layers = self.base.is_some() || self.frozen.len() > 0;
-        let is_new = self.follows_freeze && self.recent.get(key).is_some_and(|entry| !entry.hides);
-        has_lower_layers && !is_new
+        self.below.base.as_ref().map_or(Ok(None), |base| base.get(key).map_err(StoreError::Host))
     }
 
     /// The entries of a range. The range must not reach the [counters](layout::COUNTERS), of which a base has old ones.
     pub(super) fn entries(&self, range: &KeyRange, order: Order) -> Merge<'_> {
-        let maps = [&self.recent, &self.frozen].into_iter().filter(|map| map.len() > 0);
-        let in_memory = maps.map(|map| -> Changes<'_> {
-            Box::new(map.range(range, order).map(|(key, entry)| Ok((key.clone(), entry.value.clone()))))
-        });
-        let in_base = self.base.iter().map(|base| -> Changes<'_> { Box::new(BaseEntries::new(&**base, range, order)) });
-        Merge::new(order, in_memory.chain(in_base))
+        Merge::new(range, order, self.layers())
     }
 
-    /// The first time in the keys of a kind that is not before `from_ms`.
-    pub(super) fn next_time(&self, kind: u8, from_ms: u64) -> Result<Option<u64>, StoreError> {
-        let first = self.entries(&layout::from_time(kind, from_ms), Order::Ascending).next().transpose()?;
-        first.map(|(key, _)| Ok(layout::number_and_name(&key)?.0)).transpose()
+    /// The uppermost first.
+    pub(super) fn layers(&self) -> impl Iterator<Item = &dyn Source> {
+        let top = Some(&self.top as &dyn Source).filter(|_| !self.top.is_empty());
+        top.into_iter().chain(self.below.layers())
+    }
+
+    /// Adds an entry to a state that is being restored. [`restored`](Self::restored) must follow.
+    pub(super) fn insert(&mut self, key: Key, value: Bytes) {
+        self.top.put(key, value, false);
+    }
+
+    /// Completes a state whose entries were [inserted](Self::insert).
+    pub(super) fn restored(self, counters: Counters) -> Result<Self, StoreError> {
+        Self { counters, ..self }.summarized()
+    }
+
+    /// Makes changes, which are in the order of their keys. After an error the state must not be used.
+    pub(super) fn apply(&mut self, writes: Vec<(Key, Write)>, counters: Counters) -> Result<(), StoreError> {
+        let (mut deleted, mut is_first_deleted) = (Vec::new(), false);
+        for (key, Write { value, replaces }) in writes {
+            self.written_bytes += (key.len() + value.as_ref().map_or(0, Bytes::len) + WRITE_COST) as u64;
+            is_first_deleted |= !self.summary.update(&key, value.as_ref())?;
+            match value {
+                Some(value) => self.top.put(key, value, replaces),
+                None => deleted.push(key),
+            }
+        }
+        self.counters = counters;
+        self.top.delete(deleted, |range| Merge::new(range, Order::Ascending, self.below.layers()))?;
+        if is_first_deleted {
+            self.find_deadlines()?;
+        }
+        Ok(())
+    }
+
+    /// Moves the top layer to disk if it takes more than `max_bytes` of memory. `scratch` is none at first. Later it is the
+    /// database that this state has spilled to, and the state must not be frozen in between.
+    pub(super) fn spill(&mut self, scratch: &mut Option<Box<dyn Scratch>>, max_bytes: u64) -> Result<(), StoreError> {
+        let Some(base) = self.below.base.as_ref().filter(|_| self.top.memory_bytes() > max_bytes) else {
+            return Ok(());
+        };
+        let is_first = scratch.is_none();
+        if is_first {
+            *scratch = base.scratch().map_err(StoreError::Host)?;
+        }
+        let Some(scratch) = scratch else { return Ok(()) };
+        let sealed = &mut Arc::make_mut(&mut self.below).sealed;
+        let before = match sealed.pop_if(|_| !is_first) {
+            Some(Sealed::Spilled(before)) => Some(before),
+            Some(Sealed::InMemory(_)) => unreachable!("nothing was sealed since the last spill"),
+            None => None,
+        };
+        sealed.push(Sealed::Spilled(Spilled::write(&mut **scratch, before.as_ref(), &std::mem::take(&mut self.top))?));
+        Ok(())
+    }
+
+    fn summarized(mut self) -> Result<Self, StoreError> {
+        self.summary.may_have_lifetimes = self.first_key(layout::LIFETIME)?.is_some();
+        self.summary.failing_timers = layout::count_or_zero(self.get(&layout::FAILING_TIMERS)?.as_ref())?;
+        self.find_deadlines()?;
+        Ok(self)
+    }
+
+    fn find_deadlines(&mut self) -> Result<(), StoreError> {
+        let first_time = |kind| self.first_key(kind)?.map(|key| Ok(layout::number_and_name(&key)?.0)).transpose();
+        (self.summary.expiry_ms, self.summary.timer_ms) =
+            (first_time(layout::EXPIRY)?, first_time(layout::TIMER_TIME)?);
+        Ok(())
+    }
+
+    fn first_key(&self, kind: u8) -> Result<Option<Key>, StoreError> {
+        let first = self.entries(&layout::all(layout::named(kind, &[])), Order::Ascending).expecting(1).next();
+        Ok(first.transpose()?.map(|(key, _)| key))
     }
 }
 
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let in_memory = (self.recent.len(), self.frozen.len());
-        f.debug_struct("State").field("counters", &self.counters).field("in_memory", &in_memory).finish_non_exhaustive()
+        let Self { counters, summary, .. } = self;
+        f.debug_struct("State").field("counters", counters).field("summary", summary).finish_non_exhaustive()
     }
 }
 
-/// The entries of a base, page by page.
-struct BaseEntries<'a> {
-    base: &'a dyn Base,
-    /// What has yet to be asked for. None after the last page.
-    rest: Option<KeyRange>,
-    order: Order,
-    page: std::vec::IntoIter<(Key, Bytes)>,
-    limit: usize,
+impl Below {
+    /// The uppermost first.
+    fn layers(&self) -> impl Iterator<Item = &dyn Source> {
+        let sealed = self.sealed.iter().rev().map(|layer| match layer {
+            Sealed::InMemory(layer) => layer as &dyn Source,
+            Sealed::Spilled(layer) => layer,
+        });
+        sealed.chain(self.base.iter().map(|base| base as &dyn Source))
+    }
 }
 
-impl<'a> BaseEntries<'a> {
-    fn new(base: &'a dyn Base, range: &KeyRange, order: Order) -> Self {
-        Self {
-            base,
-            rest: Some(range.clone()).filter(|range| !range.is_empty()),
-            order,
-            page: Vec::new().into_iter(),
-            limit: FIRST_BASE_PAGE,
+impl Source for Arc<dyn Base> {
+    fn cursor(&self, range: &KeyRange, order: Order) -> Cursor<'_> {
+        Cursor::Paged(Pages::new(&**self, range.clone(), order))
+    }
+
+    fn deleted(&self, _key: &[u8]) -> Result<Option<Span>, StoreError> {
+        Ok(None)
+    }
+}
+
+impl Summary {
+    /// Follows a change. Returns false if the first expiry or timer may be gone, so that the next must be looked up.
+    fn update(&mut self, key: &Key, value: Option<&Bytes>) -> Result<bool, StoreError> {
+        let first_ms = match key[0] {
+            layout::EXPIRY => &mut self.expiry_ms,
+            layout::TIMER_TIME => &mut self.timer_ms,
+            kind => {
+                self.may_have_lifetimes |= kind == layout::LIFETIME;
+                if *key == layout::FAILING_TIMERS {
+                    self.failing_timers = layout::count_or_zero(value)?;
+                }
+                return Ok(true);
+            }
+        };
+        let (time_ms, _) = layout::number_and_name(key)?;
+        if value.is_none() {
+            return Ok(*first_ms != Some(time_ms));
         }
-    }
-
-    fn next_page(&mut self) -> Result<(), StoreError> {
-        let Some(range) = self.rest.take() else { return Ok(()) };
-        let page = self.base.range(&range, self.order, self.limit).map_err(StoreError::Host)?;
-        self.rest = page.last().map(|(last, _)| range.after(last, self.order)).filter(|rest| !rest.is_empty());
-        self.limit = MAX_BASE_PAGE.min(self.limit * 2);
-        self.page = page.into_iter();
-        Ok(())
-    }
-}
-
-impl Iterator for BaseEntries<'_> {
-    type Item = Result<(Key, Option<Bytes>), StoreError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.page.len() == 0
-            && let Err(error) = self.next_page()
-        {
-            return Some(Err(error));
-        }
-        self.page.next().map(|(key, value)| Ok((key, Some(value))))
+        *first_ms = Some(first_ms.map_or(time_ms, |first_ms| first_ms.min(time_ms)));
+        Ok(true)
     }
 }

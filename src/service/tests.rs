@@ -15,8 +15,9 @@ use bytes::Bytes;
 
 use crate::interface::Value;
 use crate::machine::{Backend, BackendCommand, BackendFactory, BackendOutcome, Key, Moment, Origin, StartError};
+use crate::service::backend::Handover;
 use crate::service::testing::Seats;
-use crate::service::{Base, KeyRange, Order, ServiceFactory, State, VERSION};
+use crate::service::{Base, Change, KeyRange, Order, Scratch, ServiceFactory, State, VERSION};
 
 const MAX_STATE_BYTES: u64 = 1 << 20;
 
@@ -37,18 +38,31 @@ impl Base for TestBase {
             Order::Descending => found.rev().take(limit.min(3)).map(own).collect(),
         })
     }
+
+    fn scratch(&self) -> Result<Option<Box<dyn Scratch>>, String> {
+        Ok(Some(Box::new(Self(BTreeMap::new()))))
+    }
+}
+
+impl Scratch for TestBase {
+    fn write(&mut self, changes: &mut dyn Iterator<Item = Change>) -> Result<Arc<dyn Base>, String> {
+        changes.for_each(|change| make(&mut self.0, change));
+        Ok(Arc::new(Self(self.0.clone())))
+    }
 }
 
 /// The base that follows when the frozen part of a state is committed.
 fn next_base(base: &BTreeMap<Key, Bytes>, state: &State) -> BTreeMap<Key, Bytes> {
     let mut next = base.clone();
-    for (key, value) in state.frozen() {
-        match value {
-            Some(value) => next.insert(key.clone(), value.clone()),
-            None => next.remove(key),
-        };
-    }
+    state.frozen().for_each(|change| make(&mut next, change.unwrap()));
     next
+}
+
+fn make(entries: &mut BTreeMap<Key, Bytes>, change: Change) {
+    match change {
+        Change::Put(key, value) => drop(entries.insert(key, value)),
+        Change::Delete(start, end) => entries.extract_if(start..end, |_, _| true).for_each(drop),
+    }
 }
 
 fn at(index: u64, time_ms: u64) -> Moment {
@@ -89,7 +103,7 @@ fn text(text: &str) -> Value {
 
 fn state_of(service: &dyn Backend) -> State {
     let state: Box<dyn Any> = service.state().unwrap();
-    *state.downcast().unwrap()
+    state.downcast::<Handover>().unwrap().state
 }
 
 fn snapshot(service: &mut dyn Backend, chunk_bytes: u32) -> Vec<Bytes> {

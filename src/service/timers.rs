@@ -1,13 +1,20 @@
-//! The timers of a component.
-
-use std::ops::RangeInclusive;
+//! The timers of a component, and what is known of those that have failed.
 
 use bytes::Bytes;
 
-use crate::service::layout::{self, LONE_TIMERS, TIMER, TIMER_TIME};
-use crate::service::limits::MAX_TIMERS;
+use crate::machine::Key;
+use crate::protocol::{TimerFailure, TimerInfo};
+use crate::service::layout::{self, FAILING_TIMERS, LONE_TIMERS, TIMER, TIMER_FAILURE, TIMER_TIME};
+use crate::service::limits::{FIRST_TIMER_RETRY_MS, MAX_TIMER_REASON_BYTES, MAX_TIMER_RETRY_MS, MAX_TIMERS};
 use crate::service::overlay::Overlay;
-use crate::service::{Order, StoreError};
+use crate::service::{KeyRange, Order, StoreError};
+
+/// A timer that was removed.
+pub(super) struct Timer {
+    pub(super) name: String,
+    pub(super) data: Bytes,
+    failure: Option<TimerFailure>,
+}
 
 impl Overlay {
     /// Sets a timer, in place of one with the same name.
@@ -21,49 +28,105 @@ impl Overlay {
         self.set(layout::named(TIMER, name.as_bytes()), Some(layout::encode_timer(at_ms, data)))
     }
 
-    /// Removes a timer, and returns its data if there was one.
-    pub(super) fn remove_timer(&mut self, name: &str) -> Result<Option<Bytes>, StoreError> {
+    /// Removes a timer, and returns it if there was one.
+    pub(super) fn remove_timer(&mut self, name: &str) -> Result<Option<Timer>, StoreError> {
         let place = layout::named(TIMER, name.as_bytes());
-        let Some(timer) = self.get_for_update(place.clone())? else { return Ok(None) };
+        let Some(timer) = self.get(&place)? else { return Ok(None) };
         let (at_ms, data) = layout::decode_timer(&timer)?;
         self.set(layout::numbered_and_named(TIMER_TIME, at_ms, name.as_bytes()), None)?;
         self.set(place, None)?;
         self.counters.timers = self.counters.timers.saturating_sub(1);
-        Ok(Some(data))
+        let failure = self.failure_of(name)?;
+        if failure.is_some() {
+            self.set(layout::timer_failure(name), None)?;
+            self.change_count(FAILING_TIMERS, |count| count.saturating_sub(1))?;
+        }
+        Ok(Some(Timer { name: name.to_owned(), data, failure }))
     }
 
-    /// Removes the first timer whose time is in `due`, and returns its name and its data. There is none before `due`.
-    pub(super) fn take_due_timer(&mut self, due: &RangeInclusive<u64>) -> Result<Option<(String, Bytes)>, StoreError> {
-        let first = self.entries(&layout::from_time(TIMER_TIME, *due.start()), Order::Ascending).next().transpose()?;
-        let Some((key, _)) = first else { return Ok(None) };
-        let (at_ms, name) = layout::number_and_name(&key)?;
-        if at_ms > *due.end() {
-            return Ok(None);
+    /// Removes the first timer if it is due.
+    pub(super) fn take_due_timer(&mut self, now_ms: u64) -> Result<Option<Timer>, StoreError> {
+        let first = self.entries(&layout::up_to_time(TIMER_TIME, now_ms), Order::Ascending).expecting(1).next();
+        let Some((key, _)) = first.transpose()? else { return Ok(None) };
+        let timer = self.remove_timer(text(&layout::number_and_name(&key)?.1)?)?;
+        self.change_count(LONE_TIMERS, |count| count.saturating_sub(1))?;
+        timer.map(Some).ok_or_else(|| layout::damaged("a timer"))
+    }
+
+    /// Sets a timer again that has just failed, for a later time. Returns how often it has failed.
+    pub(super) fn retry_timer(&mut self, mut timer: Timer, now_ms: u64, reason: &str) -> Result<u64, StoreError> {
+        let (before, since_ms) = timer.failure.map_or((0, now_ms), |failure| (failure.attempts, failure.since_ms));
+        let reason = reason[..reason.floor_char_boundary(MAX_TIMER_REASON_BYTES)].to_owned();
+        timer.failure = Some(TimerFailure { attempts: before + 1, since_ms, reason });
+        let pause_ms = FIRST_TIMER_RETRY_MS.saturating_mul(1 << before.min(32)).min(MAX_TIMER_RETRY_MS);
+        self.put_back(timer, now_ms.saturating_add(pause_ms))?;
+        Ok(before + 1)
+    }
+
+    /// Gives a timer another time. Returns false if there is no such timer.
+    pub(super) fn reschedule_timer(&mut self, name: &str, at_ms: u64) -> Result<bool, StoreError> {
+        let Some(timer) = self.remove_timer(name)? else { return Ok(false) };
+        self.put_back(timer, at_ms).map(|()| true)
+    }
+
+    /// Up to `limit` timers in the order of their names.
+    pub(super) fn timers(
+        &self,
+        after: Option<&str>,
+        only_failing: bool,
+        limit: usize,
+    ) -> Result<Vec<TimerInfo>, StoreError> {
+        let prefix = if only_failing { TIMER_FAILURE } else { Key::from_static(&[TIMER]) };
+        let mut range: KeyRange = layout::all(prefix.clone());
+        if let Some(after) = after {
+            range = range.after(&[&prefix, after.as_bytes()].concat().into(), Order::Ascending);
         }
-        let name = String::from_utf8(name.into()).map_err(|_| layout::damaged("a timer"))?;
-        let data = self.remove_timer(&name)?.ok_or_else(|| layout::damaged("a timer"))?;
-        self.set_lone_timers(self.lone_timers()?.saturating_sub(1))?;
-        Ok(Some((name, data)))
+        let describe = |entry: Result<(Key, Bytes), StoreError>| {
+            let name = text(&entry?.0[prefix.len()..])?.to_owned();
+            let timer = self.get(&layout::named(TIMER, name.as_bytes()))?.ok_or_else(|| layout::damaged("a timer"))?;
+            let (at_ms, data) = layout::decode_timer(&timer)?;
+            Ok(TimerInfo { failure: self.failure_of(&name)?, name, at_ms, data_bytes: data.len() as u64 })
+        };
+        self.entries(&range, Order::Ascending).take(limit).map(describe).collect()
     }
 
     /// How many of the next timers are called one at each entry.
     pub(super) fn lone_timers(&self) -> Result<u64, StoreError> {
-        self.get(&[LONE_TIMERS])?.map_or(Ok(0), |count| layout::decode_count(&count))
+        layout::count_or_zero(self.get(&LONE_TIMERS)?.as_ref())
     }
 
     pub(super) fn set_lone_timers(&mut self, count: u64) -> Result<(), StoreError> {
-        self.set(layout::named(LONE_TIMERS, &[]), (count > 0).then(|| layout::encode_count(count)))
+        self.change_count(LONE_TIMERS, |_| count)
     }
 
-    /// How many timers have their time in `due`, up to a limit.
-    pub(super) fn due_timers(&self, due: &RangeInclusive<u64>, limit: u64) -> Result<u64, StoreError> {
-        let mut count = 0;
-        for timer in self.entries(&layout::from_time(TIMER_TIME, *due.start()), Order::Ascending) {
-            if count == limit || layout::number_and_name(&timer?.0)?.0 > *due.end() {
-                break;
-            }
-            count += 1;
-        }
-        Ok(count)
+    /// How many timers are due, up to a limit.
+    pub(super) fn due_timers(&self, now_ms: u64, limit: u64) -> Result<u64, StoreError> {
+        let due = self.entries(&layout::up_to_time(TIMER_TIME, now_ms), Order::Ascending);
+        due.take(limit as usize).try_fold(0, |count, timer| timer.map(|_| count + 1))
     }
+
+    fn put_back(&mut self, Timer { name, data, failure }: Timer, at_ms: u64) -> Result<(), StoreError> {
+        self.set_timer(&name, at_ms, &data)?;
+        let Some(failure) = failure else { return Ok(()) };
+        self.set(layout::timer_failure(&name), Some(layout::encode_failure(&failure)))?;
+        self.change_count(FAILING_TIMERS, |count| count + 1)
+    }
+
+    /// No overlay asks for a failure that it has added itself.
+    fn failure_of(&self, name: &str) -> Result<Option<TimerFailure>, StoreError> {
+        if self.state().summary().failing_timers == 0 {
+            return Ok(None);
+        }
+        self.get(&layout::timer_failure(name))?.map(|value| layout::decode_failure(&value)).transpose()
+    }
+
+    /// A count of zero has no entry.
+    fn change_count(&mut self, key: Key, change: impl FnOnce(u64) -> u64) -> Result<(), StoreError> {
+        let count = change(layout::count_or_zero(self.get_for_update(key.clone())?.as_ref())?);
+        self.set(key, (count > 0).then(|| layout::encode_count(count)))
+    }
+}
+
+fn text(name: &[u8]) -> Result<&str, StoreError> {
+    std::str::from_utf8(name).map_err(|_| layout::damaged("a timer"))
 }

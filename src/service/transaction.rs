@@ -4,16 +4,16 @@
 
 use bytes::Bytes;
 
+use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Key, Moment, ReadSet};
 use crate::protocol::QUERY_WRITES;
-use crate::service::State;
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{
-    MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, MAX_TIMER_DATA_BYTES, MAX_TIMER_NAME_BYTES,
-    MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST,
+    EXTRA_ENTRY_FUEL, MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, MAX_TIMER_DATA_BYTES,
+    MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST,
 };
 use crate::service::overlay::{Overlay, Writes};
-use crate::service::reads;
+use crate::service::{KeyRange, Order, State, reads};
 
 /// What a call can know besides the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub struct CallContext {
     pub caller: Caller,
     /// The configuration that the cluster was created with.
     pub config: Bytes,
+    /// The cluster's feature level, by which older entries replay as they ran.
+    pub level: FeatureLevel,
 }
 
 /// When the host deletes a key by itself.
@@ -33,48 +35,6 @@ pub enum Lifetime {
     Session(u64),
     /// At this time, in milliseconds since the Unix epoch.
     Until(u64),
-}
-
-/// A range of keys: from the first up to, not including, the end; without an end to the last key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyRange {
-    /// The first key.
-    pub start: Key,
-    /// The end.
-    pub end: Option<Key>,
-}
-
-impl KeyRange {
-    /// Whether no key can be in it.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.end.as_ref().is_some_and(|end| *end <= self.start)
-    }
-
-    /// What is left of the range from this key of it on, in this order.
-    pub(super) fn from(&self, key: &Key, order: Order) -> Self {
-        match order {
-            Order::Ascending => Self { start: key.clone(), end: self.end.clone() },
-            Order::Descending => Self { start: self.start.clone(), end: Some(reads::after(key)) },
-        }
-    }
-
-    /// What is left of the range after this key of it, in this order.
-    pub(super) fn after(&self, key: &Key, order: Order) -> Self {
-        match order {
-            Order::Ascending => Self { start: reads::after(key), end: self.end.clone() },
-            Order::Descending => Self { start: self.start.clone(), end: Some(key.clone()) },
-        }
-    }
-}
-
-/// The order of a scan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
-    /// From the first key on.
-    Ascending,
-    /// From the last key on.
-    Descending,
 }
 
 /// A part of a range.
@@ -106,34 +66,54 @@ pub struct Transaction {
     writing: Option<Writing>,
     /// What a query has read. Nobody needs to know it of a command.
     reads: ReadSet,
-    /// How many deleted keys scans have passed over.
+    /// How many keys that it has deleted its scans have passed over, below [`FeatureLevel::STORE_FUEL`].
     passed: usize,
+    /// The fuel for the work of its operations that has not been [taken](Self::take_fuel) yet.
+    fuel: u64,
+    fuel_limit: u64,
     failure: Option<StoreError>,
 }
 
 /// What holds for the writes of a command.
 #[derive(Debug)]
 struct Writing {
-    /// The session that gets the keys of an ephemeral command.
-    owner: Option<u64>,
+    puts: Puts,
     max_state_bytes: u64,
     written_bytes: usize,
+}
+
+/// The lifetime that [`Transaction::put`] gives to a key.
+#[derive(Clone, Copy, Debug)]
+enum Puts {
+    Permanent,
+    /// That of this session, if the call creates the key.
+    Ephemeral(u64),
+    /// The one that it has.
+    Unchanged,
 }
 
 impl Transaction {
     /// A query of this state.
     #[must_use]
     pub fn query(state: State, context: CallContext) -> Self {
-        let overlay = Overlay::new(state);
-        Self { context, overlay, writing: None, reads: ReadSet::default(), passed: 0, failure: None }
+        let (overlay, reads) = (Overlay::new(state), ReadSet::default());
+        Self { context, overlay, writing: None, reads, passed: 0, fuel: 0, fuel_limit: u64::MAX, failure: None }
     }
 
     /// A command on this state, whose keys and values may take so many bytes after it. If it is ephemeral, `owner` is the
     /// session whose data it writes.
     #[must_use]
     pub fn command(state: State, context: CallContext, owner: Option<u64>, max_state_bytes: u64) -> Self {
-        let writing = Some(Writing { owner, max_state_bytes, written_bytes: 0 });
-        Self { writing, ..Self::query(state, context) }
+        let puts = owner.map_or(Puts::Permanent, Puts::Ephemeral);
+        Self { writing: Some(Writing { puts, max_state_bytes, written_bytes: 0 }), ..Self::query(state, context) }
+    }
+
+    /// Makes it a piece of a migration.
+    pub(super) fn for_migration(mut self) -> Self {
+        if let Some(writing) = self.writing.as_mut().filter(|_| self.context.level >= FeatureLevel::KEPT_LIFETIMES) {
+            writing.puts = Puts::Unchanged;
+        }
+        self
     }
 
     /// The state after the call.
@@ -142,7 +122,7 @@ impl Transaction {
     /// [`StoreError`] if an operation has failed.
     pub fn into_state(self) -> Result<State, StoreError> {
         let mut state = self.overlay.state().clone();
-        self.into_writes()?.apply(&mut state);
+        self.into_writes()?.apply(&mut state)?;
         Ok(state)
     }
 
@@ -175,6 +155,22 @@ impl Transaction {
         &self.reads
     }
 
+    /// The time of the call, in milliseconds since the Unix epoch. The answer to a query depends on it from now on.
+    pub fn now_ms(&mut self) -> u64 {
+        self.reads.clock |= self.is_read_only();
+        self.context.at.time_ms
+    }
+
+    /// Sets the fuel that the next operation may use. If it needs more, it fails.
+    pub fn limit_fuel(&mut self, fuel: u64) {
+        self.fuel_limit = fuel;
+    }
+
+    /// Returns the fuel for the work of the last operations that neither their arguments nor their results show.
+    pub fn take_fuel(&mut self) -> u64 {
+        std::mem::take(&mut self.fuel)
+    }
+
     /// The value of a key.
     ///
     /// # Errors
@@ -183,28 +179,44 @@ impl Transaction {
         self.attempt(|call| {
             check_key(key)?;
             let place = layout::named(DATA, key);
-            if !call.is_read_only() {
-                return call.overlay.get_for_update(place);
+            if call.is_read_only() {
+                reads::add_key(&mut call.reads, place.clone());
             }
-            let value = call.overlay.get(&place)?;
-            reads::add_key(&mut call.reads, place);
-            Ok(value)
+            if call.is_expired(key)? {
+                return Ok(None);
+            }
+            if call.is_read_only() { call.overlay.get(&place) } else { call.overlay.get_for_update(place) }
         })
     }
 
-    /// Sets the value of a key, which is then kept until it is deleted. In a command whose data is ephemeral, the key
-    /// belongs to the caller's session.
+    /// The lifetime of a key. None if it is permanent or does not exist.
+    ///
+    /// # Errors
+    /// [`StoreError`]
+    pub fn lifetime_of(&mut self, key: &Key) -> Result<Option<Lifetime>, StoreError> {
+        self.attempt(|call| {
+            check_key(key)?;
+            if call.is_read_only() {
+                reads::add_key(&mut call.reads, layout::named(DATA, key));
+            }
+            Ok(call.overlay.lifetime(key)?.filter(|lifetime| !call.has_passed(*lifetime)))
+        })
+    }
+
+    /// Sets the value of a key, which is then kept until it is deleted. In a command whose data is ephemeral, a new key
+    /// belongs to the caller's session. In a migration, the key keeps its lifetime.
     ///
     /// # Errors
     /// [`StoreError`]
     pub fn put(&mut self, key: Key, value: Bytes) -> Result<(), StoreError> {
-        let owner = self.writing.as_ref().and_then(|writing| writing.owner);
-        let Some(session) = owner else { return self.write(|call| call.put_data(&key, value, None)) };
-        if !self.put_for(key, value, Lifetime::Session(session))? {
-            let reason = format!("session {session}, to which the data of this call belongs, has ended");
-            return self.attempt(|_| Err(StoreError::Refused(reason)));
-        }
-        Ok(())
+        self.write(|call| {
+            let lifetime = match call.writing.as_ref().map(|writing| writing.puts) {
+                None | Some(Puts::Permanent) => None,
+                Some(Puts::Unchanged) => call.overlay.lifetime(&key)?.filter(|lifetime| !call.has_passed(*lifetime)),
+                Some(Puts::Ephemeral(session)) => call.ephemeral_lifetime(&key, session)?,
+            };
+            call.put_data(&key, value, lifetime)
+        })
     }
 
     /// Sets the value of a key that the host deletes by itself. Returns false, and writes nothing, if that session has
@@ -214,14 +226,31 @@ impl Transaction {
     /// [`StoreError`]
     pub fn put_for(&mut self, key: Key, value: Bytes, lifetime: Lifetime) -> Result<bool, StoreError> {
         self.write(|call| {
-            let can_begin = match lifetime {
-                Lifetime::Session(session) => call.overlay.is_open(session)?,
-                Lifetime::Until(time_ms) => time_ms > call.context.at.time_ms,
-            };
+            let can_begin = call.can_begin(lifetime)?;
             if can_begin {
                 call.put_data(&key, value, Some(lifetime))?;
             }
             Ok(can_begin)
+        })
+    }
+
+    /// Changes the lifetime of a key; none makes it permanent. Returns false, and changes nothing, if the key does not
+    /// exist, that session has ended or that time has passed.
+    ///
+    /// # Errors
+    /// [`StoreError`]
+    pub fn set_lifetime(&mut self, key: &Key, lifetime: Option<Lifetime>) -> Result<bool, StoreError> {
+        self.write(|call| {
+            let Some(value) = call.get(key)? else { return Ok(false) };
+            call.use_fuel(value.len() as u64)?;
+            if !lifetime.map_or(Ok(true), |lifetime| call.can_begin(lifetime))? {
+                return Ok(false);
+            }
+            if call.overlay.lifetime(key)? != lifetime {
+                // With its value, so that live queries see a change of the key.
+                call.put_data(key, value, lifetime)?;
+            }
+            Ok(true)
         })
     }
 
@@ -246,18 +275,15 @@ impl Transaction {
             check_range(range)?;
             let mut keys = Vec::new();
             let mut written_bytes = call.writing.as_ref().map_or(0, |writing| writing.written_bytes);
-            let mut entries = call.overlay.entries(&layout::inside(DATA, range), Order::Ascending);
-            for entry in &mut entries {
-                let key = entry?.0.slice(1..);
+            call.visit(range, (Order::Ascending, usize::MAX), |key, value| {
                 written_bytes += WRITE_COST + key.len();
                 if written_bytes > MAX_WRITTEN_BYTES {
                     return Err(writes_too_much());
                 }
                 keys.push(key);
-            }
-            let passed = entries.hidden();
-            drop(entries);
-            call.pass(passed)?;
+                Ok((value.len() as u64, true))
+            })?;
+            call.pass(range)?;
             call.writing.iter_mut().for_each(|writing| writing.written_bytes = written_bytes);
             keys.iter().try_for_each(|key| call.overlay.delete_data(key))
         })
@@ -270,20 +296,25 @@ impl Transaction {
     pub fn scan(&mut self, range: &KeyRange, order: Order, limit: u32) -> Result<Page, StoreError> {
         self.attempt(|call| {
             check_range(range)?;
-            let (page, passed) = read_page(&call.overlay, range, order, limit as usize)?;
-            call.pass(passed)?;
+            let limit = MAX_PAGE_ENTRIES.min(limit as usize);
+            let (mut page, mut bytes) = (Page::default(), 0);
+            // The answer also depends on the first key that does not fit, since it says that there is more.
+            let mut read = range.clone();
+            call.visit(range, (order, limit + 1), |key, value| {
+                bytes += key.len() + value.len();
+                if page.entries.len() < limit && (bytes <= MAX_PAGE_BYTES || page.entries.is_empty()) {
+                    page.entries.push((key, value));
+                    return Ok((0, true));
+                }
+                page.rest = Some(range.from(&key, order));
+                match order {
+                    Order::Ascending => read.end = Some(reads::after(&key)),
+                    Order::Descending => read.start = key,
+                }
+                Ok((value.len() as u64, false))
+            })?;
+            call.pass(&read)?;
             if call.is_read_only() {
-                // The answer also depends on the first key that did not fit, since it says that there is more.
-                let read = match (&page.rest, order) {
-                    (None, _) => range.clone(),
-                    (Some(rest), Order::Ascending) => {
-                        KeyRange { start: range.start.clone(), end: Some(reads::after(&rest.start)) }
-                    }
-                    (Some(rest), Order::Descending) => {
-                        let last = rest.end.as_ref().map_or_else(Key::new, |end| end.slice(..end.len() - 1));
-                        KeyRange { start: last, end: range.end.clone() }
-                    }
-                };
                 let read = layout::inside(DATA, &read);
                 reads::add_range(&mut call.reads, (read.start, read.end));
             }
@@ -318,6 +349,73 @@ impl Transaction {
         })
     }
 
+    /// Visits the keys of a range that have not expired, of which about `expected` are needed. `each` returns the fuel for
+    /// an entry, and whether to continue.
+    fn visit(
+        &mut self,
+        range: &KeyRange,
+        (order, expected): (Order, usize),
+        mut each: impl FnMut(Key, Bytes) -> Result<(u64, bool), StoreError>,
+    ) -> Result<(), StoreError> {
+        self.overlay.merge_deletions()?;
+        let mut fuel = 0;
+        for entry in self.overlay.entries(&layout::inside(DATA, range), order).expecting(expected) {
+            let (key, value) = entry?;
+            let (used, continues) = match self.is_expired(&key[1..])? {
+                true => (EXTRA_ENTRY_FUEL + value.len() as u64, true),
+                false => each(key.slice(1..), value)?,
+            };
+            fuel += used;
+            if !continues || self.charges_fuel() && fuel > self.fuel_limit {
+                break;
+            }
+        }
+        self.use_fuel(fuel)
+    }
+
+    /// Whether a key waits to be deleted, and is hidden meanwhile.
+    fn is_expired(&self, key: &[u8]) -> Result<bool, StoreError> {
+        let first = self.overlay.state().summary().expiry_ms.map(Lifetime::Until);
+        if !first.is_some_and(|first| self.has_passed(first)) {
+            return Ok(false);
+        }
+        Ok(self.overlay.lifetime(key)?.is_some_and(|lifetime| self.has_passed(lifetime)))
+    }
+
+    fn has_passed(&self, lifetime: Lifetime) -> bool {
+        let CallContext { at, level, .. } = self.context;
+        level >= FeatureLevel::PRESENT_TIME && matches!(lifetime, Lifetime::Until(time_ms) if time_ms <= at.time_ms)
+    }
+
+    fn can_begin(&self, lifetime: Lifetime) -> Result<bool, StoreError> {
+        match lifetime {
+            Lifetime::Session(session) => self.overlay.is_open(session),
+            Lifetime::Until(time_ms) => Ok(time_ms > self.context.at.time_ms),
+        }
+    }
+
+    /// The lifetime of a key that an ephemeral call puts. The caller must not shorten the life of a key that existed before
+    /// the call, also if the call has deleted it first.
+    fn ephemeral_lifetime(&mut self, key: &Key, session: u64) -> Result<Option<Lifetime>, StoreError> {
+        if self.context.level >= FeatureLevel::KEPT_LIFETIMES {
+            match self.overlay.original_lifetime(key)? {
+                Some(owner @ Lifetime::Session(_)) => return Ok(Some(owner)),
+                Some(lifetime) if self.has_passed(lifetime) => {}
+                Some(Lifetime::Until(_)) => return Ok(None),
+                None => {
+                    if let Some(value) = self.overlay.get_original(layout::named(DATA, key))? {
+                        return self.use_fuel(value.len() as u64).map(|()| None);
+                    }
+                }
+            }
+        }
+        if !self.overlay.is_open(session)? {
+            let reason = format!("session {session}, to which the data of this call belongs, has ended");
+            return Err(StoreError::Refused(reason));
+        }
+        Ok(Some(Lifetime::Session(session)))
+    }
+
     fn put_data(&mut self, key: &Key, value: Bytes, lifetime: Option<Lifetime>) -> Result<(), StoreError> {
         check_key(key)?;
         check_size("a value", value.len(), MAX_VALUE_BYTES)?;
@@ -341,17 +439,33 @@ impl Transaction {
             let Some(Writing { max_state_bytes, .. }) = call.writing else {
                 return Err(StoreError::Refused(QUERY_WRITES.to_owned()));
             };
-            let before = call.overlay.counters.bytes;
+            let (before, work) = (call.overlay.counters.bytes, call.overlay.work);
             let result = run(call)?;
             let after = call.overlay.counters.bytes;
             if after > max_state_bytes && after > before {
+                let advice = match call.context.level >= FeatureLevel::SETTINGS {
+                    true => "raise the quota: zraft settings PEER --quota SIZE",
+                    false => "raise the limit",
+                };
                 return Err(StoreError::Refused(format!(
-                    "the state is full: its keys and values may take {max_state_bytes} bytes; delete some, or raise the \
-                     limit"
+                    "the state is full: its keys and values may take {max_state_bytes} bytes; delete some, or {advice}"
                 )));
             }
+            let extra_entries = (call.overlay.work.entries - work.entries).saturating_sub(1);
+            call.use_fuel(EXTRA_ENTRY_FUEL * extra_entries + call.overlay.work.replaced_bytes - work.replaced_bytes)?;
             Ok(result)
         })
+    }
+
+    fn charges_fuel(&self) -> bool {
+        self.context.level >= FeatureLevel::STORE_FUEL
+    }
+
+    fn use_fuel(&mut self, fuel: u64) -> Result<(), StoreError> {
+        if self.charges_fuel() {
+            self.fuel += fuel;
+        }
+        if self.fuel > self.fuel_limit { Err(StoreError::Refused("out of fuel".to_owned())) } else { Ok(()) }
     }
 
     fn charge(&mut self, bytes: usize) -> Result<(), StoreError> {
@@ -360,8 +474,11 @@ impl Transaction {
         if writing.written_bytes > MAX_WRITTEN_BYTES { Err(writes_too_much()) } else { Ok(()) }
     }
 
-    fn pass(&mut self, keys: usize) -> Result<(), StoreError> {
-        self.passed += keys;
+    /// Entries from before scans skipped deleted keys are still refused if they would have passed over too many.
+    fn pass(&mut self, read: &KeyRange) -> Result<(), StoreError> {
+        if !self.charges_fuel() {
+            self.passed += self.overlay.count_deleted(&layout::inside(DATA, read));
+        }
         if self.passed <= MAX_PASSED_KEYS {
             return Ok(());
         }
@@ -369,24 +486,6 @@ impl Transaction {
             "the call scans again and again over keys that it has deleted: begin behind them, or delete them last";
         Err(StoreError::Refused(reason.to_owned()))
     }
-}
-
-/// Reads a page, and returns how many deleted keys were passed over.
-fn read_page(overlay: &Overlay, range: &KeyRange, order: Order, limit: usize) -> Result<(Page, usize), StoreError> {
-    let limit = limit.min(MAX_PAGE_ENTRIES);
-    let (mut page, mut bytes) = (Page::default(), 0);
-    let mut entries = overlay.entries(&layout::inside(DATA, range), order);
-    for entry in &mut entries {
-        let (key, value) = entry?;
-        let key = key.slice(1..);
-        bytes += key.len() + value.len();
-        if page.entries.len() >= limit || (bytes > MAX_PAGE_BYTES && !page.entries.is_empty()) {
-            page.rest = Some(range.from(&key, order));
-            break;
-        }
-        page.entries.push((key, value));
-    }
-    Ok((page, entries.hidden()))
 }
 
 fn check_key(key: &[u8]) -> Result<(), StoreError> {

@@ -13,6 +13,7 @@ use super::disk::Disk;
 use super::state_database::{Checkpoint, FILE_NAME, MARKER_NAME, StateDatabase};
 use super::{SnapshotHeader, StoreError, files};
 use crate::machine::Key;
+use crate::service::{Change, State};
 use crate::types::Incarnation;
 
 /// How many bytes of a new database are written in one transaction. They are in memory until then.
@@ -174,6 +175,17 @@ impl StateLoader {
         if self.waiting_bytes < LOAD_STEP_BYTES { Ok(()) } else { self.write(None) }
     }
 
+    /// Adds the entries of a [frozen](State::freeze) state that has no base.
+    ///
+    /// # Errors
+    /// As [`Self::insert`].
+    pub fn insert_frozen(&mut self, state: &State) -> Result<(), StoreError> {
+        state.frozen().try_for_each(|change| match change.map_err(|error| StoreError::State(error.to_string()))? {
+            Change::Put(key, value) => self.insert(key, value),
+            Change::Delete(..) => Err(StoreError::State("it is not a new state".to_owned())),
+        })
+    }
+
     /// Makes all entries the peer's checkpoint with this header, durably.
     ///
     /// # Errors
@@ -219,7 +231,7 @@ impl StateLoader {
     fn write(&mut self, header: Option<(&SnapshotHeader, u64)>) -> Result<(), StoreError> {
         self.waiting_bytes = 0;
         let waiting = std::mem::take(&mut self.waiting);
-        self.database.write(waiting.iter().map(|(key, value)| (key, Some(value))), header)
+        self.database.write(waiting.into_iter().map(|(key, value)| Ok(Change::Put(key, value))), header)
     }
 }
 

@@ -37,7 +37,7 @@ use super::snapshot_format::{extend_checksum, number};
 use super::{SnapshotHeader, StoreError, StoredPeer, files, page_cache, read_only, snapshots};
 use crate::codec;
 use crate::machine::Key;
-use crate::service::{Base, KeyRange, Order, State};
+use crate::service::{Base, Change, KeyRange, Order, State};
 use crate::types::LogPosition;
 
 pub(super) const FILE_NAME: &str = "state.redb";
@@ -115,11 +115,11 @@ impl StateDatabase {
         Ok(Checkpoint { entries, header, peak_bytes, database: Arc::clone(self) })
     }
 
-    /// Writes entries, and deletes those without a value. If there is a header, the result is the checkpoint with it, and
+    /// Makes changes. If there is a header, the result is the checkpoint with it, and
     /// the number is the most bytes that the entries have taken in this file.
-    pub(super) fn write<'a>(
+    pub(super) fn write(
         &self,
-        entries: impl Iterator<Item = (&'a Key, Option<&'a Bytes>)>,
+        changes: impl Iterator<Item = Result<Change, String>>,
         header: Option<(&SnapshotHeader, u64)>,
     ) -> Result<(), StoreError> {
         let write = || -> Result<(), redb::Error> {
@@ -128,10 +128,12 @@ impl StateDatabase {
             transaction.set_quick_repair(true);
             {
                 let mut table = transaction.open_table(ENTRIES)?;
-                for (key, value) in entries {
-                    match value {
-                        Some(value) => drop(table.insert(&key[..], &seal(key, value)[..])?),
-                        None => drop(table.remove(&key[..])?),
+                for change in changes {
+                    match change.map_err(io::Error::other)? {
+                        Change::Put(key, value) => drop(table.insert(&key[..], &seal(&key, &value)[..])?),
+                        Change::Delete(start, end) => {
+                            table.retain_in::<&[u8], _>(&start[..]..&end[..], |_, _| false)?
+                        }
                     }
                 }
             }
@@ -237,8 +239,8 @@ impl Checkpoint {
     /// # Errors
     /// [`StoreError::DiskFull`], and nothing was changed; [`StoreError::Io`].
     pub fn check_room(&self, state: &State) -> Result<(), StoreError> {
-        let pages_bytes = state.frozen().count() as u64 * PAGES_BYTES;
-        let needed_bytes = state.frozen_bytes() + pages_bytes.min(self.size_bytes()?);
+        let changes = state.frozen_size();
+        let needed_bytes = changes.bytes + (changes.keys * PAGES_BYTES).min(self.size_bytes()?);
         let has_room = needed_bytes <= self.free_bytes()?;
         if has_room { Ok(()) } else { Err(StoreError::DiskFull { path: self.database.path.clone() }) }
     }
@@ -249,7 +251,8 @@ impl Checkpoint {
     /// [`StoreError`]. Nobody knows then what is durable, and the database must be closed and opened again.
     pub fn commit(&self, state: &State, header: &SnapshotHeader) -> Result<Self, StoreError> {
         let peak_bytes = self.peak_bytes.max(state.size_bytes());
-        self.database.write(state.frozen(), Some((header, peak_bytes)))?;
+        let changes = state.frozen().map(|change| change.map_err(|error| error.to_string()));
+        self.database.write(changes, Some((header, peak_bytes)))?;
         self.database.checkpoint()
     }
 

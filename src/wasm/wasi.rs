@@ -341,7 +341,9 @@ fn define_poll(linker: &mut LinkerInstance<'_, HostState>, item: &str) -> wasmti
 
 fn define_clock(linker: &mut LinkerInstance<'_, HostState>, interface: &str, item: &str) -> wasmtime::Result<bool> {
     match (interface, item) {
-        ("wasi:clocks/wall-clock", "now") => link(linker, item, |context: Context<'_>, (): ()| {
+        ("wasi:clocks/wall-clock", "now") => link(linker, item, |mut context: Context<'_>, (): ()| {
+            // The answer to a query of a service depends on the time from here on.
+            context.data_mut().transaction.iter_mut().for_each(|call| _ = call.now_ms());
             let time_ms = context.data().time_ms();
             let nanoseconds = (time_ms % 1000) as u32 * MILLISECOND_NS;
             Ok((Datetime { seconds: time_ms / 1000, nanoseconds },))

@@ -130,9 +130,7 @@ fn run(disk: &SimDisk, expected: &mut Expected, next: &mut u64, rng: &mut ChaCha
             Some(checkpoint) => checkpoint.commit(state, &header(*next))?,
             None => {
                 let mut loader = snapshots.load_state(PEER)?;
-                for (key, value) in state.frozen() {
-                    value.map(|value| loader.insert(key.clone(), value.clone())).transpose()?;
-                }
+                loader.insert_frozen(state)?;
                 loader.finish(&header(*next))?
             }
         };

@@ -290,7 +290,7 @@ impl LiveRun {
             _ => view.query(&caller, &request).or_else(|fault| match fault {
                 Fault::Guest { kind, message } => {
                     // What it has read is unknown, so any change may help.
-                    let reads = ReadSet { keys: BTreeSet::new(), ranges: vec![(Key::new(), None)] };
+                    let reads = ReadSet { ranges: vec![(Key::new(), None)], ..ReadSet::default() };
                     Ok(ViewAnswer { reply: Err(BackendFault { kind, message }.to_string()), reads })
                 }
                 Fault::Host(reason) => {

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::{TestBase, next_base};
+use crate::feature_level::FeatureLevel;
 use crate::machine::Key;
 use crate::service::overlay::Overlay;
-use crate::service::{KeyRange, Lifetime, Order, State};
+use crate::service::{Base, CallContext, Change, ChangeSize, KeyRange, Lifetime, Order, Scratch, State, Transaction};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -20,6 +22,10 @@ enum Step {
     Commit,
     /// Takes it back.
     Thaw,
+    /// Moves what has changed to a temporary database.
+    Spill,
+    /// Deletes a run of keys at once.
+    Clear(u8, u8),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -28,6 +34,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Freeze),
         1 => Just(Step::Commit),
         1 => Just(Step::Thaw),
+        2 => Just(Step::Spill),
+        1 => (0u8..40, 0u8..12).prop_map(|(first, count)| Step::Clear(first, count)),
     ]
 }
 
@@ -49,7 +57,7 @@ fn set(model: &mut BTreeMap<Key, Bytes>, key: Key, value: Option<Bytes>) {
 fn write(state: &mut State, number: u8, value: Option<Bytes>) {
     let mut overlay = Overlay::new(state.clone());
     overlay.set(key(number), value).unwrap();
-    overlay.into_writes().apply(state);
+    overlay.into_writes().apply(state).unwrap();
 }
 
 /// Commits all of a state that has no base so far.
@@ -67,6 +75,7 @@ proptest! {
         let (mut state, mut base) = (State::default(), BTreeMap::new());
         let (mut model, mut old) = (BTreeMap::new(), Vec::new());
         let (first, second) = steps.split_at(steps.len() / 2);
+        let mut scratch = None;
         for step in first {
             match step {
                 Step::Set(number, value) => {
@@ -74,7 +83,14 @@ proptest! {
                     write(&mut state, *number, value.clone());
                     set(&mut model, key(*number), value);
                 }
-                Step::Freeze => _ = state.freeze(),
+                Step::Clear(first, count) => {
+                    let mut overlay = Overlay::new(state.clone());
+                    (*first..first + count).for_each(|number| overlay.set(key(number), None).unwrap());
+                    overlay.into_writes().apply(&mut state).unwrap();
+                    model.retain(|key, _| !(*first..first + count).contains(&key[1]));
+                }
+                Step::Spill => state.spill(&mut scratch, 0).unwrap(),
+                Step::Freeze => (_, scratch) = (state.freeze(), None),
                 Step::Commit if state.frozen().next().is_some() => {
                     base = next_base(&base, &state);
                     state.committed(Arc::new(TestBase(base.clone())));
@@ -92,6 +108,8 @@ proptest! {
                 prop_assert_eq!(overlay.get_for_update(read.clone()).unwrap(), model.get(&read).cloned());
                 overlay.set(key(*number), value.clone()).unwrap();
                 set(&mut model, key(*number), value);
+            } else {
+                overlay.merge_deletions().unwrap();
             }
         }
         old.push((State::default(), BTreeMap::new()));
@@ -115,7 +133,7 @@ fn a_base_gives_the_state_back_after_a_restart() {
     let mut state = State::default();
     let mut overlay = Overlay::new(state.clone());
     overlay.set(key(7), Some(Bytes::from_static(b"value"))).unwrap();
-    overlay.into_writes().apply(&mut state);
+    overlay.into_writes().apply(&mut state).unwrap();
     assert!(state.freeze());
     assert!(!state.freeze(), "one commit is under way");
     let base: Arc<TestBase> = Arc::new(TestBase(next_base(&BTreeMap::new(), &state)));
@@ -134,21 +152,83 @@ fn keys_that_come_and_go_between_commits_leave_no_tombstones() {
             write(&mut state, number, value.map(Bytes::from));
         }
     }
-    let mut entries = state.entries(&KeyRange { start: key(0), end: Some(key(100)) }, Order::Ascending);
-    assert_eq!((entries.next(), entries.hidden()), (None, 1), "only the key in the base needs one");
+    state.freeze();
+    let deletions = state.frozen().filter(|change| matches!(change, Ok(Change::Delete(..))));
+    assert_eq!(deletions.count(), 1, "only the key in the base needs one");
 }
 
 #[test]
-fn a_state_that_is_rebuilt_during_a_commit_hides_what_the_commit_adds() {
+fn overwritten_values_take_no_room_also_after_failed_commits() {
     let mut state = State::default();
-    let old_base = commit(&mut state);
-    write(&mut state, 7, Some(Bytes::new()));
-    state.freeze();
-    let mut rebuilt = State::of_base(old_base.clone()).unwrap();
-    write(&mut rebuilt, 7, Some(Bytes::new()));
-    write(&mut rebuilt, 7, None);
-    rebuilt.committed(Arc::new(TestBase(next_base(&old_base.0, &state))));
-    assert_eq!(rebuilt.get(&key(7)), Ok(None));
+    commit(&mut state);
+    let mut sizes = (0..50).map(|_| {
+        write(&mut state, 7, Some(vec![0; 1_000].into()));
+        state.freeze();
+        let sizes = (state.frozen_size(), state.memory_bytes());
+        state.thaw();
+        sizes
+    });
+    let first = sizes.next().unwrap();
+    assert_eq!(first.0, ChangeSize { bytes: 1_002 + 17, keys: 2 }, "the value and the counters");
+    assert!(sizes.all(|sizes| sizes == first));
+}
+
+#[test]
+fn a_state_that_was_rebuilt_during_a_commit_does_not_take_its_base() {
+    let mut state = State::default();
+    let base = commit(&mut state);
+    assert!(!State::of_base(base.clone()).unwrap().committed(base));
+}
+
+/// Counts the entries that are read from a base.
+struct CountingBase(TestBase, AtomicUsize);
+
+impl Base for CountingBase {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, String> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.get(key)
+    }
+
+    fn range(&self, range: &KeyRange, order: Order, limit: usize) -> Result<Vec<(Key, Bytes)>, String> {
+        self.0.range(range, order, limit).inspect(|page| _ = self.1.fetch_add(page.len() + 1, Ordering::Relaxed))
+    }
+
+    fn scratch(&self) -> Result<Option<Box<dyn Scratch>>, String> {
+        self.0.scratch()
+    }
+}
+
+#[test]
+fn a_pop_reads_as_little_after_thousands_of_pops_as_at_first() {
+    const ROWS: u32 = 3_000;
+    let context = CallContext { level: FeatureLevel::NEWEST, ..CallContext::default() };
+    let call = |state: &State| Transaction::command(state.clone(), context.clone(), None, u64::MAX);
+    let mut filling = call(&State::default());
+    (0..ROWS).for_each(|row| filling.put(row.to_be_bytes().to_vec().into(), Bytes::new()).unwrap());
+    let rows = commit(&mut filling.into_state().unwrap());
+
+    for (order, pops_per_call) in [(Order::Ascending, 1), (Order::Descending, 1), (Order::Ascending, ROWS)] {
+        let base = Arc::new(CountingBase(TestBase(rows.0.clone()), AtomicUsize::new(0)));
+        let (mut state, mut scratch) = (State::of_base(base.clone()).unwrap(), None);
+        for first in (0..ROWS).step_by(pops_per_call as usize) {
+            let mut call = call(&state);
+            for row in first..first + pops_per_call {
+                base.1.store(0, Ordering::Relaxed);
+                let (key, _) = call.scan(&KeyRange::default(), order, 1).unwrap().entries.remove(0);
+                assert_eq!(key[..], if order == Order::Ascending { row } else { ROWS - 1 - row }.to_be_bytes());
+                call.delete(&key).unwrap();
+                assert!(base.1.load(Ordering::Relaxed) < 50, "pop {row} in order {order:?}");
+            }
+            state = call.into_state().unwrap();
+            // The deleted keys are spread over all kinds of layers.
+            match first % 2_000 {
+                100 => (_, scratch) = (state.freeze(), None),
+                200 => state.thaw(),
+                300 | 400 => state.spill(&mut scratch, 0).unwrap(),
+                _ => {}
+            }
+        }
+    }
 }
 
 #[test]
@@ -169,7 +249,7 @@ fn a_lifetime_goes_with_its_key_after_a_restart() {
     let mut state = State::default();
     let mut overlay = Overlay::new(state.clone());
     overlay.put_data(b"key", Bytes::new(), Some(Lifetime::Until(5))).unwrap();
-    overlay.into_writes().apply(&mut state);
+    overlay.into_writes().apply(&mut state).unwrap();
     let mut overlay = Overlay::new(State::of_base(commit(&mut state)).unwrap());
     overlay.delete_data(b"key").unwrap();
     assert_eq!(overlay.counters.bytes, 0);

@@ -10,7 +10,7 @@ use crate::service::overlay::Overlay;
 use crate::service::{CallContext, KeyRange, Lifetime, Order, Page, State, StoreError, Transaction};
 
 fn context() -> CallContext {
-    CallContext { at: at(5, 1_000), caller: Caller::default(), config: Bytes::new() }
+    CallContext { at: at(5, 1_000), caller: Caller::default(), ..CallContext::default() }
 }
 
 fn command(state: &State) -> Transaction {
@@ -218,7 +218,7 @@ fn keys_belong_to_open_sessions_alone_and_a_put_frees_them() {
     overlay.open_session(3).unwrap();
     overlay.open_session(4).unwrap();
     let mut state = State::default();
-    overlay.into_writes().apply(&mut state);
+    overlay.into_writes().apply(&mut state).unwrap();
 
     let mut call = Transaction::command(state.clone(), context(), Some(3), u64::MAX);
     call.put(key("mine"), Bytes::new()).unwrap();
@@ -230,7 +230,7 @@ fn keys_belong_to_open_sessions_alone_and_a_put_frees_them() {
     let mut overlay = Overlay::new(call.into_state().unwrap());
     assert_eq!(overlay.end_session(3).unwrap(), [key("mine")]);
     assert_eq!(overlay.end_session(4).unwrap(), [key("theirs")]);
-    overlay.into_writes().apply(&mut state);
+    overlay.into_writes().apply(&mut state).unwrap();
 
     let mut call = Transaction::command(state, context(), Some(3), u64::MAX);
     assert!(reason(call.put(key("mine"), Bytes::new())).contains("has ended"));

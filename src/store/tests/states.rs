@@ -53,9 +53,7 @@ fn large_deletions_give_space_back() {
     }
     state.freeze();
     let mut loader = snapshots.load_state(PEER).unwrap();
-    for (key, value) in state.frozen() {
-        loader.insert(key.clone(), value.unwrap().clone()).unwrap();
-    }
+    loader.insert_frozen(&state).unwrap();
     let full = Arc::new(loader.finish(&header(snapshot_meta(1, 1))).unwrap());
     state.committed(Arc::clone(&full) as Arc<dyn Base>);
 

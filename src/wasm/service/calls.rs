@@ -128,6 +128,10 @@ impl Functions for ServiceFunctions {
         self.exports().migrate.is_some()
     }
 
+    fn with_budgets(&self, budgets: Budgets) -> Option<Arc<dyn Functions>> {
+        Some(self.service.functions(self.cluster, budgets, Arc::clone(&self.meter)))
+    }
+
     /// The budget is always the configured one. Running out of it is an answer, so it must not depend on who applies the
     /// entry, and when.
     fn run(&self, invocation: Invocation<'_>, transaction: Transaction, _budget: Budget) -> Result<Completed, Fault> {
@@ -152,7 +156,7 @@ impl Functions for ServiceFunctions {
             Err(failure) => Err(failure.into_refusal(&mut store)?),
         };
         let transaction = store.data_mut().transaction.take().expect("nothing else takes it out");
-        Ok(Completed { transaction, result })
+        Ok(Completed { transaction, result, fuel: fuel.saturating_sub(left) })
     }
 }
 

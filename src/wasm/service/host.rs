@@ -7,7 +7,7 @@ use bytes::Bytes;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower};
 
-use crate::service::{KeyRange, Lifetime, Order, Page, Transaction};
+use crate::service::{KeyRange, Lifetime, Order, Page, StoreError, Transaction};
 use crate::wasm::component::is_of_contract;
 use crate::wasm::host_state::HostState;
 use crate::wasm::wasi::{Forbidden, charge};
@@ -51,30 +51,41 @@ fn define_store(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> w
     match function {
         "get" => linker.func_wrap(function, |mut context: Context<'_>, (key,): (Vec<u8>,)| {
             charge(&mut context, STORE_CALL_FUEL + READ_BYTE_FUEL * key.len() as u64)?;
-            let value = transaction(&mut context)?.get(&Bytes::from(key))?;
+            let value = operate(&mut context, |store| store.get(&Bytes::from(key)))?;
             charge(&mut context, READ_BYTE_FUEL * value.as_ref().map_or(0, Bytes::len) as u64)?;
             Ok((value.map(Vec::from),))
         })?,
         "put" => linker.func_wrap(function, |mut context: Context<'_>, (key, value): (Vec<u8>, Vec<u8>)| {
             charge_write(&mut context, key.len() + value.len())?;
-            Ok(transaction(&mut context)?.put(key.into(), value.into())?)
+            operate(&mut context, |store| store.put(key.into(), value.into()))
         })?,
         "put-for" => linker.func_wrap(
             function,
             |mut context: Context<'_>, (key, value, lifetime): (Vec<u8>, Vec<u8>, WitLifetime)| {
                 charge_write(&mut context, key.len() + value.len())?;
-                Ok((transaction(&mut context)?.put_for(key.into(), value.into(), lifetime.into())?,))
+                Ok((operate(&mut context, |store| store.put_for(key.into(), value.into(), lifetime.into()))?,))
+            },
+        )?,
+        "lifetime-of" => linker.func_wrap(function, |mut context: Context<'_>, (key,): (Vec<u8>,)| {
+            charge(&mut context, STORE_CALL_FUEL + READ_BYTE_FUEL * key.len() as u64)?;
+            Ok((operate(&mut context, |store| store.lifetime_of(&key.into()))?.map(WitLifetime::from),))
+        })?,
+        "set-lifetime" => linker.func_wrap(
+            function,
+            |mut context: Context<'_>, (key, lifetime): (Vec<u8>, Option<WitLifetime>)| {
+                charge_write(&mut context, key.len())?;
+                Ok((operate(&mut context, |store| store.set_lifetime(&key.into(), lifetime.map(Lifetime::from)))?,))
             },
         )?,
         "delete" => linker.func_wrap(function, |mut context: Context<'_>, (key,): (Vec<u8>,)| {
             charge_write(&mut context, key.len())?;
-            Ok(transaction(&mut context)?.delete(&key.into())?)
+            operate(&mut context, |store| store.delete(&key.into()))
         })?,
         "scan" => linker.func_wrap(
             function,
             |mut context: Context<'_>, (range, order, limit): (WitRange, WitOrder, u32)| {
                 charge(&mut context, STORE_CALL_FUEL + READ_BYTE_FUEL * range.len() as u64)?;
-                let page = transaction(&mut context)?.scan(&range.into(), order.into(), limit)?;
+                let page = operate(&mut context, |store| store.scan(&range.into(), order.into(), limit))?;
                 let bytes: usize = page.entries.iter().map(|(key, value)| key.len() + value.len()).sum();
                 charge(&mut context, ENTRY_FUEL * page.entries.len() as u64 + READ_BYTE_FUEL * bytes as u64)?;
                 Ok((WitPage::from(page),))
@@ -82,7 +93,7 @@ fn define_store(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> w
         )?,
         "delete-range" => linker.func_wrap(function, |mut context: Context<'_>, (range,): (WitRange,)| {
             charge_write(&mut context, range.len())?;
-            Ok(transaction(&mut context)?.delete_range(&range.into())?)
+            operate(&mut context, |store| store.delete_range(&range.into()))
         })?,
         _ => return Ok(false),
     }
@@ -97,7 +108,7 @@ fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
         })?,
         "now-ms" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             charge(&mut context, CONTEXT_CALL_FUEL)?;
-            Ok((transaction(&mut context)?.context().at.time_ms,))
+            Ok((transaction(&mut context)?.now_ms(),))
         })?,
         "session" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             charge(&mut context, CONTEXT_CALL_FUEL)?;
@@ -115,12 +126,12 @@ fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
         "set-timer" => {
             linker.func_wrap(function, |mut context: Context<'_>, (name, at_ms, data): (String, u64, Vec<u8>)| {
                 charge_write(&mut context, name.len() + data.len())?;
-                Ok(transaction(&mut context)?.set_timer(&name, at_ms, data.into())?)
+                operate(&mut context, |store| store.set_timer(&name, at_ms, data.into()))
             })?
         }
         "cancel-timer" => linker.func_wrap(function, |mut context: Context<'_>, (name,): (String,)| {
             charge_write(&mut context, name.len())?;
-            Ok(transaction(&mut context)?.cancel_timer(&name)?)
+            operate(&mut context, |store| store.cancel_timer(&name))
         })?,
         _ => return Ok(false),
     }
@@ -132,12 +143,28 @@ fn transaction<'a>(context: &'a mut Context<'_>) -> Result<&'a mut Transaction, 
     transaction.ok_or_else(|| Forbidden("it used the store or the context outside of a call".to_owned()))
 }
 
+/// Runs an operation of the store, and charges for the work that only the store knows of.
+fn operate<T>(
+    context: &mut Context<'_>,
+    operation: impl FnOnce(&mut Transaction) -> Result<T, StoreError>,
+) -> wasmtime::Result<T> {
+    let fuel_left = context.get_fuel()?;
+    let store = transaction(context)?;
+    store.limit_fuel(fuel_left);
+    let result = operation(store);
+    match store.take_fuel() {
+        0 => {}
+        fuel => charge(context, fuel)?,
+    }
+    Ok(result?)
+}
+
 fn charge_write(context: &mut Context<'_>, bytes: usize) -> wasmtime::Result<()> {
     charge(context, STORE_CALL_FUEL + WRITTEN_BYTE_FUEL * bytes as u64)
 }
 
 /// `store.lifetime`
-#[derive(ComponentType, Lift)]
+#[derive(ComponentType, Lift, Lower)]
 #[component(variant)]
 enum WitLifetime {
     #[component(name = "session")]
@@ -151,6 +178,15 @@ impl From<WitLifetime> for Lifetime {
         match lifetime {
             WitLifetime::Session(session) => Self::Session(session),
             WitLifetime::Until(time_ms) => Self::Until(time_ms),
+        }
+    }
+}
+
+impl From<Lifetime> for WitLifetime {
+    fn from(lifetime: Lifetime) -> Self {
+        match lifetime {
+            Lifetime::Session(session) => Self::Session(session),
+            Lifetime::Until(time_ms) => Self::Until(time_ms),
         }
     }
 }

@@ -77,7 +77,7 @@ pub(super) fn to_watch(mut reads: ReadSet) -> ReadSet {
     let of_ranges = reads.ranges.iter().map(|(_, end)| end.clone());
     let ends: Option<Vec<Key>> = of_ranges.chain(reads.keys.last().map(|last| Some(after(last)))).collect();
     let end = ends.and_then(|ends| ends.into_iter().max());
-    ReadSet { keys: BTreeSet::new(), ranges: vec![(start.unwrap_or_default(), end)] }
+    ReadSet { keys: BTreeSet::new(), ranges: vec![(start.unwrap_or_default(), end)], clock: reads.clock }
 }
 
 /// What has changed while answers were computed, which may have missed it.
@@ -119,7 +119,7 @@ mod tests {
 
     fn reads(keys: &[&str], ranges: &[(&str, Option<&str>)]) -> ReadSet {
         let ranges = ranges.iter().map(|(start, end)| (key(start), end.map(key))).collect();
-        ReadSet { keys: keys.iter().copied().map(key).collect(), ranges }
+        ReadSet { keys: keys.iter().copied().map(key).collect(), ranges, clock: false }
     }
 
     fn affected(index: &ReadIndex, changed: &[&str]) -> Vec<u64> {

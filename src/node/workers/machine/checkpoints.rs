@@ -61,10 +61,11 @@ impl MachineHost {
         Some(FrozenState { header, state: state.clone(), before })
     }
 
-    /// The changes are in the database, and are read from there. The machine may have been made again meanwhile.
+    /// The changes are in the database, and are read from there. A machine that was rebuilt meanwhile still
+    /// reads the old checkpoint, so it is rebuilt once more.
     pub(super) fn committed(&mut self, checkpoint: Arc<Checkpoint>, frozen: State) {
-        if let Some(state) = self.service_state() {
-            state.committed(Arc::clone(&checkpoint) as Arc<dyn Base>);
+        if self.service_state().is_some_and(|state| !state.committed(Arc::clone(&checkpoint) as Arc<dyn Base>)) {
+            self.runner.iter_mut().for_each(Runner::unload);
         }
         self.source.checkpoint = Some(checkpoint);
         drop_elsewhere(frozen);
@@ -128,7 +129,7 @@ impl MachineHost {
     }
 
     fn changes_bytes(&mut self) -> u64 {
-        self.service_state().map_or(0, |state| state.recent_bytes())
+        self.service_state().map_or(0, |state| state.written_bytes())
     }
 
     fn service_state(&mut self) -> Option<&mut State> {

@@ -75,8 +75,8 @@ impl Functions for Seats {
             }
         };
         match result {
-            Ok(returned) => Ok(Completed { transaction, result: Ok(returned) }),
-            Err(StoreError::Refused(reason)) => Ok(Completed { transaction, result: Err(reason) }),
+            Ok(returned) => Ok(Completed { transaction, result: Ok(returned), fuel: 0 }),
+            Err(StoreError::Refused(reason)) => Ok(Completed { transaction, result: Err(reason), fuel: 0 }),
             Err(StoreError::Host(reason)) => Err(Fault::Host(reason)),
         }
     }

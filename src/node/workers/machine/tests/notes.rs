@@ -184,7 +184,7 @@ impl StateView for Notes {
             }
             None => read(Bytes::copy_from_slice(request.as_bytes())),
         };
-        Ok(ViewAnswer { reply: Ok(reply), reads: ReadSet { keys, ranges: Vec::new() } })
+        Ok(ViewAnswer { reply: Ok(reply), reads: ReadSet { keys, ..ReadSet::default() } })
     }
 
     fn read_state(&self) -> Result<Box<dyn StateReader + '_>, Fault> {
