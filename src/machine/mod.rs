@@ -13,6 +13,7 @@
 //! - `request_ids`: how a write without a session does.
 //! - `upgrade`: the change to another backend.
 //! - `deadline`: how a backend gets to act at certain times.
+//! - `transactional`: why a service survives a fault, and where its batches end.
 //! - [`MachineView`]: the state of a machine for queries that run beside it.
 //! - [`Runner`]: a machine that is rebuilt when its backend dies.
 //! - [`Backend`]: the interface to the user's state machine.
@@ -30,6 +31,7 @@ mod runner;
 mod session;
 mod snapshot;
 mod step;
+mod transactional;
 mod upgrade;
 mod view;
 

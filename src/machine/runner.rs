@@ -9,7 +9,7 @@
 
 use crate::machine::{Applied, BackendAnswer, BackendSource, Budget, Fault, Machine, MemoryUse, Ruling, Rulings};
 use crate::protocol::BackendFault;
-use crate::raft::Entry;
+use crate::raft::{Entry, Payload};
 use crate::types::{HashChain, Index};
 
 /// The snapshot and log from which a machine can be rebuilt, and the backends that upgrades in the log need.
@@ -47,6 +47,16 @@ pub struct RunOutcome {
     pub applied: Vec<Applied>,
     /// Set if the backend died of the entry after those.
     pub died: Option<ApplyFailure>,
+}
+
+impl RunOutcome {
+    /// The entry before which the batch has ended because it has [done enough work](Machine::MAX_BATCH_WORK). The run must
+    /// be given again from there.
+    #[must_use]
+    pub fn paused_at(&self, run: &Run) -> Option<Index> {
+        let next = run.entries.get(self.applied.len()).filter(|_| self.died.is_none() && !self.applied.is_empty());
+        next.map(|entry| entry.index)
+    }
 }
 
 /// How far [`Runner::try_apply`] came.
@@ -149,8 +159,11 @@ impl ReplayTarget {
         let rulings = Rulings { budget: Budget::Unlimited, rulings: self.rulings.clone() };
         while machine.applied().index < to {
             let Some(entries) = source.entries(machine.applied().index.next(), to)? else { return Ok(None) };
-            if let Err(fault) = host_fault_as_error(machine.apply(&entries, &rulings, source))? {
-                return Err(RunError::DiedAgain { to, fault });
+            // The outcomes of many transactions may not fit into memory.
+            for entries in entries.chunks(if machine.transaction_work().is_some() { 1 } else { usize::MAX }) {
+                if let Err(fault) = host_fault_as_error(machine.apply(entries, &rulings, source))? {
+                    return Err(RunError::DiedAgain { to, fault });
+                }
             }
         }
         if machine.applied().index == to && machine.chain() != chain {
@@ -227,7 +240,7 @@ impl Runner {
         self.target.rulings.retain(|(on, _)| *on > at);
     }
 
-    /// Applies entries until the backend dies of one. Ignores entries that do not follow the last applied one: they
+    /// Applies entries until the backend dies of one, or the batch [pauses](RunOutcome::paused_at). Ignores entries that do not follow the last applied one: they
     /// were sent before the machine died on an earlier entry.
     ///
     /// # Errors
@@ -254,7 +267,8 @@ impl Runner {
         let ReplayTarget { at: (applied, _), rulings } = &mut self.target;
         rulings.retain(|(on, _)| on <= applied);
         rulings.extend(run.rulings.rulings.iter().cloned());
-        if run.entries.len() == 1 || machine.memory().is_some_and(MemoryUse::is_nearly_full) {
+        let is_nearly_full = machine.memory().is_some_and(MemoryUse::is_nearly_full);
+        if run.entries.len() == 1 || is_nearly_full || machine.transaction_work().is_some() {
             return self.apply_one_by_one(run, source).map(Attempt::Known);
         }
         Ok(match self.apply_some(&run.entries, run, source)? {
@@ -275,11 +289,10 @@ impl Runner {
 
     fn apply_one_by_one<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
         let mut outcome = RunOutcome::default();
+        let mut work = 0;
         for entry in &run.entries {
             // Without a machine, the other entries are part of a snapshot that a later job restores.
-            if self.machine.is_none() {
-                break;
-            }
+            let Some(before) = self.machine().map(Machine::transaction_work) else { break };
             match self.apply_some(std::slice::from_ref(entry), run, source)? {
                 Ok(applied) => outcome.applied.extend(applied),
                 Err(fault) => {
@@ -287,11 +300,19 @@ impl Runner {
                     break;
                 }
             }
+            if let Some((before, after)) = before.zip(self.machine().and_then(Machine::transaction_work)) {
+                // An upgrade begins the count anew, and may have changed everything.
+                work +=
+                    if matches!(entry.payload, Payload::Upgrade(_)) { Machine::MAX_BATCH_WORK } else { after - before };
+                if work >= Machine::MAX_BATCH_WORK {
+                    break;
+                }
+            }
         }
         Ok(outcome)
     }
 
-    /// Applies some entries of a run. If the backend dies, the machine is unloaded.
+    /// Applies some entries of a run. If the backend dies, the machine is unloaded, unless they are transactions.
     fn apply_some<P: Rebuild>(
         &mut self,
         entries: &[Entry],
@@ -299,9 +320,16 @@ impl Runner {
         source: &mut P,
     ) -> Result<Result<Vec<Applied>, BackendFault>, RunError<P::Error>> {
         let Some(machine) = self.machine.as_mut() else { return Ok(Ok(Vec::new())) };
-        let outcome = host_fault_as_error(machine.apply(entries, &run.rulings, source))?;
+        let (applied, survives) = match entries {
+            [entry] if machine.transaction_work().is_some() => {
+                (machine.apply_transaction(entry, &run.rulings, source), true)
+            }
+            entries => (machine.apply(entries, &run.rulings, source), false),
+        };
+        let outcome = host_fault_as_error(applied)?;
         match &outcome {
             Ok(applied) => self.advance_target(applied),
+            Err(_) if survives => {}
             Err(_) => self.unload(),
         }
         Ok(outcome)

@@ -310,6 +310,13 @@ impl Sessions {
         Some(Admitted { admission, cursor: session.cursor(id), terms: &session.terms })
     }
 
+    /// Takes back the admission of a command that has not run.
+    pub(super) fn rewind(&mut self, to: SessionCursor) {
+        if let Some(session) = self.open.get_mut(to.session) {
+            (session.next, session.acked_up_to) = (to.next, to.acked_up_to);
+        }
+    }
+
     /// The state of the session, if it is open.
     pub(super) fn cursor(&self, id: SessionId) -> Option<SessionCursor> {
         self.open.get(id).map(|session| session.cursor(id))

@@ -31,6 +31,15 @@ impl ReplyTo {
         Self(Some(Destination::Multiplexed(request, queue)))
     }
 
+    /// Whether the client is gone.
+    pub(super) fn is_closed(&self) -> bool {
+        match &self.0 {
+            Some(Destination::Single(sender)) => sender.is_closed(),
+            Some(Destination::Multiplexed(_, queue)) => queue.sender.is_closed(),
+            None => true,
+        }
+    }
+
     /// Sends the reply, unless the client is gone.
     pub(super) fn send(mut self, reply: Reply) {
         if let Some(destination) = self.0.take() {

@@ -34,6 +34,9 @@ use crate::replica::quarantine::Majority;
 use crate::replica::{Answer, Job, Replica};
 use crate::types::{HashChain, Incarnation, Index, Term};
 
+/// Most entries that a service is given at a time. Those that its batch leaves are copied again.
+const MAX_TRANSACTIONS: u64 = 1_024;
+
 /// A Raft message, with what replicas tell each other besides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerMessage {
@@ -50,6 +53,9 @@ pub enum Piggyback {
     Directive(Directive),
     /// To the leader.
     Report(Report),
+    /// To the leader, with a request for a read index: time must advance first (`present`). It needs
+    /// [`FeatureLevel::PRESENT_TIME`].
+    NeedsTime,
 }
 
 /// The leader's instructions for the machine of a follower.
@@ -209,7 +215,8 @@ impl Replica {
         // The snapshot must also be later than one that this replica is writing.
         let needs_after = self.quarantine().map(|_| self.raft.snapshot_index().max(self.snapshots.latest_index));
         let retry = self.apply_control.requested_retry(&self.raft).and_then(|on| Some((on, self.retry_result(on)?)));
-        let [applied, mark] = self.divergence.reported_chains();
+        // A stalled machine is reported like one that is being made, so that it is not chosen to lead.
+        let [applied, mark] = if self.is_stalled() { [None; 2] } else { self.divergence.reported_chains() };
         Some(Piggyback::Report(Report { applied, mark, retry, needs_after, level: self.levels.own }))
     }
 
@@ -239,7 +246,7 @@ impl Replica {
                     self.on_retry_result(from, on, has_passed);
                 }
             }
-            Piggyback::Directive(_) | Piggyback::Report(_) => {}
+            Piggyback::Directive(_) | Piggyback::Report(_) | Piggyback::NeedsTime => {}
         }
     }
 
@@ -291,6 +298,15 @@ impl Replica {
         }
     }
 
+    /// Reports that the machine has ended a batch early, before the entry `next`. All entries before it are reported as
+    /// applied.
+    pub fn apply_paused(&mut self, next: Index) {
+        // Otherwise a snapshot replaces the state.
+        if !self.divergence.is_suspect() && self.apply_queue.first().is_some_and(|entry| entry.index == next) {
+            self.apply_queue.requeue();
+        }
+    }
+
     /// Holds back the result of a passed retry. Returns the results that may be reported.
     pub(super) fn hold_passed_retry(&mut self, mut applied: Vec<Applied>) -> Vec<Applied> {
         let is_of = |retry: &mut Retry| applied.last().is_some_and(|last| last.position.index == retry.on);
@@ -319,19 +335,38 @@ impl Replica {
         }
         // All replicas take snapshots at the same entries, however their entries are batched. So a transfer that breaks
         // off can continue with another replica's snapshot.
-        let next_snapshot = self.snapshots.next_at(&self.settings);
-        if (self.apply_queue.position().0.index..limit).contains(&next_snapshot) {
-            let entries = self.apply_queue.give(next_snapshot);
+        if self.snapshots.is_of_service() {
+            self.schedule_transactions(limit, jobs);
+        } else {
+            let next_snapshot = self.snapshots.next_at(&self.settings);
+            if (self.apply_queue.position().0.index..limit).contains(&next_snapshot) {
+                let entries = self.apply_queue.give(next_snapshot);
+                self.run_committed(entries, jobs);
+                jobs.extend(self.snapshot_due());
+            }
+            let entries = self.apply_queue.give(limit);
             self.run_committed(entries, jobs);
-            jobs.extend(self.snapshot_due());
         }
-        let entries = self.apply_queue.give(limit);
-        self.run_committed(entries, jobs);
         if let Some(on) = self.apply_control.requested_retry(&self.raft) {
             let has_failed = self.apply_control.failed_retry.as_ref().is_some_and(|(failed, _)| *failed == on);
             if !has_failed {
                 self.retry_entry(on, jobs);
             }
+        }
+    }
+
+    /// A service gets one batch at a time, since only its machine knows what the entries cost. Queries and checkpoints have
+    /// their turn between batches.
+    fn schedule_transactions(&mut self, limit: Index, jobs: &mut Vec<Job>) {
+        if !self.apply_queue.is_idle() {
+            return;
+        }
+        jobs.extend(self.snapshot_due());
+        if !self.snapshots.holds_entries() {
+            let next_snapshot = Some(self.snapshots.next_at(&self.settings)).filter(|next| *next > self.applied);
+            let limit = limit.min(Index(self.applied.0 + MAX_TRANSACTIONS));
+            let entries = self.apply_queue.give(next_snapshot.map_or(limit, |next| next.min(limit)));
+            self.run_committed(entries, jobs);
         }
     }
 

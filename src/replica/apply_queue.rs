@@ -68,6 +68,11 @@ impl ApplyQueue {
         self.reported.0
     }
 
+    /// The time of that entry.
+    pub(super) fn reported_time_ms(&self) -> u64 {
+        self.reported.1
+    }
+
     /// The log size of the entries from where the machine started, or was restored, to where it will be after its
     /// current jobs, in bytes.
     pub(super) fn log_bytes(&self) -> u64 {

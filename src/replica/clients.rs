@@ -7,7 +7,7 @@ use crate::machine::Outcome;
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{ProposeError, Upgrade};
 use crate::replica::writes::{SettledWrite, Waiter};
-use crate::replica::{Answer, Now, Query, QueryAnswer, Replica, Requester, Ticket, Wanted};
+use crate::replica::{Answer, Now, Query, QueryAnswer, QueryTime, Replica, Requester, Ticket, Wanted};
 
 impl Replica {
     /// Queues a client's write, to be proposed by the next [`Replica::effects`]. `data` is an encoded
@@ -69,7 +69,7 @@ impl Replica {
             self.refuse(ticket, RequestError::Overloaded);
         } else {
             let requester = Requester::Client(ticket);
-            self.reads.add(Query { requester, client, session: None, wanted, deadline_ms });
+            self.reads.add(Query { requester, client, session: None, wanted, deadline_ms, time: QueryTime::Recent });
         }
     }
 

@@ -1,8 +1,8 @@
 //! Deadlines: something of the backend is due at a time, although nobody writes.
 //!
 //! Machines know when ([`Machine::next_deadline_ms`]), and their drivers tell the replicas. The leader compares that with
-//! the time that its next entry would have, at each tick, and proposes [`Command::AdvanceTime`]. It proposes one at a
-//! time, and none before its machine has applied an entry of its own term: an earlier leader may have met the deadline.
+//! the time that its next entry would have, and proposes [`Command::AdvanceTime`]. It proposes one at a time, the next as soon
+//! as that is applied, and none before its machine has applied an entry of its own term: an earlier leader may have met the deadline.
 //!
 //! A cluster whose deadline is near stays awake. If it is far, the cluster can quiesce, and the driver of the leader
 //! wakes it in time ([`Replica::wakes_at_ms`]). The replica also knows the deadline of a machine that was unloaded.
@@ -27,6 +27,12 @@ pub(super) struct Deadlines {
     proposed: Option<(Term, Index)>,
 }
 
+impl Deadlines {
+    pub(super) fn is_due(&self, at_ms: u64) -> bool {
+        self.next_ms.is_some_and(|next_ms| next_ms <= at_ms)
+    }
+}
+
 impl Replica {
     /// Reports the machine's next deadline: after a start, after [`Replica::restored`], and after [`Replica::applied`],
     /// each time before the next tick. The driver may leave it out if the deadline is the same as before.
@@ -42,16 +48,14 @@ impl Replica {
         Some(self.raft.clock_at_log_time_ms(deadline_ms).saturating_sub(self.clock.election_timeout_ms))
     }
 
-    /// Has time advance in the log, if the deadline has come.
+    /// Has time advance in the log, if the deadline has come or a query needs the present time.
     pub(super) fn meet_deadline(&mut self, now: Now) {
-        let Some(deadline_ms) = self.deadlines.next_ms else { return };
+        if !self.awaits_present_time() && !self.deadlines.is_due(self.raft.log_time_ms()) {
+            return;
+        }
         let is_current = self.raft.is_leader() && self.apply_queue.reported().term == self.raft.term();
         let waits = |(term, index): (Term, Index)| term == self.raft.term() && index > self.applied;
-        if !is_current
-            || !self.may_advance_time()
-            || self.deadlines.proposed.is_some_and(waits)
-            || self.raft.log_time_ms() < deadline_ms
-        {
+        if !is_current || !self.may_advance_time() || self.deadlines.proposed.is_some_and(waits) {
             return;
         }
         // If the log has no room for the entry, the next tick tries again.

@@ -8,8 +8,8 @@ impl Replica {
     /// Whether this replica needs no ticks: nobody waits for it, and its Raft peer is quiescent.
     #[must_use]
     pub fn is_quiescent(&self) -> bool {
-        let is_waited_for = !self.writes.is_empty() || self.has_reads();
-        self.raft.is_quiescent() && !is_waited_for && !self.has_effects()
+        let is_waited_for = !self.writes.is_empty() || self.has_reads() || self.present.is_followed();
+        self.raft.is_quiescent() && !is_waited_for && !self.snapshots.will_retry() && !self.has_effects()
     }
 
     /// Whether any client waits for a read.
@@ -37,7 +37,7 @@ impl Replica {
     }
 
     fn is_idle(&mut self) -> bool {
-        if self.is_deadline_near() {
+        if self.is_deadline_near() || self.awaits_present_time() {
             return false;
         }
         let is_waited_for = !self.writes.is_empty() || self.has_reads() || !self.streams.is_empty();

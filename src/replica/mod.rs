@@ -17,6 +17,7 @@
 //! - `upgrades`: an entry that moves the machine to another backend waits until this node has the component.
 //! - `feature_levels`: what the log may contain while nodes run different versions.
 //! - `deadlines`: the leader has time advance in the log when something of the backend is due.
+//! - `present`: it also does when a query of a service depends on the time.
 //! - `idle`: an idle cluster becomes quiescent, and its machines can be unloaded.
 //! - `sessions` and `streams`: only the leader serves sessions, each on one session stream, with commands, queries,
 //!   pings, and triggers on the keys that a query has read (`triggers`). A stream carries replies and triggers in log
@@ -31,6 +32,7 @@ mod early_reads;
 mod event_order;
 mod feature_levels;
 mod idle;
+mod present;
 mod quarantine;
 mod read_index_queue;
 mod reads;
@@ -57,7 +59,7 @@ use crate::settings::Settings;
 use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId, SessionId};
 
 pub use apply_control::{Directive, PeerMessage, Piggyback, Report};
-pub use work::{Answer, Effects, Job, Query, QueryAnswer, Requester, Wanted};
+pub use work::{Answer, Effects, Job, Query, QueryAnswer, QueryTime, Requester, Wanted};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Requester`")]
@@ -76,6 +78,7 @@ use apply_control::ApplyControl;
 use apply_queue::ApplyQueue;
 use deadlines::Deadlines;
 use feature_levels::FeatureLevels;
+use present::Present;
 use quarantine::Divergence;
 use reads::Reads;
 use snapshots::Snapshots;
@@ -118,6 +121,7 @@ pub struct Replica {
     upgrades: Upgrades,
     levels: FeatureLevels,
     deadlines: Deadlines,
+    present: Present,
     /// As of the last entry applied.
     access: AccessControl,
     applied: Index,
@@ -172,6 +176,7 @@ impl Replica {
             upgrades: Upgrades::default(),
             levels: FeatureLevels::new(),
             deadlines: Deadlines::default(),
+            present: Present::default(),
             access: AccessControl::default(),
             applied: Index::ZERO,
             chain: HashChain::default(),
@@ -199,7 +204,9 @@ impl Replica {
         }
         self.tick_sessions(stalled_ms);
         self.raise_level(now);
+        self.follow_clock(now);
         self.meet_deadline(now);
+        self.snapshots.tick(now.monotonic_ms);
         self.add_entry_for_snapshot(now);
         self.leave_leadership_to_a_machine();
         self.prevent_quiescence();
@@ -209,6 +216,9 @@ impl Replica {
     /// here.
     pub fn step(&mut self, message: PeerMessage, now: Now) {
         let PeerMessage { envelope, piggyback } = message;
+        if piggyback == Some(Piggyback::NeedsTime) {
+            return self.on_needs_time(envelope, now);
+        }
         let (from, term) = (envelope.from, envelope.term);
         self.raft.step(envelope, now.wall_ms);
         if let Some(piggyback) = piggyback {
@@ -257,6 +267,7 @@ impl Replica {
         self.chain = chain;
         self.applied = last;
         self.apply_queue.applied(last);
+        self.present.applied(self.clock.now_ms);
         self.raft.applied(last);
         self.serve_checks();
     }
@@ -399,7 +410,10 @@ impl Replica {
     /// Whether [`Replica::effects`] would return anything.
     #[must_use]
     pub fn has_effects(&self) -> bool {
-        !self.answers.is_empty() || self.streams.events.has_events() || self.raft.has_ready()
+        !self.answers.is_empty()
+            || self.streams.events.has_events()
+            || self.raft.has_ready()
+            || self.reads.has_newly_outdated()
     }
 
     /// Returns the answers if there are no other effects, which is common after [`Replica::applied`]. The driver then
@@ -407,6 +421,9 @@ impl Replica {
     pub fn only_answers(&mut self) -> Option<Vec<Answer>> {
         let has_more =
             self.streams.events.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
+        // A service gets its next entries only now, and something more may be due.
+        let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
+        let has_more = has_more || is_due || self.snapshots.is_of_service() && self.apply_queue.first().is_some();
         (!has_more).then(|| std::mem::take(&mut self.answers))
     }
 
@@ -415,7 +432,10 @@ impl Replica {
         self.clock.now_ms = now.monotonic_ms;
         let mut settled = Vec::new();
         self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
+        self.serve_present_time(now);
+        self.meet_deadline(now);
         let read_request = self.reads.ask(&mut self.raft);
+        read_request.into_iter().for_each(|request| self.note_read_request(request));
         self.streams.ask(&mut self.raft);
         let ready = self.raft.ready();
         let mut jobs = Vec::new();
@@ -437,7 +457,7 @@ impl Replica {
         self.streams.lost(&ready.reads_lost);
         self.streams.confirmed(&ready.reads);
         self.serve_checks();
-        self.schedule_queries(read_request, &mut jobs);
+        self.schedule_queries(read_request, now, &mut jobs);
         if !self.raft.is_leader() && self.writes.has_new() {
             self.writes.refuse_new(self.leader().as_ref(), &mut settled);
         }
@@ -449,7 +469,8 @@ impl Replica {
             if let (Message::ReadIndexReply { index, .. }, Some(shown)) = (&mut envelope.message, shown) {
                 *index = shown.min(*index);
             }
-            PeerMessage { piggyback: self.piggyback(envelope.to), envelope }
+            let piggyback = self.present.piggyback(&envelope.message).or_else(|| self.piggyback(envelope.to));
+            PeerMessage { piggyback, envelope }
         };
         let messages = ready.messages.into_iter().map(with_piggyback).collect();
         Effects {
@@ -467,7 +488,7 @@ impl Replica {
     }
 
     /// Adds jobs for the reads that may run now. `request` was just made for the newest ones.
-    fn schedule_queries(&mut self, request: Option<ReadId>, jobs: &mut Vec<Job>) {
+    fn schedule_queries(&mut self, request: Option<ReadId>, now: Now, jobs: &mut Vec<Job>) {
         let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
         // Jobs run in order, so a query sees all entries of earlier jobs.
         let position = self.apply_queue.position().0.index;
@@ -476,6 +497,7 @@ impl Replica {
             queries.extend(self.reads.early(request));
             at = at.max(shown);
         }
+        self.check_time_of(&mut queries, now);
         self.hold_events_for(&queries);
         let mut queries = queries.into_iter();
         while queries.len() > 0 {

@@ -173,12 +173,12 @@ impl Replica {
         progress.is_some_and(|progress| progress.is_starting)
     }
 
-    /// Hands leadership over if this leader's machine is being made, and another voter has one. If it has died of an
+    /// Hands leadership over if this leader's machine is being made or stalled, and another voter has one. If it has died of an
     /// entry, that is decided first: the next leader's machine would die of it as well.
     pub(super) fn leave_leadership_to_a_machine(&mut self) {
         let is_current = self.raft.is_leader() && self.divergence.term == self.raft.term();
         let is_free = self.apply_control.has_no_failed_entry() && self.raft.transferring_to().is_none();
-        if !is_current || !self.raft.is_starting() || !is_free {
+        if !is_current || !(self.raft.is_starting() || self.is_stalled()) || !is_free {
             return;
         }
         let configuration = self.raft.configuration();

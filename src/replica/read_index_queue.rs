@@ -54,6 +54,11 @@ impl<T> ReadIndexQueue<T> {
         Some(id)
     }
 
+    /// The items that wait for this request.
+    pub(super) fn asked(&self, id: ReadId) -> &[T] {
+        self.asked.get(&id).map_or(&[], Vec::as_slice)
+    }
+
     /// Takes out the first items that match, up to `max`, of those that still wait for this request.
     pub(super) fn take_asked(&mut self, id: ReadId, max: usize, is_wanted: impl Fn(&T) -> bool) -> Vec<T> {
         let Some(items) = self.asked.get_mut(&id) else { return Vec::new() };

@@ -8,7 +8,7 @@ use crate::protocol::RequestError;
 use crate::raft::{Raft, ReadId, ReadReady};
 use crate::replica::early_reads::{EarlyReads, Fate};
 use crate::replica::read_index_queue::{Extracted, ReadIndexQueue};
-use crate::replica::{Query, QueryAnswer};
+use crate::replica::{Query, QueryAnswer, QueryTime};
 use crate::types::Index;
 
 /// The waiting reads of one replica.
@@ -18,11 +18,13 @@ pub(super) struct Reads {
     /// Reads that the machine was given and has not answered, or whose answers `early` holds.
     given: usize,
     early: EarlyReads,
+    /// Reads that wait for time to advance, each with the time that it needs once that is known.
+    outdated: Vec<(Option<u64>, Query)>,
 }
 
 impl Reads {
     pub(super) fn len(&self) -> usize {
-        self.queries.len() + self.given
+        self.queries.len() + self.given + self.outdated.len()
     }
 
     pub(super) fn add(&mut self, query: Query) {
@@ -84,6 +86,33 @@ impl Reads {
         self.repeat(query);
     }
 
+    /// A read that the machine was given, or was about to be, needs the present time.
+    pub(super) fn outdated(&mut self, query: Query) {
+        self.early.declined(&query);
+        self.returned(1);
+        self.outdated.push((None, Query { time: QueryTime::Advanced, ..query }));
+    }
+
+    pub(super) fn has_outdated(&self) -> bool {
+        !self.outdated.is_empty()
+    }
+
+    /// Whether one has become outdated since the last [`retry_outdated`](Self::retry_outdated).
+    pub(super) fn has_newly_outdated(&self) -> bool {
+        self.outdated.last().is_some_and(|(needed_ms, _)| needed_ms.is_none())
+    }
+
+    /// Has those reads begin anew whose time is reached. New ones need `present_ms`.
+    pub(super) fn retry_outdated(&mut self, present_ms: u64, is_reached: impl Fn(u64) -> bool) {
+        let reached = self.outdated.extract_if(.., |(needed_ms, _)| is_reached(*needed_ms.get_or_insert(present_ms)));
+        reached.for_each(|(_, query)| self.queries.add(query));
+    }
+
+    /// Whether one of those reads waits for this request.
+    pub(super) fn needs_present_time(&self, request: ReadId) -> bool {
+        self.queries.asked(request).iter().any(|query| query.time == QueryTime::Advanced)
+    }
+
     fn repeat(&mut self, query: Query) {
         self.returned(1);
         self.queries.add(query);
@@ -96,6 +125,7 @@ impl Reads {
     /// Removes the reads that match, except for those that the machine has.
     fn extract(&mut self, is_wanted: impl Fn(&Query) -> bool) -> Extracted<Query> {
         let mut extracted = self.queries.extract(&is_wanted);
+        extracted.confirmed.extend(self.outdated.extract_if(.., |(_, query)| is_wanted(query)).map(|(_, query)| query));
         let early = self.early.extract(is_wanted);
         self.returned(early.len());
         extracted.unconfirmed.extend(early);

@@ -11,7 +11,7 @@ use crate::protocol::{
 };
 use crate::replica::streams::RequestKind;
 use crate::replica::writes::Waiter;
-use crate::replica::{Now, Query, Replica, Requester, SessionStreamId, Wanted};
+use crate::replica::{Now, Query, QueryTime, Replica, Requester, SessionStreamId, Wanted};
 use crate::types::{Index, SessionId};
 
 /// Requests on a session stream wait for as long as the stream exists.
@@ -102,7 +102,14 @@ impl Replica {
             let (client, session) =
                 (self.streams.client_of(stream).map(str::to_owned), self.streams.session_of(stream));
             let wanted = Wanted::Answer(request);
-            self.reads.add(Query { requester, client, session, wanted, deadline_ms: NO_DEADLINE_MS });
+            self.reads.add(Query {
+                requester,
+                client,
+                session,
+                wanted,
+                deadline_ms: NO_DEADLINE_MS,
+                time: QueryTime::Recent,
+            });
         } else {
             self.end_stream(stream, RequestError::TooMuch);
         }

@@ -3,7 +3,8 @@
 //! A snapshot costs as much as the state is large: it is restored twice and written once. So it waits until the log has
 //! grown by a share of the last snapshot's size (`min_log_percent`). That bounds what snapshots cost for each write,
 //! whatever the size of the state; the price is more log to keep, and to apply again after a restart. The snapshot of a
-//! service is a commit of what has changed since the last one, so it waits for nothing but the log.
+//! service is a commit of what has changed since the last one, so it waits for nothing but the log. If it fails, it is
+//! retried by time: the changes stay in memory meanwhile, and when they have filled it, entries wait and writes are refused.
 //!
 //! After a snapshot, the log before it may go, except what followers need that are catching up or are being sent an
 //! older snapshot (`Raft::log_needed_after`). Otherwise a follower whose transfer takes longer than `max_log_count`
@@ -40,6 +41,10 @@ pub(super) struct Snapshots {
     begun_bytes: u64,
     /// How many snapshots have failed since the last success.
     failures: u32,
+    /// When the failed commit of a service is retried, by [`Now::monotonic_ms`](super::Now::monotonic_ms).
+    retry_at_ms: Option<u64>,
+    /// Whether the changes of a service take so much memory that entries must wait for a commit.
+    are_changes_full: bool,
     writing: Option<Writing>,
     marks: Marks,
 }
@@ -88,6 +93,8 @@ impl Snapshots {
 
     /// How often the wait after failures doubles at most.
     pub(super) const MAX_DOUBLINGS: u32 = 6;
+    /// The pause before the failed commit of a service is retried. It doubles as well.
+    pub(super) const RETRY_MS: u64 = 100;
 
     /// The machine is to be restored from this snapshot, or starts empty.
     pub(super) fn new(latest: Option<&SnapshotMeta>) -> Self {
@@ -102,6 +109,8 @@ impl Snapshots {
             entry_bytes: 0,
             begun_bytes: 0,
             failures: 0,
+            retry_at_ms: None,
+            are_changes_full: false,
             writing: None,
             marks: Marks::new(latest.map_or(Index::ZERO, |meta| meta.position.index)),
         }
@@ -137,7 +146,7 @@ impl Snapshots {
 
     /// Whether to write a snapshot of the state after entry `at`, and why. `log_bytes` is the log size before it.
     fn due(&self, at: Index, log_bytes: u64, settings: &Settings) -> Option<Due> {
-        if self.writing.is_some() {
+        if self.writing.is_some() || self.will_retry() {
             return None;
         }
         let since_last = at.0 - self.latest_index.0;
@@ -183,12 +192,30 @@ impl Snapshots {
 
     /// Requests a snapshot soon. If the last one failed, no other is tried for this purpose.
     pub(super) fn want(&mut self) {
-        self.is_wanted_soon = self.failures == 0;
+        self.is_wanted_soon |= self.failures == 0;
     }
 
     /// From now on a snapshot costs as much as has changed.
     pub(super) fn are_commits(&mut self) {
         self.are_commits = true;
+    }
+
+    pub(super) fn is_of_service(&self) -> bool {
+        self.are_commits
+    }
+
+    /// Whether entries must wait for a commit.
+    pub(super) fn holds_entries(&self) -> bool {
+        self.are_changes_full
+    }
+
+    /// Whether a failed commit waits for its retry.
+    pub(super) fn will_retry(&self) -> bool {
+        self.retry_at_ms.is_some()
+    }
+
+    pub(super) fn tick(&mut self, monotonic_ms: u64) {
+        self.is_wanted_soon |= self.retry_at_ms.take_if(|at_ms| *at_ms <= monotonic_ms).is_some();
     }
 
     /// Whether the disk is full, and a snapshot would replace more log than it takes itself.
@@ -316,9 +343,32 @@ impl Replica {
         self.held_after = index;
     }
 
-    /// Reports that the snapshot of a job could not be written. The next one is due after `max_log_count` more entries.
+    /// Reports that the snapshot of a job could not be written. The next one is due after `max_log_count` more entries;
+    /// that of a service after a pause.
     pub fn snapshot_failed(&mut self) {
         self.snapshots.failed();
+        if self.snapshots.are_commits {
+            self.snapshots.retry_at_ms = Some(self.clock.now_ms + (Snapshots::RETRY_MS << self.snapshots.doublings()));
+            self.snapshots.latest_index = self.raft.snapshot_index();
+        }
+    }
+
+    /// Reports that the machine was not at the entry of a snapshot, because a batch has ended early.
+    pub fn snapshot_declined(&mut self) {
+        (self.snapshots.writing, self.snapshots.latest_index) = (None, self.raft.snapshot_index());
+    }
+
+    /// Reports whether the changes of a service take so much memory that entries must wait for a commit. The report comes
+    /// before that of the entries which have caused it.
+    pub fn changes_full(&mut self, is_full: bool) {
+        self.snapshots.are_changes_full = is_full;
+        self.snapshots.is_wanted_soon |= is_full && self.snapshots.writing.is_none();
+    }
+
+    /// Whether the machine applies nothing because its commits fail. Writes should be refused meanwhile.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.snapshots.are_changes_full && self.snapshots.failures > 0
     }
 
     /// Requests a snapshot, though the log has not grown much.
@@ -329,7 +379,9 @@ impl Replica {
     /// The snapshot that is due after the jobs so far.
     pub(super) fn snapshot_due(&mut self) -> Option<Job> {
         let (position, time_ms) = self.apply_queue.position();
-        if !self.apply_control.has_no_retry() || self.quarantine().is_some() {
+        // A batch of a service may end early.
+        let is_uncertain = self.snapshots.are_commits && !self.apply_queue.is_idle();
+        if is_uncertain || !self.apply_control.has_no_retry() || self.quarantine().is_some() {
             return None;
         }
         let log_bytes = self.apply_queue.log_bytes();

@@ -38,6 +38,20 @@ pub struct Query {
     pub wanted: Wanted,
     /// The time at which the client gets an error instead, by [`Now::monotonic_ms`](super::Now::monotonic_ms).
     pub deadline_ms: u64,
+    /// Whether the time of the machine will do for it.
+    pub time: QueryTime,
+}
+
+/// How the time of a machine compares to the present, for one query.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum QueryTime {
+    /// It will do.
+    #[default]
+    Recent,
+    /// It is too old for an answer that depends on it.
+    Old,
+    /// Time has advanced since the query came, or does before it runs.
+    Advanced,
 }
 
 /// What a client wants to read.
@@ -58,6 +72,12 @@ impl Query {
             Requester::Client(_) => None,
             Requester::Session { stream, .. } => Some(stream),
         }
+    }
+
+    /// Whether this answer must be dropped, and the query reported as [outdated](super::Replica::outdated).
+    #[must_use]
+    pub fn needs_present_time(&self, answer: &ViewAnswer) -> bool {
+        self.time == QueryTime::Old && answer.reads.clock
     }
 
     /// Checks the client's access, and returns the request for the backend.
@@ -108,7 +128,8 @@ pub enum Job {
     /// Restores the machine from this snapshot. The result is [`Replica::restored`](super::Replica::restored).
     Restore(SnapshotMeta),
     /// Applies entries. The result is [`Replica::applied`](super::Replica::applied). If the backend dies on an entry,
-    /// that covers the entries before it, and [`Replica::apply_failed`](super::Replica::apply_failed) follows.
+    /// that covers the entries before it, and [`Replica::apply_failed`](super::Replica::apply_failed) follows. If the
+    /// batch ends early, [`Replica::apply_paused`](super::Replica::apply_paused) follows.
     Apply(Run),
     /// Rebuilds the machine as it was after this entry, with this hash chain.
     Rewind(Index, HashChain),

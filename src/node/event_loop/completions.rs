@@ -76,6 +76,8 @@ impl EventLoop {
                     None => drop(self.touched.insert(incarnation)),
                 }
             }
+            MachineEvent::Outdated(query) => peer.replica.outdated(query),
+            MachineEvent::ApplyPaused(next) => peer.replica.apply_paused(next),
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
             MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component } => {
                 (peer.missing_component, peer.lost_state, peer.lacks_space) = (None, None, None);
@@ -93,12 +95,17 @@ impl EventLoop {
                 peer.replica.snapshot_taken(meta, size_bytes);
             }
             MachineEvent::SnapshotFailed(reason) => {
-                tracing::error!(peer = %peer.record.peer, reason, "no snapshot could be taken; the log is kept");
-                let text = format!("no snapshot could be taken, and the log is kept: {reason}");
-                self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
+                if peer.snapshot_failure.as_ref() != Some(&reason) {
+                    tracing::error!(peer = %peer.record.peer, reason, "no snapshot could be taken; the log is kept");
+                    let text = format!("no snapshot could be taken, and the log is kept: {reason}");
+                    self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
+                }
                 peer.replica.snapshot_failed();
                 peer.snapshot_failure = Some(reason);
             }
+            MachineEvent::SnapshotDeclined => peer.replica.snapshot_declined(),
+            MachineEvent::ChangesFull(is_full) => peer.replica.changes_full(is_full),
+            MachineEvent::LiveDeadline(at_ms) => peer.replica.live_queries_need_time(at_ms),
             MachineEvent::RunsService => peer.replica.runs_service(),
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::Deadline(next_ms) => {

@@ -14,16 +14,16 @@ impl EventLoop {
     /// The nodes whose full disks keep this leader from taking writes. None for a follower, since it sends clients to
     /// the leader, which knows better.
     pub(super) fn nodes_blocking_writes(&self, name: &str) -> Option<Vec<NodeAddr>> {
-        if self.full_disks.is_empty() { None } else { self.nodes_blocking_writes_of(*self.by_name.get(name)?) }
+        self.nodes_blocking_writes_of(*self.by_name.get(name)?)
     }
 
     /// The same for a peer that is given by its replica ID.
     pub(super) fn nodes_blocking_writes_of(&self, peer: Incarnation) -> Option<Vec<NodeAddr>> {
-        if self.full_disks.is_empty() {
-            return None;
+        let replica = self.peers.get(&peer).map(|peer| &peer.replica).filter(|replica| replica.raft().is_leader())?;
+        if replica.is_stalled() {
+            return Some(vec![self.parts.node.clone()]);
         }
-        let raft = self.peers.get(&peer)?.replica.raft();
-        if raft.is_leader() { self.full_disks.blocking_writes(raft.configuration()) } else { None }
+        if self.full_disks.is_empty() { None } else { self.full_disks.blocking_writes(replica.raft().configuration()) }
     }
 
     /// A peer's machine cannot start on a full disk. It tries again until there is room.

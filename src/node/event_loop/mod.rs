@@ -19,7 +19,8 @@
 //!   `backup`
 //! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `store_histories`, `shutdown`
 
-pub(super) mod backup;
+pub(super) mod abandoned_queries;
+mod backup;
 pub(super) mod canary;
 pub(super) mod clock;
 pub(super) mod completions;
@@ -167,6 +168,7 @@ impl EventLoop {
     }
 
     fn tick(&mut self) {
+        self.take_back_abandoned_queries();
         let now = self.now();
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };

@@ -15,7 +15,7 @@ use crate::node::workers::snapshot::SnapshotResult;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};
 use crate::store::StoreError;
-use crate::types::{Digest, HashChain, SessionId};
+use crate::types::{Digest, HashChain, Index, SessionId};
 
 /// A job for a [`MachineHost`](crate::node::workers::machine::MachineHost).
 pub(in crate::node) enum MachineJob {
@@ -49,6 +49,8 @@ pub(in crate::node) enum MachineEvent {
     Applied(Vec<Applied>),
     /// The backend died on an entry.
     ApplyFailure(ApplyFailure),
+    /// A batch has ended early, before this entry.
+    ApplyPaused(Index),
     /// The machine was restored from this snapshot.
     Restored {
         meta: SnapshotMeta,
@@ -67,10 +69,14 @@ pub(in crate::node) enum MachineEvent {
     Answered(Vec<QueryAnswer>),
     /// The machine was not at the entry that these queries are for.
     Declined(Vec<Query>),
+    /// The answer to this query depends on the time, and that of the machine is old.
+    Outdated(Query),
     /// A snapshot is durable. Its size is in bytes.
     SnapshotTaken(SnapshotMeta, u64),
     /// A snapshot could not be taken. The machine goes on.
     SnapshotFailed(String),
+    /// The machine of a service was not at the entry of a snapshot.
+    SnapshotDeclined,
     /// The machine cannot be made without this component. Its jobs wait.
     MissingComponent(MissingComponent),
     /// The disk has no room for what the machine needs to start, for this reason. Its jobs wait.
@@ -78,10 +84,14 @@ pub(in crate::node) enum MachineEvent {
     /// The time has changed at which the backend next has something to do, in milliseconds since the Unix epoch; none if
     /// nothing depends on time. It follows the report of what has changed it.
     Deadline(Option<u64>),
+    /// The time has changed at which live queries that have read the clock are to run again.
+    LiveDeadline(Option<u64>),
     /// The machine runs a service.
     RunsService,
     /// So much has changed that a snapshot is due.
     SnapshotWanted,
+    /// The changes of a service take so much memory that entries must wait for a commit, or do so no longer.
+    ChangesFull(bool),
     /// The state of a service is missing or damaged here, for this reason. The machine's jobs wait for a snapshot.
     StateLost(String),
     /// The machine has failed for good, and the peer must stop.

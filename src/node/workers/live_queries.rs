@@ -4,6 +4,9 @@
 //! it has the query answered again from the present state, by any thread of the pool. A query is answered once at a
 //! time; all that changes meanwhile causes one more run. Clients who ask the same share their runs.
 //!
+//! Queries that have read the clock run again about once a second, all at the same entry. The replica has time advance for
+//! them (`replica::present`).
+//!
 //! What a client has not taken yet is replaced by the newer answer, so slow clients cost nothing more.
 //!
 //! This needs neither the leader nor the client's connection to it: every peer applies the same entries. Of a machine
@@ -24,6 +27,9 @@ use crate::types::Index;
 
 /// Most bytes of the latest answers to a peer's live queries, which are in memory.
 const MAX_ANSWER_BYTES: usize = 256 << 20;
+
+/// After so much of the log's time, queries that have read the clock run again. With the way of the entry, that is a second.
+const CLOCK_PERIOD_MS: u64 = 900;
 
 /// An answer to a live query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +82,13 @@ pub(super) struct LiveQueries {
     /// Counts how often all answers became void. Runs that began before do not count.
     generation: u64,
     answer_bytes: usize,
+    /// The questions whose latest run has read the clock, and when they run again.
+    clock_readers: BTreeSet<u64>,
+    clock_due_ms: Option<u64>,
+    /// That time, as last reported.
+    reported_due_ms: Option<u64>,
+    /// The time of the machine.
+    time_ms: u64,
 }
 
 /// Who asks, and what.
@@ -106,6 +119,7 @@ pub(in crate::node) struct Evaluated {
     question: u64,
     generation: u64,
     index: Index,
+    time_ms: u64,
     result: Result<ViewAnswer, QueryEnd>,
 }
 
@@ -153,6 +167,22 @@ impl LiveQueries {
                 self.outdated.insert(question);
             }
         }
+    }
+
+    /// The machine has applied an entry with this time.
+    pub(super) fn time_has_reached(&mut self, time_ms: u64) {
+        self.time_ms = time_ms;
+        if self.clock_due_ms.take_if(|due_ms| *due_ms <= time_ms).is_some() {
+            // One that is running sets the next time when it ends.
+            let is_idle = |number: &u64| self.questions.get(number).is_some_and(|question| !question.is_running);
+            self.outdated.extend(std::mem::take(&mut self.clock_readers).into_iter().filter(is_idle));
+        }
+    }
+
+    /// When queries that have read the clock are to run again, if that has changed since the last call.
+    pub(super) fn changed_deadline(&mut self) -> Option<Option<u64>> {
+        let due_ms = self.clock_due_ms;
+        (std::mem::replace(&mut self.reported_due_ms, due_ms) != due_ms).then_some(due_ms)
     }
 
     /// The machine has another state than its entries since the last answers tell. What no client has taken yet may have
@@ -225,6 +255,7 @@ impl LiveQueries {
         self.by_request.remove(&question.asked);
         self.reads.remove(number, &question.reads);
         self.outdated.remove(&number);
+        self.follow_clock(number, None);
         self.answer_bytes -= size_of_answer(question.answer.as_ref());
         for (id, latest) in question.clients {
             self.by_id.remove(&id);
@@ -235,13 +266,16 @@ impl LiveQueries {
         }
     }
 
-    fn evaluated(&mut self, Evaluated { question: number, generation, index, result }: Evaluated) {
+    fn evaluated(&mut self, Evaluated { question: number, generation, index, time_ms, result }: Evaluated) {
         // All its clients may have gone meanwhile.
         if let Some(question) = self.questions.get_mut(&number) {
             question.is_running = false;
             match result {
                 _ if generation != self.generation => drop(self.outdated.insert(number)),
-                Ok(ViewAnswer { reply, reads }) => self.answered(number, (index, reply), reads),
+                Ok(ViewAnswer { reply, reads }) => {
+                    self.follow_clock(number, reads.clock.then_some(time_ms));
+                    self.answered(number, (index, reply), reads);
+                }
                 Err(end) => self.end_question(number, &end),
             }
         }
@@ -249,6 +283,20 @@ impl LiveQueries {
         if self.running == 0 {
             self.recent.forget();
         }
+    }
+
+    /// Notes the time that a question has read, if any.
+    fn follow_clock(&mut self, number: u64, read_ms: Option<u64>) {
+        let Some(read_ms) = read_ms else {
+            self.clock_readers.remove(&number);
+            self.clock_due_ms.take_if(|_| self.clock_readers.is_empty());
+            return;
+        };
+        self.clock_readers.insert(number);
+        let due_ms = read_ms.saturating_add(CLOCK_PERIOD_MS);
+        self.clock_due_ms = Some(self.clock_due_ms.map_or(due_ms, |other_ms| other_ms.min(due_ms)));
+        // The machine may be there already.
+        self.time_has_reached(self.time_ms);
     }
 
     fn answered(&mut self, number: u64, (index, reply): (Index, BackendReply), reads: ReadSet) {
@@ -299,7 +347,7 @@ impl LiveRun {
                 }
             }),
         };
-        Evaluated { question, generation, index: view.applied().index, result }
+        Evaluated { question, generation, index: view.applied().index, time_ms: view.time_ms(), result }
     }
 }
 

@@ -164,10 +164,6 @@ impl MachineHost {
                 self.queue_queries(at, queries);
                 Vec::new()
             }
-            job if self.must_wait(&job) => {
-                self.wait_for_commit(job);
-                Vec::new()
-            }
             job if self.rebuilding.is_some() => self.run_while_rebuilding(job),
             job if self.waiting.is_empty() => self.run_now(job),
             job => self.run_or_wait(job),
@@ -177,8 +173,10 @@ impl MachineHost {
         if let Some(deadline) = self.changed_deadline() {
             events.insert(0, deadline);
         }
-        events.extend(self.report_changes());
-        events.extend(self.run_waiting_for_commit());
+        let applied_at = events.iter().position(|event| matches!(event, MachineEvent::Applied(_)));
+        let at = applied_at.unwrap_or(events.len());
+        events.splice(at..at, self.report_changes());
+        events.extend(self.live_queries.changed_deadline().map(MachineEvent::LiveDeadline));
         self.note_memory();
         let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
         self.query_machines.iter_mut().for_each(|machines| machines.trim_spares(memory_bytes));
@@ -188,6 +186,11 @@ impl MachineHost {
     /// Takes the snapshot task that the last job has left. Its result must come back as [`MachineJob::SnapshotDone`].
     pub(super) fn take_snapshot_task(&mut self) -> Option<SnapshotTask> {
         self.snapshot_task.take()
+    }
+
+    /// Takes out the queries that wait for a query machine and match.
+    pub(super) fn take_queries(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
+        self.query_machines.as_mut().map_or_else(Vec::new, |machines| machines.take_waiting_if(is_wanted))
     }
 
     fn run_now(&mut self, job: MachineJob) -> Vec<MachineEvent> {
@@ -344,6 +347,9 @@ impl MachineHost {
     fn begin_snapshot(&mut self, meta: SnapshotMeta) -> Result<Vec<MachineEvent>, RunError<RebuildError>> {
         let is_at_entry = |machine: &Machine| machine.applied() == meta.position;
         let runner = self.runner.as_mut().filter(|runner| runner.machine().is_some_and(is_at_entry));
+        if runner.is_none() && self.source.checkpoint.is_some() {
+            return Ok(vec![MachineEvent::SnapshotDeclined]);
+        }
         if runner.is_none() {
             return Ok(vec![MachineEvent::SnapshotFailed(NOT_AT_ENTRY.to_owned())]);
         }
@@ -403,15 +409,19 @@ impl MachineHost {
 
     /// Passes entries that were applied on to the query machines and the canary.
     fn applied(&mut self, run: &Run, outcome: RunOutcome) -> Result<Vec<MachineEvent>, RunError<RebuildError>> {
+        let paused = outcome.paused_at(run).map(MachineEvent::ApplyPaused);
         let RunOutcome { applied, died } = outcome;
         self.canary.take_if(|canary| !canary.applied(run, &applied));
         self.live_queries.applied(&applied);
+        if let Some(last) = run.entries[..applied.len()].last() {
+            self.live_queries.time_has_reached(last.time_ms);
+        }
         if let (Some(machines), Some(runner)) = (&mut self.query_machines, &self.runner) {
             let can_copy = self.capturer.is_fast();
             machines.applied(run, applied.len(), runner.at(), can_copy, &mut self.source)?;
         }
         let applied = Some(applied).filter(|applied| !applied.is_empty()).map(MachineEvent::Applied);
-        Ok(applied.into_iter().chain(died.map(MachineEvent::ApplyFailure)).collect())
+        Ok(applied.into_iter().chain(died.map(MachineEvent::ApplyFailure)).chain(paused).collect())
     }
 
     /// Answers queries. If one kills its machine, it fails, and a rebuilt machine answers the rest. The backend gets no

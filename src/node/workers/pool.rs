@@ -10,7 +10,7 @@
 //! The threads also make the machines of large states, which takes seconds. Their peers go on meanwhile.
 //!
 //! Snapshots are made on one more thread, one at a time and at the lowest priority: they take long, and no request
-//! waits for them.
+//! waits for them. Entries of a service may wait for its commit, so commits have threads of their own, at normal priority.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,7 +27,7 @@ use crate::node::workers::processor::lower_priority;
 use crate::node::workers::snapshot::SnapshotTask;
 use crate::node::workers::turns::{Turn, Turns, ViewTasks};
 use crate::node::workers::view_task::{ViewResult, ViewTask};
-use crate::replica::Job;
+use crate::replica::{Job, Query};
 use crate::types::Incarnation;
 use crate::wasm;
 
@@ -36,6 +36,9 @@ const LONG_JOB: Duration = Duration::from_millis(10);
 
 /// Threads beyond the limit, which stand in for those with long jobs. More of them would only make all jobs slower.
 const SPARE_THREADS: usize = 4;
+
+/// Threads that commit the changes of services. With more than one, a large commit does not delay those of other services.
+const COMMIT_THREADS: usize = 3;
 
 /// Receives the reports of all machines. Called on worker threads.
 type EventSink = Box<dyn Fn(Incarnation, MachineEvent) + Send + Sync>;
@@ -60,6 +63,8 @@ struct PoolShared {
     worker_wakeups: Vec<Condvar>,
     /// Wakes the thread that makes snapshots.
     snapshot_wakeup: Condvar,
+    /// Wakes a thread that commits.
+    commit_wakeup: Condvar,
     apply_latencies: Arc<Histogram>,
     sink: EventSink,
 }
@@ -75,7 +80,7 @@ struct PoolState {
     peers: BTreeMap<Incarnation, PeerSlot>,
     /// Machines to be made, a few for each peer at most.
     build_tasks: VecDeque<(Incarnation, BuildTask)>,
-    /// Snapshots to be made, at most one for each peer.
+    /// Snapshots and commits to be made, at most one for each peer.
     snapshot_tasks: VecDeque<(Incarnation, SnapshotTask)>,
     is_stopping: bool,
 }
@@ -171,6 +176,7 @@ impl WorkerPool {
             state: Mutex::new(PoolState::new(worker_count)),
             worker_wakeups: (0..worker_count).map(|_| Condvar::new()).collect(),
             snapshot_wakeup: Condvar::new(),
+            commit_wakeup: Condvar::new(),
             apply_latencies: Arc::default(),
             sink,
         });
@@ -181,9 +187,16 @@ impl WorkerPool {
         });
         let snapshots = std::iter::once_with(|| {
             let shared = Arc::clone(&shared);
-            thread("zraft-snapshot".to_owned()).spawn(move || shared.make_snapshots())
+            thread("zraft-snapshot".to_owned()).spawn(move || {
+                lower_priority();
+                shared.make_snapshots(false);
+            })
         });
-        let threads = workers.chain(snapshots).collect::<Result<_, _>>()?;
+        let commits = (0..COMMIT_THREADS).map(|number| {
+            let shared = Arc::clone(&shared);
+            thread(format!("zraft-commit-{number}")).spawn(move || shared.make_snapshots(true))
+        });
+        let threads = workers.chain(snapshots).chain(commits).collect::<Result<_, _>>()?;
         Ok((Self { shared: Arc::clone(&shared) }, WorkerThreads { shared, threads }))
     }
 
@@ -216,6 +229,26 @@ impl WorkerPool {
         self.shared.wake_one(state);
     }
 
+    /// Takes out the queries of a peer that match and have not begun.
+    pub(in crate::node) fn take_queries(&self, peer: Incarnation, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
+        let mut state = self.shared.lock();
+        let Some(slot) = state.peers.get_mut(&peer) else { return Vec::new() };
+        let mut queries = slot.host.as_mut().map_or_else(Vec::new, |host| host.take_queries(is_wanted));
+        for job in &mut slot.jobs {
+            if let MachineJob::Replica(Job::Query(_, waiting)) = job {
+                queries.extend(waiting.extract_if(.., |query| is_wanted(query)));
+            }
+        }
+        let tasks = slot.view_tasks.take_if(is_wanted);
+        if !tasks.is_empty() && slot.view_tasks.is_empty() {
+            state.ready.remove(Turn::View(peer));
+        }
+        // A view may be the last that holds a large state: it is dropped without the lock.
+        drop(state);
+        queries.extend(tasks.into_iter().map(|task| task.query));
+        queries
+    }
+
     /// Queues a job behind the other jobs of its peer.
     pub(in crate::node) fn give(&self, incarnation: Incarnation, job: MachineJob) {
         self.shared.give([(incarnation, job)]);
@@ -233,6 +266,7 @@ impl WorkerThreads {
         self.shared.lock().is_stopping = true;
         self.shared.worker_wakeups.iter().for_each(Condvar::notify_all);
         self.shared.snapshot_wakeup.notify_all();
+        self.shared.commit_wakeup.notify_all();
         for thread in self.threads {
             if thread.join().is_err() {
                 tracing::error!("a wasm worker panicked");
@@ -347,8 +381,9 @@ impl PoolShared {
             self.wake_one(state);
         }
         if let Some(task) = task {
+            let wakeup = self.snapshot_wakeup(task.is_commit());
             self.lock().snapshot_tasks.push_back((incarnation, task));
-            self.snapshot_wakeup.notify_one();
+            wakeup.notify_one();
         }
     }
 
@@ -411,24 +446,28 @@ impl PoolShared {
         }
     }
 
-    fn make_snapshots(&self) {
-        lower_priority();
-        while let Some((incarnation, task)) = self.next_snapshot_task() {
+    fn snapshot_wakeup(&self, commits: bool) -> &Condvar {
+        if commits { &self.commit_wakeup } else { &self.snapshot_wakeup }
+    }
+
+    /// Makes either the commits of services, or all other snapshots.
+    fn make_snapshots(&self, commits: bool) {
+        while let Some((incarnation, task)) = self.next_snapshot_task(commits) {
             let panicked = task.panicked();
             let result = catch_unwind(AssertUnwindSafe(|| task.run())).unwrap_or(panicked);
             self.give([(incarnation, MachineJob::SnapshotDone(result))]);
         }
     }
 
-    fn next_snapshot_task(&self) -> Option<(Incarnation, SnapshotTask)> {
+    fn next_snapshot_task(&self, commits: bool) -> Option<(Incarnation, SnapshotTask)> {
         let mut state = self.lock();
         loop {
             if state.is_stopping {
                 return None;
             }
-            match state.snapshot_tasks.pop_front() {
-                Some(task) => return Some(task),
-                None => state = self.snapshot_wakeup.wait(state).unwrap_or_else(PoisonError::into_inner),
+            match state.snapshot_tasks.iter().position(|(_, task)| task.is_commit() == commits) {
+                Some(at) => return state.snapshot_tasks.remove(at),
+                None => state = self.snapshot_wakeup(commits).wait(state).unwrap_or_else(PoisonError::into_inner),
             }
         }
     }

@@ -160,6 +160,13 @@ impl QueryMachines {
         self.waiting.extend(queries);
     }
 
+    /// Takes out the waiting queries that match.
+    pub(super) fn take_waiting_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
+        let (taken, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.waiting).into_iter().partition(is_wanted);
+        self.waiting.extend(left);
+        taken
+    }
+
     /// Takes out the queries for which no loan will come back, and the entry that they must see.
     pub(super) fn take_stranded(&mut self) -> Option<(Index, Vec<Query>)> {
         let are_stranded = !self.waiting.is_empty() && !self.has_loans();

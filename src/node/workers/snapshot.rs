@@ -99,10 +99,15 @@ impl SnapshotTask {
         SnapshotResult { meta: self.meta, restore_count: self.restore_count, result, has_failed_database }
     }
 
+    /// Whether it commits the changes of a service.
+    pub(super) fn is_commit(&self) -> bool {
+        self.frozen.is_some()
+    }
+
     /// Returns the result for the case that the task panics.
     pub(super) fn panicked(&self) -> SnapshotResult {
         let result = Err("making the snapshot panicked: a defect of zraft; the node's log tells more".to_owned());
-        let has_failed_database = self.frozen.is_some();
+        let has_failed_database = self.is_commit();
         SnapshotResult { meta: self.meta.clone(), restore_count: self.restore_count, result, has_failed_database }
     }
 

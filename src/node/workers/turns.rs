@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 
-use crate::node::workers::view_task::ViewTask;
+use crate::node::workers::view_task::{QueryTask, ViewTask};
+use crate::replica::Query;
 use crate::types::Incarnation;
 
 /// Threads on which no query from a view runs.
@@ -34,6 +35,10 @@ impl Turns {
 
     pub(super) fn push(&mut self, turn: Turn) {
         self.waiting.push_back(turn);
+    }
+
+    pub(super) fn remove(&mut self, turn: Turn) {
+        self.waiting.retain(|other| *other != turn);
     }
 
     /// Whether a peer can have a thread now. `views` has the peer of each query from a view that is running.
@@ -74,6 +79,21 @@ impl ViewTasks {
             ViewTask::Query(_) | ViewTask::Batch(_) => self.queries.push_back(task),
             ViewTask::Live(_) => self.live.push_back(task),
         }
+    }
+
+    /// Takes out the queries of clients that match.
+    pub(super) fn take_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<QueryTask> {
+        let matches = |task: &ViewTask| matches!(task, ViewTask::Query(task) if is_wanted(&task.query));
+        let mut taken = Vec::new();
+        if self.queries.iter().any(matches) {
+            for task in std::mem::take(&mut self.queries) {
+                match task {
+                    ViewTask::Query(task) if is_wanted(&task.query) => taken.push(task),
+                    task => self.queries.push_back(task),
+                }
+            }
+        }
+        taken
     }
 
     pub(super) fn pop(&mut self) -> Option<ViewTask> {

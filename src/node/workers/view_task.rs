@@ -66,7 +66,10 @@ impl QueryTask {
     fn run(self) -> MachineEvent {
         let Self { query, view, state } = self;
         let to_answer = |ViewAnswer { reply, reads }| BackendAnswer { reply, watched: reads.into_trigger_keys() };
-        let result = query.answer_from(&view).map(to_answer);
+        let result = match query.answer_from(&view) {
+            Ok(answer) if query.needs_present_time(&answer) => return MachineEvent::Outdated(query),
+            result => result.map(to_answer),
+        };
         // The replica asks again. To restore the next state takes longer than to report this, so no old answer can come
         // after the report of the new state.
         if state.is_replaced() {

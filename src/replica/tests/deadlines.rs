@@ -10,13 +10,13 @@ fn raise_level(harness: &mut Harness) {
     harness.replica.levels.cluster = FeatureLevel::SERVICES;
 }
 
-fn is_advance(payload: &Payload) -> bool {
+pub(super) fn is_advance(payload: &Payload) -> bool {
     matches!(payload, Payload::Data(data) if Command::decode(data) == Ok(Command::AdvanceTime))
 }
 
 impl Harness {
     /// The times of the entries by which time has advanced.
-    fn advances(&self) -> Vec<u64> {
+    pub(super) fn advances(&self) -> Vec<u64> {
         self.disk.entries().filter(|entry| is_advance(&entry.payload)).map(|entry| entry.time_ms).collect()
     }
 
@@ -39,7 +39,6 @@ fn the_leader_has_time_advance_at_the_first_tick_after_the_deadline() {
     harness.advance_ms(100);
     assert_eq!(harness.advances().len(), 1, "one at a time");
     harness.run_jobs();
-    harness.replica.deadline_changed(None);
     harness.advance_ms(100);
     assert_eq!(harness.advances().len(), 1);
     harness.replica.deadline_changed(Some(deadline_ms));

@@ -6,6 +6,7 @@ mod deadlines;
 mod feature_levels;
 mod quarantine;
 mod reads;
+mod services;
 mod sessions;
 mod snapshots;
 mod triggers;
@@ -289,6 +290,9 @@ impl Harness {
             let (outcome, changed) = outcome(entry);
             Applied { position: entry.position(), outcome, changed, chain: chain_at(entry.index) }
         };
+        if entries.iter().any(|entry| deadlines::is_advance(&entry.payload)) {
+            self.replica.deadline_changed(None);
+        }
         self.replica.applied(entries.iter().map(applied).collect());
     }
 

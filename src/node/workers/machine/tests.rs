@@ -32,7 +32,7 @@ use crate::node::workers::query_machine::QueryMachine;
 use crate::node::workers::view_task::ViewResult;
 use crate::protocol::CommandError;
 use crate::raft::{Configuration, Entry, LogRead, LogReadPurpose, Payload, Write, WriteToken};
-use crate::replica::{Requester, Ticket, Wanted};
+use crate::replica::{QueryTime, Requester, Ticket, Wanted};
 use crate::settings::Settings;
 use crate::store::{Completion, DurableSink, StoreError, StoreOptions};
 use crate::types::{ClusterId, Digest, HashChain, LogPosition, Term};
@@ -186,6 +186,7 @@ fn ask(host: &mut MachineHost, words: &[&'static str]) -> Vec<Result<(), Request
         session: None,
         wanted: Wanted::Answer(Bytes::from_static(word.as_bytes())),
         deadline_ms: 0,
+        time: QueryTime::Recent,
     };
     let queries = (0..).zip(words).map(query).collect();
     let events = host.run_with_queries(MachineJob::Replica(Job::Query(Index(3), queries)));
@@ -305,7 +306,14 @@ fn queries_and_snapshots_for_another_entry_are_declined() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
     let requester = Requester::Client(Ticket(1));
-    let query = Query { requester, client: None, session: None, wanted: Wanted::Answer(Bytes::new()), deadline_ms: 0 };
+    let query = Query {
+        requester,
+        client: None,
+        session: None,
+        wanted: Wanted::Answer(Bytes::new()),
+        deadline_ms: 0,
+        time: QueryTime::Recent,
+    };
     let events = host.run(MachineJob::Replica(Job::Query(Index(4), vec![query.clone()])));
     assert!(matches!(&events[..], [MachineEvent::Declined(declined)] if *declined == [query]), "{events:?}");
     assert!(matches!(take_snapshot_at(&mut host, 4)[..], [MachineEvent::SnapshotFailed(_)]));

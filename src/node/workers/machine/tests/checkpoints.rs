@@ -107,7 +107,7 @@ fn end(host: &mut MachineHost, task: SnapshotTask) {
 fn free(host: &mut MachineHost) -> Value {
     let wanted = Wanted::Answer(Seats::default().call("free", &[text("a")]));
     let requester = Requester::Client(Ticket(1));
-    let query = Query { requester, client: None, session: None, wanted, deadline_ms: 0 };
+    let query = Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent };
     host.run(MachineJob::Replica(Job::Query(Index::ZERO, vec![query])));
     let Some(event) = host.take_view_tasks().remove(0).run().event else { panic!() };
     Seats::default().result("free", &answered(&event).1).unwrap()
@@ -143,8 +143,8 @@ fn a_service_goes_on_from_its_checkpoint() {
 }
 
 #[test]
-fn a_machine_may_die_while_its_changes_are_committed() {
-    for dies_first in [false, true] {
+fn a_machine_may_be_rebuilt_while_its_changes_are_committed() {
+    for is_rebuilt_first in [false, true] {
         let peer = TestPeer::with_seats();
         let mut host = peer.seats_host();
         let calls = calls();
@@ -152,17 +152,18 @@ fn a_machine_may_die_while_its_changes_are_committed() {
         let task = begin(&mut host, 4);
         peer.call(&mut host, &calls[3..]);
         let before = (host.at(), contents(&mut host));
-        let kill = |host: &mut MachineHost| {
-            let events = host.run(apply(vec![call(7, "fail", &[text("overflow")])]));
-            assert!(matches!(events[..], [MachineEvent::ApplyFailure(_)]), "{events:?}");
+        let rebuild = |host: &mut MachineHost| {
+            let (index, chain) = host.at();
+            host.run(MachineJob::Replica(Job::Rewind(index, chain)));
         };
-        if dies_first {
-            kill(&mut host);
+        if is_rebuilt_first {
+            rebuild(&mut host);
             end(&mut host, task);
         } else {
             end(&mut host, task);
-            kill(&mut host);
+            rebuild(&mut host);
         }
+        assert_eq!(free(&mut host), Value::U32(4));
         assert_eq!((host.at(), contents(&mut host)), before);
         // What was deleted since the first checkpoint is not in the second one either.
         let task = begin(&mut host, 6);
@@ -245,21 +246,50 @@ fn a_follower_reads_an_exported_state_into_its_database() {
 fn many_changes_make_a_snapshot_due_and_then_wait_for_it() {
     let peer = TestPeer::with_seats();
     let mut host = peer.seats_host();
-    host.commits.limits_bytes = (1_000, 2_000);
+    host.commits.limits_bytes = (1_500, 5_000);
     let long = "x".repeat(900);
     let present = |index: u64| call(index, "present", &[text(&format!("{index}{long}"))]);
     assert!(matches!(peer.call(&mut host, &[present(2)])[..], [MachineEvent::Applied(_)]));
     let events = peer.call(&mut host, &[present(3)]);
-    assert!(matches!(events[..], [MachineEvent::Applied(_), MachineEvent::SnapshotWanted]), "{events:?}");
+    assert!(matches!(events[..], [MachineEvent::SnapshotWanted, MachineEvent::Applied(_)]), "{events:?}");
     assert!(matches!(peer.call(&mut host, &[present(4)])[..], [MachineEvent::Applied(_)]), "it asks once");
     let task = begin(&mut host, 4);
-    for index in 5..8 {
-        assert!(matches!(peer.call(&mut host, &[present(index)])[..], [MachineEvent::Applied(_)]));
-    }
-    assert!(peer.call(&mut host, &[present(8)]).is_empty());
-    assert!(host.run(MachineJob::Replica(Job::Query(Index(8), Vec::new()))).is_empty());
+    assert!(matches!(peer.call(&mut host, &[present(5)])[..], [MachineEvent::Applied(_)]));
+    let events = peer.call(&mut host, &[present(6)]);
+    assert!(matches!(events[..], [MachineEvent::ChangesFull(true), MachineEvent::Applied(_)]), "{events:?}");
     let events = host.run(MachineJob::SnapshotDone(task.run()));
-    assert!(matches!(events[..2], [MachineEvent::SnapshotTaken(..), MachineEvent::SnapshotWanted]), "{events:?}");
-    assert!(matches!(events[2..], [MachineEvent::Applied(_)]), "{events:?}");
-    assert_eq!(host.at().0, Index(8));
+    let [MachineEvent::SnapshotTaken(..), MachineEvent::SnapshotWanted, MachineEvent::ChangesFull(false)] = events[..]
+    else {
+        panic!("{events:?}")
+    };
+}
+
+#[test]
+fn a_batch_ends_by_what_it_has_changed() {
+    let peer = TestPeer::with_seats();
+    let mut host = peer.seats_host();
+    let megabyte = text(&"x".repeat(1_000_000));
+    let calls: Vec<_> = (2..20).map(|index| call(index, "fail", std::slice::from_ref(&megabyte))).collect();
+    let events = peer.call(&mut host, &calls);
+    let [MachineEvent::Applied(applied), MachineEvent::ApplyPaused(_)] = &events[..] else {
+        panic!("{}", events.len())
+    };
+    assert_eq!(applied.len() as u64, Machine::MAX_BATCH_WORK.div_ceil(1_000_000));
+    let events = host.run(MachineJob::Replica(Job::Snapshot(meta(19))));
+    assert!(matches!(events[..], [MachineEvent::SnapshotDeclined]), "{events:?}");
+}
+
+#[test]
+fn a_stack_overflow_replays_nothing() {
+    let peer = TestPeer::with_seats();
+    let mut host = peer.seats_host();
+    // These entries are not in the log, so no machine could be rebuilt.
+    let mut calls = calls();
+    calls.push(call(7, "fail", &[text("overflow")]));
+    let events = host.run(apply(calls));
+    let [.., MachineEvent::Applied(applied), MachineEvent::ApplyFailure(failure)] = &events[..] else {
+        panic!("{events:?}")
+    };
+    assert_eq!((applied.len(), failure.on), (5, Index(7)));
+    assert_eq!(free(&mut host), Value::U32(4));
 }

@@ -21,7 +21,7 @@ pub(super) fn query_at(index: u64) -> MachineJob {
     let wanted = Wanted::Answer(Bytes::from_static(b"x"));
     MachineJob::Replica(Job::Query(
         Index(index),
-        vec![Query { requester, client: None, session: None, wanted, deadline_ms: 0 }],
+        vec![Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent }],
     ))
 }
 
@@ -60,7 +60,14 @@ fn the_access_list_is_read_before_there_is_a_query_machine() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
     let requester = Requester::Client(Ticket(1));
-    let query = Query { requester, client: None, session: None, wanted: Wanted::Access, deadline_ms: 0 };
+    let query = Query {
+        requester,
+        client: None,
+        session: None,
+        wanted: Wanted::Access,
+        deadline_ms: 0,
+        time: QueryTime::Recent,
+    };
     let events = host.run(MachineJob::Replica(Job::Query(Index(3), vec![query])));
     assert_eq!(answered_at(&events), Some(Index(3)), "a backup begins with this");
     assert!(host.take_build_tasks().is_empty());

@@ -66,6 +66,7 @@ fn queries_of_sessions_run_on_the_other_thread_and_outlive_one_that_kills_the_ma
         session: None,
         wanted: Wanted::Answer(word.into()),
         deadline_ms: 0,
+        time: QueryTime::Recent,
     };
     assert!(host.run(MachineJob::Replica(Job::Query(Index(3), ["x", "panic", "y"].map(query).into()))).is_empty());
     let task = host.take_view_tasks().pop().unwrap();

@@ -200,5 +200,12 @@ impl StateView for Notes {
 
 pub(super) fn query(word: &'static str) -> Query {
     let wanted = Wanted::Answer(Bytes::from_static(word.as_bytes()));
-    Query { requester: Requester::Client(Ticket(1)), client: None, session: None, wanted, deadline_ms: 0 }
+    Query {
+        requester: Requester::Client(Ticket(1)),
+        client: None,
+        session: None,
+        wanted,
+        deadline_ms: 0,
+        time: QueryTime::Recent,
+    }
 }

@@ -13,6 +13,7 @@ fn queries(at: u64, words: &[(u64, &'static str)]) -> MachineJob {
         session: None,
         wanted: Wanted::Answer(word.into()),
         deadline_ms: 0,
+        time: QueryTime::Recent,
     };
     MachineJob::Replica(Job::Query(Index(at), words.iter().map(query).collect()))
 }

@@ -45,7 +45,14 @@ impl Leader {
 
 fn query() -> Query {
     let wanted = Wanted::Answer(Seats::default().call("free", &[text("a")]));
-    Query { requester: Requester::Client(Ticket(1)), client: None, session: None, wanted, deadline_ms: 0 }
+    Query {
+        requester: Requester::Client(Ticket(1)),
+        client: None,
+        session: None,
+        wanted,
+        deadline_ms: 0,
+        time: QueryTime::Recent,
+    }
 }
 
 #[test]
