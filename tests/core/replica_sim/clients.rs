@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IteratorRandom;
 use zraft::access::{Access, AccessList, AccessRefusal};
+use zraft::feature_level::FeatureLevel;
 use zraft::machine::{BackendReply, Command};
 use zraft::protocol::{CommandError, RequestError};
 use zraft::replica::{Ticket, Wanted};
@@ -11,7 +12,7 @@ use zraft::types::{Digest, Incarnation, Index, PeerId};
 
 use super::backend::{ALL_KEYS, KeyState, is_refused, key_of, words};
 use super::history::{Call, OperationId};
-use super::{CLIENTS, HEALED_STEPS, STEP_MS, Sim};
+use super::{CLIENTS, HEALED_STEPS, STEP_MS, Sim, seats};
 
 /// The most requests of a client that are pending at once.
 const MAX_OUTSTANDING: usize = 4;
@@ -33,6 +34,8 @@ pub enum ClientRequest {
     /// The answer must include all entries up to `floor`.
     Read {
         floor: Index,
+        /// The least time that its answer may have.
+        earliest_ms: u64,
         key: u8,
         operation: Option<OperationId>,
     },
@@ -147,7 +150,11 @@ impl Sim {
         let key = ALL_KEYS.into_iter().choose(&mut self.rng).expect("some key");
         let is_checked = key < key_of(0, true) && !self.plan.runs_service;
         let operation = is_checked.then(|| self.history.call(key, Call::Read));
-        let (ticket, deadline_ms) = self.ask(client, node, ClientRequest::Read { floor, key, operation });
+        let is_present = self.plan.runs_service
+            && seats::reads_clock(key)
+            && self.replica(node).feature_level() >= FeatureLevel::PRESENT_TIME;
+        let earliest_ms = if is_present { self.earliest_wall_ms() - 1_000 } else { 0 };
+        let (ticket, deadline_ms) = self.ask(client, node, ClientRequest::Read { floor, earliest_ms, key, operation });
         let request = self.plan.request(&[key]);
         self.replica(node).query(ticket, None, Wanted::Answer(request), deadline_ms);
     }
@@ -180,9 +187,11 @@ impl Sim {
                 }
                 return self.oracle.acknowledged(number, index, &reply.map_err(CommandError::Refused));
             }
-            (ClientRequest::Read { floor, key, operation }, Ok((index, reply))) => {
+            (ClientRequest::Read { floor, earliest_ms, key, operation }, Ok((index, reply))) => {
                 let reply = reply.expect("numbers refuse no query");
                 operation.into_iter().for_each(|read| self.history.returned(read, KeyState::of(&words(&reply)[2..])));
+                let time_ms = words(&self.plan.answer(reply.clone()))[1];
+                assert!(time_ms >= earliest_ms, "a query has the time {time_ms}, more than a second ago");
                 return self.on_read(node, floor, index, key, &reply);
             }
             (ClientRequest::Write { number, operation }, Err(RequestError::Skipped { index, fault })) => {

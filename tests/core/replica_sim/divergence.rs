@@ -27,13 +27,31 @@ impl Sim {
         let is_follower = |id: &Incarnation| !self.nodes[id].replica.raft().is_leader();
         let Some(id) = members.into_iter().filter(is_follower).choose(&mut self.rng) else { return };
         self.count("divergence");
+        self.suspend_faults(id);
+        self.make_diverge(id);
+    }
+
+    /// Has a member, also the leader, find a flipped bit in the state of its service.
+    pub(super) fn flip_bit(&mut self) {
+        if self.nodes.values().any(|node| node.missing_backend.is_some()) {
+            return;
+        }
+        let members = self.settled_members().filter(|members| members.len() > 2).unwrap_or_default();
+        let Some(id) = members.into_iter().choose(&mut self.rng) else { return };
+        self.count("service: flipped bit");
+        self.suspend_faults(id);
+        self.nodes.get_mut(&id).expect("a node").lose_state();
+    }
+
+    /// Ends all faults until this node has a correct state again.
+    fn suspend_faults(&mut self, id: Incarnation) {
         self.restart_all();
         self.blocked.clear();
         self.paused.clear();
         self.stalled_disks.clear();
         self.slow_machines.clear();
+        self.full_disks.clear();
         self.diverged = Some((id, std::mem::replace(&mut self.loss, 0.0)));
-        self.make_diverge(id);
     }
 
     fn make_diverge(&mut self, id: Incarnation) {
@@ -51,7 +69,7 @@ impl Sim {
             // So the snapshots that it wrote meanwhile may be correct as well.
             node.files.values_mut().for_each(|file| file.is_diverged &= !self.oracle.knows(file.at()));
         }
-        let has_recovered = !self.nodes[&id].is_diverged && self.nodes[&id].replica.quarantine().is_none();
+        let has_recovered = !node.is_diverged && !node.is_state_lost && node.replica.quarantine().is_none();
         if !has_recovered {
             self.recovering_until = self.now + QUIET_STEPS;
         } else if self.recovering_until < self.now {

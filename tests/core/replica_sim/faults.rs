@@ -19,6 +19,14 @@ impl Sim {
         if self.strikes(0.005) {
             return self.diverge_follower();
         }
+        if self.plan.runs_service && self.strikes(0.001) {
+            return self.flip_bit();
+        }
+        if self.plan.runs_service && self.strikes(0.005) {
+            self.count("service: full disk");
+            let id = self.any_node();
+            self.full_disks.insert(id, self.now + self.rng.random_range(0..600));
+        }
         if self.strikes(0.008) {
             let share: f64 = self.rng.random();
             for id in self.nodes.keys().copied().collect::<Vec<_>>() {
@@ -140,6 +148,7 @@ impl Sim {
         self.blocked.clear();
         self.stalled_disks.clear();
         self.slow_machines.clear();
+        self.full_disks.clear();
         self.paused.clear();
         self.loss = 0.0;
         self.is_healed = true;

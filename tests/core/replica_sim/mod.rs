@@ -79,6 +79,7 @@ const HEALED_STEPS: u64 = 400;
 /// that is far behind receives and applies only some entries in each step.
 const SETTLED_STEPS: u64 = 12_000;
 const STEP_MS: u64 = 10;
+const MAX_SKEW_MS: u64 = 2000;
 const CLIENTS: usize = 5;
 const SESSION_CLIENTS: usize = 4;
 /// A write is answered at most this long after its deadline, since there is not a tick in every step.
@@ -91,6 +92,8 @@ struct Sim {
     down: BTreeSet<Incarnation>,
     stalled_disks: BTreeMap<Incarnation, u64>,
     slow_machines: BTreeMap<Incarnation, u64>,
+    /// Until which step the checkpoints of a service fail.
+    full_disks: BTreeMap<Incarnation, u64>,
     paused: BTreeMap<Incarnation, u64>,
     /// The latest step in which each node was paused.
     paused_at: BTreeMap<Incarnation, u64>,
@@ -154,6 +157,7 @@ impl Sim {
             down: BTreeSet::new(),
             stalled_disks: BTreeMap::new(),
             slow_machines: BTreeMap::new(),
+            full_disks: BTreeMap::new(),
             paused: BTreeMap::new(),
             paused_at: BTreeMap::new(),
             blocked: BTreeSet::new(),
@@ -221,8 +225,13 @@ impl Sim {
 
     /// A node's clocks. Wall clocks differ between nodes, and jump.
     fn clocks(&mut self, node: Incarnation) -> Now {
-        let wall_ms = (5000 + self.now_ms()).saturating_sub(self.rng.random_range(0..2000));
+        let wall_ms = self.earliest_wall_ms() + MAX_SKEW_MS - self.rng.random_range(0..MAX_SKEW_MS);
         Now { wall_ms, monotonic_ms: self.clock_ms(node) }
+    }
+
+    /// No wall clock shows less than this now.
+    fn earliest_wall_ms(&self) -> u64 {
+        3000 + self.now_ms()
     }
 
     fn step(&mut self, is_faulty: bool) {
@@ -334,7 +343,7 @@ fn whole_replicas_keep_their_promises_to_clients() {
     }
     println!("{entries} entries applied; {counts:#?}");
     for required in MUST_OCCUR {
-        let has_occurred = counts.get(required).is_some_and(|count| count * SEEDS_PER_EVENT >= seeds);
+        let has_occurred = counts.get(*required).is_some_and(|count| count * SEEDS_PER_EVENT >= seeds);
         assert!(seeds < SEEDS_FOR_ALL || has_occurred, "'{required}' hardly occurred");
     }
 }

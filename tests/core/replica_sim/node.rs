@@ -66,6 +66,12 @@ enum Report {
     Deadline(Option<u64>),
     Applied(Vec<Applied>),
     ApplyFailure(ApplyFailure),
+    ApplyPaused(Index),
+    RunsService,
+    ChangesFull(bool),
+    StateLost,
+    Outdated(Query),
+    SnapshotDeclined,
     Restored {
         meta: SnapshotMeta,
         size_bytes: u64,
@@ -152,6 +158,12 @@ pub struct Node {
     deadline_ms: Option<u64>,
     /// Answers that are reported after the next job, since queries run beside commands.
     late_answers: VecDeque<QueryAnswer>,
+    /// Whether the state of the service is damaged, and has not been replaced yet.
+    pub is_state_lost: bool,
+    /// Whether the replica was told that entries must wait for a checkpoint.
+    are_changes_full: bool,
+    /// What has happened that the simulation counts.
+    pub events: Vec<&'static str>,
 }
 
 impl Node {
@@ -177,9 +189,10 @@ impl Node {
         };
         let start = snapshot.as_ref().zip(file).map(|(meta, file)| Report::restored(meta, file, &machine));
         let (held_report, start) = if missing_backend.is_some() { (start, None) } else { (None, start) };
-        // Some processes run an older version, but not with services.
-        let is_old = seed.is_multiple_of(4) && !plan.runs_service;
-        let level = if is_old { FeatureLevel::FIRST } else { FeatureLevel::NEWEST };
+        // Some processes run an older version.
+        let oldest = if plan.runs_service { FeatureLevel::SERVICES } else { FeatureLevel::FIRST };
+        let is_old = seed.is_multiple_of(if plan.runs_service { 8 } else { 4 });
+        let level = if is_old { oldest } else { FeatureLevel::NEWEST };
         let replica = Replica::new(id, plan.config.clone(), plan.genesis.settings, restored, STEP_MS, seed);
         Self {
             id,
@@ -197,7 +210,7 @@ impl Node {
             writes: VecDeque::new(),
             jobs: VecDeque::new(),
             log_reads: VecDeque::new(),
-            reports: start.into_iter().collect(),
+            reports: start.into_iter().chain(plan.runs_service.then_some(Report::RunsService)).collect(),
             snapshot_in_progress: false,
             snapshot_attempt: (Index::ZERO, 0),
             process_id: seed,
@@ -210,6 +223,9 @@ impl Node {
             held_report,
             deadline_ms: None,
             late_answers: VecDeque::new(),
+            is_state_lost: false,
+            are_changes_full: false,
+            events: Vec::new(),
         }
     }
 
@@ -325,12 +341,28 @@ impl Node {
         let reported = self.reports.len();
         let done = self.run_one(snapshots_fail);
         self.answer_late(late);
+        // A service's memory is full after some entries without a checkpoint.
+        let checkpoint = self.snapshot.as_ref().map_or(Index::ZERO, |meta| meta.position.index);
+        let is_full =
+            self.plan.runs_service && self.applied().0 > checkpoint.0 + 2 * self.plan.genesis.settings.max_log_count;
+        if std::mem::replace(&mut self.are_changes_full, is_full) != is_full {
+            self.events.extend(is_full.then_some("service: entries wait for a checkpoint"));
+            let at = if is_full { reported.min(self.reports.len()) } else { self.reports.len() };
+            self.reports.insert(at, Report::ChangesFull(is_full));
+        }
         let deadline_ms = self.runner.machine().map_or(self.deadline_ms, Machine::next_deadline_ms);
         if deadline_ms != self.deadline_ms {
             self.deadline_ms = deadline_ms;
             self.reports.insert(reported.min(self.reports.len()), Report::Deadline(deadline_ms));
         }
         done
+    }
+
+    /// The state of the service is found damaged. Jobs wait for that of another replica.
+    pub fn lose_state(&mut self) {
+        self.answer_late(self.late_answers.len());
+        (self.is_state_lost, self.is_backend_unavailable) = (true, true);
+        self.reports.push_back(Report::StateLost);
     }
 
     /// Reports the oldest of the answers that wait. Meanwhile the machine has gone on.
@@ -342,15 +374,17 @@ impl Node {
     }
 
     fn run_one(&mut self, snapshots_fail: bool) -> Option<Done> {
-        if self.missing_backend.is_some() {
+        if self.missing_backend.is_some() || self.is_state_lost {
             // Without a machine, the only useful job is to restore the state of another replica.
             let restore = self.jobs.iter().position(|job| matches!(job, Job::Restore(_)))?;
             for job in self.jobs.drain(..restore) {
-                if let Job::Query(_, queries) = job {
-                    self.reports.push_back(Report::Declined(queries));
+                match job {
+                    Job::Query(_, queries) => self.reports.push_back(Report::Declined(queries)),
+                    Job::Snapshot(_) | Job::SnapshotAsIs(_) => self.reports.push_back(Report::SnapshotFailed),
+                    _ => {}
                 }
             }
-            (self.missing_backend, self.held_report) = (None, None);
+            (self.missing_backend, self.held_report, self.is_state_lost) = (None, None, false);
         }
         if self.jobs.front().is_some_and(|job| !matches!(job, Job::Restore(_) | Job::Rewind(..)))
             && self.runner.is_unloaded()
@@ -381,8 +415,15 @@ impl Node {
             }
             // The state may be newer than the read index asks for.
             Job::Query(_, queries) => {
-                let answers: Vec<_> = queries.iter().map(|query| self.answer(query)).collect();
-                self.late_answers.extend(answers);
+                for query in &queries {
+                    match self.answer(query) {
+                        Some(answer) => self.late_answers.push_back(answer),
+                        None => {
+                            self.events.push("service: time advances for a query");
+                            self.reports.push_back(Report::Outdated(query.clone()));
+                        }
+                    }
+                }
                 return Some(Done::Answered(queries.len()));
             }
             Job::Snapshot(meta) | Job::SnapshotAsIs(meta) => match self.runner.machine_mut() {
@@ -395,6 +436,9 @@ impl Node {
                     self.runner.snapshot_taken(meta.position.index);
                     self.snapshot = Some(meta.clone());
                     (Report::SnapshotTaken(meta, size_bytes), Done::SnapshotTaken)
+                }
+                Some(machine) if self.plan.runs_service && machine.applied() != meta.position => {
+                    (Report::SnapshotDeclined, Done::SnapshotFailed)
                 }
                 _ => (Report::SnapshotFailed, Done::SnapshotFailed),
             },
@@ -420,7 +464,10 @@ impl Node {
     fn apply(&mut self, run: &Run) -> Option<Done> {
         let (runner, mut node_files) = self.runner_and_files();
         let ran = runner.apply(run, &mut node_files);
-        let RunOutcome { applied, died } = if self.survives(&ran) { ran.ok()? } else { return None };
+        let outcome = if self.survives(&ran) { ran.ok()? } else { return None };
+        let paused_at = outcome.paused_at(run);
+        self.events.extend(paused_at.map(|_| "service: batch ends early"));
+        let RunOutcome { applied, died } = outcome;
         for (entry, applied) in run.entries.iter().zip(&applied) {
             let ruling = run.rulings.on(entry.index).cloned();
             self.unreported.insert(entry.index, (entry.clone(), ruling, applied.clone()));
@@ -430,6 +477,7 @@ impl Node {
             self.reports.push_back(Report::Applied(applied));
         }
         self.reports.extend(died.map(Report::ApplyFailure));
+        self.reports.extend(paused_at.map(Report::ApplyPaused));
         Some(done)
     }
 
@@ -445,7 +493,8 @@ impl Node {
         reported.into_values().filter(|(entry, ..)| entry.index > before).collect()
     }
 
-    fn answer(&mut self, query: &Query) -> QueryAnswer {
+    /// None if the query needs the present time.
+    fn answer(&mut self, query: &Query) -> Option<QueryAnswer> {
         let machine = self.runner.machine_mut().expect("it is alive");
         if let Some(view) = machine.view() {
             return answer_from(&view, query);
@@ -455,13 +504,13 @@ impl Node {
             Ok(request) => Ok(machine.query(request).expect("numbers die of no query")),
             Err(answer) => answer,
         };
-        QueryAnswer { requester: query.requester, index, result }
+        Some(QueryAnswer { requester: query.requester, index, result })
     }
 
     /// Gives the oldest report to the replica.
     pub fn report_one(&mut self) {
         let Some(report) = self.reports.pop_front() else { return };
-        if matches!(report, Report::SnapshotTaken(..) | Report::SnapshotFailed) {
+        if matches!(report, Report::SnapshotTaken(..) | Report::SnapshotFailed | Report::SnapshotDeclined) {
             self.snapshot_in_progress = false;
         }
         match report {
@@ -476,6 +525,12 @@ impl Node {
             Report::Deadline(next_ms) => self.replica.deadline_changed(next_ms),
             Report::Applied(applied) => self.replica.applied(applied),
             Report::ApplyFailure(died) => self.replica.apply_failed(died),
+            Report::ApplyPaused(next) => self.replica.apply_paused(next),
+            Report::RunsService => self.replica.runs_service(),
+            Report::ChangesFull(is_full) => self.replica.changes_full(is_full),
+            Report::StateLost => self.replica.state_lost(),
+            Report::Outdated(query) => self.replica.outdated(query),
+            Report::SnapshotDeclined => self.replica.snapshot_declined(),
             Report::Declined(queries) => self.replica.declined(queries),
             Report::Restored { meta, size_bytes, chain, sessions, access, level } => {
                 self.is_diverged = self.is_machine_diverged;
@@ -506,9 +561,13 @@ impl Node {
     }
 }
 
-fn answer_from(view: &MachineView, query: &Query) -> QueryAnswer {
+fn answer_from(view: &MachineView, query: &Query) -> Option<QueryAnswer> {
     let answer = |answer: ViewAnswer| BackendAnswer { reply: answer.reply, watched: seats::trigger_keys(answer.reads) };
-    QueryAnswer { requester: query.requester, index: view.applied().index, result: query.answer_from(view).map(answer) }
+    let result = match query.answer_from(view) {
+        Ok(answer) if query.needs_present_time(&answer) => return None,
+        result => result.map(answer),
+    };
+    Some(QueryAnswer { requester: query.requester, index: view.applied().index, result })
 }
 
 /// The node's files, from which its machine is rebuilt.

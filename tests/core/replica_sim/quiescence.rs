@@ -33,6 +33,9 @@ struct Known {
     process_id: Option<u64>,
 }
 
+/// How long a timer waits for its retries at most, also if upgrades have had it fail more often.
+const MAX_RETRY_MS: u64 = 20_000;
+
 impl Sim {
     /// In runs with quiescence, clients are idle for a while now and then.
     pub(super) fn are_clients_quiet(&mut self) -> bool {
@@ -116,7 +119,7 @@ impl Sim {
         if self.plan.runs_service {
             self.hand_over_deadline();
         }
-        for _ in 0..(HOLD_MS + MAX_LATE_MS) / STEP_MS {
+        for _ in 0..(HOLD_MS + MAX_RETRY_MS + MAX_LATE_MS) / STEP_MS {
             if self.oracle.next_deadline_ms().is_none() {
                 break;
             }

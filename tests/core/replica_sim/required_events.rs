@@ -1,7 +1,7 @@
 //! The events that a full run must include.
 
 /// Faults, and answers to clients, that must occur in every run of enough seeds.
-pub const MUST_OCCUR: [&str; 131] = [
+pub const MUST_OCCUR: &[&str] = &[
     "access: changed meanwhile",
     "access: set",
     "ask: access",
@@ -52,6 +52,14 @@ pub const MUST_OCCUR: [&str; 131] = [
     "rollback: found through the leader",
     "rollback: new peer",
     "service: a timer is dropped",
+    "service: an expired row is hidden",
+    "service: batch ends early",
+    "service: entries wait for a checkpoint",
+    "service: flipped bit",
+    "service: full disk",
+    "service: mass expiry",
+    "service: time advances for a query",
+    "service: the retry of a timer succeeds",
     "service: held while the leader changes",
     "service: held",
     "service: lapsed",

@@ -83,8 +83,12 @@ impl Sim {
     }
 
     fn work(&mut self, id: Incarnation) {
-        let snapshots_fail = !self.is_healed && self.rng.random_bool(0.2);
-        match self.nodes.get_mut(&id).expect("a node").work_one(snapshots_fail) {
+        let is_disk_full = self.full_disks.get(&id).is_some_and(|until| *until > self.now);
+        let snapshots_fail = is_disk_full || !self.is_healed && self.rng.random_bool(0.2);
+        let node = self.nodes.get_mut(&id).expect("a node");
+        let done = node.work_one(snapshots_fail);
+        std::mem::take(&mut node.events).into_iter().for_each(|event| self.count(event));
+        match done {
             None => {}
             Some(Done::Applied(count, has_died)) => {
                 if count > 1 {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use zraft::feature_level::FeatureLevel;
 use zraft::interface::{Interface, Value};
-use zraft::machine::{Budget, Fault, GuestFault, Key};
+use zraft::machine::{Budget, Fault, GuestFault, Key, Machine};
+use zraft::service::limits::MAX_EXPIRED_KEYS;
 use zraft::service::{Completed, Functions, Invocation, KeyRange, Lifetime, Order, Returned, StoreError, Transaction};
 
 use super::super::backend::{Factories, HandOver, check_cost, hand_over, number};
-use super::{CAPACITY, HOLD_MS, INTERFACE, WORDS, timer_of};
+use super::{CAPACITY, FAILS_FOR_MS, HOLD_MS, INTERFACE, WORDS, is_mass_expiry, reads_clock, timer_fails, timer_of};
 
 /// One version of the component, on one node.
 pub struct Seats {
@@ -40,14 +42,18 @@ impl Functions for Seats {
     ) -> Result<Completed, Fault> {
         let wear = self.factory.wear();
         let dies_of = |number: u64| check_cost(number ^ (self.version << 32), wear, budget);
-        let store = &mut transaction;
+        let (store, mut fuel) = (&mut transaction, 0);
         let result = match invocation {
             Invocation::Call { function: "look", arguments } => look(store, &arguments).map(Returned::Value),
             Invocation::Call { function, arguments } => {
                 let [Value::U8(event), .., Value::U64(tag)] = arguments[..] else { panic!("{function} {arguments:?}") };
                 dies_of(tag)?;
+                if tag.is_multiple_of(3) {
+                    // Enough to end a batch.
+                    fuel = 16 * Machine::MAX_BATCH_WORK;
+                }
                 let returned = match (function, &arguments[..]) {
-                    ("hold", [_, Value::U8(seats), _]) => hold(store, event, *seats),
+                    ("hold", [_, Value::U8(seats), _]) => hold(store, event, *seats, tag),
                     ("sell", _) => sell(store, event),
                     ("refund", _) => refund(store, event),
                     ("present", _) => present(store, event, tag),
@@ -63,8 +69,13 @@ impl Functions for Seats {
             Invocation::Timer { name, data } => {
                 let (event, id) = read_timer(name);
                 assert_eq!(event, data[0], "a timer gets its own data");
-                dies_of(id)?;
-                lapse(store, id, data).map(|()| Returned::Value(None))
+                // What ails a timer passes, so that its retry succeeds in the end.
+                let (until_ms, now_ms) = (number(&data[2..]), store.context().at.time_ms);
+                if now_ms < until_ms + FAILS_FOR_MS {
+                    dies_of(id)?;
+                }
+                let lapsed = lapse(store, id, data).map(|()| Returned::Value(None));
+                if timer_fails(id, until_ms, now_ms) { Err(StoreError::Refused("not yet".to_owned())) } else { lapsed }
             }
             Invocation::SessionEnded { session, deleted } => {
                 dies_of(session)?;
@@ -75,8 +86,8 @@ impl Functions for Seats {
             }
         };
         match result {
-            Ok(returned) => Ok(Completed { transaction, result: Ok(returned), fuel: 0 }),
-            Err(StoreError::Refused(reason)) => Ok(Completed { transaction, result: Err(reason), fuel: 0 }),
+            Ok(returned) => Ok(Completed { transaction, result: Ok(returned), fuel }),
+            Err(StoreError::Refused(reason)) => Ok(Completed { transaction, result: Err(reason), fuel }),
             Err(StoreError::Host(reason)) => Err(Fault::Host(reason)),
         }
     }
@@ -151,7 +162,7 @@ fn id_of(key: &Key) -> u64 {
     u64::from_be_bytes(key[key.len() - 8..].try_into().expect("8 bytes"))
 }
 
-fn hold(store: &mut Transaction, event: u8, seats: u8) -> Result<Option<Value>, StoreError> {
+fn hold(store: &mut Transaction, event: u8, seats: u8, tag: u64) -> Result<Option<Value>, StoreError> {
     // Nobody may ever see this: it is deleted again, or the call is refused.
     store.put(key(b"junk", &[event]), Bytes::new())?;
     let taken = seats_in(store, all(b"held", event))? + seats_in(store, all(b"sold", event))?;
@@ -167,7 +178,17 @@ fn hold(store: &mut Transaction, event: u8, seats: u8) -> Result<Option<Value>, 
         Lifetime::Until(until_ms),
     )?;
     assert!(is_held, "that time is to come");
-    store.set_timer(&timer_of(event, at.index), until_ms, Bytes::copy_from_slice(&[event, seats]))?;
+    store.set_timer(
+        &timer_of(event, at.index),
+        until_ms,
+        [&[event, seats], &until_ms.to_le_bytes()[..]].concat().into(),
+    )?;
+    if is_mass_expiry(tag) && store.context().level >= FeatureLevel::PRESENT_TIME {
+        // They end with the hold and are deleted first, so the hold has to be hidden meanwhile.
+        for row in 0..MAX_EXPIRED_KEYS as u16 {
+            store.put_for(key(b"dust", &row.to_be_bytes()), Bytes::new(), Lifetime::Until(until_ms))?;
+        }
+    }
     Ok(done(at.index))
 }
 
@@ -203,7 +224,7 @@ fn read_timer(name: &str) -> (u8, u64) {
     (event.parse().expect("an event"), id.parse().expect("a number"))
 }
 
-/// Seats are free again. The host has deleted their hold before.
+/// Seats are free again. Their hold is not to be seen any more.
 fn lapse(store: &mut Transaction, id: u64, data: &Bytes) -> Result<(), StoreError> {
     let (event, seats) = (data[0], data[1]);
     if store.get(&key(b"held", &[&[event], &id.to_be_bytes()[..]].concat()))?.is_some() {
@@ -215,6 +236,10 @@ fn lapse(store: &mut Transaction, id: u64, data: &Bytes) -> Result<(), StoreErro
 /// The index and the time of the state, and what it has for each key.
 fn look(store: &mut Transaction, arguments: &[Value]) -> Result<Option<Value>, StoreError> {
     let [Value::Bytes(keys)] = arguments else { panic!("{arguments:?}") };
+    // The others get the time too, but only so that the oracle knows their state.
+    if keys.iter().any(|key| reads_clock(*key)) {
+        store.now_ms();
+    }
     let at = store.context().at;
     let mut words = vec![at.index, at.time_ms];
     for place in keys {

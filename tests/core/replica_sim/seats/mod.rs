@@ -25,6 +25,8 @@ pub use model::Model;
 
 /// How long seats are held, by the log's time.
 pub const HOLD_MS: u64 = 1500;
+/// For so long after its time a timer may fail.
+const FAILS_FOR_MS: u64 = 1200;
 /// The events, and as many places.
 const EVENTS: u64 = 4;
 /// The seats of an event.
@@ -100,6 +102,21 @@ pub fn answer(reply: &[u8]) -> Bytes {
         Ok(Some(Value::Bytes(answer))) => answer.into(),
         other => panic!("a query returns bytes, not {other:?}"),
     }
+}
+
+/// Whether a query for this key depends on the present time.
+pub fn reads_clock(key: u8) -> bool {
+    key.is_multiple_of(2)
+}
+
+/// Whether the hold with this number ends together with more rows than an entry deletes.
+fn is_mass_expiry(number: u64) -> bool {
+    number % 1_000 == 65
+}
+
+/// Whether the timer of a hold returns an error now.
+fn timer_fails(id: u64, until_ms: u64, now_ms: u64) -> bool {
+    id.is_multiple_of(4) && now_ms < until_ms + FAILS_FOR_MS
 }
 
 /// The name of the timer of a hold.

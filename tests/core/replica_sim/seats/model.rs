@@ -4,14 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use zraft::feature_level::FeatureLevel;
 use zraft::interface::Value;
 use zraft::machine::{Applied, Caller, Command, Key, Machine, Outcome, ReadSet};
 use zraft::raft::{Entry, Payload};
-use zraft::service::limits::MAX_TIMERS_PER_ENTRY;
+use zraft::service::limits::{FIRST_TIMER_RETRY_MS, MAX_TIMERS_PER_ENTRY};
 use zraft::types::SessionId;
 
 use super::super::backend::{ALL_KEYS, QUERY_HEAD_BYTES, version_of};
-use super::{CAPACITY, HOLD_MS, WORDS, answer, decode, request, timer_of};
+use super::{CAPACITY, HOLD_MS, WORDS, answer, decode, is_mass_expiry, request, timer_fails, timer_of};
 
 /// What is held or sold: its event, the entry that has held it, and how many seats it has.
 #[derive(Clone, Copy)]
@@ -22,8 +23,16 @@ struct Ticket {
     until_ms: u64,
 }
 
-/// The timers, by their times and names, each with its event and its seats.
-type Timers = BTreeMap<(u64, String), (u8, u8)>;
+/// The timers, by their times and names, each with its hold and how often it has failed.
+type Timers = BTreeMap<(u64, String), (Ticket, u32)>;
+
+/// Who is at a place.
+struct Presence {
+    session: SessionId,
+    tag: u64,
+    /// The session with which the row ends.
+    owner: SessionId,
+}
 
 /// A query that is asked again after each entry.
 struct Watched {
@@ -34,6 +43,7 @@ struct Watched {
 /// The expected state, and what the reference machine has answered last.
 #[derive(Default)]
 pub struct Model {
+    level: FeatureLevel,
     held: Vec<Ticket>,
     sold: Vec<Ticket>,
     timers: Timers,
@@ -41,13 +51,14 @@ pub struct Model {
     lone_timers: usize,
     /// The seats whose timers were called.
     lapsed: [u64; 4],
-    /// The session and the number of who is at a place.
-    here: BTreeMap<u8, (SessionId, u64)>,
+    here: BTreeMap<u8, Presence>,
     /// Sessions whose end the component has not survived.
     orphaned: BTreeSet<SessionId>,
     left: u64,
     version: u64,
     watched: BTreeMap<u8, Watched>,
+    /// The keys whose watchers learn of a hidden hold only when it is deleted.
+    untold: BTreeSet<u8>,
     /// How often each event occurred.
     pub counts: BTreeMap<&'static str, u64>,
 }
@@ -56,7 +67,15 @@ impl Model {
     /// Follows an entry that the reference machine has applied, and compares both. Returns the keys whose answers have
     /// changed, with the new ones.
     pub fn follow(&mut self, entry: &Entry, applied: &Applied, machine: &Machine) -> Vec<(Key, Bytes)> {
+        let held = self.held.len();
+        if self.level >= FeatureLevel::PRESENT_TIME {
+            self.expire(entry.time_ms);
+        }
+        let has_hidden = self.held.len() < held;
         self.apply(entry, applied);
+        let failing = self.timers.values().filter(|(_, failures)| *failures > 0).count() as u64;
+        let usage = machine.usage().expect("a service has a usage");
+        assert_eq!((usage.timers, usage.failing_timers), (self.timers.len() as u64, failing), "at {}", entry.index);
         let view = machine.view().expect("a service has views");
         let mut news = Vec::new();
         for place in ALL_KEYS {
@@ -64,19 +83,24 @@ impl Model {
             let state = answer(&answered.reply.expect("no query is refused")).split_off(QUERY_HEAD_BYTES);
             assert_eq!(state, self.expected(place), "the state of {place} after entry {}", entry.index);
             let before = self.watched.insert(place, Watched { reads: answered.reads, answer: state.clone() });
-            if before.as_ref().is_some_and(|before| before.answer == state) {
+            let is_upgrade = matches!(applied.outcome, Outcome::Upgraded { .. });
+            let is_read = |key| before.as_ref().is_none_or(|before| before.reads.contains(key));
+            let is_told = before.is_none() || is_upgrade || applied.changed.iter().any(is_read);
+            if is_told {
+                self.untold.remove(&place);
+            }
+            if before.is_some_and(|before| before.answer == state) {
                 continue;
             }
-            let is_told = |before: &Watched| applied.changed.iter().any(|key| before.reads.contains(key));
-            let is_upgrade = matches!(applied.outcome, Outcome::Upgraded { .. });
-            assert!(
-                before.is_none_or(|before| is_upgrade || is_told(&before)),
-                "who watches {place} does not learn of entry {}, which has changed {:?}",
-                entry.index,
-                applied.changed
-            );
+            if !is_told {
+                assert!(has_hidden, "the watchers of {place} miss entry {}: {:?}", entry.index, applied.changed);
+                self.count("service: an expired row is hidden");
+                self.untold.insert(place);
+            }
             news.push((Key::copy_from_slice(&[place]), state));
         }
+        let is_overdue = machine.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms <= entry.time_ms);
+        assert!(is_overdue || self.untold.is_empty(), "the watchers of {:?} never learn of an expiry", self.untold);
         news
     }
 
@@ -104,9 +128,12 @@ impl Model {
             Outcome::Answered { index, reply: Ok(reply), .. } if *index == entry.index => reply,
             Outcome::Upgraded { component, .. } => {
                 self.version = version_of(*component);
+                let failing: Vec<_> = self.timers.extract_if(.., |_, (_, failures)| *failures > 0).collect();
+                self.timers.extend(failing.into_iter().map(|((_, name), timer)| ((entry.time_ms, name), timer)));
                 let orphaned = std::mem::take(&mut self.orphaned);
                 return orphaned.into_iter().for_each(|session| self.end(session, entry.time_ms));
             }
+            Outcome::Level(level) => return self.level = *level,
             Outcome::Ended { session, .. } => return self.end(*session, entry.time_ms),
             Outcome::Orphaned { session, .. } => return self.orphaned.extend([session]),
             Outcome::Nothing if command == Some(Command::AdvanceTime) => return self.advance(entry.time_ms),
@@ -137,8 +164,12 @@ impl Model {
                 } else {
                     self.count("service: held");
                     let until_ms = entry.time_ms + HOLD_MS;
-                    self.held.push(Ticket { event, id: entry.index.0, seats: *seats, until_ms });
-                    self.timers.insert((until_ms, timer_of(event, entry.index.0)), (event, *seats));
+                    let ticket = Ticket { event, id: entry.index.0, seats: *seats, until_ms };
+                    self.held.push(ticket);
+                    self.timers.insert((until_ms, timer_of(event, entry.index.0)), (ticket, 0));
+                    if is_mass_expiry(tag) && self.level >= FeatureLevel::PRESENT_TIME {
+                        self.count("service: mass expiry");
+                    }
                     Ok(entry.index.0)
                 }
             }
@@ -160,7 +191,11 @@ impl Model {
             },
             ("present", _) => {
                 self.count("service: present");
-                self.here.insert(event, (session.expect("a session"), tag));
+                let session = session.expect("a session");
+                // A place that exists still ends with the session that it had.
+                let before = self.here.get(&event).filter(|_| self.level >= FeatureLevel::KEPT_LIFETIMES);
+                self.here
+                    .insert(event, Presence { owner: before.map_or(session, |before| before.owner), session, tag });
                 return Bytes::new();
             }
             other => panic!("no function {other:?}"),
@@ -182,9 +217,16 @@ impl Model {
         let most = if self.lone_timers == 0 { MAX_TIMERS_PER_ENTRY as usize } else { 1 };
         let mut called = 0;
         while called < most
-            && let Some((event, seats)) = self.take_due(now_ms)
+            && let Some((ticket, failures)) = self.take_due(now_ms)
         {
-            self.lapsed[usize::from(event)] += u64::from(seats);
+            if timer_fails(ticket.id, ticket.until_ms, now_ms) {
+                self.failed(ticket, failures, now_ms);
+            } else {
+                self.lapsed[usize::from(ticket.event)] += u64::from(ticket.seats);
+                if failures > 0 {
+                    self.count("service: the retry of a timer succeeds");
+                }
+            }
             called += 1;
         }
         self.count(if called == 0 { "service: nothing was due" } else { "service: lapsed" });
@@ -198,12 +240,20 @@ impl Model {
             self.count("service: several timers are suspects");
             self.lone_timers = due;
         } else {
-            self.count("service: a timer is dropped");
-            self.take_due(now_ms);
+            self.count("service: a timer overflows the stack");
+            self.take_due(now_ms).into_iter().for_each(|(ticket, failures)| self.failed(ticket, failures, now_ms));
         }
     }
 
-    fn take_due(&mut self, now_ms: u64) -> Option<(u8, u8)> {
+    fn failed(&mut self, ticket: Ticket, failures: u32, now_ms: u64) {
+        if self.level < FeatureLevel::TIMER_RETRIES {
+            return self.count("service: a timer is dropped");
+        }
+        let at_ms = now_ms + (FIRST_TIMER_RETRY_MS << failures);
+        self.timers.insert((at_ms, timer_of(ticket.event, ticket.id)), (ticket, failures + 1));
+    }
+
+    fn take_due(&mut self, now_ms: u64) -> Option<(Ticket, u32)> {
         let timer = self.timers.first_entry().filter(|timer| timer.key().0 <= now_ms)?;
         self.lone_timers = self.lone_timers.saturating_sub(1);
         Some(timer.remove())
@@ -211,7 +261,7 @@ impl Model {
 
     fn end(&mut self, session: SessionId, now_ms: u64) {
         self.expire(now_ms);
-        let gone = self.here.extract_if(.., |_, (of, _)| *of == session).count() as u64;
+        let gone = self.here.extract_if(.., |_, here| here.owner == session).count() as u64;
         self.left += gone;
         if gone > 0 {
             self.count("service: left");
@@ -227,10 +277,7 @@ impl Model {
                 let extra = [self.version, 0, self.left, 0][usize::from(place)];
                 [seats(&self.held), seats(&self.sold), self.lapsed[usize::from(place)], extra]
             }
-            place => {
-                let (session, tag) = self.here.get(&(place - 4)).copied().unwrap_or((SessionId::ZERO, 0));
-                [session.0, tag, 0, 0]
-            }
+            place => self.here.get(&(place - 4)).map_or([0; WORDS], |here| [here.session.0, here.tag, 0, 0]),
         };
         words.into_iter().flat_map(u64::to_le_bytes).collect()
     }
