@@ -43,7 +43,7 @@ pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeCluster, UpgradeRefusal, UpgradeSt
 
 use crate::access::{AccessControl, AccessList};
 use crate::codec;
-use crate::settings::Settings;
+use crate::settings::{ExtendedSettings, Setting, Settings};
 use crate::types::{ClusterId, Digest, Index, PeerId};
 
 /// Largest command or query, in bytes.
@@ -67,10 +67,14 @@ pub const QUERY_WRITES: &str = "a query cannot write: call this function as a co
 pub const REQUEST_ID_REUSED: &str = "this request ID was used for another command: choose a new one for each command";
 /// Why a write with a request ID is refused while the cluster can remember no more of them.
 pub const REQUEST_IDS_FULL: &str = "too many writes with request IDs are remembered: try again later, or use a session";
-/// How long a cluster remembers a request ID and its reply, in milliseconds by the log's time, unless there are too many.
-pub const REQUEST_ID_KEPT_MS: u64 = 600_000;
+/// Why an ephemeral command is refused by a cluster whose settings do not allow any.
+pub const NO_EPHEMERAL_CALLS: &str = "this cluster takes no ephemeral calls: make an ordinary call, or have an \
+     administrator allow them with `zraft settings PEER --ephemeral-calls on`";
+/// How long a cluster with default settings remembers a request ID and its reply, in milliseconds by the log's time,
+/// unless there are too many.
+pub const REQUEST_ID_KEPT_MS: u64 = ExtendedSettings::DEFAULT_REQUEST_ID_TTL_MS;
 /// How long it remembers them at least, in milliseconds by the log's time.
-pub const REQUEST_ID_MIN_KEPT_MS: u64 = 120_000;
+pub const REQUEST_ID_MIN_KEPT_MS: u64 = ExtendedSettings::MIN_REQUEST_ID_TTL_MS;
 /// Most peers of a cluster.
 pub const MAX_PEERS: usize = 15;
 /// Longest timeout of a request, in milliseconds. A node lowers longer ones to this.
@@ -190,8 +194,9 @@ pub enum Request {
     /// Asks for a [`NodeReport`], which has what [`NodeStatus`] lacks. Nodes of earlier versions answer
     /// [`RequestError::Invalid`].
     Report,
-    /// As [`Self::Write`], with an ID. If the same client repeats it with the same ID within [`REQUEST_ID_KEPT_MS`],
-    /// it gets the first reply, and nothing runs again. If there are too many IDs, that holds for
+    /// As [`Self::Write`], with an ID. If the same client repeats it with the same ID within the cluster's
+    /// [`request_id_ttl_ms`](ExtendedSettings::request_id_ttl_ms), it gets the first reply, and nothing runs again. If
+    /// there are too many IDs, that holds for
     /// [`REQUEST_ID_MIN_KEPT_MS`] alone. Nodes of earlier versions answer [`RequestError::Invalid`].
     WriteOnce {
         /// The peer's name on the node.
@@ -248,6 +253,16 @@ pub enum Request {
         /// stream are the client's, and the other node first sends an empty frame, or a [`Reply::Failed`].
         #[serde(deserialize_with = "codec::nested_once")]
         request: Box<Request>,
+    },
+    /// Changes some of the cluster's settings, if any are given, and asks for all of them. Only the leader accepts it;
+    /// another peer answers [`RequestError::NotLeader`]. Nodes of earlier versions answer [`RequestError::Invalid`].
+    Settings {
+        /// The peer's name on the node.
+        peer: String,
+        /// The new values. The other settings stay as they are.
+        changes: Vec<Setting>,
+        /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
+        timeout_ms: u64,
     },
 }
 
@@ -331,6 +346,8 @@ pub enum Reply {
         /// The answer, or the reason why the query was refused.
         reply: Result<Bytes, String>,
     },
+    /// The [`ClusterSettings`](crate::settings::ClusterSettings), in JSON.
+    Settings(String),
 }
 
 impl Reply {

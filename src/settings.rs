@@ -1,8 +1,13 @@
-//! The settings that a cluster is created with, equal on all its replicas.
+//! The settings of a cluster, equal on all its replicas. A cluster is created with [`Settings`]. A log entry changes any
+//! [`Setting`] later, and [`ClusterSettings`] has them all.
+
+mod change;
 
 use serde::{Deserialize, Serialize};
 
-/// The replicated settings of a cluster, part of the machine's state.
+pub use change::{ChangeError, ClusterSettings, ExtendedSettings, Setting};
+
+/// The settings that a cluster is created with, part of the machine's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// The number of entries after which a new snapshot is due; 64 MiB of log have the same effect. The snapshot also

@@ -13,15 +13,15 @@ use crate::cli::access::{DefaultAccess, Grant};
 use crate::cli::backup::restore::Restore;
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
+use crate::cli::settings::{SettingFlags, change_after_creation};
 use crate::cli::{block_on, progress, units};
 use crate::client::{Client, Created, NewCluster};
 use crate::feature_level::FeatureLevel;
-use crate::node::parse_size;
 use crate::protocol::{
     ComponentMemory, FollowerContact, FollowerStatus, NodeReport, NodeStatus, PeerStatus, SnapshotProgress,
     UpgradeStatus,
 };
-use crate::settings::{Budgets, Settings};
+use crate::settings::ClusterSettings;
 use crate::types::{HashChain, Index, NodeAddr, ParseError, PeerId};
 
 /// The bundled key-value backend: `--backend kv`.
@@ -69,41 +69,13 @@ pub(super) struct Create {
     /// `queue`, `counter`, or the service `seats`.
     #[arg(long, visible_alias = "service", value_name = "FILE", required_unless_present = "from")]
     backend: Option<PathBuf>,
-    /// Create the cluster from a backup: with its state, sessions, access list, settings and backend. `-` is standard
-    /// input. A snapshot from a node's archive needs --backend as well.
-    #[arg(
-        long,
-        value_name = "FILE",
-        conflicts_with_all =
-            ["config", "max_log_count", "min_log_percent", "kept_log_count", "grant", "default_access",
-             "memory_bytes", "apply_fuel", "query_fuel", "chunk_fuel"],
-    )]
+    /// Create the cluster from a backup: with its state, sessions, access list, settings and backend. Flags for
+    /// settings change the backup's. `-` is standard input. A snapshot from a node's archive needs --backend as well.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "grant", "default_access"])]
     from: Option<PathBuf>,
     /// Configuration for the backend, as text.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
-    /// Take a snapshot after this many log entries.
-    #[arg(long, value_name = "N", default_value_t = Settings::default().max_log_count)]
-    max_log_count: u64,
-    /// Do not take it before the log since the last snapshot has reached this percentage of that snapshot's size.
-    #[arg(long, value_name = "PERCENT", default_value_t = Settings::default().min_log_percent)]
-    min_log_percent: u64,
-    /// Keep this many log entries from before a snapshot, for peers that are slightly behind.
-    #[arg(long, value_name = "N", default_value_t = Settings::default().kept_log_count)]
-    kept_log_count: u64,
-    /// Memory that an instance of the backend may have, in bytes or with a unit: 256MiB. For a service, this is the most
-    /// that its keys and values may take.
-    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>, default_value = "1GiB")]
-    memory_bytes: u64,
-    /// Fuel of a command. A unit is about one instruction.
-    #[arg(long, value_name = "N", default_value_t = Budgets::default().apply_fuel)]
-    apply_fuel: u64,
-    /// Fuel of a query.
-    #[arg(long, value_name = "N", default_value_t = Budgets::default().query_fuel)]
-    query_fuel: u64,
-    /// Fuel to start, and to read or write a chunk of a snapshot.
-    #[arg(long, value_name = "N", default_value_t = Budgets::default().chunk_fuel)]
-    chunk_fuel: u64,
     /// Give a client access, by the name in its certificate: NAME=read, NAME=write or NAME=admin. May be repeated.
     #[arg(long, value_name = "NAME=ACCESS")]
     grant: Vec<Grant>,
@@ -112,39 +84,32 @@ pub(super) struct Create {
     default_access: DefaultAccess,
     #[command(flatten)]
     identity: Identity,
+    #[command(flatten)]
+    settings: SettingFlags,
 }
 
 impl Create {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let (peers, identity) = (self.peers, self.identity);
+        let (peers, identity, changes) = (self.peers, self.identity, self.settings.changes()?);
         let backend = match (self.from, self.backend) {
-            (Some(from), backend) => return Restore { peers, from, backend, identity }.run(output),
+            (Some(from), backend) => return Restore { peers, from, backend, changes, identity }.run(output),
             (None, Some(backend)) => backend,
             (None, None) => return Err(Failure::usage("name the backend")),
         };
         let component = read_component(&backend)?;
-        let settings = Settings {
-            max_log_count: self.max_log_count,
-            min_log_percent: self.min_log_percent,
-            kept_log_count: self.kept_log_count,
-            budgets: Budgets {
-                apply_fuel: self.apply_fuel,
-                query_fuel: self.query_fuel,
-                chunk_fuel: self.chunk_fuel,
-                memory_bytes: self.memory_bytes,
-            },
-            ..Settings::default()
-        };
+        let mut settings = ClusterSettings::default();
+        changes.into_iter().for_each(|setting| settings.set(setting));
         let named = self.grant.into_iter().map(|Grant(name, access)| (name, access)).collect();
         let access = AccessList { default: self.default_access.0, named };
         access.check().map_err(|error| Failure::usage(error.to_string()))?;
         block_on(async {
             let client = identity.client()?;
-            let (count, size_bytes) = (peers.len(), component.len() as u64);
+            let (first, count, size_bytes) = (peers[0].clone(), peers.len(), component.len() as u64);
             let config = Bytes::from(self.config);
-            let new = NewCluster { config, settings, access, ..NewCluster::new(peers, component) };
+            let new = NewCluster { config, settings: settings.base, access, ..NewCluster::new(peers, component) };
             let waiting = async || component_progress(&client, size_bytes, COMPILING);
             let created = progress::during(client.create(new), waiting).await?;
+            change_after_creation(&client, &first, &settings.extended.changes()).await?;
             report_created(&created, count, output);
             Ok(())
         })

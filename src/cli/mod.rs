@@ -28,6 +28,7 @@ mod progress;
 mod replace;
 mod serve;
 mod session;
+mod settings;
 mod store;
 mod token;
 mod units;
@@ -88,6 +89,8 @@ enum Command {
     Members(members::Members),
     /// Show or change the access list of a cluster.
     Access(access::AccessCommand),
+    /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs.
+    Settings(settings::SettingsCommand),
     /// List the clusters on nodes.
     List(lifecycle::List),
     /// Upgrade a running cluster to another backend, or try that out.
@@ -151,6 +154,7 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Health(health) => health.run(output),
         Command::Members(members) => members.run(output),
         Command::Access(access) => access.run(output),
+        Command::Settings(settings) => settings.run(output),
         Command::List(list) => list.run(output),
         Command::Upgrade(upgrade) => upgrade.run(output),
         Command::Transfer(transfer) => transfer.run(output),

@@ -17,6 +17,13 @@ pub(super) fn size(bytes: u64) -> String {
     format!("{:.1} TiB", value / 1024.0)
 }
 
+/// Formats milliseconds as a flag takes them, in the largest unit that loses nothing.
+pub(super) fn exact_time(ms: u64) -> String {
+    let units = [("h", 3_600_000), ("min", 60_000), ("s", 1_000)];
+    let (unit, unit_ms) = units.into_iter().find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms)).unwrap_or(("ms", 1));
+    format!("{}{unit}", ms / unit_ms)
+}
+
 /// Formats how long ago a time was.
 pub(super) fn age(then: SystemTime, now: SystemTime) -> String {
     now.duration_since(then).map_or("in the future".to_owned(), ago)
@@ -96,5 +103,6 @@ mod tests {
         let ages = [0, 59, 60, 7_200, 172_800].map(|seconds| age(now - Duration::from_secs(seconds), now));
         assert_eq!(ages, ["0 s ago", "59 s ago", "1 min ago", "2 h ago", "2 days ago"]);
         assert_eq!(age(now + Duration::from_secs(1), now), "in the future");
+        assert_eq!([86_400_000, 600_000, 121_000, 120_001].map(exact_time), ["24h", "10min", "121s", "120001ms"]);
     }
 }

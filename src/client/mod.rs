@@ -145,6 +145,7 @@ mod node_connection;
 mod peers;
 mod service;
 pub mod session;
+mod settings;
 mod typed;
 
 pub use backup::{BackupDownload, BackupUpload};

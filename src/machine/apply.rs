@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
 use crate::feature_level::FeatureLevel;
-use crate::machine::request_ids::{Known, refusal};
+use crate::machine::request_ids::{Known, Retention, refusal};
 use crate::machine::session::{Admission, Admitted, SessionCursor, Sessions};
 use crate::machine::step::{Batch, Step};
 use crate::machine::{
@@ -23,7 +23,8 @@ use crate::machine::{
     Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
 };
 use crate::protocol::{
-    BackendFault, CommandError, CommandReply, INTERFACE_CHANGED, SessionEnd, SessionRefusal, UpgradeRefusal,
+    BackendFault, CommandError, CommandReply, INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, SessionEnd, SessionRefusal,
+    UpgradeRefusal,
 };
 use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
@@ -76,12 +77,16 @@ impl Machine {
                 self.backend.set_budget(budget);
             }
             let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
+            let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
             if let Step::Upgrade(upgrade) = &step {
                 // The new backend takes over the state after all earlier entries.
                 self.run(std::mem::take(&mut batch), applied)?;
-                let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
                 let (outcome, changed) = self.upgrade(at, upgrade, budget, backends)?;
                 self.record(entry, outcome, changed, None, applied);
+            } else if let Step::ChangeSettings(changes) = step {
+                self.run(std::mem::take(&mut batch), applied)?;
+                let outcome = self.change_settings(at, changes, budget, backends)?;
+                self.record(entry, outcome, Vec::new(), None, applied);
             } else {
                 let is_level = matches!(step, Step::Level(_));
                 let ends_batch = is_kept || step.ends_batch(&*self.backend);
@@ -158,6 +163,7 @@ impl Machine {
                 Some(fault) => (Step::SkipDue(fault), None),
                 None => (Step::AdvanceTime, None),
             },
+            Command::ChangeSettings { by, changes } => (self.decide_settings(by.as_deref(), changes, skipped()), None),
             Command::RaiseLevel { level } => return Err(unsupported(format_args!("entry {}", entry.index), level)),
         })
     }
@@ -184,6 +190,7 @@ impl Machine {
         let step = match admission {
             Ok(Admission::Run) => match (check_access(), skipped) {
                 (Err(denied), _) => Step::DenyInSession { session, seq, denied },
+                (Ok(()), _) if is_ephemeral && !self.extended.ephemeral_calls => Step::RefuseEphemeral { session, seq },
                 (Ok(()), Some(fault)) => Step::SkipInSession { session, seq, fault },
                 (Ok(()), None) => {
                     let caller = caller(&*self.backend, Some(session), || access::client_of(&terms.identity));
@@ -207,7 +214,8 @@ impl Machine {
         fault: Option<BackendFault>,
         commands: &mut Vec<BackendCommand>,
     ) -> Step {
-        match self.request_ids.look_up(&identity, &id, &data, at.time_ms) {
+        let retention = Retention { ttl_ms: self.extended.request_id_ttl_ms };
+        match self.request_ids.look_up(&identity, &id, &data, at.time_ms, retention) {
             Known::Ran(index, reply) => return Step::RanBefore { index, reply },
             Known::Refused(reason) => return Step::RefuseId(reason),
             Known::New => {}
@@ -313,6 +321,9 @@ impl Machine {
             Step::DenyInSession { session, seq, denied } => {
                 remember(&mut self.sessions, session, seq, Err(CommandError::Denied(denied)))
             }
+            Step::RefuseEphemeral { session, seq } => {
+                remember(&mut self.sessions, session, seq, refusal(NO_EPHEMERAL_CALLS))
+            }
             Step::Duplicate { session, seq } => {
                 let (index, reply) = self.sessions.reply(session, seq);
                 cursor.into_iter().for_each(|at| self.sessions.forget(at));
@@ -352,7 +363,7 @@ impl Machine {
             Step::Access(set) => set.map_or_else(Outcome::AccessNotSet, Outcome::AccessSet),
             Step::Level(level) => Outcome::Level(level),
             Step::KeepBackend(refusal) => Outcome::NotUpgraded(refusal),
-            Step::Upgrade(_) => unreachable!("an upgrade is never part of a batch"),
+            Step::Upgrade(_) | Step::ChangeSettings(_) => unreachable!("these steps are never part of a batch"),
             Step::End { session, end } => {
                 changed = self.backend.expire_session(at, session.0)?;
                 self.sessions.end(session);

@@ -388,6 +388,15 @@ pub trait BackendSource {
     /// # Errors
     /// [`Fault::Host`] when this node does not have it.
     fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault>;
+
+    /// The same for instances with these budgets, since the cluster's may have changed after its creation. Sources of
+    /// backends without metering ignore them.
+    ///
+    /// # Errors
+    /// As [`Self::factory`].
+    fn factory_with_budgets(&mut self, component: Digest, _budgets: Budgets) -> Result<Arc<dyn BackendFactory>, Fault> {
+        self.factory(component)
+    }
 }
 
 /// A source without backends, for logs without upgrades.

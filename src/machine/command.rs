@@ -7,6 +7,7 @@ use crate::access::AccessList;
 use crate::codec::{self, DecodeError};
 use crate::feature_level::FeatureLevel;
 use crate::machine::SessionTerms;
+use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
 /// A command in an entry's data. Only add variants at the end: logs outlive the program version that wrote them.
@@ -80,6 +81,13 @@ pub enum Command {
     },
     /// Time has passed, and something of the backend is due.
     AdvanceTime,
+    /// Changes some settings from this entry on.
+    ChangeSettings {
+        /// The client that requests it; none for administrators.
+        by: Option<String>,
+        /// The new values. The other settings stay as they are.
+        changes: Vec<Setting>,
+    },
 }
 
 impl Command {

@@ -12,6 +12,7 @@
 //! - `session`: why a session's commands run exactly once.
 //! - `request_ids`: how a write without a session does.
 //! - `upgrade`: the change to another backend.
+//! - `settings`: changes of the cluster's settings.
 //! - `deadline`: how a backend gets to act at certain times.
 //! - `transactional`: why a service survives a fault, and where its batches end.
 //! - [`MachineView`]: the state of a machine for queries that run beside it.
@@ -29,6 +30,7 @@ mod request_ids;
 mod ruling;
 mod runner;
 mod session;
+mod settings;
 mod snapshot;
 mod step;
 mod transactional;
@@ -76,15 +78,15 @@ use crate::access::AccessControl;
 use crate::fault_injection::{self, Bug};
 use crate::feature_level::FeatureLevel;
 use crate::raft::SnapshotMeta;
-use crate::settings::Settings;
+use crate::settings::{Budgets, ExtendedSettings, Settings};
 use crate::types::{ClusterId, Digest, HashChain, LogPosition, SessionId};
 use deadline::Postponed;
 use request_ids::RequestIds;
 use session::Sessions;
 use snapshot::HostPartRef;
 
-/// What a cluster was created with, equal on all its replicas. In a machine, `component` is the one that it runs now.
-/// The access list is not part of it, since it changes: a list given at creation is the log's second entry.
+/// What a cluster was created with, equal on all its replicas. In a machine, `component` and `settings` are the present
+/// ones. The access list is not part of it, since it changes: a list given at creation is the log's second entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Genesis {
     /// The cluster.
@@ -97,9 +99,17 @@ pub struct Genesis {
     pub settings: Settings,
 }
 
+impl Genesis {
+    /// The same cluster with another component and other budgets.
+    pub(crate) fn running(&self, component: Digest, budgets: Budgets) -> Self {
+        Self { component, settings: Settings { budgets, ..self.settings }, ..self.clone() }
+    }
+}
+
 /// One replica's machine.
 pub struct Machine {
     genesis: Genesis,
+    extended: ExtendedSettings,
     applied: LogPosition,
     time_ms: u64,
     chain: HashChain,
@@ -126,6 +136,7 @@ impl Machine {
         let backend_version = backend.version()?;
         Ok(Self {
             genesis,
+            extended: ExtendedSettings::default(),
             applied: LogPosition::ZERO,
             time_ms: 0,
             chain: HashChain::default(),
@@ -139,7 +150,8 @@ impl Machine {
         })
     }
 
-    /// The machine of a snapshot. `chunks` returns the backend's part, and `None` at its end.
+    /// The machine of a snapshot. `factory` must have the snapshot's budgets. `chunks` returns the backend's part, and
+    /// `None` at its end.
     ///
     /// # Errors
     /// [`StartError`] if the backend refuses the snapshot or dies, the chunks cannot be read, or the host's part is
@@ -193,6 +205,7 @@ impl Machine {
         backend.set_level(level);
         Ok(Self {
             genesis: head.genesis(),
+            extended: head.host.extended,
             applied: head.meta.position,
             time_ms: head.meta.time_ms,
             chain: head.chain,
@@ -228,8 +241,8 @@ impl Machine {
         let lacks_sessions = fault_injection::is_injected(Bug::SessionsNotInSnapshot);
         let sessions = if lacks_sessions { Sessions::default() } else { self.sessions.clone() };
         let (backend_version, access, level) = (self.backend_version.clone(), (*self.access).clone(), self.level);
-        let request_ids = self.request_ids.clone();
-        let host = HostPart { config, settings, backend_version, sessions, access, level, request_ids };
+        let (request_ids, extended) = (self.request_ids.clone(), self.extended);
+        let host = HostPart { config, settings, backend_version, sessions, access, level, request_ids, extended };
         SnapshotHead { meta, cluster, backend: component, chain: self.chain, host }
     }
 
@@ -246,7 +259,7 @@ impl Machine {
             access: &self.access,
             level: self.level,
         };
-        part.encode(&self.request_ids)
+        part.encode(&self.request_ids, self.extended)
     }
 
     /// Writes the backend's part of a snapshot of the present state.

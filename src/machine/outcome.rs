@@ -6,6 +6,7 @@ use crate::access::{AccessControl, AccessDenied, AccessRefusal};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Key, SessionTerms};
 use crate::protocol::{BackendFault, CommandReply, SessionEnd, SessionRefusal, UpgradeRefusal};
+use crate::settings::Setting;
 use crate::types::{Digest, HashChain, Index, LogPosition, SessionId};
 
 /// An applied entry.
@@ -63,7 +64,7 @@ pub enum Outcome {
     AccessSet(AccessControl),
     /// The access list was not replaced.
     AccessNotSet(AccessRefusal),
-    /// A client was denied opening a session or setting the access list.
+    /// A client was denied opening a session, or a change that needs admin access.
     Denied(AccessDenied),
     /// The machine runs another backend from this entry on.
     Upgraded {
@@ -83,4 +84,8 @@ pub enum Outcome {
         /// The reply.
         reply: CommandReply,
     },
+    /// These settings were changed.
+    SettingsChanged(Vec<Setting>),
+    /// No setting was changed, for this reason. The hash chain covers the text, so rewording it needs a feature level.
+    SettingsNotChanged(String),
 }

@@ -1,7 +1,7 @@
 //! Replies to writes with a request ID. Whoever repeats such a write gets the first reply, and nothing runs again, also
 //! after a crash and without a session.
 //!
-//! Replies are kept for [`REQUEST_ID_KEPT_MS`] by the log's time, so all replicas forget them at the same entry. If they
+//! Replies are kept for the cluster's `request_id_ttl_ms` by the log's time, so all replicas forget them at the same entry. If they
 //! need more memory than there is, the oldest are forgotten before, though none within [`REQUEST_ID_MIN_KEPT_MS`]: a write
 //! that finds no room then is refused.
 
@@ -13,9 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use twox_hash::XxHash3_64;
 
 use crate::machine::session::KeptReply;
-use crate::protocol::{
-    CommandError, CommandReply, REQUEST_ID_KEPT_MS, REQUEST_ID_MIN_KEPT_MS, REQUEST_ID_REUSED, REQUEST_IDS_FULL,
-};
+use crate::protocol::{CommandError, CommandReply, REQUEST_ID_MIN_KEPT_MS, REQUEST_ID_REUSED, REQUEST_IDS_FULL};
 use crate::types::{Digest, Index};
 
 /// The most bytes of remembered writes, for all clients and for one. The last reply may exceed it.
@@ -90,14 +88,28 @@ pub(super) enum Known {
     Refused(&'static str),
 }
 
+/// When writes are forgotten.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Retention {
+    /// How long a write is kept if there is room.
+    pub(super) ttl_ms: u64,
+}
+
 impl RequestIds {
     pub(super) fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
     /// Looks for an earlier write. If there is none, makes room for this one.
-    pub(super) fn look_up(&mut self, identity: &str, id: &str, data: &[u8], now_ms: u64) -> Known {
-        while self.forget_oldest(REQUEST_ID_KEPT_MS, now_ms) {}
+    pub(super) fn look_up(
+        &mut self,
+        identity: &str,
+        id: &str,
+        data: &[u8],
+        now_ms: u64,
+        retention: Retention,
+    ) -> Known {
+        while self.forget_oldest(retention.ttl_ms, now_ms) {}
         if let Some(index) = self.by_key.get(&key(identity, id)) {
             let write = &self.writes[self.place_of(*index)];
             let is_same = write.data == XxHash3_64::oneshot(data);
@@ -233,11 +245,14 @@ pub(super) fn refusal(reason: &str) -> CommandReply {
 mod tests {
     use super::*;
     use crate::codec;
+    use crate::protocol::REQUEST_ID_KEPT_MS;
+
+    const DEFAULT: Retention = Retention { ttl_ms: REQUEST_ID_KEPT_MS };
 
     /// Sends a write whose reply is remembered if it is new.
     fn write(ids: &mut RequestIds, identity: &str, index: u64, now_ms: u64, reply: &CommandReply) -> Known {
         let id = index.to_string();
-        let known = ids.look_up(identity, &id, b"", now_ms);
+        let known = ids.look_up(identity, &id, b"", now_ms, DEFAULT);
         if known == Known::New {
             ids.remember((identity, &id), (Index(index), now_ms), b"", reply);
         }
@@ -247,15 +262,15 @@ mod tests {
     #[test]
     fn a_write_is_remembered_for_its_client_and_its_time() {
         let mut ids = RequestIds::default();
-        assert_eq!(ids.look_up("ann", "1", b"data", 5), Known::New);
+        assert_eq!(ids.look_up("ann", "1", b"data", 5, DEFAULT), Known::New);
         ids.remember(("ann", "1"), (Index(7), 5), b"data", &Ok("reply".into()));
         let ran = Known::Ran(Index(7), Ok("reply".into()));
-        assert_eq!(ids.look_up("ann", "1", b"data", 4 + REQUEST_ID_KEPT_MS), ran);
-        assert!(matches!(ids.look_up("ann", "1", b"other", 6), Known::Refused(_)));
-        assert_eq!(ids.look_up("bob", "1", b"data", 6), Known::New);
-        assert_eq!(ids.look_up("an", "n1", b"data", 6), Known::New);
+        assert_eq!(ids.look_up("ann", "1", b"data", 4 + REQUEST_ID_KEPT_MS, DEFAULT), ran);
+        assert!(matches!(ids.look_up("ann", "1", b"other", 6, DEFAULT), Known::Refused(_)));
+        assert_eq!(ids.look_up("bob", "1", b"data", 6, DEFAULT), Known::New);
+        assert_eq!(ids.look_up("an", "n1", b"data", 6, DEFAULT), Known::New);
         assert!(ids.is_valid(Index(7)) && !ids.is_valid(Index(6)));
-        assert_eq!(ids.look_up("ann", "1", b"data", 5 + REQUEST_ID_KEPT_MS), Known::New);
+        assert_eq!(ids.look_up("ann", "1", b"data", 5 + REQUEST_ID_KEPT_MS, DEFAULT), Known::New);
         assert_eq!(ids, RequestIds::default());
     }
 

@@ -10,7 +10,7 @@ use crate::machine::request_ids::RequestIds;
 use crate::machine::session::Sessions;
 use crate::machine::{Genesis, Origin};
 use crate::raft::SnapshotMeta;
-use crate::settings::Settings;
+use crate::settings::{ClusterSettings, ExtendedSettings, Setting, Settings};
 use crate::types::{ClusterId, Digest, HashChain};
 
 /// The head of a snapshot. All fields but `host` can be read without knowledge of the machine, for example by the
@@ -30,7 +30,7 @@ pub struct SnapshotHead {
 }
 
 impl SnapshotHead {
-    /// What the cluster was created with, except that the component is the present one.
+    /// What the cluster was created with, except that the component and the settings are the present ones.
     #[must_use]
     pub fn genesis(&self) -> Genesis {
         Genesis {
@@ -39,6 +39,18 @@ impl SnapshotHead {
             config: self.host.config.clone(),
             settings: self.host.settings,
         }
+    }
+
+    /// Whether a cluster that was created with `genesis` can have written this snapshot. It may have been upgraded since,
+    /// and its settings may have changed within their bounds.
+    #[must_use]
+    pub fn belongs_to(&self, genesis: &Genesis) -> bool {
+        let HostPart { config, settings, extended, level, .. } = &self.host;
+        let settings = ClusterSettings { base: *settings, extended: *extended };
+        let may_have_changed = *level >= FeatureLevel::SETTINGS && settings.check().is_ok();
+        self.cluster == genesis.cluster
+            && *config == genesis.config
+            && (settings == genesis.settings.into() || may_have_changed)
     }
 
     /// The origin of the state, for the backend that restores it.
@@ -66,6 +78,10 @@ pub struct HostPart {
     /// without them has snapshots that older versions can read.
     #[serde(skip)]
     pub(super) request_ids: RequestIds,
+    /// The settings beyond `settings`. Those that differ from their defaults are encoded as a list behind the request IDs,
+    /// and only if there are any, for the same reason.
+    #[serde(skip)]
+    pub(super) extended: ExtendedSettings,
 }
 
 /// A borrowed [`HostPart`] for encoding. There may be many sessions, and commands wait while a state is read, so the
@@ -84,7 +100,7 @@ impl HostPart {
     /// Encodes the host part for the snapshot's header.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        with_request_ids(codec::encode(self), &self.request_ids)
+        with_optional_parts(codec::encode(self), &self.request_ids, self.extended)
     }
 
     /// Decodes the host part of a snapshot's header.
@@ -93,24 +109,30 @@ impl HostPart {
     /// [`DecodeError`] if the bytes are not a host part.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (part, used) = codec::decode_prefix::<Self>(bytes)?;
-        let request_ids = match &bytes[used..] {
-            [] => RequestIds::default(),
-            rest => codec::decode(rest)?,
-        };
-        Ok(Self { sessions: part.sessions.with_counts(), request_ids, ..part })
+        let rest = &bytes[used..];
+        let (request_ids, used) = if rest.is_empty() { Default::default() } else { codec::decode_prefix(rest)? };
+        let rest = &rest[used..];
+        let changes: Vec<Setting> = if rest.is_empty() { Vec::new() } else { codec::decode(rest)? };
+        let mut settings = ClusterSettings::default();
+        changes.into_iter().for_each(|setting| settings.set(setting));
+        Ok(Self { sessions: part.sessions.with_counts(), request_ids, extended: settings.extended, ..part })
     }
 }
 
 impl HostPartRef<'_> {
     /// Encodes it as a [`HostPart`].
-    pub(super) fn encode(&self, request_ids: &RequestIds) -> Bytes {
-        with_request_ids(codec::encode(self), request_ids)
+    pub(super) fn encode(&self, request_ids: &RequestIds, extended: ExtendedSettings) -> Bytes {
+        with_optional_parts(codec::encode(self), request_ids, extended)
     }
 }
 
-fn with_request_ids(mut part: Vec<u8>, request_ids: &RequestIds) -> Bytes {
-    if !request_ids.is_empty() {
+fn with_optional_parts(mut part: Vec<u8>, request_ids: &RequestIds, extended: ExtendedSettings) -> Bytes {
+    let changes = extended.changes();
+    if !request_ids.is_empty() || !changes.is_empty() {
         codec::encode_into(request_ids, &mut part);
+    }
+    if !changes.is_empty() {
+        codec::encode_into(&changes, &mut part);
     }
     part.into()
 }

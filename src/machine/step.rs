@@ -8,6 +8,7 @@ use crate::machine::session::SessionCursor;
 use crate::machine::{Backend, BackendCommand, SessionTerms};
 use crate::protocol::{BackendFault, CommandReply, SessionEnd, SessionRefusal, UpgradeRefusal};
 use crate::raft::{Entry, Upgrade};
+use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
 /// Decided entries, and the commands that they have for the backend.
@@ -41,6 +42,8 @@ pub(super) enum Step {
     /// The same in a session, where the denial is remembered as the reply: clients pipeline commands, and later ones
     /// need this number to be used.
     DenyInSession { session: SessionId, seq: u64, denied: AccessDenied },
+    /// Refuse an ephemeral command, because the cluster takes none. The refusal is remembered as the reply too.
+    RefuseEphemeral { session: SessionId, seq: u64 },
     /// Return the remembered reply.
     Duplicate { session: SessionId, seq: u64 },
     /// Run the batch's next command, or none because of this fault, and remember the reply under the request ID. Always
@@ -58,7 +61,7 @@ pub(super) enum Step {
     AdvanceTime,
     /// Have the backend give up what is due, since it has died of it. Also the last step of its batch.
     SkipDue(BackendFault),
-    /// Deny opening a session or setting the access list.
+    /// Deny opening a session, or a change that needs admin access.
     NotAllowed(AccessDenied),
     /// Report whether the access list was set.
     Access(Result<AccessControl, AccessRefusal>),
@@ -72,6 +75,8 @@ pub(super) enum Step {
     Upgrade(Upgrade),
     /// Report why the backend stays.
     KeepBackend(UpgradeRefusal),
+    /// Change settings. Never part of a batch: earlier entries are run first, with the former budgets.
+    ChangeSettings(Vec<Setting>),
 }
 
 impl Step {

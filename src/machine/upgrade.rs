@@ -18,7 +18,9 @@
 use bytes::Bytes;
 
 use crate::machine::deadline::Postponed;
-use crate::machine::{Backend, BackendSource, Budget, Fault, Key, Machine, Moment, Origin, Outcome, StartError};
+use crate::machine::{
+    Backend, BackendFactory, BackendSource, Budget, Fault, Key, Machine, Moment, Origin, Outcome, StartError,
+};
 use crate::protocol::UpgradeRefusal;
 use crate::raft::Upgrade;
 
@@ -48,9 +50,12 @@ impl Machine {
         budget: Budget,
         backends: &mut dyn BackendSource,
     ) -> Result<(Outcome, Vec<Key>), Fault> {
-        let mut backend = match self.hand_over(at, upgrade, budget, backends)? {
+        let factory = backends.factory_with_budgets(upgrade.to, self.genesis.settings.budgets)?;
+        // Always set, so that a backend can distinguish an upgrade from the restore of a snapshot.
+        let migration = Some(upgrade.migration.clone().unwrap_or_default());
+        let mut backend = match self.hand_over(at, &*factory, migration, budget)? {
             Ok(backend) => backend,
-            Err(reason) => return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(shorten(reason))), Vec::new())),
+            Err(reason) => return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)), Vec::new())),
         };
         let version = backend.version()?;
         backend.set_budget(budget);
@@ -68,22 +73,16 @@ impl Machine {
         Ok((Outcome::Upgraded { component: upgrade.to, version }, changed))
     }
 
-    /// Creates an instance of the other backend with the state of the present one. If the state must be read out, that is
-    /// done chunk by chunk, so that no third copy of it is in memory. Returns the reason if the other refuses it.
-    fn hand_over(
+    /// Creates an instance from the factory with the state of the present one. If the state must be read out, that is
+    /// done chunk by chunk, so that no third copy of it is in memory. Returns the reason if the new one refuses it.
+    pub(super) fn hand_over(
         &mut self,
         at: Moment,
-        upgrade: &Upgrade,
+        factory: &dyn BackendFactory,
+        migration: Option<Bytes>,
         budget: Budget,
-        backends: &mut dyn BackendSource,
     ) -> Result<Result<Box<dyn Backend>, String>, Fault> {
-        let factory = backends.factory(upgrade.to)?;
-        let origin = Origin {
-            version: self.backend_version.clone(),
-            config: self.genesis.config.clone(),
-            // Always set, so that a backend can distinguish an upgrade from the restore of a snapshot.
-            migration: Some(upgrade.migration.clone().unwrap_or_default()),
-        };
+        let origin = Origin { version: self.backend_version.clone(), config: self.genesis.config.clone(), migration };
         if let Some(state) = self.backend.state()
             && let Some(taken_over) = factory.take_over(at, &origin, state)
         {
@@ -104,10 +103,12 @@ impl Machine {
 }
 
 /// Separates refusals, which are outcomes, from faults.
-fn refusal_as_value(started: Result<Box<dyn Backend>, StartError>) -> Result<Result<Box<dyn Backend>, String>, Fault> {
+pub(super) fn refusal_as_value(
+    started: Result<Box<dyn Backend>, StartError>,
+) -> Result<Result<Box<dyn Backend>, String>, Fault> {
     match started {
         Ok(backend) => Ok(Ok(backend)),
-        Err(StartError::Refused(reason)) => Ok(Err(reason)),
+        Err(StartError::Refused(reason)) => Ok(Err(shorten(reason))),
         Err(StartError::Fault(fault)) => Err(fault),
         Err(StartError::Source(reason)) => Err(Fault::Host(reason)),
     }

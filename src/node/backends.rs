@@ -65,10 +65,7 @@ impl Backends {
     /// Compiles a component that was sent here, proves that a machine of the cluster starts with it, and stores it.
     /// Runs the component, so it needs a thread with a stack for that.
     pub(super) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Arc<dyn BackendFactory>, BackendError> {
-        let compiled = match self.compiled(Digest::of(bytes)) {
-            Some(component) => component,
-            None => self.wasm.compile_component(bytes)?,
-        };
+        let compiled = self.compile(bytes)?;
         if let WasmComponent::Backend(_) = compiled {
             genesis.settings.budgets.check_linear_memory().map_err(BackendError::Memory)?;
         }
@@ -77,6 +74,12 @@ impl Backends {
         self.files.put(genesis.component, bytes)?;
         self.remember(genesis.component, compiled);
         Ok(factory)
+    }
+
+    /// The backend of a cluster whose component is at hand. It need not be stored here: the node deletes components that no
+    /// peer runs yet.
+    pub(super) fn factory(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Arc<dyn BackendFactory>, BackendError> {
+        Ok(self.compile(bytes)?.factory(genesis.cluster, genesis.settings.budgets, Arc::default()))
     }
 
     /// The backend of a cluster whose component is stored here. The meter records what its instances use.
@@ -123,6 +126,10 @@ impl Backends {
     /// Ends the processes that compile components, and starts no others.
     pub(super) fn stop(&self) {
         self.wasm.stop();
+    }
+
+    fn compile(&self, bytes: &Bytes) -> Result<WasmComponent, ComponentError> {
+        self.compiled(Digest::of(bytes)).map_or_else(|| self.wasm.compile_component(bytes), Ok)
     }
 
     fn compile_stored(&self, component: Digest) -> Result<WasmComponent, BackendError> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::access::AccessList;
+use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Command};
 use crate::node::metrics::NodeMetrics;
 use crate::node::plan::{BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, UpgradePlan};
@@ -70,6 +71,11 @@ pub(super) enum Event {
     Access { peer: String, client: Option<String>, timeout_ms: u64, reply: ReplyTo },
     /// Replaces a cluster's access list.
     SetAccess { peer: String, set: SetAccess, timeout_ms: u64, reply: ReplyTo },
+    /// Returns a cluster's settings. If `client` is set, it must be an admin of the cluster.
+    Settings { peer: String, client: Option<String>, timeout_ms: u64, reply: ReplyTo },
+    /// Proposes an administrator's command, if the cluster has the feature level that it `needs`. The reply has the
+    /// settings after it, or is a write's refusal.
+    AdminWrite { peer: String, command: Bytes, needs: FeatureLevel, timeout_ms: u64, reply: ReplyTo },
     /// The requests that a client has sent at once. The quota of `server::quota` bounds them.
     Requests(Vec<Event>),
     /// A client opens or resumes a session on a new session stream.

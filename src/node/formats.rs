@@ -41,7 +41,7 @@ use crate::raft::{
     Upgrade, Verdict,
 };
 use crate::replica::{Directive, PeerMessage, Piggyback, Report};
-use crate::settings::{Budgets, Settings};
+use crate::settings::{Budgets, ClusterSettings, Setting, Settings};
 use crate::store::{SeenOpening, SnapshotHeader, SnapshotIdentity};
 use crate::transport::Protocol;
 use crate::types::{ClusterId, Digest, HashChain, Incarnation, Index, LogPosition, PeerId, RoleName, SessionId, Term};
@@ -139,6 +139,14 @@ fn settings() -> Settings {
     }
 }
 
+/// Every setting.
+fn changes() -> Vec<Setting> {
+    let extended = [Setting::RequestIdTtlMs(21), Setting::EphemeralCalls(false)];
+    let mut all = ClusterSettings::from(settings());
+    extended.into_iter().for_each(|setting| all.set(setting));
+    all.list()
+}
+
 fn genesis() -> Genesis {
     Genesis { cluster: CLUSTER, component: DIGEST, config: text("config"), settings: settings() }
 }
@@ -162,7 +170,7 @@ fn entries() -> Vec<Entry> {
     (0..).zip(payloads).map(entry).collect()
 }
 
-fn commands() -> [Command; 10] {
+fn commands() -> [Command; 11] {
     let (session, terms) = (SessionId(2), SessionTerms { identity: name("i"), secret: DIGEST, timeout_ms: 5_000 });
     [
         Command::Write { data: text("d") },
@@ -175,12 +183,13 @@ fn commands() -> [Command; 10] {
         Command::RaiseLevel { level: FeatureLevel::UPGRADES },
         Command::WriteOnce { identity: name("i"), id: name("n"), data: text("d") },
         Command::AdvanceTime,
+        Command::ChangeSettings { by: Some(name("c")), changes: changes() },
     ]
 }
 
 /// The host part of a snapshot, with a session, a reply that its client has not acknowledged, and an access list.
 fn host_part() -> Bytes {
-    let [_, open, write, _, _, _, set, raise, _, _] = commands();
+    let [_, open, write, _, _, _, set, raise, ..] = commands();
     let set = match set {
         Command::SetAccess { list, .. } => Command::SetAccess { by: None, expected: Index::ZERO, list },
         other => other,
@@ -193,6 +202,16 @@ fn host_part() -> Bytes {
     let mut machine = Machine::start(genesis(), &Nothing).unwrap();
     machine.apply(&entries, &Rulings::default(), &mut NoOtherBackends).unwrap();
     machine.encode_host_part()
+}
+
+/// The host part of a snapshot with settings that only a change can give, and the hash chain after that change.
+fn host_part_with_extended_settings() -> (Bytes, HashChain) {
+    let changes = vec![Setting::RequestIdTtlMs(3_600_000), Setting::EphemeralCalls(false)];
+    let payload = Payload::Data(Command::ChangeSettings { by: None, changes }.encode());
+    let entry = Entry { term: Term(1), index: Index(1), time_ms: 1_000, payload };
+    let mut machine = Machine::start(Genesis { settings: Settings::default(), ..genesis() }, &Nothing).unwrap();
+    machine.apply(&[entry], &Rulings::default(), &mut NoOtherBackends).unwrap();
+    (machine.encode_host_part(), machine.chain())
 }
 
 /// A backend without state.
@@ -245,6 +264,9 @@ fn formats_on_disk_have_not_changed() {
     let (cluster, chain) = (CLUSTER, CHAIN);
     golden.add("SnapshotHeader", &SnapshotHeader { cluster, meta: meta(), backend: DIGEST, chain, host: text("h") });
     golden.add_bytes("HostPart", &host_part());
+    let (extended, chain) = host_part_with_extended_settings();
+    golden.add_bytes("HostPart.extended", &extended);
+    golden.add("HashChain.settings", &chain);
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/formats/disk.golden"));
 }
 
@@ -424,6 +446,7 @@ fn requests() -> Vec<Request> {
         Request::Interface { peer: peer_name() },
         Request::Live { peer: peer_name(), request: text("q"), timeout_ms },
         Request::OnBehalfOf { identity: name("i"), request: Box::new(Request::Numbered) },
+        Request::Settings { peer: peer_name(), changes: changes(), timeout_ms },
     ]
 }
 
@@ -492,6 +515,7 @@ fn replies() -> Vec<Reply> {
         Reply::BackupFollows,
         Reply::Interface(name("{}")),
         Reply::Live { index, reply: Ok(text("yes")) },
+        Reply::Settings(serde_json::json!(ClusterSettings::from(settings())).to_string()),
     ]
 }
 

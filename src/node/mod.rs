@@ -116,7 +116,7 @@ pub use error::NodeError;
 pub use inspect::{NodeCheck, NodeLog, default_snapshot_dir};
 pub use offline::{LostPeers, Readdressed, Recovery, StoppedNode, WrongAddresses};
 pub use settings::{Origins, Settings};
-pub(crate) use settings::{parse_size, path_parser};
+pub(crate) use settings::{parse_millis, parse_size, parse_switch, path_parser};
 pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
 pub use wire::{Introduction, PeerRecord};
 

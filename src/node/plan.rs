@@ -60,7 +60,7 @@ pub(super) struct MembershipChange {
 
 /// What the coordinator of an upgrade needs to know.
 pub(super) struct UpgradePlan {
-    /// What the cluster was created with, but with the component that it runs at present.
+    /// What the cluster was created with, but with its present component and budgets.
     pub(super) genesis: Genesis,
     pub(super) leader: PeerId,
     /// All members, including the leader.
@@ -95,7 +95,7 @@ pub(super) struct BackupPlan {
 /// What the coordinator of a canary needs to know.
 pub(super) struct CanaryPlan {
     pub(super) peer: PeerId,
-    /// What the cluster was created with, but with the component that it runs at present.
+    /// What the cluster was created with, but with its present component and budgets.
     pub(super) genesis: Genesis,
     /// The last entry that the peer's machine has applied.
     pub(super) applied: Index,

@@ -26,6 +26,7 @@ use crate::node::workers::rebuild::snapshot_header;
 use crate::node::workers::snapshot::{SnapshotFailure, write_machine};
 use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
+use crate::settings::Budgets;
 use crate::store::{
     BackupError, BackupHeader, BackupPart, BackupReader, Checkpoint, SnapshotHeader, Snapshots, StoreError,
 };
@@ -96,7 +97,7 @@ impl Restoration {
         let rulings = Rulings { budget: Budget::Unlimited, rulings: header.rulings.clone() };
         while let Some(part) = next {
             match part {
-                BackupPart::Component(component) => drop(components.add(component)?),
+                BackupPart::Component(component) => drop(components.add(component, machine.settings().base.budgets)?),
                 BackupPart::Entries(entries) => {
                     apply(&mut machine, &entries, &rulings, &mut components)?;
                     if state_of(&mut machine).is_some_and(|state| state.written_bytes() > MAX_CHANGES_BYTES) {
@@ -111,7 +112,8 @@ impl Restoration {
         if header.chain.is_some_and(|chain| chain != machine.chain()) {
             return Err(RestorationError::Diverged(header.position.index));
         }
-        let genesis = Genesis { cluster: self.cluster, component: machine.component(), ..header.genesis.clone() };
+        let (component, settings) = (machine.component(), machine.settings().base);
+        let genesis = Genesis { cluster: self.cluster, component, settings, config: header.genesis.config.clone() };
         let component = components.bytes(genesis.component)?;
         Ok(RestoredCluster { meta: self.write(&mut machine, checkpoint)?, genesis, component })
     }
@@ -173,15 +175,16 @@ impl Restoration {
             return Err(RestorationError::Invalid("it has no component".to_owned()));
         };
         let digest = Digest::of(&component);
-        let factory = components.add(component)?;
         let snapshot = match backup.next()? {
             Some(BackupPart::Snapshot(snapshot)) => *snapshot,
             next => {
+                let factory = components.add(component, components.genesis.settings.budgets)?;
                 let genesis = Genesis { component: digest, ..components.genesis.clone() };
                 return Ok((Machine::start(genesis, &*factory)?, None, next));
             }
         };
         let head = components.head(snapshot.clone(), digest)?;
+        let factory = components.add(component, head.host.settings.budgets)?;
         let (mut behind, mut failure, mut is_over) = (None, None, false);
         let mut chunks = || match is_over {
             true => Ok(None),
@@ -224,26 +227,25 @@ struct Components<'a> {
     backends: &'a Backends,
     /// What the old cluster was created with.
     genesis: &'a Genesis,
-    uploaded: BTreeMap<Digest, (Bytes, Arc<dyn BackendFactory>)>,
+    uploaded: BTreeMap<Digest, Bytes>,
 }
 
 impl Components<'_> {
-    /// Compiles a component, and tries and stores it.
-    fn add(&mut self, component: Bytes) -> Result<Arc<dyn BackendFactory>, RestorationError> {
-        let total_bytes = self.uploaded.values().map(|(bytes, _)| bytes.len()).sum::<usize>() + component.len();
+    /// Compiles a component, tries it within these budgets, and stores it.
+    fn add(&mut self, component: Bytes, budgets: Budgets) -> Result<Arc<dyn BackendFactory>, RestorationError> {
+        let total_bytes = self.uploaded.values().map(Bytes::len).sum::<usize>() + component.len();
         if component.len() as u64 > MAX_COMPONENT_BYTES || total_bytes > MAX_COMPONENTS_BYTES {
             return Err(RestorationError::Invalid("its components are too large".to_owned()));
         }
         let digest = Digest::of(&component);
-        let genesis = Genesis { component: digest, ..self.genesis.clone() };
-        let factory = self.backends.prepare(&genesis, &component)?;
-        self.uploaded.insert(digest, (component, Arc::clone(&factory)));
+        let factory = self.backends.prepare(&self.genesis.running(digest, budgets), &component)?;
+        self.uploaded.insert(digest, component);
         Ok(factory)
     }
 
     fn bytes(&self, digest: Digest) -> Result<Bytes, RestorationError> {
         let missing = || RestorationError::Invalid(format!("it lacks component {digest}"));
-        self.uploaded.get(&digest).map(|(bytes, _)| bytes.clone()).ok_or_else(missing)
+        self.uploaded.get(&digest).cloned().ok_or_else(missing)
     }
 
     /// The head of the backup's snapshot, which must be of the cluster in the backup's header.
@@ -251,7 +253,7 @@ impl Components<'_> {
         let SnapshotHeader { cluster, meta, backend, chain, host } = snapshot;
         let host = HostPart::decode(&host).map_err(|error| RestorationError::Invalid(error.to_string()))?;
         let head = SnapshotHead { meta, cluster, backend, chain, host };
-        if head.genesis() != (Genesis { component, ..self.genesis.clone() }) {
+        if backend != component || !head.belongs_to(self.genesis) {
             return Err(RestorationError::Invalid("its parts are of different clusters".to_owned()));
         }
         Ok(head)
@@ -260,7 +262,13 @@ impl Components<'_> {
 
 impl BackendSource for Components<'_> {
     fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
+        self.factory_with_budgets(component, self.genesis.settings.budgets)
+    }
+
+    fn factory_with_budgets(&mut self, component: Digest, budgets: Budgets) -> Result<Arc<dyn BackendFactory>, Fault> {
         let missing = || Fault::Host(format!("the backup lacks component {component}"));
-        self.uploaded.get(&component).map(|(_, factory)| Arc::clone(factory)).ok_or_else(missing)
+        let bytes = self.uploaded.get(&component).ok_or_else(missing)?;
+        let factory = self.backends.factory(&self.genesis.running(component, budgets), bytes);
+        factory.map_err(|error| Fault::Host(error.to_string()))
     }
 }

@@ -23,7 +23,7 @@ use crate::transport::{Credentials, TlsFiles};
 use crate::types::NodeAddr;
 use crate::wasm::Compiler;
 pub use origins::Origins;
-pub(crate) use written::{path_parser, size as parse_size};
+pub(crate) use written::{millis as parse_millis, path_parser, size as parse_size, switch as parse_switch};
 
 /// How similar an unknown key must be to a setting to be taken for a misspelling of it: from 0 to 1.
 const MIN_SIMILARITY: f64 = 0.6;

@@ -338,7 +338,7 @@ impl Replica {
         if self.snapshots.is_of_service() {
             self.schedule_transactions(limit, jobs);
         } else {
-            let next_snapshot = self.snapshots.next_at(&self.settings);
+            let next_snapshot = self.snapshots.next_at(&self.settings.base);
             if (self.apply_queue.position().0.index..limit).contains(&next_snapshot) {
                 let entries = self.apply_queue.give(next_snapshot);
                 self.run_committed(entries, jobs);
@@ -363,7 +363,7 @@ impl Replica {
         }
         jobs.extend(self.snapshot_due());
         if !self.snapshots.holds_entries() {
-            let next_snapshot = Some(self.snapshots.next_at(&self.settings)).filter(|next| *next > self.applied);
+            let next_snapshot = Some(self.snapshots.next_at(&self.settings.base)).filter(|next| *next > self.applied);
             let limit = limit.min(Index(self.applied.0 + MAX_TRANSACTIONS));
             let entries = self.apply_queue.give(next_snapshot.map_or(limit, |next| next.min(limit)));
             self.run_committed(entries, jobs);

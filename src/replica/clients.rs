@@ -42,6 +42,15 @@ impl Replica {
         self.write(ticket, data, deadline_ms);
     }
 
+    /// As [`write`](Self::write), for a command that needs a feature level. If the cluster lacks it, the answer is
+    /// [`UpgradeRefusal::NotYet`](crate::protocol::UpgradeRefusal::NotYet).
+    pub fn write_at_level(&mut self, ticket: Ticket, data: Bytes, needs: FeatureLevel, deadline_ms: u64) {
+        match self.check_level(needs) {
+            Err(refusal) if self.raft.is_leader() => self.refuse(ticket, RequestError::NotUpgraded(refusal)),
+            _ => self.write(ticket, data, deadline_ms),
+        }
+    }
+
     /// Proposes, at once, that the machine moves to another backend.
     pub fn upgrade(&mut self, ticket: Ticket, upgrade: Upgrade, deadline_ms: u64, now: Now) {
         if self.raft.is_leader()
@@ -146,7 +155,8 @@ impl Replica {
                         Outcome::Written(Err(CommandError::Denied(denied))) | Outcome::Denied(denied) => {
                             Err(RequestError::AccessDenied(denied))
                         }
-                        Outcome::AccessSet(_) => Ok((index, Ok(Bytes::new()))),
+                        Outcome::AccessSet(_) | Outcome::SettingsChanged(_) => Ok((index, Ok(Bytes::new()))),
+                        Outcome::SettingsNotChanged(reason) => Ok((index, Err(reason))),
                         Outcome::AccessNotSet(refusal) => Err(RequestError::AccessNotSet(refusal)),
                         Outcome::Upgraded { version, .. } => Ok((index, Ok(version.into()))),
                         Outcome::NotUpgraded(refusal) => Err(RequestError::NotUpgraded(refusal)),

@@ -55,7 +55,7 @@ use crate::raft::{
     self, Entry, Envelope, LogRead, MembershipError, Message, PersistentState, Raft, ReadId, SnapshotMeta,
     TransferError, WriteToken,
 };
-use crate::settings::Settings;
+use crate::settings::{ClusterSettings, Settings};
 use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId, SessionId};
 
 pub use apply_control::{Directive, PeerMessage, Piggyback, Report};
@@ -107,7 +107,8 @@ pub struct SessionStreamId(pub u64);
 /// One replica of a cluster.
 pub struct Replica {
     raft: Raft,
-    settings: Settings,
+    /// As of the last entry applied.
+    settings: ClusterSettings,
     writes: Writes,
     reads: Reads,
     streams: SessionStreams,
@@ -164,7 +165,7 @@ impl Replica {
         Self {
             apply_control: ApplyControl::new(snapshots.latest_index),
             raft: Raft::new(id, config, restored, seed),
-            settings,
+            settings: settings.into(),
             writes,
             reads: Reads::default(),
             streams: SessionStreams::default(),
@@ -261,6 +262,9 @@ impl Replica {
             if let Outcome::Level(level) = &outcome {
                 self.levels.cluster = *level;
             }
+            if let Outcome::SettingsChanged(changes) = &outcome {
+                changes.iter().for_each(|setting| self.settings.set(*setting));
+            }
             self.writes.applied(position, outcome, &mut settled);
             self.settle(settled.drain(..));
         }
@@ -296,6 +300,11 @@ impl Replica {
         self.streams.restored(sessions, self.clock.now_ms);
         self.streams.events.advance_to(self.applied);
         self.triggers.skip_to(self.applied);
+    }
+
+    /// Reports the settings in the snapshot from which the machine was [restored](Self::restored).
+    pub fn settings_restored(&mut self, settings: ClusterSettings) {
+        self.settings = settings;
     }
 
     /// Whether the machine has reached this entry and will never again be restored from a snapshot before it. While the
@@ -528,6 +537,12 @@ impl Replica {
     #[must_use]
     pub fn access(&self) -> &AccessControl {
         &self.access
+    }
+
+    /// The settings as of the last entry applied.
+    #[must_use]
+    pub fn settings(&self) -> &ClusterSettings {
+        &self.settings
     }
 
     /// The leader, if it is known.

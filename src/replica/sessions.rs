@@ -57,7 +57,7 @@ impl Replica {
         };
         match request {
             SessionRequest::Write { seq, acked_up_to, is_ephemeral, data } => {
-                if !self.streams.admit(stream, RequestKind::Write, self.settings.max_unacknowledged) {
+                if !self.streams.admit(stream, RequestKind::Write, self.settings.base.max_unacknowledged) {
                     return self.end_stream(stream, RequestError::TooMuch);
                 }
                 let command = Command::SessionWrite { session, seq, acked_up_to, is_ephemeral, data };
@@ -97,7 +97,7 @@ impl Replica {
     fn session_query(&mut self, stream: SessionStreamId, id: TriggerId, request: Bytes, watch: bool) {
         if self.reads.len() >= Self::MAX_WAITING {
             self.end_stream(stream, RequestError::Overloaded);
-        } else if self.streams.admit(stream, RequestKind::Query, self.settings.max_unacknowledged) {
+        } else if self.streams.admit(stream, RequestKind::Query, self.settings.base.max_unacknowledged) {
             let requester = Requester::Session { stream, id, watch };
             let (client, session) =
                 (self.streams.client_of(stream).map(str::to_owned), self.streams.session_of(stream));
@@ -118,7 +118,7 @@ impl Replica {
     fn session_ping(&mut self, stream: SessionStreamId, number: u64) {
         if self.streams.waiting() >= Self::MAX_WAITING {
             self.end_stream(stream, RequestError::Overloaded);
-        } else if self.streams.admit(stream, RequestKind::Ping, self.settings.max_unacknowledged) {
+        } else if self.streams.admit(stream, RequestKind::Ping, self.settings.base.max_unacknowledged) {
             self.streams.ping(stream, number);
         } else {
             self.end_stream(stream, RequestError::TooMuch);
@@ -208,6 +208,8 @@ impl Replica {
             | Outcome::Denied(_)
             | Outcome::Upgraded { .. }
             | Outcome::NotUpgraded(_)
+            | Outcome::SettingsChanged(_)
+            | Outcome::SettingsNotChanged(_)
             | Outcome::Level(_) => {}
         }
     }

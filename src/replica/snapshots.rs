@@ -325,7 +325,7 @@ impl Replica {
         let held_after = self.held_after.filter(|held_after| *held_after >= floor);
         let needed_behind = self.raft.log_needed_after(floor).into_iter().chain(held_after).min().unwrap_or(at);
         let needed = at.0.saturating_sub(needed_behind.0);
-        self.snapshots.kept_count(&self.settings).max(needed)
+        self.snapshots.kept_count(&self.settings.base).max(needed)
     }
 
     /// Reports whether the disk is full. If it is, snapshots replace as much of the log as they can.
@@ -385,7 +385,7 @@ impl Replica {
             return None;
         }
         let log_bytes = self.apply_queue.log_bytes();
-        let due = self.snapshots.due(position.index, log_bytes, &self.settings)?;
+        let due = self.snapshots.due(position.index, log_bytes, &self.settings.base)?;
         self.snapshots.begin(position.index, log_bytes);
         let configuration = self.raft.configuration_at(position.index);
         let meta = SnapshotMeta { position, time_ms, configuration };

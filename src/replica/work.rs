@@ -59,8 +59,9 @@ pub enum QueryTime {
 pub enum Wanted {
     /// The backend's answer to this request. It needs [`Access::Read`].
     Answer(Bytes),
-    /// The access list. It needs [`Access::Admin`]. When the answer arrives,
-    /// [`Replica::access`](super::Replica::access) has a list that was in force at some time since the request.
+    /// The access list or the settings. It needs [`Access::Admin`]. When the answer arrives,
+    /// [`Replica::access`](super::Replica::access) and [`Replica::settings`](super::Replica::settings) have what was in
+    /// force at some time since the request.
     Access,
 }
 

@@ -306,6 +306,11 @@ impl Backend for Instance {
         self.store.data_mut().limits.set_memory_budget(max_bytes);
     }
 
+    fn set_budgets(&mut self, budgets: Budgets) {
+        self.budgets = budgets;
+        self.set_budget(self.budget);
+    }
+
     fn memory(&self) -> Option<MemoryUse> {
         Some(MemoryUse { used_bytes: self.memory_bytes(), budget_bytes: self.budgets.memory_bytes })
     }

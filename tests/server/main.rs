@@ -45,6 +45,7 @@ mod service_commands;
 mod service_state;
 mod services;
 mod sessions;
+mod settings;
 mod status;
 mod store_command;
 mod upgrade;

@@ -14,8 +14,10 @@ use crate::cli::cluster::{read_component, report_created};
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress::{self, Progress, amount};
+use crate::cli::settings::change_after_creation;
 use crate::cli::{block_on, members};
 use crate::client::{Client, Created};
+use crate::settings::Setting;
 use crate::store::BackupError;
 use crate::types::{ClusterId, Digest, PeerId};
 
@@ -25,6 +27,8 @@ pub(in crate::cli) struct Restore {
     pub(in crate::cli) from: PathBuf,
     /// The component of an archived snapshot.
     pub(in crate::cli) backend: Option<PathBuf>,
+    /// The settings in which the cluster is to differ from the backup.
+    pub(in crate::cli) changes: Vec<Setting>,
     pub(in crate::cli) identity: Identity,
 }
 
@@ -37,6 +41,8 @@ impl Restore {
             let cluster = upload(&client, self.peers, saved).await?;
             let waiting = async || members::state_transfers(&client, &first, "the cluster elects a leader").await;
             let leader = progress::during(serving_leader(&client, &first), waiting).await;
+            // The backup's log must be applied with the settings that it had, so they change afterwards.
+            change_after_creation(&client, &first, &self.changes).await?;
             report_created(&Created { cluster, leader }, count, output);
             Ok(())
         })

@@ -107,6 +107,10 @@ fn command_as_text(command: &Command) -> String {
         }
         Command::RaiseLevel { level } => format!("feature level {level}"),
         Command::AdvanceTime => "advance time".to_owned(),
+        Command::ChangeSettings { by, changes } => {
+            let changes = changes.iter().map(ToString::to_string).collect::<Vec<_>>();
+            format!("settings by {}: {}", by.as_deref().unwrap_or("an admin"), changes.join(" "))
+        }
         Command::WriteOnce { identity, id, data } => {
             format!("write of {identity} with request ID '{}' {}", id.escape_debug(), data_as_text(data))
         }
@@ -136,6 +140,11 @@ fn command_as_json(command: &Command, json: &mut Value) {
             ("raise_level", None)
         }
         Command::AdvanceTime => ("advance_time", None),
+        Command::ChangeSettings { by, changes } => {
+            json["client"] = json!(by);
+            json["settings"] = changes.iter().map(|setting| (setting.name(), setting.value())).collect();
+            ("change_settings", None)
+        }
         Command::CloseSession { session } => ("close_session", Some(session)),
         Command::ExpireSession { session } => ("expire_session", Some(session)),
         Command::WriteBy { client, data } => {

@@ -14,7 +14,16 @@ use crate::node::coordinator::Coordinator;
 use crate::node::event::{Event, UpgradeEvent};
 use crate::node::network::{NodeCallError, call};
 use crate::node::wire::BulkRequest;
+use crate::settings::Budgets;
 use crate::types::{Digest, NodeAddr};
+
+/// Budgets within which every component starts that any cluster has accepted.
+const LARGEST_BUDGETS: Budgets = Budgets {
+    apply_fuel: Budgets::MAX_FUEL,
+    query_fuel: Budgets::MAX_FUEL,
+    chunk_fuel: Budgets::MAX_FUEL,
+    memory_bytes: Budgets::MAX_MEMORY_BYTES,
+};
 
 impl Coordinator {
     /// Gets a component from this node's files, or else from one of the other nodes. Returns whether it is compiled and
@@ -27,6 +36,8 @@ impl Coordinator {
         if self.load_component(genesis).await {
             return true;
         }
+        // The cluster has accepted the component, perhaps with budgets that were raised since this peer last heard of them.
+        let genesis = &genesis.running(genesis.component, LARGEST_BUDGETS);
         for node in others.iter().filter(|node| **node != self.node) {
             tracing::info!(%node, component = %genesis.component, "asking a node for a component that is missing here");
             match call(&self.endpoint, node, &BulkRequest::WantComponent(genesis.clone()), Bytes::new()).await {

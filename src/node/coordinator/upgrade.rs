@@ -22,7 +22,7 @@ use crate::raft::Upgrade;
 use crate::types::{Digest, Incarnation};
 
 /// How long a leader may take to learn which feature level its peers support.
-pub(super) const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(in crate::node) const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often the event loop is asked for a plan that the leader cannot make yet.
 const PLAN_INTERVAL: Duration = Duration::from_millis(50);

@@ -79,13 +79,14 @@ impl EventLoop {
             MachineEvent::Outdated(query) => peer.replica.outdated(query),
             MachineEvent::ApplyPaused(next) => peer.replica.apply_paused(next),
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
-            MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component } => {
+            MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings } => {
                 (peer.missing_component, peer.lost_state, peer.lacks_space) = (None, None, None);
                 peer.base_component = component;
                 // From now on the host orders query machines itself.
                 peer.first_query_machine = None;
                 peer.used_components.insert(component);
                 peer.replica.restored(&meta, size_bytes, chain, sessions, access, level);
+                peer.replica.settings_restored(*settings);
                 self.delete_old_snapshots(incarnation);
                 self.startup_progress.done(incarnation, Instant::now());
             }
@@ -173,6 +174,11 @@ fn note_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &Appli
         Outcome::Upgraded { component, version } => {
             peer.used_components.insert(*component);
             recent.add(Severity::Info, Some(name), format!("entry {index} has upgraded the backend to {version}"));
+            return;
+        }
+        Outcome::SettingsChanged(changes) => {
+            let changes = changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            recent.add(Severity::Info, Some(name), format!("entry {index} has changed settings: {changes}"));
             return;
         }
         Outcome::Written(Err(CommandError::Fault(fault))) | Outcome::Orphaned { fault, .. } => fault,

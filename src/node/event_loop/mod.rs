@@ -59,7 +59,7 @@ use crate::node::event_loop::state::{EventLoop, Parts, RequestKind};
 use crate::node::timing::{to_ms, wall_clock_ms};
 use crate::node::workers::job::MachineJob;
 use crate::protocol::RequestError;
-use crate::replica::{Job, Now};
+use crate::replica::{Job, Now, Wanted};
 use crate::store::StoreError;
 
 /// How long a node that stops waits for its wasm workers.
@@ -210,7 +210,13 @@ impl EventLoop {
                 self.watch_live(&peer, (caller, client), request, known, updates);
             }
             Event::Access { peer, client, timeout_ms, reply } => {
-                self.read_access_list(&peer, client, timeout_ms, reply);
+                self.read_as_admin(&peer, (client, RequestKind::Access), Wanted::Access, timeout_ms, reply);
+            }
+            Event::Settings { peer, client, timeout_ms, reply } => {
+                self.read_as_admin(&peer, (client, RequestKind::Settings), Wanted::Access, timeout_ms, reply);
+            }
+            Event::AdminWrite { peer, command, needs, timeout_ms, reply } => {
+                self.write(&peer, (None, RequestKind::AdminWrite(needs)), command, timeout_ms, None, reply);
             }
             Event::SetAccess { peer, set, timeout_ms, reply } => self.set_access(&peer, set, timeout_ms, reply),
             Event::Requests(events) => return events.into_iter().find_map(|event| self.handle(event)),

@@ -42,6 +42,7 @@ impl EventLoop {
         if let Some((ticket, peer)) = self.register_client(name, request, reply) {
             match request {
                 RequestKind::WriteOnce => peer.replica.write_once(ticket, command, deadline_ms),
+                RequestKind::AdminWrite(needs) => peer.replica.write_at_level(ticket, command, needs, deadline_ms),
                 _ => peer.replica.write(ticket, command, deadline_ms),
             }
             let peer = peer.replica.raft().id();
@@ -71,15 +72,22 @@ impl EventLoop {
         }
     }
 
-    /// Only a leader answers this, once it knows that it still leads.
-    pub(super) fn read_access_list(&mut self, name: &str, client: Option<String>, timeout_ms: u64, reply: ReplyTo) {
+    /// A read that needs admin access. Only a leader answers it, once it knows that it still leads.
+    pub(super) fn read_as_admin(
+        &mut self,
+        name: &str,
+        (client, kind): (Option<String>, RequestKind),
+        wanted: Wanted,
+        timeout_ms: u64,
+        reply: ReplyTo,
+    ) {
         if let Err(error) = self.leader_named(name) {
             reply.send(Reply::Failed(error));
             return;
         }
         let deadline_ms = self.now().monotonic_ms + timeout_ms;
-        if let Some((ticket, peer)) = self.register_client(name, RequestKind::Access, reply) {
-            peer.replica.query(ticket, client, Wanted::Access, deadline_ms);
+        if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
+            peer.replica.query(ticket, client, wanted, deadline_ms);
         }
     }
 
@@ -144,11 +152,16 @@ impl EventLoop {
             peer.usage.faults += 1;
         }
         let access_list = || self.peers.get(&client.peer).map(|peer| peer.replica.access().clone());
+        let settings = || self.peers.get(&client.peer).map(|peer| *peer.replica.settings());
         let reply = result.map_or_else(Reply::Failed, |(index, reply)| match client.request {
             RequestKind::Write | RequestKind::WriteOnce => Reply::Written { index, reply },
+            RequestKind::AdminWrite(_) if reply.is_err() => Reply::Written { index, reply },
             RequestKind::Query => Reply::Answered { reply },
             RequestKind::Live => Reply::Live { index, reply },
             RequestKind::Access => Reply::Access(access_list().unwrap_or_default()),
+            RequestKind::Settings | RequestKind::AdminWrite(_) => {
+                Reply::Settings(serde_json::json!(settings().unwrap_or_default()).to_string())
+            }
             RequestKind::SetAccess => Reply::AccessSet { set_at: index },
             RequestKind::Upgrade => Reply::Upgraded { index: Some(index) },
         });

@@ -142,6 +142,9 @@ pub(super) enum RequestKind {
     Access,
     SetAccess,
     Upgrade,
+    Settings,
+    /// An administrator's command that needs this feature level.
+    AdminWrite(FeatureLevel),
 }
 
 impl RequestKind {
@@ -150,7 +153,7 @@ impl RequestKind {
         match self {
             Self::Write | Self::WriteOnce => Some(Counted::Write),
             Self::Query | Self::Live => Some(Counted::Query),
-            Self::Access | Self::SetAccess | Self::Upgrade => None,
+            Self::Access | Self::SetAccess | Self::Upgrade | Self::Settings | Self::AdminWrite(_) => None,
         }
     }
 }
@@ -158,7 +161,10 @@ impl RequestKind {
 impl WaitingClient {
     /// Replies that the peer will not answer. For a write this means that its result is unknown.
     pub(super) fn fail(self, error: RequestError) {
-        let is_write = !matches!(self.request, RequestKind::Query | RequestKind::Live | RequestKind::Access);
+        let is_write = !matches!(
+            self.request,
+            RequestKind::Query | RequestKind::Live | RequestKind::Access | RequestKind::Settings
+        );
         let error = if is_write { RequestError::Unknown } else { error };
         self.reply.send(Reply::Failed(error));
     }

@@ -26,9 +26,10 @@ impl HostedPeer {
         self.missing_component.as_ref().is_some_and(|missing| missing.component == component)
     }
 
-    /// What the cluster was created with, but with another component.
+    /// What the cluster was created with, but with another component and the present budgets, within which a component is
+    /// tried.
     pub(in crate::node) fn genesis_with(&self, component: Digest) -> Genesis {
-        Genesis { component, ..self.record.genesis.clone() }
+        self.record.genesis.running(component, self.replica.settings().base.budgets)
     }
 
     /// The nodes of all members.

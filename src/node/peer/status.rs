@@ -66,7 +66,7 @@ impl HostedPeer {
 
     /// The memory of the component, and its budget.
     pub(in crate::node) fn memory(&self) -> ComponentMemory {
-        let budget_bytes = self.record.genesis.settings.budgets.memory_bytes;
+        let budget_bytes = self.replica.settings().base.budgets.memory_bytes;
         ComponentMemory { used_bytes: self.memory_bytes.load(Ordering::Relaxed), budget_bytes }
     }
 

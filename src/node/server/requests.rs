@@ -90,6 +90,7 @@ impl Listener {
                     self.ask(|reply| Event::SetAccess { peer, set, timeout_ms, reply: reply.into() }).await
                 }
             },
+            Request::Settings { peer, changes, timeout_ms } => self.settings(peer, client, changes, timeout_ms).await,
             Request::ChangeMembers { peer, change, timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
                 let coordinator = self.coordinator.clone();
@@ -139,7 +140,7 @@ impl Listener {
             }
             Request::Delete { peer, .. } => (peer.clone(), AUTHORIZE_TIMEOUT_MS),
             // The replica checks these.
-            Request::Access { .. } | Request::SetAccess { .. } => {
+            Request::Access { .. } | Request::SetAccess { .. } | Request::Settings { .. } => {
                 return if identity.is_node() { denied() } else { Ok(()) };
             }
             _ => return Ok(()),

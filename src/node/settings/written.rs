@@ -34,7 +34,7 @@ const SIZES: &[(&str, u64)] = &[
 const MAX_ROUNDED: f64 = (1_u64 << 53) as f64;
 
 /// A time in milliseconds.
-pub(super) fn millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+pub(crate) fn millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     scaled(text, TIMES).ok_or_else(|| format!("'{text}' is no time: write milliseconds (500) or a unit (\"500ms\")"))
 }
 
@@ -49,7 +49,7 @@ pub(super) fn number<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
 }
 
 /// Yes or no.
-pub(super) fn switch(text: &str) -> Result<bool, String> {
+pub(crate) fn switch(text: &str) -> Result<bool, String> {
     match plain(text).to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),

@@ -12,9 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::machine::{
-    Applied, Budget, Fault, Key, Machine, NoOtherBackends, Outcome, ReplayTarget, Ruling, Rulings, Run, RunError,
-};
+use crate::machine::{Applied, Budget, Fault, Key, Machine, Outcome, ReplayTarget, Ruling, Rulings, Run, RunError};
 use crate::node::workers::processor::lower_priority;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
 use crate::protocol::{
@@ -201,7 +199,7 @@ impl Canary {
                 let reason = format!("entry {} moves the cluster itself to another backend", entry.index);
                 return Err(CanaryEnd::Interrupted(reason));
             }
-            let applied = machine.apply(std::slice::from_ref(entry), &rulings, &mut NoOtherBackends);
+            let applied = machine.apply(std::slice::from_ref(entry), &rulings, &mut self.source);
             let applied = applied.map_err(|fault| match fault {
                 Fault::Guest { kind, message } => {
                     CanaryEnd::Died { on: entry.index, fault: BackendFault { kind, message } }

@@ -14,6 +14,7 @@ use crate::node::workers::query_batch::Returned;
 use crate::node::workers::snapshot::SnapshotResult;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};
+use crate::settings::ClusterSettings;
 use crate::store::StoreError;
 use crate::types::{Digest, HashChain, Index, SessionId};
 
@@ -60,6 +61,7 @@ pub(in crate::node) enum MachineEvent {
         access: AccessControl,
         level: FeatureLevel,
         component: Digest,
+        settings: Box<ClusterSettings>,
     },
     /// The machine of a peer without a snapshot was made, or a machine was rebuilt after [`Self::Rebuilding`].
     Started,

@@ -337,8 +337,8 @@ impl MachineHost {
         let machine = self.runner.as_ref().and_then(Runner::machine);
         let restored = |machine: &Machine| {
             let (chain, sessions, access) = (machine.chain(), machine.sessions(), machine.access().clone());
-            let (level, component) = (machine.level(), machine.component());
-            MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component }
+            let (level, component, settings) = (machine.level(), machine.component(), machine.settings().into());
+            MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings }
         };
         Ok(machine.map(restored).into_iter().collect())
     }

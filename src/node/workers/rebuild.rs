@@ -11,6 +11,7 @@ use crate::node::backends::{BackendError, Backends, MissingComponent};
 use crate::node::service_state;
 use crate::node::workers::read_ahead::{self, read_ahead};
 use crate::raft::{Entry, LogRead, LogReadPurpose, SnapshotMeta};
+use crate::settings::Budgets;
 use crate::store::{Checkpoint, SnapshotHeader, Store, StoreError};
 use crate::types::{Digest, Incarnation, Index, LogPosition};
 use crate::wasm::Meter;
@@ -70,7 +71,7 @@ impl Rebuild for RebuildSource {
         if let Some(meta) = &self.snapshot {
             return self.open_snapshot(meta);
         }
-        let mut machine = Machine::start(self.genesis.clone(), &*self.load_backend(self.genesis.component)?)?;
+        let mut machine = Machine::start(self.genesis.clone(), &*self.load_backend(&self.genesis)?)?;
         // The database is that of the main machine.
         if !self.is_background {
             self.checkpoint = service_state::create(&self.store.snapshots(), self.incarnation, &mut machine)?;
@@ -92,8 +93,13 @@ impl Rebuild for RebuildSource {
 
 impl BackendSource for RebuildSource {
     fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
+        self.factory_with_budgets(component, self.genesis.settings.budgets)
+    }
+
+    fn factory_with_budgets(&mut self, component: Digest, budgets: Budgets) -> Result<Arc<dyn BackendFactory>, Fault> {
         // The replica hands out an upgrade only once its component is here, so this is a fault of the node.
-        self.load_backend(component).map_err(|error| Fault::Host(format!("cannot load component {component}: {error}")))
+        self.load_backend(&self.genesis.running(component, budgets))
+            .map_err(|error| Fault::Host(format!("cannot load component {component}: {error}")))
     }
 }
 
@@ -167,11 +173,11 @@ impl RebuildSource {
         }
         let host = HostPart::decode(&host).map_err(|error| foreign(error.to_string()))?;
         let head = SnapshotHead { meta, cluster, backend, chain, host };
-        // The component may differ, since the cluster may have been upgraded.
-        if head.genesis() != (Genesis { component: backend, ..self.genesis.clone() }) {
+        if !head.belongs_to(&self.genesis) {
             return Err(foreign("its cluster was created with another config or other settings".to_owned()));
         }
-        Ok((head, self.load_backend(backend)?))
+        let factory = self.load_backend(&head.genesis())?;
+        Ok((head, factory))
     }
 
     pub(super) fn yield_if_background(&self) {
@@ -189,9 +195,9 @@ impl RebuildSource {
         Ok(identity.size_bytes)
     }
 
-    fn load_backend(&self, component: Digest) -> Result<Arc<dyn BackendFactory>, RebuildError> {
-        let loaded = self.backends.load(&Genesis { component, ..self.genesis.clone() }, &self.meter);
-        loaded.map_err(|error| match error {
+    fn load_backend(&self, genesis: &Genesis) -> Result<Arc<dyn BackendFactory>, RebuildError> {
+        let component = genesis.component;
+        self.backends.load(genesis, &self.meter).map_err(|error| match error {
             BackendError::Store(error) => {
                 RebuildError::MissingComponent(MissingComponent { component, reason: error.to_string() })
             }

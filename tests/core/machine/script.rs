@@ -12,6 +12,7 @@
 //! | `write-by NAME WORD...` | the same, by a client that needs access |
 //! | `once NAME ID WORD...` | the same, with a request ID |
 //! | `access [NAME=ACCESS...] [default=ACCESS] [expected=N] [by=NAME]` | an entry that sets this access list |
+//! | `change [SETTING=VALUE...] [by=NAME]` | an entry that changes these settings |
 //! | `level N` | an entry that raises the feature level |
 //! | `elect` | the first entry of a new leader |
 //! | `advance` | an entry by which time advances |
@@ -22,6 +23,8 @@
 //! | `forge NAME [acked=N] [next=N]` | the same, but the snapshot is changed in what it says of a session |
 //! | `query` | shows all data of the backend |
 //! | `list` | shows the access list |
+//! | `settings` | shows the settings that differ from the defaults |
+//! | `wait MS` | lets time pass before the next entry |
 //! | `sessions` | shows the table of sessions |
 //! | `chain` | names the hash chain: equal chains have equal names |
 //!
@@ -41,7 +44,7 @@ use zraft::feature_level::FeatureLevel;
 use zraft::machine::{self, Applied, GuestFault, Key, Outcome, Ruling, Rulings, SessionTerms};
 use zraft::protocol::{BackendFault, CommandError, CommandReply, SessionSecret};
 use zraft::raft::{Entry, Payload};
-use zraft::settings::Settings;
+use zraft::settings::{ClusterSettings, Setting, Settings};
 use zraft::types::{HashChain, Index, SessionId, Term};
 
 use super::keys::Call;
@@ -55,6 +58,8 @@ struct Script {
     is_forged: bool,
     last: Index,
     term: Term,
+    /// The time that `wait` has added to that of entries.
+    waited_ms: u64,
     /// Entries that wait for `apply`.
     held: Option<Vec<Entry>>,
     rulings: Rulings,
@@ -103,6 +108,13 @@ impl Runner for Script {
                 self.enter(data(&machine::Command::WriteOnce { identity, id, data: words }))?;
             }
             "access" => self.access(&mut args)?,
+            "change" => self.change(&mut args)?,
+            "settings" => {
+                let mut settings = self.replica.machine.settings().list();
+                settings.retain(|setting| !ClusterSettings::default().list().contains(setting));
+                writeln!(self.output, "{}", describe_settings(&settings))?;
+            }
+            "wait" => self.waited_ms += args.next_pos().ok_or("how long?")?.parse::<u64>()?,
             "level" => {
                 let level = FeatureLevel(args.next_pos().ok_or("which?")?.parse()?);
                 self.enter(data(&machine::Command::RaiseLevel { level }))?;
@@ -169,6 +181,7 @@ impl Script {
             is_forged: false,
             last: Index::ZERO,
             term: Term(1),
+            waited_ms: 0,
             held: None,
             rulings: Rulings::default(),
             names: BTreeMap::new(),
@@ -238,9 +251,25 @@ impl Script {
         self.enter(data(&machine::Command::SetAccess { by, expected, list }))
     }
 
+    fn change(&mut self, args: &mut ArgumentConsumer<'_>) -> Res {
+        let by = args.take_key("by").map(str::to_owned);
+        let mut changes = Vec::new();
+        while let Some((name, value)) = args.next_key() {
+            changes.push(match name {
+                "apply_fuel" => Setting::ApplyFuel(value.parse()?),
+                "max_sessions" => Setting::MaxSessions(value.parse()?),
+                "max_unacknowledged" => Setting::MaxUnacknowledged(value.parse()?),
+                "request_id_ttl_ms" => Setting::RequestIdTtlMs(value.parse()?),
+                "ephemeral_calls" => Setting::EphemeralCalls(value.parse()?),
+                other => return Err(format!("no setting '{other}'").into()),
+            });
+        }
+        self.enter(data(&machine::Command::ChangeSettings { by, changes }))
+    }
+
     fn enter(&mut self, payload: Payload) -> Res {
         self.last = self.last.next();
-        let entry = Entry { term: self.term, index: self.last, time_ms: 1_000 * self.last.0, payload };
+        let entry = Entry { term: self.term, index: self.last, time_ms: 1_000 * self.last.0 + self.waited_ms, payload };
         match &mut self.held {
             Some(held) => held.push(entry),
             None => self.apply(&[entry])?,
@@ -309,6 +338,8 @@ impl Script {
             }
             Outcome::AccessSet(access) => describe_access(access),
             Outcome::AccessNotSet(refusal) => format!("not set: {refusal}"),
+            Outcome::SettingsChanged(changes) => format!("set {}", describe_settings(changes)),
+            Outcome::SettingsNotChanged(reason) => format!("not set: {reason}"),
             Outcome::Level(level) => format!("feature level {level}"),
             Outcome::Denied(denied) => format!("denied: {denied}"),
             Outcome::Upgraded { version, .. } => format!("goes on with {version}"),
@@ -370,6 +401,11 @@ fn describe_access(AccessControl { list, set_at }: &AccessControl) -> String {
     let default = list.default.map_or("nothing".to_owned(), |access| access.to_string());
     let all: Vec<_> = named.chain([format!("others {default}")]).collect();
     format!("{} (set at {set_at})", all.join(", "))
+}
+
+fn describe_settings(settings: &[Setting]) -> String {
+    let all: Vec<_> = settings.iter().map(ToString::to_string).collect();
+    if all.is_empty() { "the defaults".to_owned() } else { all.join(", ") }
 }
 
 fn describe_reply(reply: &CommandReply) -> String {

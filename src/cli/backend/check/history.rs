@@ -66,9 +66,13 @@ impl History {
             Some(Command::SessionWrite { session, data, .. }) => format!("ephemeral {session} {}", self.message(&data)),
             Some(Command::CloseSession { session } | Command::ExpireSession { session }) => format!("end {session}"),
             Some(Command::AdvanceTime) => "time".to_owned(),
-            Some(Command::OpenSession(_) | Command::SetAccess { .. } | Command::RaiseLevel { .. }) | None => {
-                "nothing".to_owned()
-            }
+            Some(
+                Command::OpenSession(_)
+                | Command::SetAccess { .. }
+                | Command::RaiseLevel { .. }
+                | Command::ChangeSettings { .. },
+            )
+            | None => "nothing".to_owned(),
         };
         format!("entry {index} ({what})")
     }

@@ -1,0 +1,136 @@
+//! `zraft settings`: shows or changes the settings of a cluster. `zraft create` has the same flags.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::Value;
+
+use crate::cli::connect::Identity;
+use crate::cli::output::{Failure, Output};
+use crate::cli::{block_on, units};
+use crate::client::Client;
+use crate::node::{parse_millis, parse_size, parse_switch};
+use crate::settings::{ClusterSettings, Setting};
+use crate::types::PeerId;
+
+/// The default timeout of a change. A backend may have to move a large state to a new instance.
+const TIMEOUT_MS: u64 = 60_000;
+
+#[derive(Debug, Args)]
+pub(super) struct SettingsCommand {
+    /// Any peer of the cluster: name@host:port.
+    peer: PeerId,
+    /// Timeout in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS)]
+    timeout_ms: u64,
+    #[command(flatten)]
+    identity: Identity,
+    #[command(flatten)]
+    flags: SettingFlags,
+}
+
+// A flag for each setting.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Settings of the cluster")]
+pub(super) struct SettingFlags {
+    /// The most that the keys and values of a service may take, in bytes or with a unit: 10GiB. [initially: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>, conflicts_with = "memory_bytes")]
+    quota: Option<u64>,
+    /// Memory that an instance of a backend may have: 256MiB. For a service, this is --quota. [initially: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>)]
+    memory_bytes: Option<u64>,
+    /// Fuel of a command. A unit is about one instruction. [initially: 1000000000]
+    #[arg(long, value_name = "N")]
+    apply_fuel: Option<u64>,
+    /// Fuel of a query. [initially: 1000000000]
+    #[arg(long, value_name = "N")]
+    query_fuel: Option<u64>,
+    /// Fuel to start, and to read or write a chunk of a snapshot. [initially: 10000000000]
+    #[arg(long, value_name = "N")]
+    chunk_fuel: Option<u64>,
+    /// Take a snapshot after this many log entries. [initially: 100000]
+    #[arg(long, value_name = "N")]
+    max_log_count: Option<u64>,
+    /// Do not take it before the log since the last snapshot has reached this percentage of that snapshot's size.
+    /// [initially: 50]
+    #[arg(long, value_name = "PERCENT")]
+    min_log_percent: Option<u64>,
+    /// Keep this many log entries from before a snapshot, for peers that are slightly behind. [initially: 1000]
+    #[arg(long, value_name = "N")]
+    kept_log_count: Option<u64>,
+    /// The most open sessions. [initially: 100000]
+    #[arg(long, value_name = "N")]
+    max_sessions: Option<u64>,
+    /// The most open sessions of one client. [initially: 20000]
+    #[arg(long, value_name = "N")]
+    max_sessions_per_identity: Option<u64>,
+    /// The most replies of a session that its client has not acknowledged. [initially: 1024]
+    #[arg(long, value_name = "N")]
+    max_unacknowledged: Option<u64>,
+    /// How long request IDs are remembered, from 2min to 24h. [initially: 10min]
+    #[arg(long, value_name = "TIME", value_parser = parse_millis::<u64>)]
+    request_id_ttl: Option<u64>,
+    /// Whether clients may make ephemeral calls, whose data ends with their session. [initially: on]
+    #[arg(long, value_name = "on|off", value_parser = parse_switch)]
+    ephemeral_calls: Option<bool>,
+}
+
+impl SettingFlags {
+    /// The settings that the flags give, each within its bounds.
+    pub(super) fn changes(&self) -> Result<Vec<Setting>, Failure> {
+        let given = [
+            self.quota.or(self.memory_bytes).map(Setting::MemoryBytes),
+            self.apply_fuel.map(Setting::ApplyFuel),
+            self.query_fuel.map(Setting::QueryFuel),
+            self.chunk_fuel.map(Setting::ChunkFuel),
+            self.max_log_count.map(Setting::MaxLogCount),
+            self.min_log_percent.map(Setting::MinLogPercent),
+            self.kept_log_count.map(Setting::KeptLogCount),
+            self.max_sessions.map(Setting::MaxSessions),
+            self.max_sessions_per_identity.map(Setting::MaxSessionsPerIdentity),
+            self.max_unacknowledged.map(Setting::MaxUnacknowledged),
+            self.request_id_ttl.map(Setting::RequestIdTtlMs),
+            self.ephemeral_calls.map(Setting::EphemeralCalls),
+        ];
+        let changes: Vec<_> = given.into_iter().flatten().collect();
+        // The same exit code as if the node had refused them.
+        ClusterSettings::default().with(&changes).map_err(|error| Failure::failed(error.to_string()))?;
+        Ok(changes)
+    }
+}
+
+impl SettingsCommand {
+    pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+        let (changes, timeout) = (self.flags.changes()?, Duration::from_millis(self.timeout_ms));
+        block_on(async {
+            let settings = self.identity.client()?.change_settings(&self.peer, &changes, timeout).await?.list();
+            let json: Value = settings.iter().map(|setting| (setting.name(), setting.value())).collect();
+            output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);
+            Ok(())
+        })
+    }
+}
+
+/// Gives a cluster that was just created the settings that its creation could not carry.
+pub(super) async fn change_after_creation(client: &Client, peer: &PeerId, changes: &[Setting]) -> Result<(), Failure> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let changed = client.change_settings(peer, changes, Duration::from_millis(TIMEOUT_MS)).await;
+    changed.map(drop).map_err(|error| {
+        Failure::unfinished(format!(
+            "the cluster was created, but {error}; check and change its settings with `zraft settings {peer}`"
+        ))
+    })
+}
+
+/// A line with the name of the setting's flag, and its value.
+fn as_text(setting: Setting) -> String {
+    let (flag, value) = match setting {
+        Setting::MemoryBytes(bytes) => ("quota, memory-bytes".to_owned(), units::size(bytes)),
+        Setting::RequestIdTtlMs(ms) => ("request-id-ttl".to_owned(), units::exact_time(ms)),
+        Setting::EphemeralCalls(is_on) => ("ephemeral-calls".to_owned(), if is_on { "on" } else { "off" }.to_owned()),
+        _ => (setting.name().replace('_', "-"), setting.value().to_string()),
+    };
+    format!("{flag:<27}{value}")
+}

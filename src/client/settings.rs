@@ -1,0 +1,72 @@
+//! Reads and changes the settings of a running cluster.
+
+use std::time::Duration;
+
+use crate::client::calls::explained;
+use crate::client::{CallError, Client, MembershipError};
+use crate::protocol::{Reply, Request};
+use crate::settings::{ClusterSettings, Setting};
+use crate::types::PeerId;
+
+impl Client {
+    /// Returns the settings of a cluster. `peer` is any of its peers. Needs an admin certificate, or admin access to the
+    /// cluster.
+    ///
+    /// # Errors
+    /// [`MembershipError`].
+    pub async fn settings(&self, peer: &PeerId, timeout: Duration) -> Result<ClusterSettings, MembershipError> {
+        self.change_settings(peer, &[], timeout).await
+    }
+
+    /// Changes some settings of a running cluster by one log entry, and returns all settings. The others keep their values,
+    /// so concurrent changes of different settings do not undo each other. `peer` is any peer of the cluster. Needs an admin
+    /// certificate, or admin access to the cluster, and [feature level](crate::feature_level::FeatureLevel::SETTINGS) 6.
+    ///
+    /// ```no_run
+    /// # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    /// use zraft::settings::Setting;
+    ///
+    /// let changes = [Setting::MemoryBytes(10 << 30), Setting::EphemeralCalls(false)];
+    /// client.change_settings(&"shop@10.0.0.1:7400".parse()?, &changes, Duration::from_secs(10)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`MembershipError`]. After [`RequestError::Invalid`] no setting was changed. After [`MembershipError::Unknown`] and
+    /// [`RequestError::Unknown`] the change may have been made, or may still be: read the settings.
+    ///
+    /// [`RequestError::Invalid`]: crate::protocol::RequestError::Invalid
+    /// [`RequestError::Unknown`]: crate::protocol::RequestError::Unknown
+    pub async fn change_settings(
+        &self,
+        peer: &PeerId,
+        changes: &[Setting],
+        timeout: Duration,
+    ) -> Result<ClusterSettings, MembershipError> {
+        let request = |peer: &PeerId, timeout_ms| Request::Settings {
+            peer: peer.name().to_owned(),
+            changes: changes.to_vec(),
+            timeout_ms,
+        };
+        let answer = self.ask_leader(peer, request, timeout, !changes.is_empty()).await;
+        let (leader, reply) = answer.map_err(|error| error.explained("cannot show or change settings"))?;
+        let settings = match reply {
+            Reply::Settings(json) => serde_json::from_str(&json).ok(),
+            _ => None,
+        };
+        settings.ok_or_else(|| MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() }))
+    }
+}
+
+impl MembershipError {
+    /// Says what to do if a node of an earlier version has refused the request. `lack` completes "a version of zraft
+    /// that …".
+    pub(super) fn explained(self, lack: &str) -> Self {
+        match self {
+            Self::Failed(error) => Self::Failed(explained(error, "the peer or its leader", lack)),
+            error => error,
+        }
+    }
+}

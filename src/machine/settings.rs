@@ -1,0 +1,116 @@
+//! Changes of a cluster's settings. Each takes effect at its entry, and leaves the settings that it does not name as they
+//! are.
+//!
+//! A service only needs to be told its new budgets. A backend with linear memory moves to a new instance, as in an upgrade
+//! to the same component, unless the change only raises fuel:
+//!
+//! - A backend may read its memory budget once and keep it. Replicas whose instances started before and after the change
+//!   would then diverge.
+//! - The move proves that the state can be written and restored within the lower budgets. Otherwise the cluster could take
+//!   no more snapshots.
+//!
+//! How much memory the new instance takes may differ between replicas, so only the leader's first run of the entry compares
+//! it with a lowered budget. If the state does not fit, that is a fault, and all replicas skip the entry by the leader's
+//! verdict (`replica/apply_control.rs`).
+
+use crate::access::Access;
+use crate::machine::step::Step;
+use crate::machine::upgrade::refusal_as_value;
+use crate::machine::{BackendSource, Budget, Fault, GuestFault, Machine, Moment, Outcome};
+use crate::protocol::BackendFault;
+use crate::settings::{Budgets, ClusterSettings, Setting};
+
+impl Machine {
+    /// The settings as of the last entry applied.
+    #[must_use]
+    pub fn settings(&self) -> ClusterSettings {
+        ClusterSettings { base: self.genesis.settings, extended: self.extended }
+    }
+
+    /// Decides whether a client may change settings. `by` is none for administrators.
+    pub(super) fn decide_settings(
+        &self,
+        by: Option<&str>,
+        changes: Vec<Setting>,
+        skipped: Option<BackendFault>,
+    ) -> Step {
+        match (by.map(|client| self.access.list.check_client(client, Access::Admin)), skipped) {
+            (Some(Err(denied)), _) => Step::NotAllowed(denied),
+            (_, Some(fault)) => Step::Skip(fault),
+            (_, None) => Step::ChangeSettings(changes),
+        }
+    }
+
+    /// Changes all these settings, or none. All earlier entries must have been run.
+    ///
+    /// # Errors
+    /// [`Fault`]: the machine is dead.
+    pub(super) fn change_settings(
+        &mut self,
+        at: Moment,
+        changes: Vec<Setting>,
+        budget: Budget,
+        backends: &mut dyn BackendSource,
+    ) -> Result<Outcome, Fault> {
+        let settings = match self.settings().with(&changes) {
+            Ok(settings) => settings,
+            Err(error) => return Ok(Outcome::SettingsNotChanged(error.to_string())),
+        };
+        let budgets = settings.base.budgets;
+        if self.backend.memory().is_none() || only_raises_fuel(&self.genesis.settings.budgets, &budgets) {
+            self.backend.set_budgets(budgets);
+        } else if let Err(reason) = self.restart_backend(at, budgets, budget, backends)? {
+            return Ok(Outcome::SettingsNotChanged(reason));
+        }
+        (self.genesis.settings, self.extended) = (settings.base, settings.extended);
+        Ok(Outcome::SettingsChanged(changes))
+    }
+
+    /// Moves the state to a new instance with these budgets. Returns the reason if the present instance stays.
+    fn restart_backend(
+        &mut self,
+        at: Moment,
+        budgets: Budgets,
+        budget: Budget,
+        backends: &mut dyn BackendSource,
+    ) -> Result<Result<(), String>, Fault> {
+        if let Err(error) = budgets.check_linear_memory() {
+            return Ok(Err(format!("{error} for a backend, which keeps its state in linear memory")));
+        }
+        let before = self.genesis.settings.budgets;
+        let factory = backends.factory_with_budgets(self.genesis.component, budgets)?;
+        // Nodes try a component like this before they restore a backup.
+        if let Err(reason) = refusal_as_value(factory.init(Moment::default(), &self.genesis.config))? {
+            return Ok(Err(format!("the backend refuses to start with these budgets: {reason}")));
+        }
+        // The present instance writes its state with the new fuel, and keeps the memory that it has.
+        self.backend.set_budgets(Budgets { memory_bytes: before.memory_bytes.max(budgets.memory_bytes), ..budgets });
+        let mut backend = match self.hand_over(at, &*factory, None, budget)? {
+            Ok(backend) => backend,
+            Err(reason) => {
+                self.backend.set_budgets(before);
+                return Ok(Err(format!("the backend refuses to restore its own state: {reason}")));
+            }
+        };
+        // Every restore makes this call, so the new fuel must be enough for it.
+        backend.version()?;
+        let used_bytes = backend.memory().map_or(0, |memory| memory.used_bytes);
+        let is_lowered = budgets.memory_bytes < before.memory_bytes;
+        if is_lowered && budget == Budget::Configured && used_bytes > budgets.memory_bytes {
+            let message = format!("its state takes {used_bytes} bytes of memory and may have {}", budgets.memory_bytes);
+            return Err(Fault::Guest { kind: GuestFault::OutOfMemory, message });
+        }
+        backend.set_budget(budget);
+        backend.set_level(self.level);
+        self.backend = backend;
+        Ok(Ok(()))
+    }
+}
+
+/// Whether the memory stays the same, and no fuel is lowered.
+fn only_raises_fuel(before: &Budgets, after: &Budgets) -> bool {
+    after.memory_bytes == before.memory_bytes
+        && after.apply_fuel >= before.apply_fuel
+        && after.query_fuel >= before.query_fuel
+        && after.chunk_fuel >= before.chunk_fuel
+}

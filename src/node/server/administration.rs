@@ -1,0 +1,89 @@
+//! Serves the requests by which administrators read and change the settings of a cluster.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::feature_level::FeatureLevel;
+use crate::machine::Command;
+use crate::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
+use crate::node::event::Event;
+use crate::node::server::Listener;
+use crate::node::server::limits::invalid;
+use crate::node::timing::to_ms;
+use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, UpgradeRefusal};
+use crate::settings::{ClusterSettings, Setting};
+
+/// How often a command is offered to a leader whose cluster lacks the feature level for it.
+const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Listener {
+    /// Changes settings, if any are given, and returns them all. `client` is none for administrators.
+    pub(super) async fn settings(
+        &self,
+        peer: String,
+        client: Option<String>,
+        changes: Vec<Setting>,
+        timeout_ms: u64,
+    ) -> Result<Reply, RequestError> {
+        if changes.is_empty() {
+            let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
+            return self.ask(|reply| Event::Settings { peer, client, timeout_ms, reply: reply.into() }).await;
+        }
+        let not_changed = |reason: String| invalid(format!("the settings were not changed: {reason}"));
+        // The machine would refuse the change as well, but only after it has gone into the log.
+        ClusterSettings::default().with(&changes).map_err(|error| not_changed(error.to_string()))?;
+        let command = Command::ChangeSettings { by: client.clone(), changes };
+        let write = AdminWrite { peer, client, command, needs: FeatureLevel::SETTINGS, timeout_ms };
+        self.write_as_admin(write).await?.map_err(not_changed)
+    }
+
+    /// Proposes a command, and returns the reply to it, or the reason why it has changed nothing.
+    async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
+        let AdminWrite { peer, client, command, needs, timeout_ms } = write;
+        let (start, timeout_ms) = (Instant::now(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
+        // This keeps other clients' commands out of the log. Afterwards a new leader also knows the cluster's level.
+        let access = self.ask(|reply| Event::Access { peer: peer.clone(), client, timeout_ms, reply: reply.into() });
+        if let Reply::Failed(error) = access.await? {
+            return Err(error);
+        }
+        loop {
+            let left_ms = timeout_ms.saturating_sub(to_ms(start.elapsed()));
+            let (peer, command) = (peer.clone(), command.encode());
+            let event = |reply: oneshot::Sender<Reply>| Event::AdminWrite {
+                peer,
+                command,
+                needs,
+                timeout_ms: left_ms,
+                reply: reply.into(),
+            };
+            // If the event loop has ended, it is unknown how far the command came.
+            match self.ask(event).await.unwrap_or(Reply::Failed(RequestError::Unknown)) {
+                // A cluster that was just created or restored may be about to reach the level.
+                Reply::Failed(RequestError::NotUpgraded(refusal @ UpgradeRefusal::NotYet { .. })) => {
+                    if start.elapsed() >= FEATURE_LEVEL_TIMEOUT.min(Duration::from_millis(timeout_ms / 2)) {
+                        return Ok(Err(refusal.to_string()));
+                    }
+                    tokio::time::sleep(LEVEL_RETRY_INTERVAL).await;
+                }
+                Reply::Failed(RequestError::Skipped { fault, .. }) => {
+                    return Ok(Err(format!("the backend has failed ({fault})")));
+                }
+                Reply::Written { reply: Err(reason), .. } => return Ok(Err(reason)),
+                Reply::Failed(error) => return Err(error),
+                reply => return Ok(Ok(reply)),
+            }
+        }
+    }
+}
+
+/// A command that needs admin access.
+struct AdminWrite {
+    peer: String,
+    /// None for administrators.
+    client: Option<String>,
+    command: Command,
+    needs: FeatureLevel,
+    timeout_ms: u64,
+}

@@ -1,0 +1,260 @@
+//! All settings of a running cluster, and changes of them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Settings, SettingsError};
+
+/// All settings of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterSettings {
+    /// The settings that the request to create a cluster carries.
+    pub base: Settings,
+    /// The other settings. A new cluster has their defaults.
+    pub extended: ExtendedSettings,
+}
+
+/// The settings that [`Settings`] lacks, because its fields and its encoding are fixed. Logs and snapshots store them as
+/// a list of [`Setting`]s and clients receive them as JSON, so a later version can add fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ExtendedSettings {
+    /// How long the cluster remembers a request ID and its reply, in milliseconds by the log's time, unless there are too
+    /// many.
+    pub request_id_ttl_ms: u64,
+    /// Whether the cluster runs ephemeral calls, whose data ends with their session.
+    pub ephemeral_calls: bool,
+}
+
+impl ExtendedSettings {
+    /// The default of [`request_id_ttl_ms`](Self::request_id_ttl_ms): ten minutes.
+    pub const DEFAULT_REQUEST_ID_TTL_MS: u64 = 600_000;
+    /// Its smallest value: two minutes. Clients rely on this time when they retry a write.
+    pub const MIN_REQUEST_ID_TTL_MS: u64 = 120_000;
+    /// Its largest value: a day.
+    pub const MAX_REQUEST_ID_TTL_MS: u64 = 86_400_000;
+
+    /// The settings that differ from their defaults.
+    pub(crate) fn changes(self) -> Vec<Setting> {
+        let pairs = self.list().into_iter().zip(Self::default().list());
+        pairs.filter(|(own, default)| own != default).map(|(own, _)| own).collect()
+    }
+
+    fn list(self) -> [Setting; 2] {
+        [Setting::RequestIdTtlMs(self.request_id_ttl_ms), Setting::EphemeralCalls(self.ephemeral_calls)]
+    }
+}
+
+impl Default for ExtendedSettings {
+    fn default() -> Self {
+        Self { request_id_ttl_ms: Self::DEFAULT_REQUEST_ID_TTL_MS, ephemeral_calls: true }
+    }
+}
+
+/// One setting with its value. Only add variants at the end: logs and snapshots contain them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Setting {
+    /// [`Budgets::memory_bytes`](super::Budgets::memory_bytes): the quota of a service, or the memory of a backend.
+    MemoryBytes(u64),
+    /// [`Budgets::apply_fuel`](super::Budgets::apply_fuel).
+    ApplyFuel(u64),
+    /// [`Budgets::query_fuel`](super::Budgets::query_fuel).
+    QueryFuel(u64),
+    /// [`Budgets::chunk_fuel`](super::Budgets::chunk_fuel).
+    ChunkFuel(u64),
+    /// [`Settings::max_log_count`].
+    MaxLogCount(u64),
+    /// [`Settings::min_log_percent`].
+    MinLogPercent(u64),
+    /// [`Settings::kept_log_count`].
+    KeptLogCount(u64),
+    /// [`Settings::max_sessions`].
+    MaxSessions(u64),
+    /// [`Settings::max_sessions_per_identity`].
+    MaxSessionsPerIdentity(u64),
+    /// [`Settings::max_unacknowledged`].
+    MaxUnacknowledged(u64),
+    /// [`ExtendedSettings::request_id_ttl_ms`].
+    RequestIdTtlMs(u64),
+    /// [`ExtendedSettings::ephemeral_calls`].
+    EphemeralCalls(bool),
+}
+
+impl Setting {
+    /// The name of the setting's field.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::MemoryBytes(_) => "memory_bytes",
+            Self::ApplyFuel(_) => "apply_fuel",
+            Self::QueryFuel(_) => "query_fuel",
+            Self::ChunkFuel(_) => "chunk_fuel",
+            Self::MaxLogCount(_) => "max_log_count",
+            Self::MinLogPercent(_) => "min_log_percent",
+            Self::KeptLogCount(_) => "kept_log_count",
+            Self::MaxSessions(_) => "max_sessions",
+            Self::MaxSessionsPerIdentity(_) => "max_sessions_per_identity",
+            Self::MaxUnacknowledged(_) => "max_unacknowledged",
+            Self::RequestIdTtlMs(_) => "request_id_ttl_ms",
+            Self::EphemeralCalls(_) => "ephemeral_calls",
+        }
+    }
+
+    /// The value as JSON.
+    pub(crate) fn value(self) -> serde_json::Value {
+        match self {
+            Self::MemoryBytes(number)
+            | Self::ApplyFuel(number)
+            | Self::QueryFuel(number)
+            | Self::ChunkFuel(number)
+            | Self::MaxLogCount(number)
+            | Self::MinLogPercent(number)
+            | Self::KeptLogCount(number)
+            | Self::MaxSessions(number)
+            | Self::MaxSessionsPerIdentity(number)
+            | Self::MaxUnacknowledged(number)
+            | Self::RequestIdTtlMs(number) => number.into(),
+            Self::EphemeralCalls(is_on) => is_on.into(),
+        }
+    }
+}
+
+/// As `name=value`.
+impl fmt::Display for Setting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.name(), self.value())
+    }
+}
+
+/// Why a change of settings is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChangeError {
+    /// A value is out of bounds.
+    #[error(transparent)]
+    OutOfBounds(#[from] SettingsError),
+    /// The change has two values for this setting.
+    #[error("{0} is given twice")]
+    Twice(&'static str),
+}
+
+impl ClusterSettings {
+    /// These settings after a change. The bounds of each setting are independent of the others, so a change that is valid
+    /// for the defaults is valid for all settings.
+    ///
+    /// # Errors
+    /// [`ChangeError`] naming the invalid setting.
+    pub fn with(mut self, changes: &[Setting]) -> Result<Self, ChangeError> {
+        let mut names = BTreeSet::new();
+        if let Some(twice) = changes.iter().find(|setting| !names.insert(setting.name())) {
+            return Err(ChangeError::Twice(twice.name()));
+        }
+        changes.iter().for_each(|setting| self.set(*setting));
+        self.check()?;
+        Ok(self)
+    }
+
+    /// Every setting with its value.
+    #[must_use]
+    pub fn list(&self) -> Vec<Setting> {
+        let Self { base, extended } = self;
+        let of_base = [
+            Setting::MemoryBytes(base.budgets.memory_bytes),
+            Setting::ApplyFuel(base.budgets.apply_fuel),
+            Setting::QueryFuel(base.budgets.query_fuel),
+            Setting::ChunkFuel(base.budgets.chunk_fuel),
+            Setting::MaxLogCount(base.max_log_count),
+            Setting::MinLogPercent(base.min_log_percent),
+            Setting::KeptLogCount(base.kept_log_count),
+            Setting::MaxSessions(base.max_sessions),
+            Setting::MaxSessionsPerIdentity(base.max_sessions_per_identity),
+            Setting::MaxUnacknowledged(base.max_unacknowledged),
+        ];
+        of_base.into_iter().chain(extended.list()).collect()
+    }
+
+    /// Changes one setting, without a check of its bounds.
+    pub(crate) fn set(&mut self, setting: Setting) {
+        let Self { base, extended } = self;
+        match setting {
+            Setting::MemoryBytes(bytes) => base.budgets.memory_bytes = bytes,
+            Setting::ApplyFuel(fuel) => base.budgets.apply_fuel = fuel,
+            Setting::QueryFuel(fuel) => base.budgets.query_fuel = fuel,
+            Setting::ChunkFuel(fuel) => base.budgets.chunk_fuel = fuel,
+            Setting::MaxLogCount(count) => base.max_log_count = count,
+            Setting::MinLogPercent(percent) => base.min_log_percent = percent,
+            Setting::KeptLogCount(count) => base.kept_log_count = count,
+            Setting::MaxSessions(count) => base.max_sessions = count,
+            Setting::MaxSessionsPerIdentity(count) => base.max_sessions_per_identity = count,
+            Setting::MaxUnacknowledged(count) => base.max_unacknowledged = count,
+            Setting::RequestIdTtlMs(ms) => extended.request_id_ttl_ms = ms,
+            Setting::EphemeralCalls(is_on) => extended.ephemeral_calls = is_on,
+        }
+    }
+
+    /// Checks the bounds of all settings.
+    pub(crate) fn check(&self) -> Result<(), SettingsError> {
+        self.base.check()?;
+        let (least, most) = (ExtendedSettings::MIN_REQUEST_ID_TTL_MS, ExtendedSettings::MAX_REQUEST_ID_TTL_MS);
+        let fits = (least..=most).contains(&self.extended.request_id_ttl_ms);
+        if fits { Ok(()) } else { Err(SettingsError { setting: "request_id_ttl_ms", least, most }) }
+    }
+}
+
+/// The settings of a cluster that was just created with these.
+impl From<Settings> for ClusterSettings {
+    fn from(base: Settings) -> Self {
+        Self { base, extended: ExtendedSettings::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_setting_changes_its_own_field() {
+        let changes = [
+            Setting::MemoryBytes(2 << 20),
+            Setting::ApplyFuel(200_001),
+            Setting::QueryFuel(200_002),
+            Setting::ChunkFuel(200_003),
+            Setting::MaxLogCount(4),
+            Setting::MinLogPercent(5),
+            Setting::KeptLogCount(6),
+            Setting::MaxSessions(7),
+            Setting::MaxSessionsPerIdentity(8),
+            Setting::MaxUnacknowledged(9),
+            Setting::RequestIdTtlMs(200_010),
+            Setting::EphemeralCalls(false),
+        ];
+        let default = ClusterSettings::default();
+        assert_eq!(default.with(&changes).unwrap().list(), changes);
+        for change in changes {
+            let changed = default.with(&[change]).unwrap().list();
+            let differing: Vec<_> = changed.into_iter().filter(|setting| !default.list().contains(setting)).collect();
+            assert_eq!(differing, [change]);
+        }
+        assert_eq!(default.extended.changes(), []);
+        assert_eq!(default.with(&changes).unwrap().extended.changes(), changes[10..]);
+    }
+
+    #[test]
+    fn an_invalid_change_names_its_setting() {
+        let refusal = |changes: &[Setting]| ClusterSettings::default().with(changes).unwrap_err().to_string();
+        assert_eq!(refusal(&[Setting::MaxSessions(1), Setting::MaxSessions(2)]), "max_sessions is given twice");
+        assert!(refusal(&[Setting::ApplyFuel(1)]).starts_with("apply_fuel must be between"));
+        for ms in [119_999, 86_400_001] {
+            assert_eq!(
+                refusal(&[Setting::RequestIdTtlMs(ms)]),
+                "request_id_ttl_ms must be between 120000 and 86400000"
+            );
+        }
+    }
+}
