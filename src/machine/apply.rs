@@ -214,7 +214,8 @@ impl Machine {
         fault: Option<BackendFault>,
         commands: &mut Vec<BackendCommand>,
     ) -> Step {
-        let retention = Retention { ttl_ms: self.extended.request_id_ttl_ms };
+        let evicts_own = self.level >= FeatureLevel::SETTINGS;
+        let retention = Retention { ttl_ms: self.extended.request_id_ttl_ms, evicts_own };
         match self.request_ids.look_up(&identity, &id, &data, at.time_ms, retention) {
             Known::Ran(index, reply) => return Step::RanBefore { index, reply },
             Known::Refused(reason) => return Step::RefuseId(reason),

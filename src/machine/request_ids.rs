@@ -3,7 +3,7 @@
 //!
 //! Replies are kept for the cluster's `request_id_ttl_ms` by the log's time, so all replicas forget them at the same entry. If they
 //! need more memory than there is, the oldest are forgotten before, though none within [`REQUEST_ID_MIN_KEPT_MS`]: a write
-//! that finds no room then is refused.
+//! that finds no room then is refused. A client that has reached its own limit makes room by its own oldest writes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use crate::types::{Digest, Index};
 const MAX_BYTES: u64 = 128 << 20;
 const MAX_BYTES_OF_ONE: u64 = MAX_BYTES / 4 * 3;
 
-/// What a remembered write with a short reply takes: 80 bytes in the queue, of which a ninth may be free, and 24 in the tree,
-/// whose nodes are two thirds full. A constant, since all replicas must agree on what fits, however they were compiled.
+/// What a remembered write with a short reply counts for. With the free space in the maps it takes up to a third more. A
+/// constant, since all replicas must agree on what fits, however they were compiled and whichever version they run.
 const WRITE_BYTES: u64 = 140;
 
 /// What a reply that is not short takes beyond its bytes.
@@ -30,21 +30,26 @@ const LONG_REPLY_BYTES: u64 = 100;
 /// What a client takes beyond its name.
 const CLIENT_BYTES: u64 = 120;
 
-/// A part of the queue that may be free after it has grown. Doubling it would waste half of the memory.
-const SPARE_PART: usize = 8;
-
 /// The digest of a client's identity and the ID that it has chosen. Nobody finds an ID with the digest of another one.
 type Key = [u8; 16];
 
 /// The remembered writes of a cluster. Part of the machine's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestIds {
-    /// Oldest first.
-    writes: VecDeque<RememberedWrite>,
+    /// By the entry that ran each, so oldest first.
+    writes: BTreeMap<Index, RememberedWrite>,
     /// The entries that ran them.
     by_key: BTreeMap<Key, Index>,
-    /// The clients of these writes, with the bytes that each takes.
-    clients: BTreeMap<Arc<str>, u64>,
+    /// The clients of these writes.
+    clients: BTreeMap<Arc<str>, Client>,
+    bytes: u64,
+}
+
+/// The share of one client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Client {
+    /// The entries that ran its writes, oldest first. Never empty.
+    writes: VecDeque<Index>,
     bytes: u64,
 }
 
@@ -93,6 +98,8 @@ pub(super) enum Known {
 pub(super) struct Retention {
     /// How long a write is kept if there is room.
     pub(super) ttl_ms: u64,
+    /// Whether a client at its own limit loses only its own writes. Below feature level 6 it evicts the oldest of all clients.
+    pub(super) evicts_own: bool,
 }
 
 impl RequestIds {
@@ -109,15 +116,16 @@ impl RequestIds {
         now_ms: u64,
         retention: Retention,
     ) -> Known {
-        while self.forget_oldest(retention.ttl_ms, now_ms) {}
+        while self.forget_oldest(None, retention.ttl_ms, now_ms) {}
         if let Some(index) = self.by_key.get(&key(identity, id)) {
-            let write = &self.writes[self.place_of(*index)];
+            let write = &self.writes[index];
             let is_same = write.data == XxHash3_64::oneshot(data);
             let ran = || Known::Ran(write.index, write.reply.clone().into());
             return if is_same { ran() } else { Known::Refused(REQUEST_ID_REUSED) };
         }
-        while !self.has_room(identity) {
-            if !self.forget_oldest(REQUEST_ID_MIN_KEPT_MS, now_ms) {
+        let evicted_client = (retention.evicts_own && self.is_at_limit(identity)).then_some(identity);
+        while self.is_at_limit(identity) || self.bytes >= MAX_BYTES {
+            if !self.forget_oldest(evicted_client, REQUEST_ID_MIN_KEPT_MS, now_ms) {
                 return Known::Refused(REQUEST_IDS_FULL);
             }
         }
@@ -142,53 +150,48 @@ impl RequestIds {
         let of_client = self.clients.entry(Arc::clone(&write.client)).or_insert_with(|| {
             let size = client_bytes(&write.client);
             self.bytes += size;
-            size
+            Client { writes: VecDeque::new(), bytes: size }
         });
-        *of_client += size;
+        of_client.writes.push_back(write.index);
+        of_client.bytes += size;
         self.bytes += size;
         self.by_key.insert(write.key, write.index);
-        if self.writes.len() == self.writes.capacity() {
-            self.writes.reserve_exact(self.writes.len() / SPARE_PART + 1);
-        }
-        self.writes.push_back(write);
+        self.writes.insert(write.index, write);
     }
 
-    /// Forgets the oldest write if it has been kept for this time. Returns whether it was.
-    fn forget_oldest(&mut self, kept_ms: u64, now_ms: u64) -> bool {
-        let is_old = |write: &mut RememberedWrite| write.time_ms.saturating_add(kept_ms) <= now_ms;
-        let Some(old) = self.writes.pop_front_if(is_old) else { return false };
+    /// Forgets the oldest write, of one client or of all, if it has been kept for this time. Returns whether it was.
+    fn forget_oldest(&mut self, client: Option<&str>, kept_ms: u64, now_ms: u64) -> bool {
+        let oldest = match client {
+            Some(client) => self.clients.get(client).and_then(|client| client.writes.front()),
+            None => self.writes.keys().next(),
+        };
+        let is_old = |index: &Index| self.writes[index].time_ms.saturating_add(kept_ms) <= now_ms;
+        let Some(old) = oldest.copied().filter(is_old).and_then(|index| self.writes.remove(&index)) else {
+            return false;
+        };
         let size = old.size_bytes();
         self.by_key.remove(&old.key);
         self.bytes -= size;
-        if let Some(of_client) = self.clients.get_mut(&old.client) {
-            *of_client -= size;
-            let rest = *of_client;
-            if rest == client_bytes(&old.client) {
-                self.clients.remove(&old.client);
-                self.bytes -= rest;
-            }
-        }
-        if self.writes.len() < self.writes.capacity() / 2 {
-            self.writes.shrink_to(self.writes.len() + self.writes.len() / SPARE_PART);
+        let of_client = self.clients.get_mut(&old.client).expect("each write has its client");
+        // The oldest write of all is also the oldest of its client.
+        of_client.writes.pop_front();
+        of_client.bytes -= size;
+        if of_client.writes.is_empty() {
+            self.bytes -= of_client.bytes;
+            self.clients.remove(&old.client);
+        } else if of_client.writes.len() < of_client.writes.capacity() / 4 {
+            of_client.writes.shrink_to(2 * of_client.writes.len());
         }
         true
     }
 
-    fn place_of(&self, index: Index) -> usize {
-        self.writes.binary_search_by_key(&index, |write| write.index).expect("each key has its write")
-    }
-
-    fn has_room(&self, identity: &str) -> bool {
-        let of_one = self.clients.get(identity).copied().unwrap_or(0);
-        of_one < MAX_BYTES_OF_ONE && self.bytes < MAX_BYTES
+    fn is_at_limit(&self, client: &str) -> bool {
+        self.clients.get(client).is_some_and(|client| client.bytes >= MAX_BYTES_OF_ONE)
     }
 
     /// Whether a machine that has applied entries up to `last` can have these writes.
     pub(super) fn is_valid(&self, last: Index) -> bool {
-        let is_ordered = self.writes.iter().map(|write| write.index).is_sorted_by(|a, b| a < b);
-        is_ordered
-            && self.by_key.len() == self.writes.len()
-            && self.writes.back().is_none_or(|write| write.index <= last)
+        self.by_key.len() == self.writes.len() && self.writes.last_key_value().is_none_or(|(index, _)| *index <= last)
     }
 }
 
@@ -211,7 +214,7 @@ impl Serialize for RequestIds {
 }
 
 struct Numbered<'a> {
-    writes: &'a VecDeque<RememberedWrite>,
+    writes: &'a BTreeMap<Index, RememberedWrite>,
     clients: &'a [&'a str],
 }
 
@@ -219,7 +222,7 @@ impl Serialize for Numbered<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // The client of each write is one of them.
         let number = |write: &RememberedWrite| self.clients.binary_search(&&*write.client).unwrap_or_default();
-        serializer.collect_seq(self.writes.iter().map(|write| (number(write), write)))
+        serializer.collect_seq(self.writes.values().map(|write| (number(write), write)))
     }
 }
 
@@ -230,6 +233,9 @@ impl<'de> Deserialize<'de> for RequestIds {
         let mut ids = Self::default();
         for (number, write) in writes {
             let client = clients.get(number).ok_or_else(|| D::Error::custom("a request ID has no client"))?;
+            if ids.writes.last_key_value().is_some_and(|(last, _)| *last >= write.index) {
+                return Err(D::Error::custom("request IDs are out of order"));
+            }
             ids.add(RememberedWrite { client: Arc::clone(client), ..write });
         }
         Ok(ids)
@@ -247,7 +253,7 @@ mod tests {
     use crate::codec;
     use crate::protocol::REQUEST_ID_KEPT_MS;
 
-    const DEFAULT: Retention = Retention { ttl_ms: REQUEST_ID_KEPT_MS };
+    const DEFAULT: Retention = Retention { ttl_ms: REQUEST_ID_KEPT_MS, evicts_own: true };
 
     /// Sends a write whose reply is remembered if it is new.
     fn write(ids: &mut RequestIds, identity: &str, index: u64, now_ms: u64, reply: &CommandReply) -> Known {
@@ -283,8 +289,11 @@ mod tests {
         }
         let decoded = codec::decode::<RequestIds>(&codec::encode(&ids)).unwrap();
         assert!(decoded == ids && decoded.is_valid(Index(9)));
-        let without_client = codec::encode(&(Vec::<String>::new(), vec![(0_usize, &ids.writes[0])]));
+        let without_client = codec::encode(&(Vec::<String>::new(), vec![(0_usize, &ids.writes[&Index(1)])]));
         assert!(codec::decode::<RequestIds>(&without_client).is_err());
+        let out_of_order =
+            codec::encode(&(vec!["ann"], Vec::from([2, 1].map(|index| (0_usize, &ids.writes[&Index(index)])))));
+        assert!(codec::decode::<RequestIds>(&out_of_order).is_err());
     }
 
     #[test]
@@ -304,6 +313,26 @@ mod tests {
             "no more than needed are gone"
         );
         assert_eq!(add("ann", 1, REQUEST_ID_MIN_KEPT_MS), Known::New);
+    }
+
+    #[test]
+    fn a_client_at_its_own_limit_evicts_only_its_own_writes() {
+        let mut ids = RequestIds::default();
+        let large = Ok(vec![0; MAX_BYTES as usize / 16].into());
+        write(&mut ids, "bob", 1, 0, &Ok("short".into()));
+        (2..=13).for_each(|index| drop(write(&mut ids, "ann", index, 1, &large)));
+        let remembered = |retention, now_ms| {
+            let mut ids = ids.clone();
+            let known = ids.look_up("ann", "next", b"", now_ms, retention);
+            (known, ids.writes.keys().take(2).map(|index| index.0).collect::<Vec<_>>())
+        };
+        assert_eq!(remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS), (Known::Refused(REQUEST_IDS_FULL), vec![1, 2]));
+        assert_eq!(remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS + 1), (Known::New, vec![1, 3]));
+        let earlier_levels = Retention { evicts_own: false, ..DEFAULT };
+        assert_eq!(remembered(earlier_levels, REQUEST_ID_MIN_KEPT_MS + 1), (Known::New, vec![3, 4]));
+
+        assert_eq!(write(&mut ids, "ann", 14, REQUEST_ID_MIN_KEPT_MS + 1, &large), Known::New);
+        assert!(codec::decode::<RequestIds>(&codec::encode(&ids)).unwrap() == ids, "also with a gap");
     }
 
     #[test]
