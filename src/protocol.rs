@@ -36,7 +36,7 @@ pub use session::{
 };
 pub use status::{
     ComponentMemory, FollowerContact, FollowerStatus, MachineStatus, NodeReport, NodeStatus, PeerStatus, Sending,
-    SnapshotProgress,
+    ServiceUsage, SnapshotProgress,
 };
 pub use timers::{TimerAction, TimerFailure, TimerInfo};
 pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeCluster, UpgradeRefusal, UpgradeStatus};

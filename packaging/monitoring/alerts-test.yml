@@ -15,6 +15,9 @@ tests:
       - { series: 'zraft_cluster_lag_entries{cluster="kv",instance="a"}', values: '10x80' }
       - { series: 'zraft_cluster_log_bytes{cluster="kv",instance="a"}', values: '1000000x80' }
       - { series: 'zraft_cluster_faults_total{cluster="kv",instance="a"}', values: '2x80' }
+      - { series: 'zraft_cluster_state_bytes{cluster="shop",instance="a"}', values: '790x80' }
+      - { series: 'zraft_cluster_quota_bytes{cluster="shop",instance="a"}', values: '1000x80' }
+      - { series: 'zraft_cluster_failing_timers{cluster="shop",instance="a"}', values: '0x80' }
       - { series: 'zraft_disk_free_bytes{folder="log_dir",instance="a"}', values: '50000000000x80' }
       - { series: 'zraft_disk_size_bytes{folder="log_dir",instance="a"}', values: '100000000000x80' }
       - { series: 'zraft_disk_min_free_bytes{instance="a"}', values: '67108864x80' }
@@ -105,3 +108,32 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: kv }
             exp_annotations: { summary: "The component of cluster kv dies of requests" }
+
+  - name: a service near its quota, until that is raised
+    interval: 15s
+    input_series:
+      - { series: 'zraft_cluster_state_bytes{cluster="shop",instance="a"}', values: '850x20' }
+      - { series: 'zraft_cluster_quota_bytes{cluster="shop",instance="a"}', values: '1000x10 2000x10' }
+      - { series: 'zraft_cluster_state_bytes{cluster="shop",instance="b"}', values: '840x20' }
+      - { series: 'zraft_cluster_quota_bytes{cluster="shop",instance="b"}', values: '1000x10 2000x10' }
+    alert_rule_test:
+      - alertname: ZraftStateNearlyFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop }
+            exp_annotations: { summary: "Service shop takes 85% of its quota" }
+      - alertname: ZraftStateNearlyFull
+        eval_time: 4m
+        exp_alerts: []
+
+  - name: timers that keep failing, but none that succeed at a retry
+    interval: 15s
+    input_series:
+      - { series: 'zraft_cluster_failing_timers{cluster="shop",instance="a"}', values: '2x40' }
+      - { series: 'zraft_cluster_failing_timers{cluster="other",instance="a"}', values: '0x20 1 1 1 1 0x16' }
+    alert_rule_test:
+      - alertname: ZraftTimersFail
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop }
+            exp_annotations: { summary: "2 timers of service shop are failing" }

@@ -58,6 +58,22 @@ groups:
         annotations:
           summary: "The component of cluster {{ $labels.cluster }} dies of requests"
 
+      - alert: ZraftStateNearlyFull
+        expr: max by (cluster) (zraft_cluster_state_bytes / zraft_cluster_quota_bytes) >= 0.8
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Service {{ $labels.cluster }} takes {{ $value | humanizePercentage }} of its quota"
+
+      - alert: ZraftTimersFail
+        expr: max by (cluster) (zraft_cluster_failing_timers) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} timers of service {{ $labels.cluster }} are failing"
+
       - alert: ZraftDiskNearlyFull
         expr: zraft_disk_free_bytes / zraft_disk_size_bytes < 0.1 or zraft_disk_free_bytes < on (instance) group_left () 4 * zraft_disk_min_free_bytes
         for: 5m

@@ -18,8 +18,8 @@ use crate::cli::{block_on, progress, units};
 use crate::client::{Client, Created, NewCluster};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{
-    ComponentMemory, FollowerContact, FollowerStatus, NodeReport, NodeStatus, PeerStatus, SnapshotProgress,
-    UpgradeStatus,
+    ComponentMemory, FollowerContact, FollowerStatus, NodeReport, NodeStatus, PeerStatus, ServiceUsage,
+    SnapshotProgress, UpgradeStatus,
 };
 use crate::settings::ClusterSettings;
 use crate::types::{HashChain, Index, NodeAddr, ParseError, PeerId};
@@ -204,17 +204,12 @@ fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String 
     }
     let contacts = contacts(report);
     for peer in &status.peers {
-        text.push_str(&peer_as_text(peer, report.memory.get(peer.peer.name()), &contacts, now));
+        text.push_str(&peer_as_text(peer, report, &contacts, now));
     }
     text
 }
 
-fn peer_as_text(
-    peer: &PeerStatus,
-    memory: Option<&ComponentMemory>,
-    contacts: &Contacts<'_>,
-    now: SystemTime,
-) -> String {
+fn peer_as_text(peer: &PeerStatus, report: &NodeReport, contacts: &Contacts<'_>, now: SystemTime) -> String {
     let leader = peer.leader.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
     let mut text = format!(
         "\n  {}  {}  term {}  leader {leader}\n    log {}..{}  committed {}  applied {}  chain {}\n    {}\n    \
@@ -233,7 +228,13 @@ fn peer_as_text(
         peer.cluster,
         names(&peer.members),
     );
-    if let Some(ComponentMemory { used_bytes, budget_bytes, .. }) = memory {
+    if let Some(usage @ ServiceUsage { timers, failing_timers, .. }) = report.services.get(peer.peer.name()) {
+        let (state, quota, percent) =
+            (units::size(usage.state_bytes), units::size(usage.quota_bytes), usage.full_percent());
+        text.push_str(&format!(
+            "\n    state {state} of {quota} ({percent}%)  timers {timers}, {failing_timers} failing"
+        ));
+    } else if let Some(ComponentMemory { used_bytes, budget_bytes, .. }) = report.memory.get(peer.peer.name()) {
         text.push_str(&format!("\n    memory {} of {}", units::size(*used_bytes), units::size(*budget_bytes)));
     }
     if peer.is_asleep {
@@ -372,7 +373,7 @@ fn as_json(status: &NodeStatus, report: &NodeReport) -> Value {
         .iter()
         .map(|peer| {
             let memory = report.memory.get(peer.peer.name());
-            json!({
+            let mut json = json!({
                 "peer": peer.peer.to_string(),
                 "incarnation": peer.incarnation.to_string(),
                 "cluster": peer.cluster.to_string(),
@@ -417,7 +418,13 @@ fn as_json(status: &NodeStatus, report: &NodeReport) -> Value {
                 "refused": peer.refused,
                 "quarantine": peer.quarantine.map(|index| index.0),
                 "stopped": peer.stopped,
-            })
+            });
+            let service = report.services.get(peer.peer.name());
+            json["state_bytes"] = json!(service.map(|service| service.state_bytes));
+            json["quota_bytes"] = json!(service.map(|service| service.quota_bytes));
+            json["timers"] = json!(service.map(|service| service.timers));
+            json["failing_timers"] = json!(service.map(|service| service.failing_timers));
+            json
         })
         .collect();
     json!({

@@ -1,6 +1,7 @@
 //! What monitoring is told of a node and its clusters at one moment: numbers that the event loop hands out at once. Whoever
 //! asks makes text of them elsewhere.
 
+use crate::protocol::ServiceUsage;
 use crate::types::PeerId;
 
 /// A node and its clusters.
@@ -43,6 +44,8 @@ pub(super) struct ClusterMetrics {
     pub(super) queries: u64,
     pub(super) faults: u64,
     pub(super) fuel: u64,
+    /// None unless it runs a service.
+    pub(super) service: Option<ServiceUsage>,
 }
 
 /// A cluster as its leader knows it.

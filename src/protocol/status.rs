@@ -122,6 +122,52 @@ pub struct NodeReport {
     pub contacts: Vec<FollowerContact>,
     /// The memory of each peer's component, by the peer's name.
     pub memory: BTreeMap<String, ComponentMemory>,
+    /// The state of each peer that runs a service, by the peer's name.
+    pub services: BTreeMap<String, ServiceUsage>,
+}
+
+/// What the state of a service holds, as of the last entry that a peer has applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ServiceUsage {
+    /// The size of its keys and values, in bytes.
+    pub state_bytes: u64,
+    /// The most that they may take, in bytes.
+    pub quota_bytes: u64,
+    /// How many timers it has.
+    pub timers: u64,
+    /// How many of them have failed, and wait for a retry.
+    pub failing_timers: u64,
+}
+
+impl ServiceUsage {
+    /// From this percentage of its quota on, a state is nearly full. The alert `ZraftStateNearlyFull` has the same.
+    const NEARLY_FULL_PERCENT: u64 = 80;
+
+    /// The share of the quota that the state takes, in percent. It is above 100 if the quota was lowered below the state.
+    #[must_use]
+    pub fn full_percent(&self) -> u64 {
+        self.state_bytes.saturating_mul(100) / self.quota_bytes.max(1)
+    }
+
+    /// What an operator should attend to, one sentence each. `peer` is a peer of the cluster.
+    pub(crate) fn warnings(&self, peer: &PeerId) -> impl Iterator<Item = String> + use<> {
+        let percent = self.full_percent();
+        let full = (percent >= Self::NEARLY_FULL_PERCENT).then(|| {
+            format!(
+                "the state of {peer} takes {percent}% of its quota, beyond which calls that add data are refused: delete \
+                 data, or raise the quota with `zraft settings {peer} --quota SIZE`"
+            )
+        });
+        let failing = (self.failing_timers > 0).then(|| {
+            format!(
+                "{} of the timers of {peer} failed and will be retried: `zraft timers {peer} --failing` shows why",
+                self.failing_timers
+            )
+        });
+        full.into_iter().chain(failing)
+    }
 }
 
 /// When a leader last heard a follower or learner. What it knows of the other is as of then.
@@ -143,7 +189,8 @@ pub struct FollowerContact {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ComponentMemory {
-    /// What it has, in bytes. An instance never gives memory back; zero if it is unloaded.
+    /// What it has, in bytes. An instance never gives memory back; zero if it is unloaded. For a service, this is
+    /// [`ServiceUsage::state_bytes`].
     pub used_bytes: u64,
     /// The memory budget of the cluster, in bytes.
     pub budget_bytes: u64,

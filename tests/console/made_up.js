@@ -88,6 +88,7 @@ function cluster(number, text, now) {
     is_idle: number % 4 === 0 && condition === "fine",
     backend: "ab".repeat(32),
     feature_level: 3,
+    service: { state_bytes: 3 << 20, quota_bytes: 1 << 30, timers: 12, failing_timers: 0 },
     snapshot: { index: 900 * number, bytes: 123_456, time_ms: now - 3_600_000 },
     peers: NODES.map((node, at) => ({
       peer: `${name}@${node}`,

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{Nodes, runtime, until};
+use crate::harness::{Nodes, runtime, until, until_some};
 
 const LEDGER: &str = "tests/components/ledger.wasm";
 
@@ -70,10 +70,16 @@ fn a_full_service_grows_with_its_quota_also_after_a_restore_and_on_new_peers() {
     nodes.run_ok(&["create", &peer, "--service", LEDGER, "--quota", "1MiB"]);
     archive(&nodes, &peer, 0).unwrap();
     assert!(archive(&nodes, &peer, 1).unwrap_err().contains("full"));
+    let status = nodes.run_ok(&["status", &peer]);
+    assert!(
+        status.contains("of 1.0 MiB (95%)") && status.contains(&format!("`zraft settings {peer} --quota")),
+        "{status}"
+    );
 
     let denied = nodes.run_err(1, &["settings", &peer, "--quota", "2MiB", "--as", "alice"]);
     assert!(denied.contains("needs admin access"), "{denied}");
     settings(&nodes, &peer, &["--quota", "2MiB", "--ephemeral-calls", "off"]);
+    assert!(!nodes.run_ok(&["status", &peer]).contains("WARNING"));
     archive(&nodes, &peer, 1).unwrap();
     assert!(archive(&nodes, &peer, 2).is_err());
 
@@ -91,6 +97,18 @@ fn a_full_service_grows_with_its_quota_also_after_a_restore_and_on_new_peers() {
     archive(&nodes, &joined, 2).unwrap();
     assert!(archive(&nodes, &joined, 3).is_err());
     nodes.until_equal("copy");
+}
+
+#[test]
+fn the_size_of_a_service_stays_known_while_its_machine_is_unloaded() {
+    let mut nodes = Nodes::prepare(1);
+    nodes.start_node_with(0, "election_timeout_ms = 50\ndrop_idle_after_ms = 1");
+    nodes.create("ledger", LEDGER, &["--memory-bytes", "4MiB"]);
+    let peer = &nodes.peers("ledger")[0];
+    archive(&nodes, &peer.to_string(), 0).unwrap();
+    let status = until_some("it is unloaded", || nodes.status(peer).filter(|status| status["has_machine"] == false));
+    assert!((1_000_000..1_010_000).contains(&status["state_bytes"].as_u64().unwrap()), "{status}");
+    assert_eq!((&status["quota_bytes"], &status["memory_bytes"]), (&(4 << 20).into(), &status["state_bytes"]));
 }
 
 #[test]

@@ -48,7 +48,8 @@ impl EventLoop {
         let (backends, store) = (Arc::clone(&self.parts.backends), self.parts.store.clone());
         let (isolation, capture_budget) = (self.parts.isolation, self.parts.capture_budget.clone());
         let host = MachineHost::new(incarnation, record.genesis.clone(), backends, store, isolation, capture_budget);
-        let (memory_bytes, usage) = (host.memory_bytes(), PeerUsage::new(host.meter()));
+        let (memory_bytes, state_usage, usage) =
+            (host.memory_bytes(), host.state_usage(), PeerUsage::new(host.meter()));
         let first_query_machine = host.first_query_machine(snapshot.as_ref());
         self.parts.workers.add(incarnation, host);
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
@@ -81,6 +82,7 @@ impl EventLoop {
             has_machine: true,
             first_query_machine,
             memory_bytes,
+            state_usage,
             refused: 0,
             usage,
         };

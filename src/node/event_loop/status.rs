@@ -46,10 +46,13 @@ impl EventLoop {
             silence_warnings(&contacts),
         ];
         let memory = |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.memory()));
+        let service =
+            |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.service_usage()?));
         NodeReport {
             warnings: warnings.concat(),
             certificate_expires_ms: credentials.expires_ms(),
             memory: self.by_name.iter().filter_map(memory).collect(),
+            services: self.by_name.iter().filter_map(service).collect(),
             architecture: Some(architectures::OWN.to_owned()),
             contacts,
         }

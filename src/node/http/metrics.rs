@@ -85,7 +85,7 @@ const FAILED: Family = counter(
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The metrics by cluster, each with its value. Those that only the leader knows are missing on other nodes.
-const BY_CLUSTER: [(Family, ClusterValue); 18] = [
+const BY_CLUSTER: [(Family, ClusterValue); 22] = [
     (gauge("zraft_cluster_ready", "1 if the cluster is served here, as `/readyz` says."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
     }),
@@ -128,10 +128,23 @@ const BY_CLUSTER: [(Family, ClusterValue); 18] = [
     (counter("zraft_cluster_fuel_total", "Fuel that the component has used here, for whatever it did."), |cluster| {
         number(cluster.fuel)
     }),
+    (gauge("zraft_cluster_state_bytes", "Services only: size of the keys and values."), |cluster| {
+        number(cluster.service?.state_bytes)
+    }),
+    (gauge("zraft_cluster_quota_bytes", "Services only: the most that the keys and values may take."), |cluster| {
+        number(cluster.service?.quota_bytes)
+    }),
+    (gauge("zraft_cluster_timers", "Services only: timers that have yet to run."), |cluster| {
+        number(cluster.service?.timers)
+    }),
+    (
+        gauge("zraft_cluster_failing_timers", "Services only: timers that have failed and wait for a retry."),
+        |cluster| number(cluster.service?.failing_timers),
+    ),
 ];
 
 /// Memory to begin with for the metrics of each cluster, and for those of the node.
-const CLUSTER_BYTES: usize = 1450;
+const CLUSTER_BYTES: usize = 1750;
 const NODE_BYTES: usize = 16 << 10;
 
 pub(super) fn routes() -> Router<HttpState> {
@@ -257,10 +270,11 @@ pub(super) mod tests {
 
     use super::*;
     use crate::node::metrics::LeaderMetrics;
+    use crate::protocol::ServiceUsage;
     use crate::types::PeerId;
 
     /// The most that a scrape of a thousand clusters may have.
-    const MAX_BYTES: usize = 2_000_000;
+    const MAX_BYTES: usize = 2_500_000;
 
     /// A cluster of which all is well and known.
     pub(in crate::node::http) fn cluster(name: &str) -> ClusterMetrics {
@@ -282,6 +296,12 @@ pub(super) mod tests {
             queries: 987_654_321,
             faults: 3,
             fuel: 123_456_789_012_345,
+            service: Some(ServiceUsage {
+                state_bytes: 123_456_789,
+                quota_bytes: 1 << 30,
+                timers: 1_000,
+                failing_timers: 0,
+            }),
         }
     }
 
@@ -365,12 +385,16 @@ pub(super) mod tests {
     fn what_is_unknown_has_no_sample() {
         let mut follower = cluster("kv");
         (follower.leader, follower.snapshot_time_ms, follower.has_leader) = (None, None, false);
+        follower.service = None;
         let text = render(&scrape(vec![follower]));
         let has = |start: &str| text.lines().any(|line| line.starts_with(start));
         assert!(has("zraft_cluster_has_leader{cluster=\"kv\"} 0") && has("zraft_cluster_is_leader{cluster=\"kv\"} 0"));
-        for name in
-            ["zraft_cluster_lag_entries{", "zraft_cluster_silent_members{", "zraft_cluster_snapshot_timestamp_seconds{"]
-        {
+        for name in [
+            "zraft_cluster_state_bytes{",
+            "zraft_cluster_lag_entries{",
+            "zraft_cluster_silent_members{",
+            "zraft_cluster_snapshot_timestamp_seconds{",
+        ] {
             assert!(!has(name), "{name}");
         }
     }

@@ -34,6 +34,7 @@ impl HostedPeer {
             queries: usage.queries,
             faults: usage.faults,
             fuel: usage.meter.total_fuel(),
+            service: self.service_usage(),
         }
     }
 

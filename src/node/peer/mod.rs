@@ -39,6 +39,7 @@ use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
 use crate::node::wire::PeerRecord;
 use crate::node::workers::machine::first_query_machine::FirstQueryMachine;
+use crate::node::workers::shared_usage::SharedUsage;
 use crate::protocol::RequestError;
 use crate::raft::WriteToken;
 use crate::replica::Replica;
@@ -85,6 +86,8 @@ pub(in crate::node) struct HostedPeer {
     pub(in crate::node) first_query_machine: Option<FirstQueryMachine>,
     /// The memory that the machine takes, in bytes; zero if it is unloaded.
     pub(in crate::node) memory_bytes: Arc<AtomicU64>,
+    /// What the state holds, if the peer runs a service.
+    pub(in crate::node) state_usage: SharedUsage,
     /// How many messages and snapshots for this peer were refused: they were of another cluster, or their sender lives
     /// on another node.
     pub(in crate::node) refused: u64,

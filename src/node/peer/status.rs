@@ -2,9 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::machine::StateUsage;
 use crate::node::peer::HostedPeer;
 use crate::node::snapshot_transfer::SnapshotTransfers;
-use crate::protocol::{ComponentMemory, FollowerStatus, Membership, PeerStatus, Sending, SnapshotProgress};
+use crate::protocol::{
+    ComponentMemory, FollowerStatus, Membership, PeerStatus, Sending, ServiceUsage, SnapshotProgress,
+};
 use crate::raft;
 use crate::raft::{Contradiction, FollowerState};
 use crate::types::{Incarnation, Index, PeerId};
@@ -67,7 +70,18 @@ impl HostedPeer {
     /// The memory of the component, and its budget.
     pub(in crate::node) fn memory(&self) -> ComponentMemory {
         let budget_bytes = self.replica.settings().base.budgets.memory_bytes;
-        ComponentMemory { used_bytes: self.memory_bytes.load(Ordering::Relaxed), budget_bytes }
+        let of_instance = || self.memory_bytes.load(Ordering::Relaxed);
+        ComponentMemory {
+            used_bytes: self.state_usage.get().map_or_else(of_instance, |usage| usage.bytes),
+            budget_bytes,
+        }
+    }
+
+    /// What the state holds, if the peer runs a service.
+    pub(in crate::node) fn service_usage(&self) -> Option<ServiceUsage> {
+        let StateUsage { bytes, timers, failing_timers } = self.state_usage.get()?;
+        let quota_bytes = self.replica.settings().base.budgets.memory_bytes;
+        Some(ServiceUsage { state_bytes: bytes, quota_bytes, timers, failing_timers })
     }
 
     /// What an operator should know besides the status.
@@ -84,7 +98,8 @@ impl HostedPeer {
                  it could not apply that entry, and was replaced; if that happens again, test the memory of its machine"
             )
         });
-        snapshot.into_iter().chain(quarantine).collect()
+        let of_service = self.service_usage().into_iter().flat_map(|usage| usage.warnings(peer));
+        snapshot.into_iter().chain(quarantine).chain(of_service).collect()
     }
 
     /// The other members as this leader sees them, with how many entries each lags behind. Empty if the peer does not

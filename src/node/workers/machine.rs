@@ -37,6 +37,7 @@ use crate::node::workers::machine::large_state::{LARGE_STATE_BYTES, MakingQueryM
 use crate::node::workers::missing_component::{WaitingJobs, decline, start_job_for};
 use crate::node::workers::query_machines::QueryMachines;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
+use crate::node::workers::shared_usage::SharedUsage;
 use crate::node::workers::snapshot::{SnapshotFailure, SnapshotResult, SnapshotTask, ViewedState, WrittenSnapshot};
 use crate::node::workers::view_task::{StateMark, ViewTask};
 use crate::protocol::{CanaryEnd, RequestError};
@@ -89,6 +90,7 @@ pub(in crate::node) struct MachineHost {
     large_state_bytes: u64,
     /// The memory of the main machine, in bytes; zero if it is unloaded.
     memory_bytes: Arc<AtomicU64>,
+    state_usage: SharedUsage,
 }
 
 impl MachineHost {
@@ -132,12 +134,18 @@ impl MachineHost {
             deadline_ms: None,
             large_state_bytes: LARGE_STATE_BYTES,
             memory_bytes: Arc::default(),
+            state_usage: SharedUsage::default(),
         }
     }
 
     /// Shows how many bytes of memory the main machine takes; zero if it is unloaded.
     pub(in crate::node) fn memory_bytes(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.memory_bytes)
+    }
+
+    /// Shows what the state of a service holds, also while the machine is unloaded.
+    pub(in crate::node) fn state_usage(&self) -> SharedUsage {
+        self.state_usage.clone()
     }
 
     /// Records what all instances of the component use.
@@ -178,6 +186,7 @@ impl MachineHost {
         events.splice(at..at, self.report_changes());
         events.extend(self.live_queries.changed_deadline().map(MachineEvent::LiveDeadline));
         self.note_memory();
+        self.runner.iter().filter_map(Runner::machine).for_each(|machine| self.state_usage.set(machine.usage()));
         let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
         self.query_machines.iter_mut().for_each(|machines| machines.trim_spares(memory_bytes));
         events

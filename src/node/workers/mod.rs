@@ -39,6 +39,7 @@ pub(super) mod query_machine;
 pub(super) mod query_machines;
 pub(super) mod read_ahead;
 pub(super) mod rebuild;
+pub(super) mod shared_usage;
 pub(super) mod snapshot;
 pub(super) mod turns;
 pub(super) mod view_task;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::protocol::{FollowerStatus, PeerStatus, SnapshotProgress, UpgradeStatus};
+use crate::protocol::{FollowerStatus, PeerStatus, ServiceUsage, SnapshotProgress, UpgradeStatus};
 use crate::types::{ClusterId, Index, NodeAddr, PeerId, RoleName};
 
 /// How a node or a cluster is, from the best to the worst.
@@ -25,6 +25,8 @@ pub(super) enum Condition {
 #[derive(Clone, Copy)]
 pub(super) struct PeerReport<'a> {
     pub(super) status: &'a PeerStatus,
+    /// Set if the peer runs a service.
+    pub(super) service: Option<ServiceUsage>,
     /// Whether the node still answers.
     pub(super) is_current: bool,
 }
@@ -45,6 +47,8 @@ pub(super) struct ClusterView {
     backend: String,
     feature_level: u16,
     snapshot: Option<SnapshotView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service: Option<ServiceUsage>,
     peers: Vec<PeerView>,
 }
 
@@ -110,19 +114,19 @@ impl ClusterView {
     ) -> Self {
         // The leader knows best, and after it the peer that has seen the latest term.
         let rank = |report: &&PeerReport<'_>| {
-            let PeerReport { status, is_current } = report;
+            let PeerReport { status, is_current, .. } = report;
             (*is_current, *is_current && status.role == RoleName::Leader, status.term, status.commit)
         };
         let best = reports.iter().max_by_key(rank).expect("a cluster is known by its peers");
         let leads = best.is_current && best.status.role == RoleName::Leader;
-        let best = best.status;
+        let PeerReport { status: best, service, .. } = *best;
         let members: BTreeSet<_> = best.members.iter().chain(&best.joining).chain(&best.leaving).collect();
         let peers: Vec<_> = members
             .iter()
             .map(|peer| {
                 let report = reports.iter().find(|report| report.status.peer == **peer);
                 let role = match report {
-                    Some(PeerReport { status, is_current: true }) => match status.role {
+                    Some(PeerReport { status, is_current: true, .. }) => match status.role {
                         // Who was deposed may not know it yet.
                         RoleName::Leader if **peer != best.peer => PeerRole::Follower,
                         RoleName::Leader => PeerRole::Leader,
@@ -136,7 +140,7 @@ impl ClusterView {
                 PeerView::new(peer, role, best, report.map(|report| report.status))
             })
             .collect();
-        let (condition, problems) = diagnose(best, leads, &peers, reports);
+        let (condition, problems) = diagnose(best, service, leads, &peers, reports);
         Self {
             id: id.to_string(),
             name: members.first().map_or(best.peer.name(), |peer| peer.name()).to_owned(),
@@ -154,6 +158,7 @@ impl ClusterView {
                 bytes: best.snapshot_bytes,
                 time_ms: best.snapshot_time_ms.unwrap_or_default(),
             }),
+            service,
             peers,
         }
     }
@@ -191,6 +196,7 @@ impl PeerView {
 /// The condition of a cluster, and the reasons for it, the worst first.
 fn diagnose(
     best: &PeerStatus,
+    service: Option<ServiceUsage>,
     has_leader: bool,
     peers: &[PeerView],
     reports: &[PeerReport<'_>],
@@ -214,6 +220,8 @@ fn diagnose(
     for PeerReport { status, .. } in reports.iter().filter(|report| report.is_current) {
         found.extend(problems_of(status));
     }
+    let of_service = service.into_iter().flat_map(|usage| usage.warnings(&best.peer));
+    found.extend(of_service.map(|warning| (Condition::Degraded, warning)));
     for FollowerStatus { peer, machine, .. } in &best.followers {
         if let Some(at) = machine.and_then(|machine| machine.differs) {
             found.push((
@@ -329,7 +337,11 @@ pub(super) mod tests {
             let nodes = if silent.contains(&at) { &mut gone } else { &mut answering };
             nodes.insert(node);
         }
-        let reports = peers.iter().map(|status| PeerReport { status, is_current: !gone.contains(status.peer.node()) });
+        let reports = peers.iter().map(|status| PeerReport {
+            status,
+            service: None,
+            is_current: !gone.contains(status.peer.node()),
+        });
         let reports: Vec<_> = reports.collect();
         ClusterView::new(ClusterId(1), &reports, &answering, &gone)
     }
@@ -375,6 +387,21 @@ pub(super) mod tests {
     fn a_peer_that_its_node_does_not_have_is_missing() {
         let view = view(&three()[..2], &[]);
         assert_eq!((view.condition, roles(&view)[2]), (Condition::Degraded, PeerRole::Missing));
+    }
+
+    #[test]
+    fn a_service_is_degraded_when_it_is_nearly_full_or_its_timers_fail() {
+        let status = peer(1, NAMES[0], RoleName::Leader);
+        let view = |state_bytes, failing_timers| {
+            let service = Some(ServiceUsage { state_bytes, quota_bytes: 1_000, timers: 5, failing_timers });
+            let report = PeerReport { status: &status, service, is_current: true };
+            let view = ClusterView::new(ClusterId(1), &[report], &BTreeSet::new(), &BTreeSet::new());
+            assert_eq!(view.service, service);
+            (view.condition, view.problems.concat())
+        };
+        assert_eq!(view(799, 0), (Condition::Fine, String::new()));
+        assert!(matches!(view(800, 0), (Condition::Degraded, problem) if problem.contains("takes 80% of its quota")));
+        assert!(matches!(view(0, 2), (Condition::Degraded, problem) if problem.contains("2 of the timers")));
     }
 
     #[test]

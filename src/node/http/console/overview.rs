@@ -156,7 +156,8 @@ fn clusters(nodes: &[NodeSeen<'_>]) -> BTreeMap<ClusterId, ClusterView> {
     let mut reports: BTreeMap<ClusterId, Vec<PeerReport<'_>>> = BTreeMap::new();
     for node in nodes {
         for status in node.status.iter().flat_map(|status| &status.peers) {
-            let report = PeerReport { status, is_current: node.silence.is_none() };
+            let service = node.report.services.get(status.peer.name()).copied();
+            let report = PeerReport { status, service, is_current: node.silence.is_none() };
             reports.entry(status.cluster).or_default().push(report);
         }
     }

@@ -146,7 +146,7 @@ export function clusterRow(cluster, context) {
  * @param {Context} context
  */
 function details(view, { now, isAdmin, results }) {
-  const { id, name, peers, problems, snapshot } = view;
+  const { id, name, peers, problems, service, snapshot } = view;
   const result = results.get(id);
   const isBusy = result?.isBusy ?? false;
   const state = (/** @type {PeerView} */ { role, behind = 0, change, snapshot: sent }) =>
@@ -206,6 +206,8 @@ function details(view, { now, isAdmin, results }) {
           ? "none yet"
           : `entry ${number(snapshot.index)}, ${size(snapshot.bytes)}, ${duration(now - snapshot.time_ms)} old`,
       ),
+      service ? fact("State", `${size(service.state_bytes)} of ${size(service.quota_bytes)}`) : null,
+      service ? fact("Timers", `${number(service.timers)}, ${number(service.failing_timers)} failing`) : null,
       fact("Sessions", number(view.sessions)),
       fact("Feature level", number(view.feature_level)),
       fact("Backend", h("code", { title: view.backend }, `${view.backend.slice(0, 16)}…`)),

@@ -26,6 +26,7 @@
  * @property {string} backend
  * @property {number} feature_level
  * @property {{ index: number, bytes: number | null, time_ms: number } | null} snapshot
+ * @property {{ state_bytes: number, quota_bytes: number, timers: number, failing_timers: number }} [service]
  * @property {PeerView[]} peers
  */
 
