@@ -128,6 +128,7 @@ fn start_parts(
         events.clone(),
         Arc::clone(&backends),
         (store.snapshots(), tuning.min_free_bytes),
+        tuning.feature_level,
     );
     let parts = Parts {
         node,

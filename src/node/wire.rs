@@ -183,6 +183,12 @@ impl ClusterSpec {
         }
     }
 
+    /// Whether these are all peers of their cluster, which is new or restored from a backup.
+    pub(super) fn is_new_cluster(&self) -> bool {
+        let is_among_these = |member: &Incarnation| self.contains_any(&[*member]);
+        self.introduction.iter().flat_map(|introduction| introduction.peers.keys()).all(is_among_these)
+    }
+
     /// The records of the peers on a node.
     pub(super) fn records_on<'a>(&'a self, node: &'a NodeAddr) -> impl Iterator<Item = (Incarnation, PeerRecord)> + 'a {
         let here = self.peers.iter().filter(move |(_, peer)| peer.node() == node);

@@ -85,6 +85,14 @@ impl Replica {
         })
     }
 
+    /// Why members keep the cluster below a level; `None` if they do not, or if this replica cannot tell. Only a leader
+    /// can whose machine has applied an entry of its own term.
+    #[must_use]
+    pub fn missing_level(&self, needs: FeatureLevel) -> Option<UpgradeRefusal> {
+        self.shown()?;
+        self.check_level(needs).err().filter(|_| self.common_level().is_none_or(|common| common < needs))
+    }
+
     /// Whether a member has said that it does not support a level.
     pub(super) fn is_held_back_from(&self, level: FeatureLevel) -> bool {
         let members = self.raft.configuration().members().into_iter();

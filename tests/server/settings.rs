@@ -33,7 +33,7 @@ fn all_instances_of_a_backend_get_a_new_memory_budget_at_the_same_entry() {
     let mut nodes = Nodes::start(3);
     nodes.create("kv", "kv", &["--memory-bytes", "12MiB", "--request-id-ttl", "1h"]);
     let peers: Vec<_> = nodes.peers("kv").iter().map(ToString::to_string).collect();
-    let first = fill(&nodes, "kv", "a");
+    assert_eq!(fill(&nodes, "kv", "a"), 9);
     let raised =
         settings(&nodes, &peers[1], &["--memory-bytes", "16MiB", "--max-log-count", "3", "--min-log-percent", "0"]);
     assert_eq!((&raised["memory_bytes"], &raised["request_id_ttl_ms"]), (&(16 << 20).into(), &3_600_000.into()));
@@ -44,17 +44,23 @@ fn all_instances_of_a_backend_get_a_new_memory_budget_at_the_same_entry() {
     until("the new interval makes a snapshot due", || snapshot(&nodes) > Some(0));
     nodes.kill(follower);
     nodes.start_node(follower);
-    assert_eq!(fill(&nodes, "kv", "b"), first, "4 MiB more are as much again");
+    assert_eq!(fill(&nodes, "kv", "b"), 3, "the backend takes more data");
 
     let too_low = nodes.run_err(1, &["settings", &peers[0], "--memory-bytes", "5MiB", "--max-sessions", "1"]);
     assert!(too_low.contains("were not changed") && too_low.contains("its state takes"), "{too_low}");
     let too_high = nodes.run_err(1, &["settings", &peers[0], "--memory-bytes", "2GiB"]);
     assert!(too_high.contains("between 1048576 and 1073741824 for a backend"), "{too_high}");
     assert_eq!(settings(&nodes, &peers[2], &[]), raised);
-    settings(&nodes, &peers[0], &["--memory-bytes", "14MiB"]);
+    let lowered = settings(&nodes, &peers[0], &["--memory-bytes", "14MiB", "--max-log-count", "1000"]);
     for status in nodes.until_equal("kv") {
         assert_eq!((&status["memory_budget_bytes"], &status["quarantine"]), (&(14 << 20).into(), &Value::Null));
     }
+
+    // The backup has a snapshot with changed settings, and the last change in its log.
+    let (backup, copy) = (nodes.folder().join("backup").display().to_string(), nodes.peers("copy")[0].to_string());
+    nodes.run_ok(&["backup", &peers[0], &backup]);
+    nodes.run_ok(&["create", &copy, "--from", &backup]);
+    assert_eq!(settings(&nodes, &copy, &[]), lowered);
 }
 
 /// Stores a megabyte in a cluster of the ledger. Returns the error if it is refused.
@@ -91,11 +97,13 @@ fn a_full_service_grows_with_its_quota_also_after_a_restore_and_on_new_peers() {
     assert_eq!((&restored["memory_bytes"], &restored["ephemeral_calls"]), (&(3 << 20).into(), &false.into()));
 
     let joined = nodes.peers("copy")[1].to_string();
-    nodes.run_ok(&["members", &copy, "--add", &joined]);
+    nodes.run_ok(&["members", &copy, "--set", &format!("{copy},{joined}"), "--from", &copy]);
     nodes.run_ok(&["transfer", &copy, "--to", &joined]);
     assert_eq!(settings(&nodes, &joined, &[]), restored);
     archive(&nodes, &joined, 2).unwrap();
     assert!(archive(&nodes, &joined, 3).is_err());
+    settings(&nodes, &joined, &["--apply-fuel", "100000"]);
+    assert!(archive(&nodes, &joined, 2).unwrap_err().contains("fuel"));
     nodes.until_equal("copy");
 }
 
@@ -120,4 +128,22 @@ fn settings_wait_for_their_feature_level() {
     let refused = nodes.run_err(1, &["settings", &peer, "--max-sessions", "8", "--timeout-ms", "2000"]);
     assert!(refused.contains("needs feature level 6") && refused.contains(&peer), "{refused}");
     assert_eq!(settings(&nodes, &peer, &[])["max_sessions"], 7);
+}
+
+#[test]
+fn a_service_is_neither_created_nor_restored_where_its_timers_would_not_run() {
+    let mut nodes = Nodes::prepare(2);
+    nodes.start_node(0);
+    nodes.start_node_with(1, "feature_level = 2");
+    let [seats, new] =
+        ["seats", "new"].map(|name| nodes.peers(name).iter().map(ToString::to_string).collect::<Vec<_>>());
+    nodes.run_ok(&["create", &seats[0], "--service", "seats"]);
+    let backup = nodes.folder().join("backup").display().to_string();
+    nodes.run_ok(&["backup", &seats[0], &backup]);
+    for [flag, source] in [["--service", "seats"], ["--from", &backup]] {
+        let refused = nodes.run_err(1, &["create", &new[0], &new[1], flag, source]);
+        assert!(refused.contains(&format!("{}: a service needs feature level 5", new[1])), "{refused}");
+    }
+    nodes.create("new", "counter", &[]);
+    nodes.run_ok(&["members", &seats[0], "--set", &seats.join(","), "--from", &seats[0]]);
 }

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use crate::feature_level::FeatureLevel;
 use crate::machine::Genesis;
 use crate::node::backends::Backends;
 use crate::node::event::Event;
@@ -60,6 +61,8 @@ pub(in crate::node) struct Coordinator {
     snapshots: Snapshots,
     /// The space in bytes that restored snapshots must leave free.
     min_free_bytes: u64,
+    /// The highest level that this node's peers support.
+    feature_level: FeatureLevel,
 }
 
 impl Coordinator {
@@ -69,6 +72,7 @@ impl Coordinator {
         events: mpsc::Sender<Event>,
         backends: Arc<Backends>,
         (snapshots, min_free_bytes): (Snapshots, u64),
+        feature_level: FeatureLevel,
     ) -> Self {
         let slots = |count| Arc::new(Semaphore::new(count));
         Self {
@@ -82,6 +86,7 @@ impl Coordinator {
             restore_slots: slots(MAX_RESTORATIONS),
             snapshots,
             min_free_bytes,
+            feature_level,
         }
     }
 
@@ -148,12 +153,29 @@ impl Coordinator {
         if !failures.is_empty() {
             return Err(NodeCallError::Peers(failures));
         }
-        if let Err(reason) = self.prepare_backend(genesis, component).await {
+        let prepared = async {
+            self.prepare_backend(genesis, component).await?;
+            self.check_feature_level(&spec).await
+        };
+        if let Err(reason) = prepared.await {
             let peers = spec.incarnations();
             self.ask(|reply| Event::DiscardPeers { peers, reply }).await?;
             return Err(NodeCallError::Peers(spec.failures_on(&node, &reason)));
         }
         Ok(())
+    }
+
+    /// Checks that this node would not keep a new cluster of a service below the level at which its timers run. Peers may
+    /// join an existing cluster: they cannot lower its level.
+    async fn check_feature_level(&self, spec: &ClusterSpec) -> Result<(), String> {
+        let (own, needed) = (self.feature_level, FeatureLevel::SERVICES);
+        if own >= needed || !spec.is_new_cluster() || self.interface(spec.component).await?.is_none() {
+            return Ok(());
+        }
+        Err(format!(
+            "a service needs feature level {needed} for its timers and lifetimes, and this node has the setting \
+             feature_level = {own}: raise or remove that setting, and restart the node"
+        ))
     }
 
     /// Compiles and tries a component, or returns why it cannot run here. That takes ten seconds and more for a

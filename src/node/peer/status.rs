@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::feature_level::FeatureLevel;
 use crate::machine::StateUsage;
 use crate::node::peer::HostedPeer;
 use crate::node::snapshot_transfer::SnapshotTransfers;
@@ -99,7 +100,10 @@ impl HostedPeer {
             )
         });
         let of_service = self.service_usage().into_iter().flat_map(|usage| usage.warnings(peer));
-        snapshot.into_iter().chain(quarantine).chain(of_service).collect()
+        let level = self.state_usage.get().and_then(|_| self.replica.missing_level(FeatureLevel::SERVICES));
+        let level = level
+            .map(|reason| format!("the timers of {peer} do not run, and its rows do not expire on time; {reason}"));
+        snapshot.into_iter().chain(quarantine).chain(of_service).chain(level).collect()
     }
 
     /// The other members as this leader sees them, with how many entries each lags behind. Empty if the peer does not

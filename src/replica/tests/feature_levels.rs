@@ -78,6 +78,21 @@ fn reports_from_an_earlier_term_do_not_count() {
 }
 
 #[test]
+fn a_leader_tells_whether_members_keep_the_cluster_below_a_level() {
+    let mut harness = leader();
+    let needs = FeatureLevel::UPGRADES;
+    harness.receive_level(TWO, needs);
+    harness.receive_level(THREE, FeatureLevel::FIRST);
+    let by = vec![harness.replica.raft().address(THREE).unwrap().clone()];
+    assert_eq!(
+        harness.replica.missing_level(needs),
+        Some(UpgradeRefusal::NotYet { needs, has: FeatureLevel::FIRST, by })
+    );
+    harness.receive_level(THREE, needs);
+    assert_eq!(harness.replica.missing_level(needs), None, "the level is about to rise");
+}
+
+#[test]
 fn an_upgrade_needs_the_feature_level() {
     let mut harness = leader();
     let upgrade = Upgrade { from: Digest::of(b"old"), to: Digest::of(b"new"), migration: None };
