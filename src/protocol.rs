@@ -38,7 +38,7 @@ pub use status::{
     ComponentMemory, FollowerContact, FollowerStatus, MachineStatus, NodeReport, NodeStatus, PeerStatus, Sending,
     ServiceUsage, SnapshotProgress,
 };
-pub use timers::{TimerAction, TimerFailure, TimerInfo};
+pub use timers::{TimerAction, TimerFailure, TimerInfo, TimerPage};
 pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeCluster, UpgradeRefusal, UpgradeStatus};
 
 use crate::access::{AccessControl, AccessList};
@@ -264,6 +264,28 @@ pub enum Request {
         /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
+    /// Lists timers of a service. Only the leader answers; another peer answers [`RequestError::NotLeader`]. Nodes of
+    /// earlier versions answer [`RequestError::Invalid`].
+    Timers {
+        /// The peer's name on the node.
+        peer: String,
+        /// Which timers to list.
+        page: TimerPage,
+        /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
+        timeout_ms: u64,
+    },
+    /// Runs or drops a timer of a service. Only the leader accepts it; another peer answers [`RequestError::NotLeader`].
+    /// Nodes of earlier versions answer [`RequestError::Invalid`].
+    ChangeTimer {
+        /// The peer's name on the node.
+        peer: String,
+        /// The timer's name.
+        name: String,
+        /// What to do with it.
+        action: TimerAction,
+        /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
+        timeout_ms: u64,
+    },
 }
 
 /// The description of a new cluster.
@@ -348,6 +370,13 @@ pub enum Reply {
     },
     /// The [`ClusterSettings`](crate::settings::ClusterSettings), in JSON.
     Settings(String),
+    /// A page of timers, in the order of their names.
+    Timers(Vec<TimerInfo>),
+    /// The answer to [`Request::ChangeTimer`].
+    TimerChanged {
+        /// Whether the timer existed. If not, nothing was changed.
+        existed: bool,
+    },
 }
 
 impl Reply {

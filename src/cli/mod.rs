@@ -30,6 +30,7 @@ mod serve;
 mod session;
 mod settings;
 mod store;
+mod timers;
 mod token;
 mod units;
 mod upgrade;
@@ -91,6 +92,8 @@ enum Command {
     Access(access::AccessCommand),
     /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs.
     Settings(settings::SettingsCommand),
+    /// List the timers of a service, or run or drop one.
+    Timers(timers::Timers),
     /// List the clusters on nodes.
     List(lifecycle::List),
     /// Upgrade a running cluster to another backend, or try that out.
@@ -155,6 +158,7 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Members(members) => members.run(output),
         Command::Access(access) => access.run(output),
         Command::Settings(settings) => settings.run(output),
+        Command::Timers(timers) => timers.run(output),
         Command::List(list) => list.run(output),
         Command::Upgrade(upgrade) => upgrade.run(output),
         Command::Transfer(transfer) => transfer.run(output),

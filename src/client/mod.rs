@@ -146,6 +146,7 @@ mod peers;
 mod service;
 pub mod session;
 mod settings;
+mod timers;
 mod typed;
 
 pub use backup::{BackupDownload, BackupUpload};

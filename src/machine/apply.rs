@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
 use crate::feature_level::FeatureLevel;
+use crate::machine::deadline::Postponed;
 use crate::machine::request_ids::{Known, Retention, refusal};
 use crate::machine::session::{Admission, Admitted, SessionCursor, Sessions};
 use crate::machine::step::{Batch, Step};
@@ -163,7 +164,12 @@ impl Machine {
                 Some(fault) => (Step::SkipDue(fault), None),
                 None => (Step::AdvanceTime, None),
             },
-            Command::ChangeSettings { by, changes } => (self.decide_settings(by.as_deref(), changes, skipped()), None),
+            Command::ChangeSettings { by, changes } => {
+                (self.decide_as_admin(by.as_deref(), Step::ChangeSettings(changes), skipped()), None)
+            }
+            Command::ChangeTimer { by, name, action } => {
+                (self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped()), None)
+            }
             Command::RaiseLevel { level } => return Err(unsupported(format_args!("entry {}", entry.index), level)),
         })
     }
@@ -245,6 +251,14 @@ impl Machine {
         let access = AccessControl { list, set_at: at };
         self.access = Arc::new(access.clone());
         Step::Access(Ok(access))
+    }
+
+    /// Decides whether to take a step that needs admin access. `by` is none for administrators.
+    fn decide_as_admin(&self, by: Option<&str>, step: Step, skipped: Option<BackendFault>) -> Step {
+        match by.map(|client| self.access.list.check_client(client, Access::Admin)) {
+            Some(Err(denied)) => Step::NotAllowed(denied),
+            Some(Ok(())) | None => skipped.map_or(step, Step::Skip),
+        }
     }
 
     fn decide_open(&mut self, session: SessionId, terms: SessionTerms) -> Step {
@@ -360,6 +374,13 @@ impl Machine {
                 changed = self.skip_due(at);
                 Outcome::Written(Err(CommandError::Fault(fault)))
             }
+            Step::ChangeTimer { name, action } => match self.backend.change_timer(at, &name, action)? {
+                Some(keys) => {
+                    (changed, self.postponed) = (keys, Postponed::default());
+                    Outcome::TimerChanged
+                }
+                None => Outcome::NoSuchTimer,
+            },
             Step::NotAllowed(denied) => Outcome::Denied(denied),
             Step::Access(set) => set.map_or_else(Outcome::AccessNotSet, Outcome::AccessSet),
             Step::Level(level) => Outcome::Level(level),

@@ -7,6 +7,7 @@ use crate::access::AccessList;
 use crate::codec::{self, DecodeError};
 use crate::feature_level::FeatureLevel;
 use crate::machine::SessionTerms;
+use crate::protocol::TimerAction;
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
@@ -87,6 +88,15 @@ pub enum Command {
         by: Option<String>,
         /// The new values. The other settings stay as they are.
         changes: Vec<Setting>,
+    },
+    /// Makes a timer of a service due, or drops it.
+    ChangeTimer {
+        /// The client that requests it; none for administrators.
+        by: Option<String>,
+        /// The timer's name.
+        name: String,
+        /// What to do with it.
+        action: TimerAction,
     },
 }
 

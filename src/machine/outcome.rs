@@ -88,4 +88,8 @@ pub enum Outcome {
     SettingsChanged(Vec<Setting>),
     /// No setting was changed, for this reason. The hash chain covers the text, so rewording it needs a feature level.
     SettingsNotChanged(String),
+    /// A timer was made due, or dropped.
+    TimerChanged,
+    /// There is no timer of that name.
+    NoSuchTimer,
 }

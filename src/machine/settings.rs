@@ -13,11 +13,9 @@
 //! it with a lowered budget. If the state does not fit, that is a fault, and all replicas skip the entry by the leader's
 //! verdict (`replica/apply_control.rs`).
 
-use crate::access::Access;
-use crate::machine::step::Step;
+use crate::machine::deadline::Postponed;
 use crate::machine::upgrade::refusal_as_value;
 use crate::machine::{BackendSource, Budget, Fault, GuestFault, Machine, Moment, Outcome};
-use crate::protocol::BackendFault;
 use crate::settings::{Budgets, ClusterSettings, Setting};
 
 impl Machine {
@@ -25,20 +23,6 @@ impl Machine {
     #[must_use]
     pub fn settings(&self) -> ClusterSettings {
         ClusterSettings { base: self.genesis.settings, extended: self.extended }
-    }
-
-    /// Decides whether a client may change settings. `by` is none for administrators.
-    pub(super) fn decide_settings(
-        &self,
-        by: Option<&str>,
-        changes: Vec<Setting>,
-        skipped: Option<BackendFault>,
-    ) -> Step {
-        match (by.map(|client| self.access.list.check_client(client, Access::Admin)), skipped) {
-            (Some(Err(denied)), _) => Step::NotAllowed(denied),
-            (_, Some(fault)) => Step::Skip(fault),
-            (_, None) => Step::ChangeSettings(changes),
-        }
     }
 
     /// Changes all these settings, or none. All earlier entries must have been run.
@@ -63,6 +47,8 @@ impl Machine {
             return Ok(Outcome::SettingsNotChanged(reason));
         }
         (self.genesis.settings, self.extended) = (settings.base, settings.extended);
+        // What was due may succeed within the new budgets.
+        self.postponed = Postponed::default();
         Ok(Outcome::SettingsChanged(changes))
     }
 

@@ -6,7 +6,7 @@ use crate::access::{AccessControl, AccessDenied, AccessRefusal};
 use crate::feature_level::FeatureLevel;
 use crate::machine::session::SessionCursor;
 use crate::machine::{Backend, BackendCommand, SessionTerms};
-use crate::protocol::{BackendFault, CommandReply, SessionEnd, SessionRefusal, UpgradeRefusal};
+use crate::protocol::{BackendFault, CommandReply, SessionEnd, SessionRefusal, TimerAction, UpgradeRefusal};
 use crate::raft::{Entry, Upgrade};
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
@@ -77,6 +77,8 @@ pub(super) enum Step {
     KeepBackend(UpgradeRefusal),
     /// Change settings. Never part of a batch: earlier entries are run first, with the former budgets.
     ChangeSettings(Vec<Setting>),
+    /// Have the backend run or drop a timer. Always the last step of its batch.
+    ChangeTimer { name: String, action: TimerAction },
 }
 
 impl Step {
@@ -84,7 +86,7 @@ impl Step {
     pub(super) fn ends_batch(&self, backend: &dyn Backend) -> bool {
         match self {
             Self::End { .. } | Self::Orphan { .. } | Self::RunOnce { .. } => true,
-            Self::AdvanceTime | Self::SkipDue(_) | Self::Level(_) => true,
+            Self::AdvanceTime | Self::SkipDue(_) | Self::Level(_) | Self::ChangeTimer { .. } => true,
             Self::Open(_) => backend.needs_callers(),
             _ => false,
         }

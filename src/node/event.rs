@@ -20,7 +20,7 @@ use crate::node::workers::canary::CanaryOrder;
 use crate::node::workers::job::MachineEvent;
 use crate::protocol::{
     ChangeMembers, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, NodeStatus, PeerFailure, RequestError,
-    SessionRequest, SessionStart,
+    SessionRequest, SessionStart, TimerPage,
 };
 use crate::raft::{Entry, Envelope, LogRead};
 use crate::replica::SessionStreamId;
@@ -73,9 +73,10 @@ pub(super) enum Event {
     SetAccess { peer: String, set: SetAccess, timeout_ms: u64, reply: ReplyTo },
     /// Returns a cluster's settings. If `client` is set, it must be an admin of the cluster.
     Settings { peer: String, client: Option<String>, timeout_ms: u64, reply: ReplyTo },
-    /// Proposes an administrator's command, if the cluster has the feature level that it `needs`. The reply has the
-    /// settings after it, or is a write's refusal.
-    AdminWrite { peer: String, command: Bytes, needs: FeatureLevel, timeout_ms: u64, reply: ReplyTo },
+    /// Returns timers of a service. If `client` is set, it must be an admin of the cluster.
+    Timers { peer: String, client: Option<String>, page: Box<TimerPage>, timeout_ms: u64, reply: ReplyTo },
+    /// Proposes an administrator's encoded command, if the cluster has the feature level for it.
+    AdminWrite { peer: String, kind: AdminChange, command: Bytes, timeout_ms: u64, reply: ReplyTo },
     /// The requests that a client has sent at once. The quota of `server::quota` bounds them.
     Requests(Vec<Event>),
     /// A client opens or resumes a session on a new session stream.
@@ -204,6 +205,23 @@ impl Event {
     pub(super) fn query(identity: &Role, (peer, request, timeout_ms): (String, Bytes, u64), reply: ReplyTo) -> Self {
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         Self::Query { peer, client, request, timeout_ms, reply }
+    }
+}
+
+/// What an administrator's command changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AdminChange {
+    Settings,
+    Timer,
+}
+
+impl AdminChange {
+    /// The feature level that its command needs.
+    pub(super) fn level(self) -> FeatureLevel {
+        match self {
+            Self::Settings => FeatureLevel::SETTINGS,
+            Self::Timer => FeatureLevel::TIMER_RETRIES,
+        }
     }
 }
 

@@ -33,8 +33,8 @@ use crate::protocol::{
     BackendFault, CanaryDifference, CanaryEnd, CanaryReport, ChangeMembers, ChangeRefusal, CreateCluster,
     FollowerStatus, GuestFault, MachineStatus, Membership, MultiplexedRequest, NodeStatus, PeerFailure, PeerStatus,
     Reply, Request, RequestError, RunCanary, Sending, SessionEnd, SessionEvent, SessionRefusal, SessionRequest,
-    SessionSecret, SessionStart, SnapshotProgress, TriggerId, TriggerReason, UpgradeCluster, UpgradeRefusal,
-    UpgradeStatus,
+    SessionSecret, SessionStart, SnapshotProgress, TimerAction, TimerFailure, TimerInfo, TimerPage, TriggerId,
+    TriggerReason, UpgradeCluster, UpgradeRefusal, UpgradeStatus,
 };
 use crate::raft::{
     AppendReply, Configuration, Entry, Envelope, LogOutline, Message, Payload, PersistentState, ReadId, SnapshotMeta,
@@ -170,7 +170,7 @@ fn entries() -> Vec<Entry> {
     (0..).zip(payloads).map(entry).collect()
 }
 
-fn commands() -> [Command; 11] {
+fn commands() -> [Command; 13] {
     let (session, terms) = (SessionId(2), SessionTerms { identity: name("i"), secret: DIGEST, timeout_ms: 5_000 });
     [
         Command::Write { data: text("d") },
@@ -184,6 +184,8 @@ fn commands() -> [Command; 11] {
         Command::WriteOnce { identity: name("i"), id: name("n"), data: text("d") },
         Command::AdvanceTime,
         Command::ChangeSettings { by: Some(name("c")), changes: changes() },
+        Command::ChangeTimer { by: Some(name("c")), name: name("t"), action: TimerAction::Run },
+        Command::ChangeTimer { by: None, name: name("t"), action: TimerAction::Drop },
     ]
 }
 
@@ -447,6 +449,12 @@ fn requests() -> Vec<Request> {
         Request::Live { peer: peer_name(), request: text("q"), timeout_ms },
         Request::OnBehalfOf { identity: name("i"), request: Box::new(Request::Numbered) },
         Request::Settings { peer: peer_name(), changes: changes(), timeout_ms },
+        Request::Timers {
+            peer: peer_name(),
+            page: TimerPage { after: Some(name("t")), only_failing: true, limit: 7 },
+            timeout_ms,
+        },
+        Request::ChangeTimer { peer: peer_name(), name: name("t"), action: TimerAction::Drop, timeout_ms },
     ]
 }
 
@@ -516,6 +524,13 @@ fn replies() -> Vec<Reply> {
         Reply::Interface(name("{}")),
         Reply::Live { index, reply: Ok(text("yes")) },
         Reply::Settings(serde_json::json!(ClusterSettings::from(settings())).to_string()),
+        Reply::Timers(vec![TimerInfo {
+            name: name("t"),
+            at_ms: 1_000,
+            data_bytes: 2,
+            failure: Some(TimerFailure { attempts: 3, since_ms: 4, reason: name("why") }),
+        }]),
+        Reply::TimerChanged { existed: true },
     ]
 }
 

@@ -1,5 +1,7 @@
 //! The timers of a service, as an administrator sees them.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 /// A timer that has yet to succeed.
@@ -26,6 +28,28 @@ pub struct TimerFailure {
     pub reason: String,
 }
 
+/// Selects timers for a listing. The default is the first page of all timers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimerPage {
+    /// The page begins after this name, which is usually the last one of the previous page.
+    pub after: Option<String>,
+    /// Whether to leave out timers that have not failed.
+    pub only_failing: bool,
+    /// The most timers on the page, at most [`Self::MAX_LIMIT`].
+    pub limit: u16,
+}
+
+impl TimerPage {
+    /// The most timers on any page.
+    pub const MAX_LIMIT: u16 = 1_000;
+}
+
+impl Default for TimerPage {
+    fn default() -> Self {
+        Self { after: None, only_failing: false, limit: Self::MAX_LIMIT }
+    }
+}
+
 /// What an administrator can do with a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TimerAction {
@@ -33,4 +57,13 @@ pub enum TimerAction {
     Run,
     /// Removes it with its data.
     Drop,
+}
+
+impl fmt::Display for TimerAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Run => "run",
+            Self::Drop => "drop",
+        })
+    }
 }

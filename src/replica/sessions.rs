@@ -210,6 +210,8 @@ impl Replica {
             | Outcome::NotUpgraded(_)
             | Outcome::SettingsChanged(_)
             | Outcome::SettingsNotChanged(_)
+            | Outcome::TimerChanged
+            | Outcome::NoSuchTimer
             | Outcome::Level(_) => {}
         }
     }

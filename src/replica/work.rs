@@ -3,11 +3,15 @@
 use bytes::Bytes;
 
 use crate::access::{Access, AccessList};
+use crate::codec;
 use crate::machine::{BackendAnswer, BackendReply, Caller, Fault, Machine, MachineView, ReadSet, Run, ViewAnswer};
-use crate::protocol::{BackendFault, RequestError, SessionEvent, TriggerId};
+use crate::protocol::{BackendFault, RequestError, SessionEvent, TimerPage, TriggerId};
 use crate::raft::{Envelope, LogRead, SnapshotMeta, SoftState, Write};
 use crate::replica::{PeerMessage, SessionStreamId, Ticket};
 use crate::types::{Digest, HashChain, Index, SessionId};
+
+/// Why the timers of a backend cannot be listed.
+const NO_SERVICE: &str = "only the timers of a service can be listed: this cluster runs a backend, which keeps its own";
 
 /// The client that waits for a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +67,8 @@ pub enum Wanted {
     /// [`Replica::access`](super::Replica::access) and [`Replica::settings`](super::Replica::settings) have what was in
     /// force at some time since the request.
     Access,
+    /// Timers of a service, as an encoded list of [`TimerInfo`](crate::protocol::TimerInfo). It needs [`Access::Admin`].
+    Timers(Box<TimerPage>),
 }
 
 impl Query {
@@ -84,12 +90,15 @@ impl Query {
     /// Checks the client's access, and returns the request for the backend.
     ///
     /// # Errors
-    /// The answer, if the backend need not be called: the client lacks access, or reads the access list.
+    /// The answer, if the backend need not be called: the client lacks access, or asks the host.
     pub fn for_backend(&self, machine: &Machine) -> Result<&Bytes, Result<BackendAnswer, RequestError>> {
-        let without_backend = |answer: Result<(), RequestError>| {
-            answer.map(|()| BackendAnswer { reply: Ok(Bytes::new()), watched: Vec::new() })
-        };
-        self.request(&machine.access().list).map_err(without_backend)
+        self.check_access(&machine.access().list).map_err(Err)?;
+        match &self.wanted {
+            Wanted::Answer(request) => Ok(request),
+            Wanted::Access => Err(Ok(BackendAnswer { reply: Ok(Bytes::new()), watched: Vec::new() })),
+            // Queries of a service are answered from its views.
+            Wanted::Timers(_) => Err(Err(RequestError::Invalid { reason: NO_SERVICE.to_owned() })),
+        }
     }
 
     /// Checks the client's access, and answers from a state that the machine had.
@@ -97,12 +106,20 @@ impl Query {
     /// # Errors
     /// [`RequestError::AccessDenied`], or [`RequestError::BackendFault`] if the backend died of it.
     pub fn answer_from(&self, view: &MachineView) -> Result<ViewAnswer, RequestError> {
-        let request = match self.request(&view.access().list) {
-            Ok(request) => request,
-            Err(answer) => return answer.map(|()| ViewAnswer { reply: Ok(Bytes::new()), reads: ReadSet::default() }),
+        self.check_access(&view.access().list)?;
+        let of_host = |reply: Bytes| ViewAnswer { reply: Ok(reply), reads: ReadSet::default() };
+        let answer = match &self.wanted {
+            Wanted::Answer(request) => view.query(
+                &Caller { session: self.session.map(|session| session.0), client: self.client.clone() },
+                request,
+            ),
+            Wanted::Access => Ok(of_host(Bytes::new())),
+            Wanted::Timers(page) => {
+                let timers = view.state().timers(page.after.as_deref(), page.only_failing, page.limit.into());
+                timers.map(|timers| of_host(codec::encode(&timers).into()))
+            }
         };
-        let caller = Caller { session: self.session.map(|session| session.0), client: self.client.clone() };
-        view.query(&caller, request).map_err(|fault| {
+        answer.map_err(|fault| {
             let message = match fault {
                 Fault::Guest { kind, message } => BackendFault { kind, message }.to_string(),
                 Fault::Host(message) => message,
@@ -111,15 +128,13 @@ impl Query {
         })
     }
 
-    /// The request for the backend, or the answer, if the client lacks access or reads the access list.
-    fn request(&self, list: &AccessList) -> Result<&Bytes, Result<(), RequestError>> {
-        let (needed, request) = match &self.wanted {
-            Wanted::Answer(request) => (Access::Read, Some(request)),
-            Wanted::Access => (Access::Admin, None),
+    fn check_access(&self, list: &AccessList) -> Result<(), RequestError> {
+        let needed = match self.wanted {
+            Wanted::Answer(_) => Access::Read,
+            Wanted::Access | Wanted::Timers(_) => Access::Admin,
         };
         let allowed = self.client.as_ref().map_or(Ok(()), |client| list.check_client(client, needed));
-        allowed.map_err(|denied| Err(RequestError::AccessDenied(denied)))?;
-        request.ok_or(Ok(()))
+        allowed.map_err(RequestError::AccessDenied)
     }
 }
 

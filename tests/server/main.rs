@@ -48,6 +48,7 @@ mod sessions;
 mod settings;
 mod status;
 mod store_command;
+mod timers;
 mod upgrade;
 mod upgrade_files;
 mod upgrade_kills;

@@ -107,6 +107,9 @@ fn command_as_text(command: &Command) -> String {
         }
         Command::RaiseLevel { level } => format!("feature level {level}"),
         Command::AdvanceTime => "advance time".to_owned(),
+        Command::ChangeTimer { by, name, action } => {
+            format!("{action} timer '{}' by {}", name.escape_debug(), by.as_deref().unwrap_or("an admin"))
+        }
         Command::ChangeSettings { by, changes } => {
             let changes = changes.iter().map(ToString::to_string).collect::<Vec<_>>();
             format!("settings by {}: {}", by.as_deref().unwrap_or("an admin"), changes.join(" "))
@@ -140,6 +143,12 @@ fn command_as_json(command: &Command, json: &mut Value) {
             ("raise_level", None)
         }
         Command::AdvanceTime => ("advance_time", None),
+        Command::ChangeTimer { by, name, action } => {
+            json["client"] = json!(by);
+            json["timer"] = json!(name);
+            json["action"] = json!(action.to_string());
+            ("change_timer", None)
+        }
         Command::ChangeSettings { by, changes } => {
             json["client"] = json!(by);
             json["settings"] = changes.iter().map(|setting| (setting.name(), setting.value())).collect();

@@ -215,8 +215,11 @@ impl EventLoop {
             Event::Settings { peer, client, timeout_ms, reply } => {
                 self.read_as_admin(&peer, (client, RequestKind::Settings), Wanted::Access, timeout_ms, reply);
             }
-            Event::AdminWrite { peer, command, needs, timeout_ms, reply } => {
-                self.write(&peer, (None, RequestKind::AdminWrite(needs)), command, timeout_ms, None, reply);
+            Event::Timers { peer, client, page, timeout_ms, reply } => {
+                self.read_as_admin(&peer, (client, RequestKind::Timers), Wanted::Timers(page), timeout_ms, reply);
+            }
+            Event::AdminWrite { peer, kind, command, timeout_ms, reply } => {
+                self.write(&peer, (None, RequestKind::AdminWrite(kind)), command, timeout_ms, None, reply);
             }
             Event::SetAccess { peer, set, timeout_ms, reply } => self.set_access(&peer, set, timeout_ms, reply),
             Event::Requests(events) => return events.into_iter().find_map(|event| self.handle(event)),

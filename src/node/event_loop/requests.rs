@@ -6,8 +6,9 @@
 use bytes::Bytes;
 
 use crate::access::Access;
+use crate::codec;
 use crate::machine::Command;
-use crate::node::event::SetAccess;
+use crate::node::event::{AdminChange, SetAccess};
 use crate::node::event_loop::state::{EventLoop, RequestKind, WaitingClient};
 use crate::node::latencies::Latencies;
 use crate::node::peer::HostedPeer;
@@ -42,7 +43,9 @@ impl EventLoop {
         if let Some((ticket, peer)) = self.register_client(name, request, reply) {
             match request {
                 RequestKind::WriteOnce => peer.replica.write_once(ticket, command, deadline_ms),
-                RequestKind::AdminWrite(needs) => peer.replica.write_at_level(ticket, command, needs, deadline_ms),
+                RequestKind::AdminWrite(kind) => {
+                    peer.replica.write_at_level(ticket, command, kind.level(), deadline_ms)
+                }
                 _ => peer.replica.write(ticket, command, deadline_ms),
             }
             let peer = peer.replica.raft().id();
@@ -155,11 +158,16 @@ impl EventLoop {
         let settings = || self.peers.get(&client.peer).map(|peer| *peer.replica.settings());
         let reply = result.map_or_else(Reply::Failed, |(index, reply)| match client.request {
             RequestKind::Write | RequestKind::WriteOnce => Reply::Written { index, reply },
-            RequestKind::AdminWrite(_) if reply.is_err() => Reply::Written { index, reply },
+            RequestKind::Timers => {
+                let timers = reply.ok().and_then(|encoded| codec::decode(&encoded).ok());
+                Reply::Timers(timers.expect("this node has encoded the timers"))
+            }
+            RequestKind::AdminWrite(AdminChange::Timer) => Reply::TimerChanged { existed: reply.is_ok() },
+            RequestKind::AdminWrite(AdminChange::Settings) if reply.is_err() => Reply::Written { index, reply },
             RequestKind::Query => Reply::Answered { reply },
             RequestKind::Live => Reply::Live { index, reply },
             RequestKind::Access => Reply::Access(access_list().unwrap_or_default()),
-            RequestKind::Settings | RequestKind::AdminWrite(_) => {
+            RequestKind::Settings | RequestKind::AdminWrite(AdminChange::Settings) => {
                 Reply::Settings(serde_json::json!(settings().unwrap_or_default()).to_string())
             }
             RequestKind::SetAccess => Reply::AccessSet { set_at: index },

@@ -16,7 +16,7 @@ use crate::node::config::Isolation;
 use crate::node::coordinator::Coordinator;
 use crate::node::disk_space::FullDisks;
 use crate::node::drain::ConnectionDrain;
-use crate::node::event::Event;
+use crate::node::event::{AdminChange, Event};
 use crate::node::latencies::{Counted, Latencies, OpenRequests};
 use crate::node::liveness::Quiescence;
 use crate::node::network::Network;
@@ -143,8 +143,8 @@ pub(super) enum RequestKind {
     SetAccess,
     Upgrade,
     Settings,
-    /// An administrator's command that needs this feature level.
-    AdminWrite(FeatureLevel),
+    Timers,
+    AdminWrite(AdminChange),
 }
 
 impl RequestKind {
@@ -153,7 +153,9 @@ impl RequestKind {
         match self {
             Self::Write | Self::WriteOnce => Some(Counted::Write),
             Self::Query | Self::Live => Some(Counted::Query),
-            Self::Access | Self::SetAccess | Self::Upgrade | Self::Settings | Self::AdminWrite(_) => None,
+            Self::Access | Self::SetAccess | Self::Upgrade | Self::Settings | Self::Timers | Self::AdminWrite(_) => {
+                None
+            }
         }
     }
 }
@@ -163,7 +165,7 @@ impl WaitingClient {
     pub(super) fn fail(self, error: RequestError) {
         let is_write = !matches!(
             self.request,
-            RequestKind::Query | RequestKind::Live | RequestKind::Access | RequestKind::Settings
+            RequestKind::Query | RequestKind::Live | RequestKind::Access | RequestKind::Settings | RequestKind::Timers
         );
         let error = if is_write { RequestError::Unknown } else { error };
         self.reply.send(Reply::Failed(error));

@@ -1,18 +1,18 @@
-//! Serves the requests by which administrators read and change the settings of a cluster.
+//! Serves the requests by which administrators read and change the settings of a cluster, and the timers of a service.
 
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::feature_level::FeatureLevel;
 use crate::machine::Command;
 use crate::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
-use crate::node::event::Event;
+use crate::node::event::{AdminChange, Event};
 use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
 use crate::node::timing::to_ms;
-use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, UpgradeRefusal};
+use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, TimerAction, TimerPage, UpgradeRefusal};
+use crate::service::limits::MAX_TIMER_NAME_BYTES;
 use crate::settings::{ClusterSettings, Setting};
 
 /// How often a command is offered to a leader whose cluster lacks the feature level for it.
@@ -35,13 +35,43 @@ impl Listener {
         // The machine would refuse the change as well, but only after it has gone into the log.
         ClusterSettings::default().with(&changes).map_err(|error| not_changed(error.to_string()))?;
         let command = Command::ChangeSettings { by: client.clone(), changes };
-        let write = AdminWrite { peer, client, command, needs: FeatureLevel::SETTINGS, timeout_ms };
+        let write = AdminWrite { peer, client, command, kind: AdminChange::Settings, timeout_ms };
         self.write_as_admin(write).await?.map_err(not_changed)
+    }
+
+    /// Returns a page of a service's timers.
+    pub(super) async fn timers(
+        &self,
+        peer: String,
+        client: Option<String>,
+        page: TimerPage,
+        timeout_ms: u64,
+    ) -> Result<Reply, RequestError> {
+        if page.limit > TimerPage::MAX_LIMIT {
+            return Err(invalid(format!("a page has at most {} timers", TimerPage::MAX_LIMIT)));
+        }
+        page.after.as_deref().map_or(Ok(()), check_timer_name)?;
+        let (page, timeout_ms) = (Box::new(page), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
+        self.ask(|reply| Event::Timers { peer, client, page, timeout_ms, reply: reply.into() }).await
+    }
+
+    /// Runs or drops a timer of a service.
+    pub(super) async fn change_timer(
+        &self,
+        peer: String,
+        client: Option<String>,
+        (name, action): (String, TimerAction),
+        timeout_ms: u64,
+    ) -> Result<Reply, RequestError> {
+        check_timer_name(&name)?;
+        let command = Command::ChangeTimer { by: client.clone(), name, action };
+        let write = AdminWrite { peer, client, command, kind: AdminChange::Timer, timeout_ms };
+        self.write_as_admin(write).await?.map_err(|reason| invalid(format!("the timer was not changed: {reason}")))
     }
 
     /// Proposes a command, and returns the reply to it, or the reason why it has changed nothing.
     async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
-        let AdminWrite { peer, client, command, needs, timeout_ms } = write;
+        let AdminWrite { peer, client, command, kind, timeout_ms } = write;
         let (start, timeout_ms) = (Instant::now(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         // This keeps other clients' commands out of the log. Afterwards a new leader also knows the cluster's level.
         let access = self.ask(|reply| Event::Access { peer: peer.clone(), client, timeout_ms, reply: reply.into() });
@@ -54,7 +84,7 @@ impl Listener {
             let event = |reply: oneshot::Sender<Reply>| Event::AdminWrite {
                 peer,
                 command,
-                needs,
+                kind,
                 timeout_ms: left_ms,
                 reply: reply.into(),
             };
@@ -78,12 +108,19 @@ impl Listener {
     }
 }
 
+fn check_timer_name(name: &str) -> Result<(), RequestError> {
+    if name.len() > MAX_TIMER_NAME_BYTES {
+        return Err(invalid(format!("the name of a timer has at most {MAX_TIMER_NAME_BYTES} bytes")));
+    }
+    Ok(())
+}
+
 /// A command that needs admin access.
 struct AdminWrite {
     peer: String,
     /// None for administrators.
     client: Option<String>,
     command: Command,
-    needs: FeatureLevel,
+    kind: AdminChange,
     timeout_ms: u64,
 }

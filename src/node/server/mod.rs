@@ -5,7 +5,7 @@
 //! as sessions do. Another node has one connection for Raft messages ([`peers`]), and others for components and for the
 //! requests of a coordinator ([`transfers`]). Snapshots have an endpoint of their own
 //! ([`snapshot_transfer`](crate::node::snapshot_transfer)). Backups go to clients, and come from them ([`backups`]).
-//! Live queries have a stream each ([`services`]). Settings have requests of their own ([`administration`]).
+//! Live queries have a stream each ([`services`]). Settings and timers are in [`administration`].
 //!
 //! A node also passes on what clients ask it by HTTP. Such requests have the rights and the quota of the client.
 

@@ -91,6 +91,10 @@ impl Listener {
                 }
             },
             Request::Settings { peer, changes, timeout_ms } => self.settings(peer, client, changes, timeout_ms).await,
+            Request::Timers { peer, page, timeout_ms } => self.timers(peer, client, page, timeout_ms).await,
+            Request::ChangeTimer { peer, name, action, timeout_ms } => {
+                self.change_timer(peer, client, (name, action), timeout_ms).await
+            }
             Request::ChangeMembers { peer, change, timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
                 let coordinator = self.coordinator.clone();
@@ -140,7 +144,11 @@ impl Listener {
             }
             Request::Delete { peer, .. } => (peer.clone(), AUTHORIZE_TIMEOUT_MS),
             // The replica checks these.
-            Request::Access { .. } | Request::SetAccess { .. } | Request::Settings { .. } => {
+            Request::Access { .. }
+            | Request::SetAccess { .. }
+            | Request::Settings { .. }
+            | Request::Timers { .. }
+            | Request::ChangeTimer { .. } => {
                 return if identity.is_node() { denied() } else { Ok(()) };
             }
             _ => return Ok(()),

@@ -360,6 +360,7 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
         }
         Ok(Command::RaiseLevel { level }) => (Outcome::Level(level), vec![]),
         Ok(Command::ChangeSettings { changes, .. }) => (Outcome::SettingsChanged(changes), vec![]),
+        Ok(Command::ChangeTimer { .. }) => (Outcome::NoSuchTimer, vec![]),
         Ok(Command::AdvanceTime) => (Outcome::Nothing, vec![Key::from_static(b"due")]),
         Ok(Command::Write { .. } | Command::WriteBy { .. } | Command::WriteOnce { .. }) | Err(_) => {
             (Outcome::Written(Ok(data.clone())), vec![data.clone()])

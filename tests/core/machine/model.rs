@@ -140,7 +140,9 @@ impl Model {
             Command::SetAccess { by, expected, list } => {
                 (self.set_access(index, by.as_deref(), expected, list), vec![])
             }
-            Command::ChangeSettings { .. } => unreachable!("the stories in tests/machine have this command"),
+            Command::ChangeSettings { .. } | Command::ChangeTimer { .. } => {
+                unreachable!("the stories in tests/machine have this command")
+            }
             Command::RaiseLevel { level } => {
                 self.level = self.level.max(level);
                 (Outcome::Level(self.level), vec![])

@@ -13,6 +13,7 @@
 //! | `once NAME ID WORD...` | the same, with a request ID |
 //! | `access [NAME=ACCESS...] [default=ACCESS] [expected=N] [by=NAME]` | an entry that sets this access list |
 //! | `change [SETTING=VALUE...] [by=NAME]` | an entry that changes these settings |
+//! | `drop-timer NAME [by=NAME]` | an entry that drops a timer of the host |
 //! | `level N` | an entry that raises the feature level |
 //! | `elect` | the first entry of a new leader |
 //! | `advance` | an entry by which time advances |
@@ -42,7 +43,7 @@ use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 use zraft::access::{AccessControl, AccessList};
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{self, Applied, GuestFault, Key, Outcome, Ruling, Rulings, SessionTerms};
-use zraft::protocol::{BackendFault, CommandError, CommandReply, SessionSecret};
+use zraft::protocol::{BackendFault, CommandError, CommandReply, SessionSecret, TimerAction};
 use zraft::raft::{Entry, Payload};
 use zraft::settings::{ClusterSettings, Setting, Settings};
 use zraft::types::{HashChain, Index, SessionId, Term};
@@ -109,6 +110,11 @@ impl Runner for Script {
             }
             "access" => self.access(&mut args)?,
             "change" => self.change(&mut args)?,
+            "drop-timer" => {
+                let by = args.take_key("by").map(str::to_owned);
+                let name = args.next_pos().ok_or("which?")?.to_owned();
+                self.enter(data(&machine::Command::ChangeTimer { by, name, action: TimerAction::Drop }))?;
+            }
             "settings" => {
                 let mut settings = self.replica.machine.settings().list();
                 settings.retain(|setting| !ClusterSettings::default().list().contains(setting));
@@ -340,6 +346,8 @@ impl Script {
             Outcome::AccessNotSet(refusal) => format!("not set: {refusal}"),
             Outcome::SettingsChanged(changes) => format!("set {}", describe_settings(changes)),
             Outcome::SettingsNotChanged(reason) => format!("not set: {reason}"),
+            Outcome::TimerChanged => "the timer is changed".to_owned(),
+            Outcome::NoSuchTimer => "no such timer".to_owned(),
             Outcome::Level(level) => format!("feature level {level}"),
             Outcome::Denied(denied) => format!("denied: {denied}"),
             Outcome::Upgraded { version, .. } => format!("goes on with {version}"),

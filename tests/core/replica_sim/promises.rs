@@ -103,7 +103,9 @@ impl SessionPromises {
             Command::AdvanceTime => {
                 assert!(self.level >= FeatureLevel::SERVICES, "entry {index} is one that not all peers know")
             }
-            Command::ChangeSettings { .. } => unreachable!("no simulated client is an administrator of settings"),
+            Command::ChangeSettings { .. } | Command::ChangeTimer { .. } => {
+                unreachable!("no simulated client sends this command")
+            }
             Command::RaiseLevel { level } => {
                 self.level = self.level.max(*level);
                 assert_eq!(*outcome, Outcome::Level(self.level), "at {index}");

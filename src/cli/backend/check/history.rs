@@ -70,7 +70,8 @@ impl History {
                 Command::OpenSession(_)
                 | Command::SetAccess { .. }
                 | Command::RaiseLevel { .. }
-                | Command::ChangeSettings { .. },
+                | Command::ChangeSettings { .. }
+                | Command::ChangeTimer { .. },
             )
             | None => "nothing".to_owned(),
         };

@@ -1,0 +1,60 @@
+//! Lists, runs and drops the timers of a service.
+
+use std::time::Duration;
+
+use crate::client::{CallError, Client, MembershipError};
+use crate::protocol::{Reply, Request, TimerAction, TimerInfo, TimerPage};
+use crate::types::PeerId;
+
+/// What nodes of earlier versions lack.
+const NO_TIMERS: &str = "cannot list or change timers";
+
+impl Client {
+    /// Returns a page of a service's timers, in the order of their names. A page with fewer than `page.limit` timers is the
+    /// last one. `peer` is any peer of the cluster. Needs an admin certificate, or admin access to the cluster.
+    ///
+    /// # Errors
+    /// [`MembershipError`], also if the cluster runs no service.
+    pub async fn timers(
+        &self,
+        peer: &PeerId,
+        page: &TimerPage,
+        timeout: Duration,
+    ) -> Result<Vec<TimerInfo>, MembershipError> {
+        let request = |peer: &PeerId, timeout_ms| Request::Timers {
+            peer: peer.name().to_owned(),
+            page: page.clone(),
+            timeout_ms,
+        };
+        match self.ask_leader(peer, request, timeout, false).await.map_err(|error| error.explained(NO_TIMERS))? {
+            (_, Reply::Timers(timers)) => Ok(timers),
+            (leader, _) => Err(MembershipError::Call(CallError::Mismatched { node: leader.node().clone() })),
+        }
+    }
+
+    /// Makes a timer of a service due, or drops it, by a log entry. Returns whether the timer existed. A timer that is made
+    /// due runs right afterwards, and is retried if it fails. `peer` is any peer of the cluster. Needs an admin certificate,
+    /// or admin access to the cluster, and [feature level](crate::feature_level::FeatureLevel::TIMER_RETRIES) 6.
+    ///
+    /// # Errors
+    /// [`MembershipError`]. After [`MembershipError::Unknown`] and
+    /// [`RequestError::Unknown`](crate::protocol::RequestError::Unknown) the timer may have been changed, or may still be.
+    pub async fn change_timer(
+        &self,
+        peer: &PeerId,
+        name: &str,
+        action: TimerAction,
+        timeout: Duration,
+    ) -> Result<bool, MembershipError> {
+        let request = |peer: &PeerId, timeout_ms| Request::ChangeTimer {
+            peer: peer.name().to_owned(),
+            name: name.to_owned(),
+            action,
+            timeout_ms,
+        };
+        match self.ask_leader(peer, request, timeout, true).await.map_err(|error| error.explained(NO_TIMERS))? {
+            (_, Reply::TimerChanged { existed }) => Ok(existed),
+            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
+        }
+    }
+}
