@@ -104,7 +104,7 @@ impl SettingsCommand {
         let (changes, timeout) = (self.flags.changes()?, Duration::from_millis(self.timeout_ms));
         block_on(async {
             let settings = self.identity.client()?.change_settings(&self.peer, &changes, timeout).await?.list();
-            let json: Value = settings.iter().map(|setting| (setting.name(), setting.value())).collect();
+            let json: Value = settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
             output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);
             Ok(())
         })
@@ -130,7 +130,7 @@ fn as_text(setting: Setting) -> String {
         Setting::MemoryBytes(bytes) => ("quota, memory-bytes".to_owned(), units::size(bytes)),
         Setting::RequestIdTtlMs(ms) => ("request-id-ttl".to_owned(), units::exact_time(ms)),
         Setting::EphemeralCalls(is_on) => ("ephemeral-calls".to_owned(), if is_on { "on" } else { "off" }.to_owned()),
-        _ => (setting.name().replace('_', "-"), setting.value().to_string()),
+        _ => (setting.name().replace('_', "-"), setting.value()),
     };
     format!("{flag:<27}{value}")
 }

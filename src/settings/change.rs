@@ -106,8 +106,8 @@ impl Setting {
         }
     }
 
-    /// The value as JSON.
-    pub(crate) fn value(self) -> serde_json::Value {
+    /// The value, written as in JSON and TOML.
+    pub(crate) fn value(self) -> String {
         match self {
             Self::MemoryBytes(number)
             | Self::ApplyFuel(number)
@@ -119,8 +119,8 @@ impl Setting {
             | Self::MaxSessions(number)
             | Self::MaxSessionsPerIdentity(number)
             | Self::MaxUnacknowledged(number)
-            | Self::RequestIdTtlMs(number) => number.into(),
-            Self::EphemeralCalls(is_on) => is_on.into(),
+            | Self::RequestIdTtlMs(number) => number.to_string(),
+            Self::EphemeralCalls(is_on) => is_on.to_string(),
         }
     }
 }
