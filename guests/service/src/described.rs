@@ -14,6 +14,7 @@ use format::{SMALL, tag};
 /// Writes a value behind some first bytes.
 pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Error> {
     let mut encoder = Encoder::default();
+    encoder.packs_bytes = true;
     // Enough for most rows.
     encoder.bytes.reserve(128);
     encoder.bytes.extend_from_slice(start);
@@ -24,4 +25,37 @@ pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Er
 /// Reads a value.
 pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     format::read(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[test]
+    fn bytes_are_packed_where_that_is_shorter() {
+        assert_eq!(write(&vec![1u8, 200, 255], &[]).unwrap(), b"\x16\x83\x01\xc8\xff");
+        assert_eq!(write(&[[200u8; 2]; 2], &[]).unwrap(), b"\x12\x16\x82\xc8\xc8\x16\x82\xc8\xc8\x00");
+        assert_eq!(write(&vec![1u8, 2], &[]).unwrap(), b"\x12\x81\x82\x00");
+        assert_eq!(write(&vec![200u16, 256], &[]).unwrap(), b"\x12\x06\xc8\x07\x00\x01\x00");
+    }
+
+    #[test]
+    fn packed_bytes_are_read_like_the_sequences_of_earlier_versions() {
+        #[derive(Debug, PartialEq, Deserialize)]
+        struct Level(u8);
+        #[derive(Debug, PartialEq, Deserialize)]
+        #[serde(untagged)]
+        enum Untagged {
+            Bytes(Vec<u8>),
+        }
+        for bytes in [&b"\x16\x82\x01\xc8"[..], b"\x12\x81\x06\xc8\x00"] {
+            assert_eq!(read::<Vec<u8>>(bytes).unwrap(), [1, 200]);
+            assert_eq!(read::<(Level, Option<i64>)>(bytes).unwrap(), (Level(1), Some(200)));
+            assert_eq!(read::<Untagged>(bytes).unwrap(), Untagged::Bytes(vec![1, 200]));
+            assert!(read::<[u8; 1]>(bytes).is_err() && read::<[u8; 3]>(bytes).is_err());
+            assert!((0..bytes.len()).all(|end| read::<Vec<u8>>(&bytes[..end]).is_err()));
+        }
+    }
 }

@@ -33,7 +33,7 @@ impl<'de> Decoder<'de> {
     fn take_end(&mut self) -> Result<(), Error> {
         match self.take_tag()? {
             tag::END => Ok(()),
-            _ => Err(Error("a list has more items than its type".to_owned())),
+            _ => Err(too_many_items()),
         }
     }
 
@@ -58,6 +58,10 @@ impl<'de> Decoder<'de> {
         let number = usize::deserialize(&mut *self)?;
         self.names.get(number).copied().ok_or_else(|| Error(format!("there is no name {number}")))
     }
+}
+
+fn too_many_items() -> Error {
+    Error("a list has more items than its type".to_owned())
 }
 
 fn ends_early() -> Error {
@@ -96,6 +100,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
                 let value = visitor.visit_seq(Items(&mut *self))?;
                 self.take_end()?;
                 Ok(value)
+            }
+            tag::PACKED => {
+                let mut items = PackedItems(self.take_with_length()?);
+                let value = visitor.visit_seq(&mut items)?;
+                if items.0.is_empty() { Ok(value) } else { Err(too_many_items()) }
             }
             tag::MAP => {
                 let value = visitor.visit_map(Items(&mut *self))?;
@@ -167,6 +176,35 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
         seed.deserialize(&mut *self.0)
+    }
+}
+
+/// The encoding of each byte as a number.
+static BYTE_ENCODINGS: [[u8; 2]; 256] = {
+    let mut encodings = [[tag::U8, 0]; 256];
+    let mut byte = 0;
+    while byte < encodings.len() {
+        encodings[byte][1] = byte as u8;
+        byte += 1;
+    }
+    encodings
+};
+
+/// The remaining items of a packed sequence.
+struct PackedItems<'de>(&'de [u8]);
+
+impl<'de> SeqAccess<'de> for PackedItems<'de> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some((byte, rest)) = self.0.split_first() else { return Ok(None) };
+        self.0 = rest;
+        // A decoder also reads a number as a newtype, an option or a wider integer, which serde's own would not.
+        seed.deserialize(&mut Decoder::new(&BYTE_ENCODINGS[usize::from(*byte)])).map(Some)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.0.len())
     }
 }
 

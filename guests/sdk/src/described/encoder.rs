@@ -13,6 +13,9 @@ use super::{Error, SMALL, tag};
 #[derive(Default)]
 pub(super) struct Encoder {
     pub(super) bytes: Vec<u8>,
+    /// Whether to write [`tag::PACKED`] where that is shorter. Services do, since a row has a size limit. Backends do not,
+    /// since their messages may be read by clients with an older SDK.
+    pub(super) packs_bytes: bool,
     /// The names that were written, with their numbers. Ordered, because the seeds of hash tables are random numbers,
     /// and a component that imports those gets its commands one by one.
     names: BTreeMap<&'static str, u64>,
@@ -59,6 +62,36 @@ impl Encoder {
     fn variant(&mut self, name: &'static str) {
         self.bytes.push(tag::MAP);
         self.name(name);
+    }
+
+    fn begin(&mut self, tag: u8) -> Compound<'_> {
+        let start = self.bytes.len();
+        self.bytes.push(tag);
+        Compound { encoder: self, start }
+    }
+
+    /// Packs the sequence that was written last, from `start` on, if it consists of bytes and gets shorter. serde presents
+    /// a `Vec<u8>` as a sequence of numbers, of which those from 128 on take two bytes.
+    fn pack(&mut self, start: usize) {
+        let (mut items, mut packed) = (&self.bytes[start + 1..], Vec::new());
+        loop {
+            let (byte, rest) = match items {
+                [small @ SMALL..=u8::MAX, rest @ ..] => (small - SMALL, rest),
+                [tag::U8, byte, rest @ ..] => (*byte, rest),
+                [tag::END] => break,
+                _ => return,
+            };
+            packed.push(byte);
+            items = rest;
+        }
+        let mut header = Self::default();
+        header.bytes.push(tag::PACKED);
+        header.unsigned(packed.len() as u64);
+        if header.bytes.len() + packed.len() < self.bytes.len() - start {
+            self.bytes.truncate(start);
+            self.bytes.extend_from_slice(&header.bytes);
+            self.bytes.extend_from_slice(&packed);
+        }
     }
 }
 
@@ -201,8 +234,7 @@ impl<'a> Serializer for &'a mut Encoder {
     }
 
     fn serialize_seq(self, _length: Option<usize>) -> Result<Compound<'a>, Error> {
-        self.bytes.push(tag::SEQ);
-        Ok(Compound(self))
+        Ok(self.begin(tag::SEQ))
     }
 
     fn serialize_tuple(self, length: usize) -> Result<Compound<'a>, Error> {
@@ -225,8 +257,7 @@ impl<'a> Serializer for &'a mut Encoder {
     }
 
     fn serialize_map(self, _length: Option<usize>) -> Result<Compound<'a>, Error> {
-        self.bytes.push(tag::MAP);
-        Ok(Compound(self))
+        Ok(self.begin(tag::MAP))
     }
 
     fn serialize_struct(self, _name: &'static str, length: usize) -> Result<Compound<'a>, Error> {
@@ -246,22 +277,34 @@ impl<'a> Serializer for &'a mut Encoder {
 }
 
 /// A sequence or a map that is being written.
-pub(super) struct Compound<'a>(&'a mut Encoder);
+pub(super) struct Compound<'a> {
+    encoder: &'a mut Encoder,
+    /// The position of its tag.
+    start: usize,
+}
 
 impl Compound<'_> {
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-        self.0.name(name);
-        value.serialize(&mut *self.0)
+        self.encoder.name(name);
+        value.serialize(&mut *self.encoder)
     }
 
     fn finish(self) -> Result<(), Error> {
-        self.0.bytes.push(tag::END);
+        self.encoder.bytes.push(tag::END);
+        Ok(())
+    }
+
+    fn finish_sequence(self) -> Result<(), Error> {
+        self.encoder.bytes.push(tag::END);
+        if self.encoder.packs_bytes {
+            self.encoder.pack(self.start);
+        }
         Ok(())
     }
 
     /// Ends the data of a variant and the map around it.
     fn finish_variant(self) -> Result<(), Error> {
-        self.0.bytes.extend([tag::END, tag::END]);
+        self.encoder.bytes.extend([tag::END, tag::END]);
         Ok(())
     }
 }
@@ -271,11 +314,11 @@ impl SerializeSeq for Compound<'_> {
     type Error = Error;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut *self.0)
+        value.serialize(&mut *self.encoder)
     }
 
     fn end(self) -> Result<(), Error> {
-        self.finish()
+        self.finish_sequence()
     }
 }
 
@@ -284,11 +327,11 @@ impl SerializeTuple for Compound<'_> {
     type Error = Error;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut *self.0)
+        value.serialize(&mut *self.encoder)
     }
 
     fn end(self) -> Result<(), Error> {
-        self.finish()
+        self.finish_sequence()
     }
 }
 
@@ -297,7 +340,7 @@ impl SerializeTupleStruct for Compound<'_> {
     type Error = Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut *self.0)
+        value.serialize(&mut *self.encoder)
     }
 
     fn end(self) -> Result<(), Error> {
@@ -310,7 +353,7 @@ impl SerializeTupleVariant for Compound<'_> {
     type Error = Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut *self.0)
+        value.serialize(&mut *self.encoder)
     }
 
     fn end(self) -> Result<(), Error> {
@@ -323,11 +366,11 @@ impl SerializeMap for Compound<'_> {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        key.serialize(&mut *self.0)
+        key.serialize(&mut *self.encoder)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(&mut *self.0)
+        value.serialize(&mut *self.encoder)
     }
 
     fn end(self) -> Result<(), Error> {

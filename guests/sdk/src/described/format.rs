@@ -40,6 +40,9 @@ pub(super) mod tag {
     pub const NEW_NAME: u8 = 20;
     /// The number of a name that was.
     pub const NAME: u8 = 21;
+    /// A sequence of integers below 256: its length, then one byte for each. Unlike [`BYTES`] it is read as a sequence,
+    /// so every type that reads a [`SEQ`] also reads this.
+    pub const PACKED: u8 = 22;
 }
 
 /// Reads a value.
