@@ -46,6 +46,7 @@
 //!
 //! [profile.release]
 //! lto = true
+//! overflow-checks = true
 //! strip = true
 //! ```
 //!
