@@ -4,8 +4,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
+use crate::limits::check_key;
+use crate::piece::Piece;
 use crate::scan::Scan;
-use crate::table::{check_name, start_of, within};
+use crate::table::{all_of, check_name, start_of, within};
 use crate::{Key, ToKey};
 
 /// Finds the rows of a [`Table`](crate::Table) by something else than their key.
@@ -61,6 +63,16 @@ impl<I, K, V> Index<I, K, V> {
         check_name(name);
         Self { name, keys: Keys::Many(keys) }
     }
+
+    /// Removes up to `limit` entries, or fewer if they are long, and leaves the rows. Returns true if more are left: call it
+    /// again in another call or the next piece of a migration.
+    ///
+    /// Use it for an index that no table keeps any more, or before [`rewrite`](crate::Table::rewrite) if the function of
+    /// the index has changed.
+    #[must_use = "there may be more entries"]
+    pub fn clear_some(&self, limit: u32) -> bool {
+        Piece::new(limit).delete_keys(all_of(self.name))
+    }
 }
 
 impl<I: Key, K: Key, V> Index<I, K, V> {
@@ -79,6 +91,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     fn place(&self, key: &impl ToKey<I>) -> Vec<u8> {
         let mut place = start_of(self.name);
         key.write(&mut place);
+        check_key("index", self.name, &place);
         place
     }
 

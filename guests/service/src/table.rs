@@ -8,6 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::index::IndexOf;
+use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, check_key};
+use crate::piece::Piece;
 use crate::scan::Scan;
 use crate::store::{self, Lifetime, Range};
 use crate::{Index, Key, ToKey, ToPrefix, described};
@@ -39,9 +41,16 @@ const MAX_NAME_BYTES: usize = 100;
 /// can add some with `#[serde(default)]`, remove some, and use larger integer types. For larger changes, give the rows a
 /// [`version`](Self::version).
 ///
+/// # Limits
+///
+/// A row takes at most 1 MiB as stored. A `Vec<u8>` or a `String` takes its length and up to 6 bytes, a field also its
+/// name, and the row's version 1 byte. A key takes at most 1 KiB, including the name of the table. So does an index entry,
+/// which consists of the name of the index, the key in the index and the key of the row.
+///
 /// # Panics
 ///
-/// If a row cannot be read as the type that it has now. The call then ends, and nothing is written.
+/// If a row cannot be read as the type that it has now, or if a row or a key exceeds its limit. The call then ends, and
+/// nothing is written.
 pub struct Table<K: 'static, V: 'static> {
     name: &'static str,
     version: u8,
@@ -145,13 +154,24 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         store::get(&self.place(&key)).is_some()
     }
 
-    /// Writes a row, which may replace one. It stays until it is removed; in a call whose data is ephemeral, it belongs to
-    /// the caller's session.
+    /// When the cluster removes this row by itself. `None` if the row is permanent or missing.
+    #[must_use]
+    pub fn lifetime(&self, key: impl ToKey<K>) -> Option<Lifetime> {
+        store::lifetime_of(&self.place(&key))
+    }
+
+    /// Writes a row, which may replace one, and makes it permanent. [`update`](Self::update) keeps its lifetime instead.
+    ///
+    /// In an ephemeral call, a new row belongs to the caller's session, and a row that belongs to a session stays with it.
+    /// In a migration, the row keeps its lifetime.
     pub fn put(&self, key: impl ToKey<K>, row: &V) {
         let place = self.place(&key);
-        let entries = self.changed_entries(&place, Some(row));
+        let entries = self.entry_changes(self.entries_at(&place), &place, row);
         store::put(&place, &self.encode(row));
-        entries.iter().for_each(|entry| store::put(entry, &[]));
+        // The host has chosen the lifetime. Without an index, there is no need to ask for it.
+        if !self.indexes.is_empty() {
+            entries.apply(store::lifetime_of(&place));
+        }
     }
 
     /// Writes a row that the cluster removes by itself: at a time, or when a session ends. Returns false, and writes nothing,
@@ -159,20 +179,44 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     #[must_use = "it may not have been written"]
     pub fn put_for(&self, key: impl ToKey<K>, row: &V, lifetime: Lifetime) -> bool {
         let place = self.place(&key);
-        // The entries of the row before are found before that row is replaced, and removed only if it was.
-        let before = self.entries_at(&place);
-        if !store::put_for(&place, &self.encode(row), lifetime) {
-            return false;
+        let entries = self.entry_changes(self.entries_at(&place), &place, row);
+        let is_written = store::put_for(&place, &self.encode(row), lifetime);
+        if is_written {
+            entries.apply(Some(lifetime));
         }
-        let entries = self.entries(&place, row);
-        before.iter().filter(|entry| !entries.contains(entry)).for_each(|entry| store::delete(entry));
-        entries.iter().all(|entry| store::put_for(entry, &[], lifetime))
+        is_written
+    }
+
+    /// Changes a row and keeps its lifetime. Returns what `change` returns, or `None` if there is no such row.
+    ///
+    /// ```
+    /// # use zraft_service::{Lifetime, Table};
+    /// const VISITS: Table<String, u32> = Table::new("visits");
+    ///
+    /// fn count(visitor: &str) -> bool {
+    ///     VISITS.update(visitor, |visits| *visits += 1).is_some()
+    /// }
+    /// # let mut cluster = zraft_service::testing::Cluster::new();
+    /// # let lifetime = Lifetime::Until(cluster.now_ms() + 10);
+    /// # assert!(cluster.run(|| VISITS.put_for("ann", &1, lifetime) && count("ann") && !count("bob")));
+    /// # assert_eq!(cluster.query(|| (VISITS.get("ann"), VISITS.lifetime("ann"))), (Some(2), Some(lifetime)));
+    /// ```
+    pub fn update<R>(&self, key: impl ToKey<K>, change: impl FnOnce(&mut V) -> R) -> Option<R> {
+        let place = self.place(&key);
+        let mut row = self.get_at(&place)?;
+        let lifetime = store::lifetime_of(&place);
+        let result = change(&mut row);
+        // The stored row is read again, since `change` may have written to the table.
+        let entries = self.entry_changes(self.entries_at(&place), &place, &row);
+        put_with_lifetime(&place, &self.encode(&row), lifetime);
+        entries.apply(lifetime);
+        Some(result)
     }
 
     /// Removes a row, if it exists.
     pub fn remove(&self, key: impl ToKey<K>) {
         let place = self.place(&key);
-        self.changed_entries(&place, None);
+        self.entries_at(&place).iter().for_each(|entry| store::delete(entry));
         store::delete(&place);
     }
 
@@ -187,7 +231,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// All rows with their keys, in order. Use `.rev()` for the opposite order.
     #[must_use]
     pub fn iter(&self) -> Rows<K, V> {
-        self.rows(within(self.start(), Bound::Unbounded, Bound::Unbounded))
+        self.rows(all_of(self.name))
     }
 
     /// The rows whose keys are in a range, such as `5..` or `"a"..="c"`, in order.
@@ -202,6 +246,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     pub fn prefix(&self, prefix: impl ToPrefix<K>) -> Rows<K, V> {
         let mut start = self.start();
         prefix.write_prefix(&mut start);
+        check_key("table", self.name, &start);
         self.rows(within(start, Bound::Unbounded, Bound::Unbounded))
     }
 
@@ -226,14 +271,49 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         })
     }
 
-    /// Removes all rows.
+    /// Removes all rows and index entries in one call.
+    ///
+    /// A call may delete 16 MiB, counting 64 bytes for each key besides its own: about 200,000 short keys, of rows and index
+    /// entries together. Beyond that the call fails and changes nothing. [`clear_some`](Self::clear_some) works at any size.
     pub fn clear(&self) {
         let names = self.indexes.iter().map(|index| index.name()).chain([self.name]);
-        names.for_each(|name| store::delete_range(&within(start_of(name), Bound::Unbounded, Bound::Unbounded)));
+        names.for_each(|name| store::delete_range(&all_of(name)));
     }
 
-    /// Writes up to `limit` rows again: in their present version and into all indexes. Returns where to go on, or `None`
-    /// after the last row. It is made for `migrate`, which runs in pieces:
+    /// Removes up to `limit` rows with their index entries, or fewer if they are large. Returns true if more are left: call
+    /// it again in another call, a timer or the next piece of a migration. The indexes match the rows in between.
+    ///
+    /// ```
+    /// # use zraft_service::Table;
+    /// # const DRAFTS: Table<u64, u32> = Table::new("drafts");
+    /// fn migrate(_argument: Vec<u8>, _progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+    ///     Ok(DRAFTS.clear_some(10_000).then(Vec::new))
+    /// }
+    /// # let mut cluster = zraft_service::testing::Cluster::new();
+    /// # cluster.run(|| (0..15_000).for_each(|key| DRAFTS.put(key, &1)));
+    /// # assert_eq!(cluster.migrate(b"", migrate), Ok(2));
+    /// ```
+    #[must_use = "there may be more rows"]
+    pub fn clear_some(&self, limit: u32) -> bool {
+        let mut piece = Piece::new(limit);
+        if self.indexes.is_empty() {
+            return piece.delete_keys(all_of(self.name));
+        }
+        for (place, bytes) in Scan::new(all_of(self.name)) {
+            let mut keys = self.stored_entries(&place, &self.decode(&bytes));
+            keys.push(place);
+            if !piece.admit(&keys, bytes.len()) {
+                return true;
+            }
+            keys.iter().for_each(|key| store::delete(key));
+        }
+        // An index whose function has changed may still have entries.
+        self.indexes.iter().any(|index| piece.delete_keys(all_of(index.name())))
+    }
+
+    /// Writes up to `limit` rows again, or fewer if they take more than 4 MiB: in their present version and into all
+    /// indexes. Rows keep their lifetimes. Returns where to continue, or `None` after the last row. It is made for
+    /// `migrate`, which runs in pieces:
     ///
     /// ```
     /// # use zraft_service::Table;
@@ -245,20 +325,24 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// # cluster.run(|| (0..1500).for_each(|key| HOLDS.put(key, &1)));
     /// # assert_eq!(cluster.migrate(b"", migrate), Ok(2));
     /// ```
-    ///
-    /// Rows with a lifetime lose it. Leave tables with such rows alone: they are converted when they are read.
     #[must_use = "there may be more rows"]
     pub fn rewrite(&self, progress: Option<Vec<u8>>, limit: u32) -> Option<Vec<u8>> {
-        let mut range = within(self.start(), Bound::Unbounded, Bound::Unbounded);
+        let mut range = all_of(self.name);
         range.start = progress.unwrap_or(range.start);
-        let mut rows = Scan::new(range);
-        for (place, bytes) in rows.by_ref().take(limit.max(1) as usize) {
+        let mut piece = Piece::new(limit);
+        for (place, bytes) in Scan::new(range) {
             let row = self.decode(&bytes);
-            let entries = self.changed_entries(&place, Some(&row));
-            store::put(&place, &self.encode(&row));
-            entries.iter().for_each(|entry| store::put(entry, &[]));
+            let (value, entries) = (self.encode(&row), self.entry_changes(Vec::new(), &place, &row));
+            // An entry may take a second write, for its lifetime.
+            let keys = entries.written.iter().chain(&entries.written).chain([&place]);
+            if !piece.admit(keys, value.len().max(bytes.len())) {
+                return Some(place);
+            }
+            let lifetime = store::lifetime_of(&place);
+            put_with_lifetime(&place, &value, lifetime);
+            entries.apply(lifetime);
         }
-        rows.next().map(|(place, _)| place)
+        None
     }
 
     fn rows(&self, range: Range) -> Rows<K, V> {
@@ -273,6 +357,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     fn place(&self, key: &impl ToKey<K>) -> Vec<u8> {
         let mut place = self.start();
         key.write(&mut place);
+        check_key("table", self.name, &place);
         place
     }
 
@@ -290,7 +375,14 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
 
     fn encode(&self, row: &V) -> Vec<u8> {
         let written = described::write(row, &[self.version]);
-        written.unwrap_or_else(|error| panic!("a row of the table '{}' cannot be written: {error}", self.name))
+        let name = self.name;
+        let bytes = written.unwrap_or_else(|error| panic!("a row of the table '{name}' cannot be written: {error}"));
+        assert!(
+            bytes.len() <= MAX_VALUE_BYTES,
+            "a row of the table '{name}' takes {} bytes as stored, and the limit is {MAX_VALUE_BYTES}: split it",
+            bytes.len()
+        );
+        bytes
     }
 
     fn decode(&self, bytes: &[u8]) -> V {
@@ -306,13 +398,21 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         }
     }
 
-    /// The index entries of a row.
-    fn entries(&self, place: &[u8], row: &V) -> Vec<Vec<u8>> {
+    /// The index entries of a row, each with the name of its index.
+    fn entries(&self, place: &[u8], row: &V) -> Vec<(&'static str, Vec<u8>)> {
         if self.indexes.is_empty() {
             return Vec::new();
         }
         let key = self.key_at(place);
-        self.indexes.iter().flat_map(|index| index.entries(&key, row)).collect()
+        let of = |index: &&'static dyn IndexOf<K, V>| std::iter::repeat(index.name()).zip(index.entries(&key, row));
+        self.indexes.iter().flat_map(of).collect()
+    }
+
+    /// The index entries that a stored row can have. A row that is older than an index may yield an entry that is too long
+    /// to exist, and must still be removable.
+    fn stored_entries(&self, place: &[u8], row: &V) -> Vec<Vec<u8>> {
+        let entries = self.entries(place, row).into_iter().map(|(_, entry)| entry);
+        entries.filter(|entry| entry.len() <= MAX_KEY_BYTES).collect()
     }
 
     /// The index entries of the row that is there now.
@@ -321,15 +421,44 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         if self.indexes.is_empty() {
             return Vec::new();
         }
-        self.get_at(place).map_or_else(Vec::new, |row| self.entries(place, &row))
+        self.get_at(place).map_or_else(Vec::new, |row| self.stored_entries(place, &row))
     }
 
-    /// Deletes the index entries that the present row has and the next one has not. Returns those of the next one.
-    fn changed_entries(&self, place: &[u8], next: Option<&V>) -> Vec<Vec<u8>> {
-        let entries = next.map_or_else(Vec::new, |row| self.entries(place, row));
-        let before = self.entries_at(place);
-        before.iter().filter(|entry| !entries.contains(entry)).for_each(|entry| store::delete(entry));
-        entries
+    /// What changes in the indexes when `row` replaces a row with the entries `before`.
+    fn entry_changes(&self, mut before: Vec<Vec<u8>>, place: &[u8], row: &V) -> EntryChanges {
+        let entries = self.entries(place, row);
+        entries.iter().for_each(|(index, entry)| check_key("index", index, entry));
+        let written: Vec<_> = entries.into_iter().map(|(_, entry)| entry).collect();
+        before.retain(|entry| !written.contains(entry));
+        EntryChanges { deleted: before, written }
+    }
+}
+
+/// The index entries that a write of a row deletes and writes.
+struct EntryChanges {
+    deleted: Vec<Vec<u8>>,
+    written: Vec<Vec<u8>>,
+}
+
+impl EntryChanges {
+    /// `lifetime` is that of the row.
+    fn apply(self, lifetime: Option<Lifetime>) {
+        self.deleted.iter().for_each(|entry| store::delete(entry));
+        self.written.iter().for_each(|entry| put_with_lifetime(entry, &[], lifetime));
+    }
+}
+
+/// Writes a key with exactly the lifetime of an existing row, in any kind of call.
+fn put_with_lifetime(key: &[u8], value: &[u8], lifetime: Option<Lifetime>) {
+    // Neither `put_for` nor `set_lifetime` can fail: the row exists, so its lifetime has not ended.
+    if let Some(lifetime) = lifetime {
+        let _ = store::put_for(key, value, lifetime);
+        return;
+    }
+    store::put(key, value);
+    // In an ephemeral call or a migration, `put` may leave a lifetime.
+    if store::lifetime_of(key).is_some() {
+        let _ = store::set_lifetime(key, None);
     }
 }
 
@@ -389,6 +518,11 @@ pub(crate) fn start_of(name: &str) -> Vec<u8> {
     start.extend_from_slice(name.as_bytes());
     start.push(0);
     start
+}
+
+/// All keys of a table or an index.
+pub(crate) fn all_of(name: &str) -> Range {
+    within(start_of(name), Bound::Unbounded, Bound::Unbounded)
 }
 
 /// The part of the keys beginning with `prefix` that lies between two keys.

@@ -26,11 +26,17 @@
 
 pub(crate) mod host;
 
+use std::panic::{self, AssertUnwindSafe};
+
 use crate::store::Lifetime;
-use host::{Call, State};
+use host::{Call, CallKind, State};
 
 /// The time at the start: a day in 2026.
 const START_MS: u64 = 1_780_000_000_000;
+
+/// The pause before a timer that has failed is retried. It doubles with each failure, up to the longest one.
+const FIRST_RETRY_MS: u64 = 1_000;
+const LONGEST_RETRY_MS: u64 = 300_000;
 
 /// `timer` of the interface `zraft:service/events`.
 type OnTimer = fn(String, Vec<u8>);
@@ -50,6 +56,7 @@ pub struct Cluster {
     now_ms: u64,
     timer: Option<OnTimer>,
     session_ended: Option<OnSessionEnded>,
+    allows_failing_timers: bool,
 }
 
 impl Default for Cluster {
@@ -63,7 +70,15 @@ impl Cluster {
     #[must_use]
     pub fn new() -> Self {
         let (state, config) = (State::default(), Vec::new());
-        Self { state, config, index: 0, now_ms: START_MS, timer: None, session_ended: None }
+        Self {
+            state,
+            config,
+            index: 0,
+            now_ms: START_MS,
+            timer: None,
+            session_ended: None,
+            allows_failing_timers: false,
+        }
     }
 
     /// Sets the configuration that the cluster was created with.
@@ -82,6 +97,12 @@ impl Cluster {
     #[must_use]
     pub fn on_session_ended(self, session_ended: OnSessionEnded) -> Self {
         Self { session_ended: Some(session_ended), ..self }
+    }
+
+    /// Hides the panics of timers from the test, so that it can watch their retries.
+    #[must_use]
+    pub fn allow_failing_timers(self) -> Self {
+        Self { allows_failing_timers: true, ..self }
     }
 
     /// A client that is nobody in particular and has no session.
@@ -123,26 +144,27 @@ impl Cluster {
         self.index += 1;
         let deleted = self.delete(|lifetime| lifetime == Lifetime::Session(session));
         if let Some(session_ended) = self.session_ended {
-            self.apply(|| session_ended(session, deleted));
+            let call = self.client().as_call(CallKind::Command);
+            self.state = host::run(call, || session_ended(session, deleted)).1;
         }
     }
 
     /// Lets time pass. Timers are called and data ends on the way, each at its time.
+    ///
+    /// A timer that panics is retried as on a node: after 1 s, 2 s, 4 s and so on, with at most 5 minutes between attempts.
+    ///
+    /// # Panics
+    /// If a timer does, except after [`allow_failing_timers`](Self::allow_failing_timers).
     pub fn wait_ms(&mut self, ms: u64) {
         let end_ms = self.now_ms + ms;
         while let Some(deadline_ms) = self.next_deadline_ms().filter(|deadline_ms| *deadline_ms <= end_ms) {
             self.now_ms = self.now_ms.max(deadline_ms);
             self.index += 1;
             self.delete(|lifetime| matches!(lifetime, Lifetime::Until(until_ms) if until_ms <= deadline_ms));
-            let timers = self.state.timers.iter().filter(|(_, (at_ms, _))| *at_ms <= deadline_ms);
-            let mut due: Vec<_> = timers.map(|(name, (at_ms, _))| (*at_ms, name.clone())).collect();
+            let timers = self.state.timers.iter().filter(|(_, timer)| timer.at_ms <= deadline_ms);
+            let mut due: Vec<_> = timers.map(|(name, timer)| (timer.at_ms, name.clone())).collect();
             due.sort_unstable();
-            for (_, name) in due {
-                // An earlier one may have removed it.
-                let Some((_, data)) = self.state.timers.remove(&name) else { continue };
-                let timer = self.timer.expect("a timer is due: give the cluster its function with `on_timer`");
-                self.apply(|| timer(name, data));
-            }
+            due.into_iter().for_each(|(_, name)| self.run_timer(name));
         }
         self.now_ms = end_ms;
     }
@@ -153,23 +175,38 @@ impl Cluster {
         self.now_ms
     }
 
-    /// Migrates the data of an earlier version, as an upgrade does: calls the function until it is done. Returns the number
-    /// of pieces.
+    /// The names of the timers that have failed and wait for a retry.
+    #[must_use]
+    pub fn failing_timers(&self) -> Vec<String> {
+        self.state.timers.iter().filter(|(_, timer)| timer.failures > 0).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Upgrades the service without a migration. Timers that have failed are due at once: [`wait_ms`](Self::wait_ms) runs
+    /// them, with the function that [`on_timer`](Self::on_timer) has set last.
+    pub fn upgrade(&mut self) {
+        self.index += 1;
+        for timer in self.state.timers.values_mut().filter(|timer| timer.failures > 0) {
+            timer.at_ms = self.now_ms;
+        }
+    }
+
+    /// [Upgrades](Self::upgrade) the service and migrates the data of the earlier version: calls the function until it is
+    /// done. Returns the number of pieces.
     ///
     /// # Errors
     /// What the function returns. Nothing has changed then.
     pub fn migrate(&mut self, argument: &[u8], migrate: Migrate) -> Result<usize, String> {
-        let before = self.state.clone();
+        let mut migrated = self.clone();
+        migrated.upgrade();
         let (mut progress, mut pieces) = (None, 0);
         loop {
             pieces += 1;
-            match self.call(|| migrate(argument.to_vec(), progress.take())) {
-                Ok(None) => return Ok(pieces),
-                Ok(next) => progress = next,
-                Err(error) => {
-                    self.state = before;
-                    return Err(error);
-                }
+            let call = migrated.client().as_call(CallKind::Migration);
+            let (result, state) = host::run(call, || migrate(argument.to_vec(), progress));
+            (progress, migrated.state) = (result?, state);
+            if progress.is_none() {
+                *self = migrated;
+                return Ok(pieces);
             }
         }
     }
@@ -180,7 +217,7 @@ impl Cluster {
             Some(Lifetime::Until(until_ms)) => Some(*until_ms),
             _ => None,
         });
-        lifetimes.chain(self.state.timers.values().map(|(at_ms, _)| *at_ms)).min()
+        lifetimes.chain(self.state.timers.values().map(|timer| timer.at_ms)).min()
     }
 
     /// Deletes the keys whose lifetime has ended, and returns them.
@@ -189,11 +226,24 @@ impl Cluster {
         ended.map(|(key, _)| key).collect()
     }
 
-    /// Calls a function on behalf of the host.
-    fn apply(&mut self, function: impl FnOnce()) {
-        let call = self.client().as_call(false);
-        let ((), state) = host::run(call, function);
-        self.state = state;
+    /// Calls a timer that is due, and schedules a retry if it panics.
+    fn run_timer(&mut self, name: String) {
+        let mut call = self.client().as_call(CallKind::Command);
+        // An earlier timer may have cancelled it, or set it to a later time.
+        let Some(mut due) = call.state.timers.remove(&name).filter(|due| due.at_ms <= self.now_ms) else { return };
+        let timer = self.timer.expect("a timer is due: give the cluster its function with `on_timer`");
+        match panic::catch_unwind(AssertUnwindSafe(|| host::run(call, || timer(name.clone(), due.data.clone())))) {
+            Ok(((), state)) => self.state = state,
+            Err(panic) => {
+                let pause_ms = FIRST_RETRY_MS.saturating_mul(2_u64.saturating_pow(due.failures));
+                due.at_ms = self.now_ms + pause_ms.min(LONGEST_RETRY_MS);
+                due.failures += 1;
+                self.state.timers.insert(name, due);
+                if !self.allows_failing_timers {
+                    panic::resume_unwind(panic);
+                }
+            }
+        }
     }
 }
 
@@ -219,7 +269,7 @@ impl Client<'_> {
         Self { session: Some(session), ..self }
     }
 
-    /// What this client's calls write belongs to its session.
+    /// The keys that this client's calls create belong to its session.
     #[must_use]
     pub fn ephemeral(self) -> Self {
         Self { is_ephemeral: true, ..self }
@@ -231,7 +281,7 @@ impl Client<'_> {
     /// What the function returns.
     pub fn call<T, E>(&mut self, function: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.cluster.index += 1;
-        let (result, state) = host::run(self.as_call(false), function);
+        let (result, state) = host::run(self.as_call(self.command_kind()), function);
         if result.is_ok() {
             self.cluster.state = state;
         }
@@ -249,17 +299,23 @@ impl Client<'_> {
     /// # Panics
     /// If it writes.
     pub fn query<T>(&mut self, function: impl FnOnce() -> T) -> T {
-        host::run(self.as_call(true), function).0
+        host::run(self.as_call(CallKind::Query), function).0
     }
 
-    fn as_call(&self, is_query: bool) -> Call {
+    fn command_kind(&self) -> CallKind {
+        let Some(session) = self.session.filter(|_| self.is_ephemeral) else { return CallKind::Command };
+        let before = self.cluster.state.keys.iter().map(|(key, (_, lifetime))| (key.clone(), *lifetime));
+        CallKind::Ephemeral { session, before: before.collect() }
+    }
+
+    fn as_call(&self, kind: CallKind) -> Call {
         Call {
             state: self.cluster.state.clone(),
             index: self.cluster.index,
             now_ms: self.cluster.now_ms,
             session: self.session,
-            is_ephemeral: self.is_ephemeral,
-            is_query,
+            kind,
+            written_bytes: 0,
             user: self.user.clone(),
             config: self.cluster.config.clone(),
         }

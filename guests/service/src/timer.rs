@@ -37,6 +37,9 @@ use crate::{context, described};
 /// # cluster.wait_ms(1);
 /// # assert_eq!(cluster.query(|| MESSAGES.first().unwrap().1), "tea");
 /// ```
+///
+/// If `timer` panics or exceeds a limit, it writes nothing, and the cluster retries it after 1 s, 2 s, 4 s and so on, with at
+/// most 5 minutes between attempts, and at once after an upgrade. Setting or cancelling the timer ends the retries.
 pub struct Timer<T> {
     name: &'static str,
     data: std::marker::PhantomData<fn(T) -> T>,

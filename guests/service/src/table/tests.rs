@@ -164,3 +164,138 @@ fn rows_of_later_versions_are_not_misread() {
     cluster.run(|| SECOND.put(1, &10));
     let _ = cluster.query(|| FIRST.get(1));
 }
+
+/// The lifetimes of a row and of all index entries in the store.
+fn lifetimes(cluster: &mut Cluster, id: u64) -> (Option<Lifetime>, Vec<Option<Lifetime>>) {
+    let entries = || Scan::new(all_of("holds.event")).chain(Scan::new(all_of("holds.seat")));
+    cluster.query(|| (HOLDS.lifetime(id), entries().map(|(entry, _)| store::lifetime_of(&entry)).collect()))
+}
+
+#[test]
+fn index_entries_have_the_lifetime_of_their_row_in_every_kind_of_call() {
+    let mut empty = Cluster::new();
+    let (own, other) = (empty.open_session(), empty.open_session());
+    let (of_other, until) = (Lifetime::Session(other), Lifetime::Until(empty.now_ms() + 10));
+    // Each keeps one entry, deletes one and adds two.
+    let put = || HOLDS.put(1, &hold("b", 2));
+    let update = || HOLDS.update(1, |row| *row = hold("b", 2)).unwrap();
+    for before in [None, Some(of_other), Some(until)] {
+        let mut start = empty.clone();
+        start.run(|| match before {
+            None => HOLDS.put(1, &hold("a", 1)),
+            Some(lifetime) => assert!(HOLDS.put_for(1, &hold("a", 1), lifetime)),
+        });
+        let check = |change: &dyn Fn(&mut Cluster), expected: Option<Lifetime>| {
+            let mut cluster = start.clone();
+            change(&mut cluster);
+            assert_eq!(lifetimes(&mut cluster, 1), (expected, vec![expected; 3]), "{before:?} before");
+            assert_eq!(cluster.query(|| HOLDS.by(&BY_EVENT, "b").collect::<Vec<_>>()), [(1, hold("b", 2))]);
+        };
+        check(&|cluster| cluster.run(put), None);
+        check(&|cluster| cluster.run(update), before);
+        check(&|cluster| cluster.client().session(own).ephemeral().run(put), before.filter(|kept| *kept == of_other));
+        check(&|cluster| cluster.client().session(own).ephemeral().run(update), before);
+        let migrate = |_, _| {
+            HOLDS.put(1, &hold("b", 2));
+            Ok(None)
+        };
+        check(&|cluster| assert_eq!(cluster.migrate(b"", migrate), Ok(1)), before);
+    }
+    empty.client().session(own).ephemeral().run(put);
+    let of_own = Some(Lifetime::Session(own));
+    assert_eq!(lifetimes(&mut empty, 1), (of_own, vec![of_own; 3]));
+}
+
+#[test]
+fn a_rewritten_row_keeps_its_lifetime_and_shares_it_with_a_new_index() {
+    const UNINDEXED: Table<u64, Hold> = Table::new("holds");
+    let mut start = Cluster::new();
+    let until = Lifetime::Until(start.now_ms() + 10);
+    assert!(start.run(|| UNINDEXED.put_for(1, &hold("a", 1), until)));
+    let (mut migrated, mut called) = (start.clone(), start);
+    assert_eq!(migrated.migrate(b"", |_, progress| Ok(HOLDS.rewrite(progress, 9))), Ok(1));
+    assert_eq!(called.run(|| HOLDS.rewrite(None, 9)), None);
+    for mut cluster in [migrated, called] {
+        assert_eq!(lifetimes(&mut cluster, 1), (Some(until), vec![Some(until); 2]));
+    }
+}
+
+const FILES: Table<u8, Vec<u8>> = Table::new("files");
+
+/// The most bytes in a row of [`FILES`].
+const LARGEST_FILE: usize = MAX_VALUE_BYTES - 7;
+
+#[test]
+fn a_row_holds_the_same_number_of_any_bytes() {
+    let mut cluster = Cluster::new();
+    let mixed = (0..=255).cycle().take(LARGEST_FILE).collect();
+    for file in [vec![0; LARGEST_FILE], vec![255; LARGEST_FILE], mixed] {
+        cluster.run(|| FILES.put(1, &file));
+        assert!(cluster.query(|| FILES.get(1)) == Some(file));
+    }
+}
+
+#[test]
+#[should_panic(expected = "a row of the table 'files' takes 1048577 bytes as stored, and the limit is 1048576")]
+fn a_row_that_is_too_large_names_its_table() {
+    Cluster::new().run(|| FILES.put(1, &vec![255; LARGEST_FILE + 1]));
+}
+
+#[test]
+#[should_panic(expected = "a key of the table 'holds2' takes")]
+fn a_key_that_is_too_long_names_its_table() {
+    Cluster::new().run(|| NEIGHBOUR.put(("x".repeat(1100), 0), &0));
+}
+
+#[test]
+#[should_panic(expected = "a key of the index 'holds.event' takes")]
+fn an_entry_that_is_too_long_names_its_index() {
+    Cluster::new().run(|| HOLDS.put(1, &hold(&"x".repeat(1100), 0)));
+}
+
+#[test]
+fn a_row_that_is_too_long_for_a_later_index_can_be_removed() {
+    let mut cluster = Cluster::new();
+    cluster.run(|| Table::<u64, Hold>::new("holds").put(1, &hold(&"x".repeat(1100), 0)));
+    cluster.run(|| HOLDS.remove(1));
+    assert_eq!(keys_in_store(&mut cluster), 0);
+}
+
+#[test]
+fn large_rows_are_rewritten_in_pieces_that_a_call_may_write() {
+    const TEXTS: Table<u8, String> = Table::new("texts");
+    let mut cluster = Cluster::new();
+    (0..20).for_each(|key| cluster.run(|| TEXTS.put(key, &"x".repeat(1_000_000))));
+    assert_eq!(cluster.migrate(b"", |_, progress| Ok(TEXTS.rewrite(progress, 1000))), Ok(5));
+}
+
+#[test]
+fn a_table_that_is_too_large_for_one_call_is_cleared_in_pieces() {
+    let mut cluster = Cluster::new();
+    let row = hold(&"x".repeat(1000), 1);
+    for first in (0..16_000).step_by(4_000) {
+        cluster.run(|| (first..first + 4_000).for_each(|id| HOLDS.put(id, &row)));
+    }
+    cluster.run(|| {
+        NEIGHBOUR.put(("a", 1), &1);
+        store::put(b"holds.seat\0left by an earlier function", b"");
+    });
+    let at_once = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| cluster.run(|| HOLDS.clear())));
+    assert!(at_once.is_err());
+    assert!(cluster.run(|| HOLDS.clear_some(3)));
+    assert_eq!(keys_in_store(&mut cluster), 3 * (16_000 - 3) + 2);
+    while cluster.run(|| HOLDS.clear_some(u32::MAX)) {
+        cluster.query(|| assert_eq!(HOLDS.first().map(|(id, _)| id), BY_SEAT.keys(0).next()));
+    }
+    assert_eq!(keys_in_store(&mut cluster), 1);
+    assert!(!cluster.run(|| NEIGHBOUR.clear_some(1)));
+    assert_eq!(keys_in_store(&mut cluster), 0);
+}
+
+#[test]
+fn an_index_is_cleared_in_pieces_without_its_rows() {
+    let mut cluster = Cluster::new();
+    cluster.run(|| HOLDS.put(1, &hold("a", 5)));
+    assert_eq!([(); 3].map(|()| cluster.run(|| BY_SEAT.clear_some(2))), [true, true, false]);
+    assert_eq!(keys_in_store(&mut cluster), 2, "the row and its entry in the other index");
+}

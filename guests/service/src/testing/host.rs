@@ -2,34 +2,103 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
+use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST};
 use crate::store::{Lifetime, Order, Page, Range};
 
-/// The limits of a node.
-const MAX_KEY_BYTES: usize = 1 << 10;
-const MAX_VALUE_BYTES: usize = 1 << 20;
+/// Further limits of a node.
 const MAX_PAGE_BYTES: usize = 1 << 20;
+const MAX_PAGE_ENTRIES: u32 = 10_000;
+const MAX_TIMER_NAME_BYTES: usize = 256;
+const MAX_TIMER_DATA_BYTES: usize = 64 << 10;
 
-/// What a cluster keeps.
+/// A value with the lifetime of its key.
+type Stored = (Vec<u8>, Option<Lifetime>);
+
+/// What a cluster keeps. Keys are deleted at the moment when their time passes, so no read has to hide them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
-    pub(super) keys: BTreeMap<Vec<u8>, (Vec<u8>, Option<Lifetime>)>,
-    /// The timers by name, each with its time and data.
-    pub(super) timers: BTreeMap<String, (u64, Vec<u8>)>,
+    pub(super) keys: BTreeMap<Vec<u8>, Stored>,
+    pub(super) timers: BTreeMap<String, PendingTimer>,
     pub(super) sessions: BTreeSet<u64>,
 }
 
+#[derive(Clone, Debug)]
+pub(super) struct PendingTimer {
+    pub(super) at_ms: u64,
+    pub(super) data: Vec<u8>,
+    /// How often it has failed since it was set.
+    pub(super) failures: u32,
+}
+
+/// The kind of a call, which decides what `put` does.
+#[derive(Clone, Debug)]
+pub(super) enum CallKind {
+    Query,
+    Command,
+    Ephemeral {
+        session: u64,
+        /// The keys that existed before the call, with their lifetimes.
+        before: BTreeMap<Vec<u8>, Option<Lifetime>>,
+    },
+    Migration,
+}
+
 /// The call that is running in this thread.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) state: State,
+    pub(super) kind: CallKind,
     pub(super) index: u64,
     pub(super) now_ms: u64,
     pub(super) session: Option<u64>,
-    pub(super) is_ephemeral: bool,
-    pub(super) is_query: bool,
     pub(super) user: Option<String>,
     pub(super) config: Vec<u8>,
+    pub(super) written_bytes: usize,
+}
+
+impl Call {
+    /// The lifetime that `put` gives to a key.
+    fn lifetime_after_put(&self, key: &[u8]) -> Option<Lifetime> {
+        match &self.kind {
+            CallKind::Query | CallKind::Command => None,
+            CallKind::Ephemeral { session, before } => match before.get(key) {
+                None => Some(Lifetime::Session(*session)),
+                Some(lifetime) => lifetime.filter(|lifetime| matches!(lifetime, Lifetime::Session(_))),
+            },
+            CallKind::Migration => self.state.keys.get(key)?.1,
+        }
+    }
+
+    fn has_ended(&self, lifetime: Lifetime) -> bool {
+        match lifetime {
+            Lifetime::Session(session) => !self.state.sessions.contains(&session),
+            Lifetime::Until(end_ms) => end_ms <= self.now_ms,
+        }
+    }
+
+    fn insert(&mut self, key: &[u8], value: &[u8], lifetime: Option<Lifetime>) {
+        check_size("a key", key.len(), MAX_KEY_BYTES);
+        check_size("a value", value.len(), MAX_VALUE_BYTES);
+        self.count_write(key.len() + value.len());
+        self.state.keys.insert(key.to_vec(), (value.to_vec(), lifetime));
+    }
+
+    fn count_write(&mut self, bytes: usize) {
+        self.written_bytes += WRITE_COST + bytes;
+        assert!(
+            self.written_bytes <= MAX_WRITTEN_BYTES,
+            "the call writes or deletes more than {} MiB, counting {WRITE_COST} bytes for each key: do it in several calls",
+            MAX_WRITTEN_BYTES >> 20
+        );
+    }
+
+    fn entries(&self, range: &Range) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Stored)> {
+        let start = range.start.as_slice();
+        let end = range.end.as_deref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(start)));
+        self.state.keys.range::<[u8], _>((Bound::Included(start), end))
+    }
 }
 
 thread_local! {
@@ -61,85 +130,98 @@ fn with<R>(use_call: impl FnOnce(&mut Call) -> R) -> R {
 
 fn write<R>(use_call: impl FnOnce(&mut Call) -> R) -> R {
     with(|call| {
-        assert!(!call.is_query, "a query cannot write");
+        assert!(!matches!(call.kind, CallKind::Query), "a query cannot write");
         use_call(call)
     })
 }
 
-fn check(key: &[u8], value: &[u8]) {
-    assert!(key.len() <= MAX_KEY_BYTES, "a key has {} bytes; the limit is {MAX_KEY_BYTES}", key.len());
-    assert!(value.len() <= MAX_VALUE_BYTES, "a value has {} bytes; the limit is {MAX_VALUE_BYTES}", value.len());
+fn check_size(what: &str, bytes: usize, max_bytes: usize) {
+    assert!(bytes <= max_bytes, "{what} has {bytes} bytes; the limit is {max_bytes}");
 }
 
 /// Returns the value of a key.
 #[must_use]
 pub fn get(key: &[u8]) -> Option<Vec<u8>> {
+    check_size("a key", key.len(), MAX_KEY_BYTES);
     with(|call| call.state.keys.get(key).map(|(value, _)| value.clone()))
 }
 
-/// Sets the value of a key. In a call whose data is ephemeral, the key belongs to the caller's session.
+/// Sets the value of a key and makes the key permanent, with two exceptions:
+///
+/// - In an ephemeral call, a key that did not exist before the call gets the lifetime of the caller's session, and a key that
+///   belonged to a session before the call keeps that lifetime.
+/// - In a migration, the key keeps its lifetime.
 pub fn put(key: &[u8], value: &[u8]) {
-    check(key, value);
-    write(|call| {
-        let lifetime = call.session.filter(|_| call.is_ephemeral).map(Lifetime::Session);
-        call.state.keys.insert(key.to_vec(), (value.to_vec(), lifetime));
-    });
+    write(|call| call.insert(key, value, call.lifetime_after_put(key)));
 }
 
 /// Sets the value of a key with a lifetime. Returns false, and writes nothing, if that session has ended or that time has
 /// passed.
 #[must_use]
 pub fn put_for(key: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
-    check(key, value);
     write(|call| {
-        let lives = match lifetime {
-            Lifetime::Session(session) => call.state.sessions.contains(&session),
-            Lifetime::Until(end_ms) => end_ms > call.now_ms,
-        };
+        let lives = !call.has_ended(lifetime);
         if lives {
-            call.state.keys.insert(key.to_vec(), (value.to_vec(), Some(lifetime)));
+            call.insert(key, value, Some(lifetime));
         }
         lives
     })
 }
 
+/// Returns the lifetime of a key, or `None` if the key is permanent or missing.
+#[must_use]
+pub fn lifetime_of(key: &[u8]) -> Option<Lifetime> {
+    check_size("a key", key.len(), MAX_KEY_BYTES);
+    with(|call| call.state.keys.get(key)?.1)
+}
+
+/// Changes the lifetime of a key; `None` makes it permanent. Returns false, and changes nothing, if the key is missing, that
+/// session has ended or that time has passed.
+#[must_use]
+pub fn set_lifetime(key: &[u8], lifetime: Option<Lifetime>) -> bool {
+    let value = get(key);
+    write(|call| {
+        let value = value.filter(|_| !lifetime.is_some_and(|lifetime| call.has_ended(lifetime)));
+        value.inspect(|value| call.insert(key, value, lifetime)).is_some()
+    })
+}
+
 /// Deletes a key, if it exists.
 pub fn delete(key: &[u8]) {
-    write(|call| call.state.keys.remove(key));
+    check_size("a key", key.len(), MAX_KEY_BYTES);
+    write(|call| {
+        call.count_write(key.len());
+        call.state.keys.remove(key);
+    });
 }
 
 /// Deletes all keys of a range.
 pub fn delete_range(range: &Range) {
-    write(|call| call.state.keys.retain(|key, _| !contains(range, key)));
+    let keys: Vec<_> = write(|call| call.entries(range).map(|(key, _)| key.clone()).collect());
+    keys.iter().for_each(|key| delete(key));
 }
 
 /// Reads up to `limit` keys of a range.
 #[must_use]
 pub fn scan(range: &Range, order: Order, limit: u32) -> Page {
     with(|call| {
-        let all = call.state.keys.iter().filter(|(key, _)| contains(range, key));
-        let mut all: Vec<_> = all.map(|(key, (value, _))| (key.clone(), value.clone())).collect();
-        if order == Order::Descending {
-            all.reverse();
-        }
-        let mut bytes = 0;
-        let fits = |(key, value): &&(Vec<u8>, Vec<u8>)| {
+        let mut all = call.entries(range);
+        let (mut entries, mut bytes) = (Vec::<(Vec<u8>, Vec<u8>)>::new(), 0);
+        while let Some((key, (value, _))) = if order == Order::Ascending { all.next() } else { all.next_back() } {
             bytes += key.len() + value.len();
-            bytes <= MAX_PAGE_BYTES
-        };
-        // A page has at least one key, or nobody would get on.
-        let length = all.iter().take(limit as usize).take_while(fits).count().max(1).min(all.len());
-        let rest = all.get(length).map(|(next, _)| match order {
-            Order::Ascending => Range { start: next.clone(), end: range.end.clone() },
-            Order::Descending => Range { start: range.start.clone(), end: Some(all[length - 1].0.clone()) },
-        });
-        all.truncate(length);
-        Page { entries: all, rest }
+            let is_full = entries.len() >= limit.min(MAX_PAGE_ENTRIES) as usize || bytes > MAX_PAGE_BYTES;
+            // A page has at least one key, so that every scan makes progress.
+            if let Some((last, _)) = entries.last().filter(|_| is_full) {
+                let rest = match order {
+                    Order::Ascending => Range { start: key.clone(), end: range.end.clone() },
+                    Order::Descending => Range { start: range.start.clone(), end: Some(last.clone()) },
+                };
+                return Page { entries, rest: Some(rest) };
+            }
+            entries.push((key.clone(), value.clone()));
+        }
+        Page { entries, rest: None }
     })
-}
-
-fn contains(range: &Range, key: &[u8]) -> bool {
-    key >= range.start.as_slice() && range.end.as_ref().is_none_or(|end| key < end.as_slice())
 }
 
 /// The log index of the command; for a query, of the last command applied.
@@ -172,13 +254,23 @@ pub fn config() -> Vec<u8> {
     with(|call| call.config.clone())
 }
 
-/// Has `events.timer` called once, at this time or soon after. A timer of the same name is replaced.
+/// Has `events.timer` called at this time or soon after, and again until that call succeeds. A timer of the same name is
+/// replaced.
 pub fn set_timer(name: &str, at_ms: u64, data: &[u8]) {
-    // One that is due at once would otherwise be called again and again at the same time.
-    write(|call| call.state.timers.insert(name.to_owned(), (at_ms.max(call.now_ms + 1), data.to_vec())));
+    check_size("the name of a timer", name.len(), MAX_TIMER_NAME_BYTES);
+    check_size("the data of a timer", data.len(), MAX_TIMER_DATA_BYTES);
+    write(|call| {
+        call.count_write(name.len() + data.len());
+        // One that is due at once would otherwise be called again and again at the same time.
+        let at_ms = at_ms.max(call.now_ms + 1);
+        call.state.timers.insert(name.to_owned(), PendingTimer { at_ms, data: data.to_vec(), failures: 0 });
+    });
 }
 
 /// Removes a timer, if it exists.
 pub fn cancel_timer(name: &str) {
-    write(|call| call.state.timers.remove(name));
+    write(|call| {
+        call.count_write(name.len());
+        call.state.timers.remove(name);
+    });
 }

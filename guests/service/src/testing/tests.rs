@@ -117,3 +117,83 @@ fn pages_are_limited_and_say_what_is_left() {
     cluster.run(|| store::delete_range(&range(1, 4)));
     assert_eq!(cluster.query(|| keys(&store::scan(&range(0, 9), Order::Ascending, 9))), [0, 4]);
 }
+
+#[test]
+fn an_ephemeral_call_gives_its_session_only_to_keys_that_it_creates() {
+    let mut cluster = Cluster::new();
+    let (own, other) = (cluster.open_session(), cluster.open_session());
+    let until = Lifetime::Until(cluster.now_ms() + 10);
+    cluster.run(|| {
+        store::put(b"permanent", b"");
+        assert!(store::put_for(b"other", b"", Lifetime::Session(other)) && store::put_for(b"timed", b"", until));
+    });
+    let lifetimes = cluster.client().session(own).ephemeral().run(|| {
+        [&b"new"[..], b"permanent", b"other", b"timed"].map(|key| {
+            store::delete(key);
+            store::put(key, b"changed");
+            store::lifetime_of(key)
+        })
+    });
+    assert_eq!(lifetimes, [Some(Lifetime::Session(own)), None, Some(Lifetime::Session(other)), None]);
+}
+
+#[test]
+fn a_lifetime_can_be_changed_and_a_migration_keeps_it() {
+    let mut cluster = Cluster::new();
+    let (now, later) = (Lifetime::Until(cluster.now_ms()), Lifetime::Until(cluster.now_ms() + 10));
+    cluster.run(|| {
+        assert!(!store::set_lifetime(b"key", Some(later)), "the key is missing");
+        store::put(b"key", b"first");
+        assert!(store::set_lifetime(b"key", Some(later)));
+        assert!(!store::set_lifetime(b"key", Some(now)) && !store::set_lifetime(b"key", Some(Lifetime::Session(9))));
+    });
+    let migrated = cluster.migrate(b"", |_, _| {
+        store::put(b"key", b"second");
+        Ok(None)
+    });
+    assert_eq!((migrated, cluster.query(|| store::lifetime_of(b"key"))), (Ok(1), Some(later)));
+    assert!(cluster.run(|| store::set_lifetime(b"key", None)));
+    cluster.wait_ms(10);
+    assert_eq!(cluster.query(|| store::get(b"key")), Some(b"second".to_vec()));
+}
+
+#[test]
+fn a_failing_timer_is_retried_with_growing_pauses_and_at_once_after_an_upgrade() {
+    thread_local! {
+        static ATTEMPTS_S: std::cell::RefCell<Vec<u64>> = const { std::cell::RefCell::new(Vec::new()) };
+    }
+    fn failing(_name: String, _data: Vec<u8>) {
+        ATTEMPTS_S.with_borrow_mut(|attempts| attempts.push((context::now_ms() - START_MS) / 1000));
+        log("lost".to_owned());
+        panic!("as the test expects");
+    }
+    let mut cluster = Cluster::new().on_timer(failing).allow_failing_timers();
+    cluster.run(|| context::set_timer("a", 0, b"data"));
+    cluster.wait_ms(1_200_000);
+    assert_eq!(ATTEMPTS_S.take(), [0, 1, 3, 7, 15, 31, 63, 127, 255, 511, 811, 1111]);
+    assert_eq!(cluster.failing_timers(), ["a"]);
+
+    let mut set_again = cluster.clone();
+    set_again.run(|| context::set_timer("a", u64::MAX, b""));
+    assert!(set_again.failing_timers().is_empty());
+
+    cluster = cluster.on_timer(|_, data| log(String::from_utf8(data).unwrap()));
+    cluster.upgrade();
+    cluster.wait_ms(0);
+    assert_eq!(logged(&mut cluster), ["data"]);
+    assert!(cluster.failing_timers().is_empty());
+}
+
+#[test]
+#[should_panic(expected = "a bug in the timer")]
+fn a_test_sees_the_panic_of_a_timer_by_default() {
+    let mut cluster = Cluster::new().on_timer(|_, _| panic!("a bug in the timer"));
+    cluster.run(|| context::set_timer("a", 0, b""));
+    cluster.wait_ms(1);
+}
+
+#[test]
+#[should_panic(expected = "the call writes or deletes more than 16 MiB")]
+fn a_call_may_write_only_as_much_as_on_a_node() {
+    Cluster::new().run(|| (0..16).for_each(|key| store::put(&[key], &vec![0; 1 << 20])));
+}

@@ -1,0 +1,22 @@
+//! The limits of the host. The SDK checks them too, so that its errors can name the table or the index.
+
+/// The longest key in the store.
+pub(crate) const MAX_KEY_BYTES: usize = 1 << 10;
+
+/// The largest value in the store.
+pub(crate) const MAX_VALUE_BYTES: usize = 1 << 20;
+
+/// The most that a call may write or delete, in bytes of keys and values, with [`WRITE_COST`] for each key.
+pub(crate) const MAX_WRITTEN_BYTES: usize = 16 << 20;
+
+/// What each write and each deletion counts besides its bytes.
+pub(crate) const WRITE_COST: usize = 64;
+
+/// Panics if a key of the store is too long. `kind` is "table" or "index".
+pub(crate) fn check_key(kind: &str, name: &str, key: &[u8]) {
+    assert!(
+        key.len() <= MAX_KEY_BYTES,
+        "a key of the {kind} '{name}' takes {} bytes as stored, and the limit is {MAX_KEY_BYTES}: shorten or hash it",
+        key.len()
+    );
+}
