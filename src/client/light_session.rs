@@ -33,6 +33,9 @@ pub struct SessionOptions {
     /// Limit for a whole call, including all attempts. Default: 10 s.
     pub request_timeout: Duration,
     /// Limit for one attempt at one peer, doubled whenever all peers have taken longer. Default: 2 s.
+    ///
+    /// A write without a request ID cannot be retried once it is sent. For it this only limits the time to connect, and it
+    /// waits for its answer until `request_timeout` is up.
     pub attempt_timeout: Duration,
     /// How long a failed peer is skipped while other peers are left to ask. Default: 5 s.
     pub fail_timeout: Duration,
@@ -263,7 +266,8 @@ impl LightSession {
     /// Tries one peer after another until one answers or the time is up.
     async fn run(&self, request: impl Fn(&PeerId, u64) -> Request, kind: CallKind) -> Result<Reply, SessionError> {
         let (started, peer) = (Instant::now(), self.choose()?);
-        let timeout = self.options.request_timeout.min(self.options.attempt_timeout);
+        let SessionOptions { request_timeout, attempt_timeout, .. } = self.options;
+        let timeout = if kind == CallKind::Write { request_timeout } else { request_timeout.min(attempt_timeout) };
         let on_silence = kind.on_silence();
         let call =
             self.client.try_ask(peer.node(), &request(&peer, node_timeout_ms(timeout)), (started, timeout), on_silence);
@@ -312,7 +316,7 @@ impl LightSession {
             attempts.is_cut_short = timeout < attempt_timeout;
             let result = match first.take() {
                 Some(result) => result,
-                None => self.attempt(&peer, &request(&peer, node_timeout_ms(timeout)), timeout, kind).await,
+                None => self.attempt(&peer, &request, (timeout, deadline), kind).await,
             };
             let is_later = match self.handle_result((&peer, began), result, kind, attempts)? {
                 Ok(reply) => return Ok(reply),
@@ -343,10 +347,16 @@ impl LightSession {
     async fn attempt(
         &self,
         peer: &PeerId,
-        request: &Request,
-        timeout: Duration,
+        request: impl Fn(&PeerId, u64) -> Request,
+        (mut timeout, deadline): (Duration, Instant),
         kind: CallKind,
     ) -> Result<Reply, CallError> {
+        if kind == CallKind::Write {
+            // Another peer can be tried until the write is sent. After that, giving up early would gain nothing.
+            self.client.stream(peer.node(), timeout).await?;
+            timeout = timeout.max(deadline.saturating_duration_since(Instant::now()));
+        }
+        let request = &request(peer, node_timeout_ms(timeout));
         if request.may_be_multiplexed() {
             self.client.ask(peer.node(), request, timeout, kind.on_silence()).await?.await
         } else {

@@ -44,6 +44,23 @@ fn short_queries_are_answered_during_long_ones() {
 }
 
 #[test]
+fn a_write_that_cannot_be_retried_waits_longer_than_one_attempt() {
+    let nodes = Nodes::start(1);
+    nodes.create("bad", HOSTILE, &[]);
+    runtime().block_on(async {
+        // Much less than the command takes to use up its fuel.
+        let attempt_timeout = Duration::from_millis(20);
+        let options = SessionOptions { request_timeout: LONG, attempt_timeout, ..SessionOptions::default() };
+        let light = LightSession::with_options(nodes.client(), nodes.peers("bad"), options);
+        for connection in ["new", "open"] {
+            let written = light.write("loop").await;
+            let is_answered = matches!(written, Err(SessionError::Failed(RequestError::Skipped { .. })));
+            assert!(is_answered, "{connection} connection: {written:?}");
+        }
+    });
+}
+
+#[test]
 fn a_query_that_kills_the_backend_fails_alone() {
     let nodes = Nodes::start(3);
     nodes.create("bad", HOSTILE, &[]);
