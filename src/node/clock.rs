@@ -5,6 +5,8 @@
 //! majority's uses the majority's time. Without a majority, a clock that is behind does less harm than one that is ahead:
 //! the node uses the earliest clock that can be right, and follows it through a jump ahead only after some minutes.
 //!
+//! A cluster that has no peer on another node does not wait for other nodes to confirm the clock ([`Clocks`]).
+//!
 //! All clocks are compared by their *offset*: how far a wall clock is ahead of this node's monotonic clock.
 
 use std::collections::BTreeMap;
@@ -36,6 +38,36 @@ const MAX_NODES: usize = 1024;
 /// How far a wall clock is ahead of this node's monotonic clock, in milliseconds.
 type Offset = i128;
 
+/// The clocks from which the clusters of a node take their time.
+pub(super) struct Clocks {
+    /// For clusters with peers on other nodes.
+    pub(super) compared: Clock,
+    /// For the other clusters, while no other node confirms a time. Like the clock of a lone node, it hears nobody.
+    lone: Clock,
+}
+
+/// One moment, as the two kinds of clusters see it.
+#[derive(Clone, Copy)]
+pub(super) struct Times {
+    /// The time of clusters with peers on other nodes.
+    pub(super) compared: Now,
+    /// The time of the other clusters.
+    pub(super) lone: Now,
+}
+
+impl Clocks {
+    /// `logged_ms` is as in [`Clock::new`].
+    pub(super) fn new(node: &NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
+        Self { compared: Clock::new(node.clone(), clocks, logged_ms), lone: Clock::new(node.clone(), clocks, None) }
+    }
+
+    /// The times to use, given what this node's clocks show.
+    pub(super) fn correct(&mut self, clocks: Now) -> Times {
+        let (compared, lone) = (self.compared.correct(clocks), self.lone.correct(clocks));
+        Times { compared, lone: if self.compared.is_agreed { compared } else { lone } }
+    }
+}
+
 /// This node's clock, compared with those of other nodes.
 pub(super) struct Clock {
     node: NodeAddr,
@@ -45,6 +77,8 @@ pub(super) struct Clock {
     trusted: Offset,
     /// The offset on which clocks have last agreed, or that of the logs at the start. A clock behind it is wrong.
     confirmed: Option<Offset>,
+    /// Whether another node confirmed the trusted offset when the clocks were last compared.
+    is_agreed: bool,
     /// The own offset when it was last found to be right. Comparing all clocks in each round of events would cost too
     /// much.
     checked: Option<Offset>,
@@ -67,16 +101,27 @@ impl Clock {
     /// `logged_ms` is the newest time in the logs of clusters whose other nodes will soon tell their time. If the own
     /// clock is far ahead of it, the node was away, or its clock is wrong: until another node confirms the clock, time
     /// goes on from the log's.
-    pub(super) fn new(node: NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
+    fn new(node: NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
         let own = offset(clocks.wall_ms, clocks.monotonic_ms);
         let confirmed = logged_ms.map(|logged_ms| offset(logged_ms, clocks.monotonic_ms));
         let trusted = confirmed.filter(|logged| differ(own, *logged)).unwrap_or(own);
         let (others, wrong) = (BTreeMap::new(), BTreeMap::new());
-        Self { node, own, trusted, confirmed, checked: None, doubted: None, others, sent_at_ms: None, wrong }
+        Self {
+            node,
+            own,
+            trusted,
+            confirmed,
+            is_agreed: false,
+            checked: None,
+            doubted: None,
+            others,
+            sent_at_ms: None,
+            wrong,
+        }
     }
 
     /// The time to use, given what this node's clocks show.
-    pub(super) fn correct(&mut self, clocks: Now) -> Now {
+    fn correct(&mut self, clocks: Now) -> Now {
         let Now { wall_ms, monotonic_ms } = clocks;
         self.own = offset(wall_ms, monotonic_ms);
         if self.checked.is_some_and(|checked| checked.abs_diff(self.own) < u128::from(DRIFT_MS)) {
@@ -84,7 +129,7 @@ impl Clock {
             return clocks;
         }
         let agreed = self.agreed(monotonic_ms);
-        self.confirmed = agreed.or(self.confirmed);
+        (self.is_agreed, self.confirmed) = (agreed.is_some(), agreed.or(self.confirmed));
         if let Some(trusted) = agreed.or_else(|| self.earliest_plausible(monotonic_ms)) {
             (self.trusted, self.doubted) = (trusted, None);
         }
@@ -257,6 +302,20 @@ mod tests {
                 clock.received(&node(number), START_MS + others_ahead_ms + 2_000, 2_000);
             }
             assert_eq!(time(&mut clock, 2_000, MONTH_MS), 2_000 + others_ahead_ms, "wrong, or away for a month");
+        }
+    }
+
+    #[test]
+    fn a_cluster_of_one_uses_the_own_clock_unless_a_majority_contradicts_it() {
+        for others_ahead_ms in [0, MONTH_MS] {
+            let own = |monotonic_ms| Now { wall_ms: START_MS + MONTH_MS + monotonic_ms, monotonic_ms };
+            let mut clocks = Clocks::new(&node(1), own(0), Some(START_MS));
+            let times = clocks.correct(own(1_000));
+            assert_eq!((times.compared.wall_ms, times.lone.wall_ms), (START_MS + 1_000, own(1_000).wall_ms));
+            for number in [2, 3] {
+                clocks.compared.received(&node(number), START_MS + others_ahead_ms + 2_000, 2_000);
+            }
+            assert_eq!(clocks.correct(own(2_000)).lone.wall_ms, START_MS + others_ahead_ms + 2_000);
         }
     }
 

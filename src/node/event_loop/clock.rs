@@ -23,7 +23,7 @@ impl EventLoop {
     /// `store_histories`), even if this node has nothing else to send them.
     pub(super) fn exchange_time(&mut self) {
         let monotonic_ms = self.now().monotonic_ms;
-        if !self.clock.is_send_due(monotonic_ms) {
+        if !self.clocks.compared.is_send_due(monotonic_ms) {
             return;
         }
         let time = NodeFrame::Clock { wall_ms: wall_clock_ms() };
@@ -34,7 +34,7 @@ impl EventLoop {
             self.parts.network.send(node, true, &time);
             self.parts.network.send(node, true, &architecture);
         }
-        for (node, ahead) in self.clock.find_wrong(monotonic_ms) {
+        for (node, ahead) in self.clocks.compared.find_wrong(monotonic_ms) {
             match ahead {
                 Some(ahead) => {
                     let warning = warning(&node, ahead);

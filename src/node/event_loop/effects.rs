@@ -21,7 +21,7 @@ const DEFER_FOR: Duration = Duration::from_millis(50);
 impl EventLoop {
     /// Carries out a replica's effects. Returns whether it has more.
     pub(super) fn carry_out_effects(&mut self, incarnation: Incarnation) -> bool {
-        let now = self.now();
+        let now = self.now_of(incarnation);
         let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none()) else { return false };
         let effects = peer.replica.effects(now);
         let has_more = peer.replica.has_effects();

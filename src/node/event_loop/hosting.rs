@@ -151,7 +151,7 @@ impl EventLoop {
 
     /// Whether a new cluster has its feature level, or is gone.
     pub(super) fn reach_common_level(&mut self, incarnation: Incarnation) -> bool {
-        let now = self.now();
+        let now = self.now_of(incarnation);
         let Some(peer) = self.running_peer(incarnation) else { return true };
         peer.replica.reach_common_level(now)
     }

@@ -40,7 +40,7 @@ impl EventLoop {
         reply: oneshot::Sender<Result<(), RequestError>>,
     ) {
         let MembershipChange { leader, term, before, voters, timeout_ms } = change;
-        let now = self.now();
+        let now = self.now_of(leader);
         let target = voters.keys().copied().collect();
         let begun = match self.running_peer(leader) {
             None => Err(ChangeRefusal::LeaderChanged),

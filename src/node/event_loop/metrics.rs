@@ -19,7 +19,7 @@ impl EventLoop {
             is_disk_full: self.full_disks.contains(&self.parts.node),
             starting: self.startup_progress.waiting(),
             client_connections: self.parts.drain.client_count(),
-            clock_ahead_ms: self.clock.ahead_of_majority_ms(self.now().monotonic_ms),
+            clock_ahead_ms: self.clocks.compared.ahead_of_majority_ms(self.now().monotonic_ms),
         }
     }
 }

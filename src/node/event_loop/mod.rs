@@ -164,7 +164,7 @@ impl EventLoop {
         let elapsed = self.started_at.elapsed();
         self.round_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
         let clocks = Now { wall_ms: wall_clock_ms(), monotonic_ms: to_ms(elapsed) };
-        self.round_time = self.clock.correct(clocks);
+        self.round_times = self.clocks.correct(clocks);
     }
 
     fn tick(&mut self) {
@@ -172,7 +172,7 @@ impl EventLoop {
         let now = self.now();
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };
-            peer.replica.tick(now);
+            peer.replica.tick(peer.now(self.round_times));
             if let Some(successor) = self.full_disks.successor(&self.parts.node, peer.replica.raft()) {
                 // If the transfer fails, the next tick begins another.
                 let _ = peer.replica.transfer(successor);
@@ -237,7 +237,7 @@ impl EventLoop {
             Event::PeerMessage { from, frame } => self.handle_peer_message(from, *frame),
             Event::RemovalCheck { from, frame } => self.handle_removal_check(&from, frame),
             Event::NodeAlive { from, process, is_disk_full } => self.node_alive(&from, process, is_disk_full),
-            Event::Clock { node, wall_ms } => self.clock.received(&node, wall_ms, self.round_time.monotonic_ms),
+            Event::Clock { node, wall_ms } => self.clocks.compared.received(&node, wall_ms, self.now().monotonic_ms),
             Event::ProcessEnded { node } => self.process_ended(&node),
             Event::Architecture { node, name } => self.architectures.received(&node, &name),
             Event::Connected { node } => {

@@ -19,7 +19,7 @@ impl EventLoop {
 
     /// Passes a message to its replica, or refuses it.
     pub(super) fn deliver_message(&mut self, from: &NodeAddr, frame: PeerFrame) {
-        let now = self.now();
+        let now = self.now_of(frame.message.envelope.to);
         let sender = frame.message.envelope.from;
         match self.receiver_of(from, frame.cluster, &frame.message.envelope) {
             Ok(peer) => {

@@ -98,7 +98,9 @@ impl EventLoop {
 
     /// Looks for lost nodes, and tells the others that this one is alive.
     pub(super) fn tick_quiescence(&mut self) {
-        for incarnation in self.quiescence.wakes.take_due(self.now().wall_ms) {
+        // Waking a peer early does no harm.
+        let latest_ms = self.round_times.compared.wall_ms.max(self.round_times.lone.wall_ms);
+        for incarnation in self.quiescence.wakes.take_due(latest_ms) {
             self.running_peer(incarnation).into_iter().for_each(|peer| peer.replica.wake());
         }
         for node in self.quiescence.tick() {

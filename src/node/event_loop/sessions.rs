@@ -34,7 +34,7 @@ impl EventLoop {
         }
         let open = OpenRequests::default();
         self.session_streams.insert(stream, ServedSession { peer: incarnation, sender, open });
-        let now = self.now();
+        let now = self.now_of(incarnation);
         if let Some(peer) = self.running_peer(incarnation) {
             peer.replica.attach(stream, identity, start, now);
         }
@@ -48,7 +48,7 @@ impl EventLoop {
         trace: Option<Box<RequestTrace>>,
     ) {
         let Some(ServedSession { peer, .. }) = self.session_streams.get(&stream) else { return };
-        let (peer, now, now_us) = (*peer, self.now(), self.round_us);
+        let (peer, now, now_us) = (*peer, self.now_of(*peer), self.round_us);
         let counted = match &request {
             SessionRequest::Write { seq, .. } => {
                 if let Some(nodes) = self.nodes_blocking_writes_of(peer) {

@@ -11,7 +11,7 @@ use crate::feature_level::FeatureLevel;
 use crate::id_map::IdHasher;
 use crate::node::architectures::Architectures;
 use crate::node::backends::Backends;
-use crate::node::clock::Clock;
+use crate::node::clock::{Clocks, Times};
 use crate::node::config::Isolation;
 use crate::node::coordinator::Coordinator;
 use crate::node::disk_space::FullDisks;
@@ -106,9 +106,9 @@ pub(in crate::node) struct EventLoop {
     pub(super) shutdown: Option<Shutdown>,
     /// The zero of the monotonic clock.
     pub(super) started_at: Instant,
-    pub(super) clock: Clock,
+    pub(super) clocks: Clocks,
     /// The time at the beginning of this round.
-    pub(super) round_time: Now,
+    pub(super) round_times: Times,
     /// The same in microseconds since the start, for latencies.
     pub(super) round_us: u64,
 }
@@ -192,7 +192,8 @@ impl EventLoop {
     /// Makes the event loop of a node with these peers in its store.
     pub(in crate::node) fn new(parts: Parts, restored: Vec<RestoredPeer>) -> Self {
         let logged_ms = restored.iter().filter_map(RestoredPeer::comparable_time_ms).max();
-        let clock = Clock::new(parts.node.clone(), Now { wall_ms: wall_clock_ms(), monotonic_ms: 0 }, logged_ms);
+        let start = Now { wall_ms: wall_clock_ms(), monotonic_ms: 0 };
+        let clocks = Clocks::new(&parts.node, start, logged_ms);
         let mut event_loop = Self {
             quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
             startup_progress: StartupProgress::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
@@ -213,8 +214,8 @@ impl EventLoop {
             architectures: Architectures::default(),
             shutdown: None,
             started_at: Instant::now(),
-            clock,
-            round_time: Now { wall_ms: 0, monotonic_ms: 0 },
+            clocks,
+            round_times: Times { compared: start, lone: start },
             round_us: 0,
         };
         event_loop.read_clocks();
@@ -232,7 +233,17 @@ impl EventLoop {
     /// The time at the beginning of this round of events. Reading the clocks for each event would cost more than some
     /// events.
     pub(super) fn now(&self) -> Now {
-        self.round_time
+        self.round_times.compared
+    }
+
+    /// The same, as the cluster of this peer sees it.
+    pub(super) fn now_of(&self, peer: Incarnation) -> Now {
+        let times = self.round_times;
+        // The two rarely differ, and the lookup is not free.
+        if times.lone.wall_ms == times.compared.wall_ms {
+            return times.compared;
+        }
+        self.peers.get(&peer).map_or(times.compared, |peer| peer.now(times))
     }
 
     /// The peer, unless it has stopped. Its effects are carried out at the end of the round.

@@ -37,7 +37,7 @@ impl EventLoop {
         let credentials = self.parts.coordinator.endpoint.credentials();
         let warnings = [
             self.parts.store_histories.warnings(),
-            self.clock.warnings(),
+            self.clocks.compared.warnings(),
             self.replacement_warnings(),
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
             credentials.warnings(SystemTime::now()),

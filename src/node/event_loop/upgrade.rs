@@ -47,11 +47,11 @@ impl EventLoop {
     /// Proposes the entry of an upgrade, if a quorum has the component.
     fn begin_upgrade(&mut self, begin: BeginUpgrade, reply: ReplyTo) {
         let BeginUpgrade { peer, upgrade, ready, failures, timeout_ms } = begin;
-        let now = self.now();
+        let times = self.round_times;
         let Some((ticket, peer)) = self.register_client(&peer, RequestKind::Upgrade, reply) else { return };
         let configuration = peer.replica.raft().configuration();
         if configuration.has_quorum(|voter| ready.contains(&voter)) {
-            let component = upgrade.to;
+            let (component, now) = (upgrade.to, peer.now(times));
             peer.replica.upgrade(ticket, upgrade, now.monotonic_ms.saturating_add(timeout_ms), now);
             if let Some(entry) = peer.replica.position_of_write(ticket) {
                 tracing::info!(peer = %peer.record.peer, %entry, %component, "proposed to go on with another backend");

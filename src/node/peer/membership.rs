@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::node::clock::Times;
 use crate::node::peer::HostedPeer;
 use crate::node::peer::membership_change::WaitingChange;
 use crate::node::plan::MembershipPlan;
 use crate::protocol::{ChangeMembers, ChangeRefusal, Membership};
 use crate::raft::Configuration;
+use crate::replica::Now;
 use crate::types::{Incarnation, NodeAddr, PeerId};
 
 impl HostedPeer {
@@ -39,6 +41,11 @@ impl HostedPeer {
         let configuration = self.replica.raft().configuration();
         let all = configuration.voters.values().chain(configuration.learners.values()).map(PeerId::node);
         all.filter(move |node| *node != this_node)
+    }
+
+    /// The time of this peer's cluster.
+    pub(in crate::node) fn now(&self, times: Times) -> Now {
+        if self.other_nodes(self.record.peer.node()).next().is_some() { times.compared } else { times.lone }
     }
 
     /// Decides whether this leader may change the members. The plan's permit keeps it from planning another change.
