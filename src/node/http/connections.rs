@@ -2,6 +2,7 @@
 //!
 //! Whoever opens connections and does nothing with them must not keep others away. So when there are too many, a new connection
 //! takes the place of one without a request: of the oldest that has never had one, or else of the one that is idle for longest.
+//! Live queries and WebSockets hold their connections for hours, so they may take only some of the places.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -10,11 +11,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
+use axum::http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::{oneshot, watch};
 
+use crate::node::http::problem::Problem;
+
 /// Connections at a time; more are refused.
 pub(super) const MAX_CONNECTIONS: usize = 1_024;
+
+/// Connections with live queries or WebSockets at a time. The other places are left for probes, metrics and short requests.
+const MAX_STREAMING_CONNECTIONS: usize = 768;
 
 /// Counts the connections. Cheap to clone.
 #[derive(Clone)]
@@ -22,6 +29,7 @@ pub(super) struct Connections(Arc<Open>);
 
 struct Open {
     max: usize,
+    max_streaming: usize,
     count: watch::Sender<usize>,
     places: Mutex<Places>,
 }
@@ -33,6 +41,8 @@ struct Places {
     by_number: BTreeMap<u64, PlaceState>,
     /// The numbers of the connections without a request, in the order in which they make room.
     idle: BTreeMap<IdleRank, u64>,
+    /// How many connections have an answer that lasts.
+    streaming: usize,
 }
 
 /// Whether the connection has had a request, and since when it has none.
@@ -90,13 +100,13 @@ impl Places {
 
 impl Default for Connections {
     fn default() -> Self {
-        Self::with_max(MAX_CONNECTIONS)
+        Self::with_max(MAX_CONNECTIONS, MAX_STREAMING_CONNECTIONS)
     }
 }
 
 impl Connections {
-    fn with_max(max: usize) -> Self {
-        Self(Arc::new(Open { max, count: watch::Sender::new(0), places: Mutex::default() }))
+    fn with_max(max: usize, max_streaming: usize) -> Self {
+        Self(Arc::new(Open { max, max_streaming, count: watch::Sender::new(0), places: Mutex::default() }))
     }
 
     pub(super) fn count(&self) -> usize {
@@ -227,10 +237,22 @@ impl Connection {
         had_request || *self.0.streams.borrow() > 0
     }
 
-    /// Begins an answer that lasts.
-    pub(in crate::node) fn open_stream(&self) -> OpenStream {
-        self.0.streams.send_modify(|count| *count += 1);
-        OpenStream { connection: self.clone(), _request: self.keep_place() }
+    /// Begins an answer that lasts, unless too many other connections have one.
+    pub(super) fn open_stream(&self) -> Result<OpenStream, Problem> {
+        let Shared { place, streams, .. } = &*self.0;
+        let (mut places, max) = (place.connections.places(), place.connections.0.max_streaming);
+        let is_first = *streams.borrow() == 0;
+        if is_first && places.streaming >= max {
+            let detail = format!(
+                "this node has {max} connections with live queries or WebSockets, which is its limit; use another node, \
+                 or share a connection by HTTP/2 or a WebSocket"
+            );
+            return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail));
+        }
+        places.streaming += usize::from(is_first);
+        streams.send_modify(|count| *count += 1);
+        drop(places);
+        Ok(OpenStream { connection: self.clone(), _request: self.keep_place() })
     }
 
     /// Waits until no such answer is left.
@@ -256,7 +278,10 @@ impl OpenStream {
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
-        self.connection.0.streams.send_modify(|count| *count -= 1);
+        let Shared { place, streams, .. } = &*self.connection.0;
+        let mut places = place.connections.places();
+        streams.send_modify(|count| *count -= 1);
+        places.streaming -= usize::from(*streams.borrow() == 0);
     }
 }
 
@@ -266,7 +291,7 @@ mod tests {
 
     #[test]
     fn connections_without_requests_make_room_for_new_ones_and_those_in_use_stay() {
-        let connections = Connections::with_max(2);
+        let connections = Connections::with_max(2, 2);
         let (first, mut first_displaced) = connections.admit().unwrap();
         let of_first = first.request_begins();
         let (second, mut second_displaced) = connections.admit().unwrap();
@@ -281,7 +306,7 @@ mod tests {
         drop(of_first);
         let (fifth, _fifth_displaced) = connections.admit().unwrap();
         assert_eq!(fourth_displaced.try_recv(), Ok(()), "it has never had a request");
-        let _stream = fifth.open_stream();
+        let _stream = fifth.open_stream().unwrap();
         assert!(connections.admit().is_some());
         assert_eq!(first_displaced.try_recv(), Ok(()), "it is idle again");
         assert!(connections.admit().is_none(), "the others are ending or in use");
@@ -290,7 +315,7 @@ mod tests {
 
     #[test]
     fn an_answer_keeps_its_connection_in_use_until_it_is_sent() {
-        let connections = Connections::with_max(1);
+        let connections = Connections::with_max(1, 1);
         let (connection, mut displaced) = connections.admit().unwrap();
         let answer = connection.request_begins().until_sent(Body::from("answer"));
         assert_eq!(answer.size_hint().exact(), Some(6));
@@ -300,11 +325,27 @@ mod tests {
     }
 
     #[test]
+    fn streams_leave_places_for_short_requests() {
+        let connections = Connections::with_max(2, 1);
+        let (first, _first_displaced) = connections.admit().unwrap();
+        let streams = [first.open_stream().unwrap(), first.open_stream().unwrap()];
+        let (second, _second_displaced) = connections.admit().unwrap();
+        let refused = second.open_stream().err().unwrap();
+        assert!(refused.status == StatusCode::SERVICE_UNAVAILABLE && refused.detail.contains("live queries"));
+        assert!(connections.admit().is_some(), "the refused connection makes room");
+        let [one, other] = streams;
+        drop(one);
+        assert!(second.open_stream().is_err());
+        drop(other);
+        assert!(second.open_stream().is_ok());
+    }
+
+    #[test]
     fn a_connection_is_in_use_while_an_answer_lasts() {
         let (connection, _displaced) = Connections::default().admit().unwrap();
         drop(connection.request_begins());
         assert!(connection.was_used() && !connection.was_used());
-        let stream = connection.open_stream();
+        let stream = connection.open_stream().unwrap();
         assert!(connection.was_used() && connection.was_used());
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         connection.end();

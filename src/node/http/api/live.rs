@@ -45,7 +45,7 @@ pub(super) async fn events(
     extensions: &Extensions,
 ) -> Result<Response, ApiError> {
     let missing = || ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "the connection is unknown; a defect of zraft");
-    let stream = extensions.get::<Connection>().ok_or_else(missing)?.open_stream();
+    let stream = extensions.get::<Connection>().ok_or_else(missing)?.open_stream()?;
     let permit = asked.way.limits.stream()?;
     let beginning = async {
         let mut live = asked.way.service().await?.live(&asked.function, arguments).await?;

@@ -57,7 +57,7 @@ pub(super) async fn open(
     let permit = asked.way.limits.stream()?;
     // Whoever asks for a cluster without a service learns it by the status.
     asked.in_time(false, asked.way.service()).await?;
-    let stream = connection.open_stream();
+    let stream = connection.open_stream()?;
     let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     Ok(upgrade.on_upgrade(|socket| async move {
         serve(socket, asked, stream).await;
