@@ -177,6 +177,18 @@ fn functions_are_called_by_name_with_json() {
 }
 
 #[test]
+fn the_limit_of_a_call_applies_to_its_arguments_and_not_to_their_json() {
+    let api = Api::with_seats(1, "");
+    // Each character takes six bytes in JSON. The call reaches the service, whose key is then too long.
+    let escaped = api.call("free", &json!(["\u{1}".repeat(300_000)]), "");
+    assert!(escaped.status == 500 && escaped.body.contains("a key of the table 'events'"), "{}", escaped.body);
+    for bytes in [1 << 20, 2 << 20] {
+        let large = api.call("free", &json!(["x".repeat(bytes)]), "");
+        assert_eq!((large.status, &large.json()["applied"]), (413, &json!("no")), "{}", large.body);
+    }
+}
+
+#[test]
 fn a_call_runs_once_although_its_leader_is_killed_in_between() {
     let mut api = Api::with_seats(3, "");
     let leader = api.nodes.leader("seats");

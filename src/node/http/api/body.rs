@@ -15,28 +15,36 @@ use crate::node::http::api::error::ApiError;
 use crate::node::http::api::limits::{Limits, RequestPermit};
 use crate::protocol::MAX_DATA_BYTES;
 
+/// The largest body with arguments. JSON takes more than the command that is made of it: a third more for bytes.
+pub(super) const MAX_JSON_BYTES: usize = 2 * MAX_DATA_BYTES;
+
 /// How long the whole body of a request may take. The pause between two parts has a limit of its own.
 const MAX_TIME: Duration = Duration::from_secs(30);
 
 /// An answer leaves in parts of this size, so that the rest still counts while the client reads nothing.
 const PART_BYTES: usize = 64 << 10;
 
-/// Reads the body of a request.
-pub(super) async fn read(body: Body, limits: &Limits) -> Result<(Bytes, RequestPermit), ApiError> {
-    read_within(MAX_TIME, body, limits).await
+/// Reads the body of a request, which may have `max_bytes`.
+pub(super) async fn read(body: Body, max_bytes: usize, limits: &Limits) -> Result<(Bytes, RequestPermit), ApiError> {
+    read_within(MAX_TIME, body, max_bytes, limits).await
 }
 
-async fn read_within(time: Duration, body: Body, limits: &Limits) -> Result<(Bytes, RequestPermit), ApiError> {
+async fn read_within(
+    time: Duration,
+    body: Body,
+    max_bytes: usize,
+    limits: &Limits,
+) -> Result<(Bytes, RequestPermit), ApiError> {
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-    if announced.is_some_and(|bytes| bytes > MAX_DATA_BYTES) {
-        return Err(too_large());
+    if announced.is_some_and(|bytes| bytes > max_bytes) {
+        return Err(too_large(max_bytes));
     }
-    let mut permit = limits.request(announced.unwrap_or(MAX_DATA_BYTES))?;
+    let mut permit = limits.request(announced.unwrap_or(max_bytes))?;
     if announced == Some(0) {
         return Ok((Bytes::new(), permit));
     }
     let late = |_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "the body of the request did not arrive in time");
-    let body = tokio::time::timeout(time, collect(body)).await.map_err(late)??;
+    let body = tokio::time::timeout(time, collect(body, max_bytes)).await.map_err(late)??;
     if announced.is_none() {
         permit.release_bytes();
         permit.hold(body.len())?;
@@ -44,29 +52,29 @@ async fn read_within(time: Duration, body: Body, limits: &Limits) -> Result<(Byt
     Ok((body, permit))
 }
 
-async fn collect(body: Body) -> Result<Bytes, ApiError> {
+async fn collect(body: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
     let broken =
         |error| ApiError::new(StatusCode::REQUEST_TIMEOUT, format!("the body of the request did not arrive: {error}"));
     let mut parts = body.into_data_stream();
     let first = parts.next().await.transpose().map_err(broken)?.unwrap_or_default();
     // Most bodies arrive at once, and are not copied.
-    let Some(second) = parts.next().await.transpose().map_err(broken)? else { return checked(first) };
+    let Some(second) = parts.next().await.transpose().map_err(broken)? else { return checked(first, max_bytes) };
     let mut all = BytesMut::from(first);
     all.extend_from_slice(&second);
-    while all.len() <= MAX_DATA_BYTES
+    while all.len() <= max_bytes
         && let Some(part) = parts.next().await.transpose().map_err(broken)?
     {
         all.extend_from_slice(&part);
     }
-    checked(all.freeze())
+    checked(all.freeze(), max_bytes)
 }
 
-fn checked(body: Bytes) -> Result<Bytes, ApiError> {
-    if body.len() > MAX_DATA_BYTES { Err(too_large()) } else { Ok(body) }
+fn checked(body: Bytes, max_bytes: usize) -> Result<Bytes, ApiError> {
+    if body.len() > max_bytes { Err(too_large(max_bytes)) } else { Ok(body) }
 }
 
-fn too_large() -> ApiError {
-    let detail = format!("the body of a request has at most {MAX_DATA_BYTES} bytes");
+fn too_large(max_bytes: usize) -> ApiError {
+    let detail = format!("the body of a request has at most {max_bytes} bytes");
     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
 }
 
@@ -118,7 +126,9 @@ mod tests {
 
     #[test]
     fn bodies_are_read_up_to_the_limit_however_they_arrive() {
-        let read = |body: Body| run(read(body, &Limits::default())).map(|(body, _)| body).map_err(|e| e.status());
+        let read = |body: Body| {
+            run(read(body, MAX_DATA_BYTES, &Limits::default())).map(|(body, _)| body).map_err(|e| e.status())
+        };
         let in_parts = |sizes: Vec<usize>| {
             Body::from_stream(stream::iter(sizes.into_iter().map(|size| Ok::<_, Infallible>(vec![7; size]))))
         };
@@ -135,7 +145,7 @@ mod tests {
         let broken = stream::iter([Ok(Bytes::from("[")), Err("gone")]);
         assert_eq!(read(Body::from_stream(broken)), Err(StatusCode::REQUEST_TIMEOUT));
         let endless = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
-        let late = run(read_within(Duration::ZERO, endless, &Limits::default())).map(drop);
+        let late = run(read_within(Duration::ZERO, endless, MAX_DATA_BYTES, &Limits::default())).map(drop);
         assert_eq!(late.map_err(|error| error.status()), Err(StatusCode::REQUEST_TIMEOUT));
     }
 

@@ -3,21 +3,23 @@
 use axum::extract::Request;
 use axum::http::header;
 use axum::response::Response;
+use serde_json::Value;
 
-use crate::client::ServiceError;
+use crate::client::{ServiceError, SessionFailure};
 use crate::interface::openapi_of_cluster;
 use crate::node::http::api::error::ApiError;
+use crate::node::http::api::limits::RequestPermit;
 use crate::node::http::api::live;
 use crate::node::http::api::request::{ClusterRequest, answer, json, request_id};
 use crate::node::http::api::{arguments, body};
+use crate::protocol::MAX_DATA_BYTES;
 
 const BYTES: &str = "application/octet-stream";
 
 /// Calls a function as a command.
 pub(super) async fn call(asked: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     let id = request_id(request.headers())?;
-    let (body, permit) = body::read(request.into_body(), &asked.way.limits).await?;
-    let arguments = arguments::from_body(&body)?;
+    let (arguments, permit) = read_arguments(&asked, request).await?;
     let calling = async {
         let service = asked.way.service().await?;
         service.call(&asked.function, &arguments, id.as_deref()).await
@@ -47,8 +49,7 @@ pub(super) async fn get_query(asked: ClusterRequest, request: Request) -> Result
 
 /// The same, for arguments that are too long for an address.
 pub(super) async fn post_query(asked: ClusterRequest, request: Request) -> Result<Response, ApiError> {
-    let (body, permit) = body::read(request.into_body(), &asked.way.limits).await?;
-    let arguments = arguments::from_body(&body)?;
+    let (arguments, permit) = read_arguments(&asked, request).await?;
     let querying = async { asked.way.service().await?.query(&asked.function, &arguments).await };
     let result = asked.in_time(false, querying).await?;
     json(&result, None, permit)
@@ -57,7 +58,7 @@ pub(super) async fn post_query(asked: ClusterRequest, request: Request) -> Resul
 /// Sends a backend a command as bytes.
 pub(super) async fn write(asked: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     let id = request_id(request.headers())?;
-    let (data, permit) = body::read(request.into_body(), &asked.way.limits).await?;
+    let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &asked.way.limits).await?;
     let session = asked.way.session();
     let writing = async {
         match &id {
@@ -71,7 +72,7 @@ pub(super) async fn write(asked: ClusterRequest, request: Request) -> Result<Res
 
 /// Sends a backend a query as bytes.
 pub(super) async fn raw_query(asked: ClusterRequest, request: Request) -> Result<Response, ApiError> {
-    let (data, permit) = body::read(request.into_body(), &asked.way.limits).await?;
+    let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &asked.way.limits).await?;
     let reply = asked.in_time(false, asked.way.session().query(data)).await?;
     answer((BYTES, reply), None, permit)
 }
@@ -81,4 +82,19 @@ pub(super) async fn openapi(asked: ClusterRequest) -> Result<Response, ApiError>
     let permit = asked.way.limits.request(0)?;
     let service = asked.in_time(false, asked.way.service()).await?;
     json(&openapi_of_cluster(&service.interface(), asked.way.name()), None, permit)
+}
+
+/// Reads the arguments in the body of a request.
+async fn read_arguments(asked: &ClusterRequest, request: Request) -> Result<(Value, RequestPermit), ApiError> {
+    let (body, permit) = body::read(request.into_body(), body::MAX_JSON_BYTES, &asked.way.limits).await?;
+    let arguments = arguments::from_body(&body)?;
+    if body.len() > MAX_DATA_BYTES {
+        // Only the encoded call tells whether such a body is too large. The call itself reports any other mistake.
+        let service = asked.in_time(false, asked.way.service()).await?;
+        let size_bytes = service.prepare(&asked.function, &arguments).map_or(0, |call| call.data.len());
+        if size_bytes > MAX_DATA_BYTES {
+            return Err(SessionFailure::TooLarge { size_bytes }.into());
+        }
+    }
+    Ok((arguments, permit))
 }

@@ -17,17 +17,17 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::node::http::api::body::MAX_JSON_BYTES;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::connections::{Connection, OpenStream};
-use crate::protocol::MAX_DATA_BYTES;
 use work::Work;
 
 /// The protocol's name, for clients that must name one, as browsers do that send a token in this way.
 const PROTOCOL: &str = "zraft";
 
 /// Largest message of a client: arguments and their envelope.
-const MAX_MESSAGE_BYTES: usize = MAX_DATA_BYTES + (4 << 10);
+const MAX_MESSAGE_BYTES: usize = MAX_JSON_BYTES + (4 << 10);
 
 /// How often the client is asked whether it is still there.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
