@@ -1,6 +1,6 @@
-//! An engine whose instances start fast: their memories come from a pool and are cleaned instead of made anew.
+//! An engine whose instances start fast: their memories come from a pool and are reset instead of mapped anew.
 //!
-//! That takes a third of the time of a fresh mapping. Backends keep an engine of their own, because their instances live
+//! Backends keep an engine of their own, because their instances live
 //! long. Both engines run the same compiled code.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -15,9 +15,10 @@ use crate::wasm::engine::config;
 /// while it is not in use.
 const SLOTS: std::ops::RangeInclusive<u32> = 8..=64;
 
-/// How much of a slot's memory is cleaned instead of given back to the system, in bytes. To get pages again is what takes
-/// the most time when an instance starts.
-const RESIDENT_BYTES: usize = 8 << 20;
+/// After each call, wasmtime overwrites this many bytes at the start of a slot's memory, used or not, and returns the rest
+/// to the system. A program in Rust begins with 1 MiB of stack that it hardly touches, and clearing that takes longer than
+/// the few page faults of a typical call.
+const RESIDENT_BYTES: usize = 64 << 10;
 
 /// The same for each table of an instance. Up to one page, the engine cleans a table without a system call.
 const RESIDENT_TABLE_BYTES: usize = 4 << 10;
@@ -78,8 +79,9 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
         .table_keep_resident(RESIDENT_TABLE_BYTES)
         // Guests run on the stacks of the threads that call them.
         .total_stacks(0)
-        // Lets the system say which pages an instance has written. Linux has that since 6.7.
-        .pagemap_scan(Enabled::Auto);
+        // With this, wasmtime resets only the pages that are in memory. A page that was swapped out would keep its bytes
+        // for the next instance, which may belong to another cluster.
+        .pagemap_scan(Enabled::No);
     pooling
 }
 
@@ -136,6 +138,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn memories_are_reset_without_asking_which_pages_were_written() {
+        assert_eq!(pooling(1).get_pagemap_scan(), Enabled::No);
+    }
 
     #[test]
     fn a_thread_that_waits_gets_the_place_that_is_returned() {
