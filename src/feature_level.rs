@@ -41,6 +41,8 @@ impl FeatureLevel {
     pub const KEPT_LIFETIMES: Self = Self(6);
     /// All work of a service's store costs fuel.
     pub const STORE_FUEL: Self = Self(6);
+    /// A service's tables have the same limit on every node, and its results can have the full size of a reply.
+    pub const SERVICE_LIMITS: Self = Self(6);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self::SETTINGS;
 

@@ -3,7 +3,7 @@
 use wasmtime::ResourceLimiter;
 
 /// Most elements of all tables of an instance together, which take 8 MiB. Compiled programs need a few thousand.
-const MAX_TABLE_ELEMENTS: u64 = 1 << 20;
+pub(super) const MAX_TABLE_ELEMENTS: u64 = 1 << 20;
 
 /// Most linear memories of an instance. Each takes 4 GiB of address space.
 pub const MAX_MEMORIES: usize = 8;
@@ -37,12 +37,19 @@ pub(super) struct InstanceLimits {
     memory_budget_bytes: u64,
     memory_bytes: u64,
     table_elements: u64,
+    /// Takes the place of a table's declared maximum if it is lower.
+    table_maximum: usize,
     denial: Option<GrowthDenied>,
 }
 
 impl InstanceLimits {
     pub(super) fn new(memory_budget_bytes: u64) -> Self {
-        Self { memory_budget_bytes, memory_bytes: 0, table_elements: 0, denial: None }
+        Self { memory_budget_bytes, memory_bytes: 0, table_elements: 0, table_maximum: usize::MAX, denial: None }
+    }
+
+    /// Treats each table as if it were declared with at most this many elements.
+    pub(super) fn with_table_maximum(self, table_maximum: usize) -> Self {
+        Self { table_maximum, ..self }
     }
 
     /// Sets the limit of linear memory, in bytes. Memory that the instance has already stays.
@@ -89,7 +96,8 @@ impl ResourceLimiter for InstanceLimits {
 
     fn table_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
         let total = self.table_elements.saturating_add(desired.saturating_sub(current) as u64);
-        if let Some(maximum) = maximum.filter(|maximum| desired > *maximum && *maximum as u64 <= MAX_TABLE_ELEMENTS) {
+        let maximum = maximum.unwrap_or(usize::MAX).min(self.table_maximum);
+        if desired > maximum && maximum as u64 <= MAX_TABLE_ELEMENTS {
             let message =
                 format!("it asked for a table of {desired} elements, and was built with a maximum of {maximum}");
             return self.deny(GrowthDenied::Component, message);

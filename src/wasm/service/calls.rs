@@ -8,6 +8,7 @@ use wasmtime::{OutOfMemory, Store};
 
 use super::values::{from_engine, to_engine};
 use super::{Exports, Service, WasmService};
+use crate::feature_level::FeatureLevel;
 use crate::interface::{Function, Interface, Value};
 use crate::machine::{Budget, Fault, GuestFault, Moment};
 use crate::protocol::BackendFault;
@@ -108,6 +109,17 @@ impl WasmService {
     }
 }
 
+impl Service {
+    /// The limits of an instance in a cluster of this level.
+    fn limits(&self, level: FeatureLevel) -> InstanceLimits {
+        let limits = InstanceLimits::new(CALL_MEMORY_BYTES);
+        match self.earlier_table_maximum {
+            Some(maximum) if level < FeatureLevel::SERVICE_LIMITS => limits.with_table_maximum(maximum),
+            _ => limits,
+        }
+    }
+}
+
 fn new_store(service: &Service, state: HostState) -> Store<HostState> {
     let mut store = Store::new(service.pre.engine(), state);
     store.limiter(|state| &mut state.limits);
@@ -141,7 +153,7 @@ impl Functions for ServiceFunctions {
         let at = transaction.context().at;
         let (name, fuel) = self.kind(&invocation, transaction.is_read_only());
         let salt = random_salt(&invocation);
-        let limits = InstanceLimits::new(CALL_MEMORY_BYTES);
+        let limits = service.limits(transaction.context().level);
         let state = HostState::for_call(self.cluster, limits, service.watchdog.watch(), transaction, salt);
         let mut store = new_store(service, state);
         prepare(&mut store, name, at, fuel, MAX_TRANSFER_BYTES);

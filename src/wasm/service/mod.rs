@@ -61,6 +61,8 @@ struct Service {
     exports: Exports,
     /// The places for instances, if they come from a pool.
     slots: Option<Arc<Slots>>,
+    /// See [`pool::earlier_table_maximum`].
+    earlier_table_maximum: Option<usize>,
     watchdog: Watchdog,
 }
 
@@ -95,7 +97,8 @@ impl WasmService {
         let pre = linker.instantiate_pre(component);
         let pre = pre.map_err(|error| ComponentError::WrongType(format!("{error:#}")))?;
         let exports = Exports::of(engine, component)?;
-        Ok(Self(Arc::new(Service { digest, interface, pre, exports, slots, watchdog })))
+        let earlier_table_maximum = slots.as_ref().and_then(|_| pool::earlier_table_maximum(component));
+        Ok(Self(Arc::new(Service { digest, interface, pre, exports, slots, earlier_table_maximum, watchdog })))
     }
 
     /// The digest of the component's bytes, which identifies the service.

@@ -7,9 +7,13 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use rustix::process::{Resource, getrlimit};
+use wasmtime::component::Component;
 use wasmtime::{Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
+#[cfg(doc)]
+use crate::feature_level::FeatureLevel;
 use crate::wasm::engine::config;
+use crate::wasm::limits::MAX_TABLE_ELEMENTS;
 
 /// Fewest and most instances at a time. Each takes 4 GiB of address space, and up to [`RESIDENT_BYTES`] of memory also
 /// while it is not in use.
@@ -23,11 +27,17 @@ const RESIDENT_BYTES: usize = 64 << 10;
 /// The same for each table of an instance. Up to one page, the engine cleans a table without a system call.
 const RESIDENT_TABLE_BYTES: usize = 4 << 10;
 
-/// Most core instances, tables and elements of a table in an instance from the pool. Compiled languages need a tenth of
-/// that. Components that exceed it, or have several memories, get fresh mappings.
+/// Most core instances and tables in an instance from the pool. Compiled languages need a tenth of that. Components that
+/// exceed it, or have several memories, get fresh mappings.
 const MAX_CORE_INSTANCES: u32 = 64;
 const MAX_TABLES: u32 = 8;
-const MAX_TABLE_ELEMENTS: usize = 32_768;
+
+/// The room for a table, which takes only address space until it is used. wasmtime reports it as the table's maximum, so it
+/// is above the limit of instances: a call then fails at the same size, and with the same message, as outside of the pool.
+const TABLE_SLOT_ELEMENTS: usize = MAX_TABLE_ELEMENTS as usize + 1;
+
+/// The room for a table in versions before [`FeatureLevel::SERVICE_LIMITS`].
+const EARLIER_TABLE_SLOT_ELEMENTS: usize = 32_768;
 
 /// Most bytes that the engine may need to describe an instance. It allocates what it needs.
 const MAX_DESCRIPTION_BYTES: usize = 16 << 20;
@@ -61,6 +71,16 @@ impl Pool {
     }
 }
 
+/// How far the tables of a component from the pool can grow below [`FeatureLevel::SERVICE_LIMITS`]. None if earlier versions
+/// ran it outside of the pool, because a table is larger from the start.
+///
+/// Nodes with and without a pool had different limits then. Each keeps its own for those entries, since any common limit
+/// would change what some node has already applied.
+pub(super) fn earlier_table_maximum(component: &Component) -> Option<usize> {
+    let largest = component.resources_required()?.max_initial_table_size.unwrap_or(0);
+    (largest <= EARLIER_TABLE_SLOT_ELEMENTS as u64).then_some(EARLIER_TABLE_SLOT_ELEMENTS)
+}
+
 fn pooling(slots: u32) -> PoolingAllocationConfig {
     let mut pooling = PoolingAllocationConfig::new();
     pooling
@@ -75,7 +95,7 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
         .max_tables_per_component(MAX_TABLES)
         .max_tables_per_module(MAX_TABLES)
         .total_tables(slots * MAX_TABLES)
-        .table_elements(MAX_TABLE_ELEMENTS)
+        .table_elements(TABLE_SLOT_ELEMENTS)
         .table_keep_resident(RESIDENT_TABLE_BYTES)
         // Guests run on the stacks of the threads that call them.
         .total_stacks(0)

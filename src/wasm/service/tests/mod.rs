@@ -2,6 +2,7 @@
 
 mod calls;
 mod interface;
+mod limits;
 
 use std::sync::LazyLock;
 

@@ -1,0 +1,92 @@
+//! The limits of a call are the stated ones on every node, and entries of earlier levels keep theirs.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::feature_level::FeatureLevel;
+use crate::interface::{Call, Value, encode_arguments};
+use crate::machine::{Backend, BackendCommand, Caller, Moment};
+use crate::settings::Budgets;
+use crate::types::{ClusterId, Digest};
+use crate::wasm::engine::new_engine;
+use crate::wasm::interface_of;
+use crate::wasm::service::pool::Pool;
+use crate::wasm::watchdog::Watchdog;
+
+const WIT: &str = "package demo:limits;
+    interface api {
+        grow-table: func(elements: u32) -> u32;
+        grow-memory: func(pages: u32) -> u32;
+    }
+    world limits { export api; }";
+
+const CODE: &str = r#"(module
+    (memory (export "memory") 1)
+    (table TABLE funcref)
+    (func (export "demo:limits/api#grow-table") (param i32) (result i32) (table.grow (ref.null func) (local.get 0)))
+    (func (export "demo:limits/api#grow-memory") (param i32) (result i32) (memory.grow (local.get 0))))"#;
+
+const EARLIER: FeatureLevel = FeatureLevel::SERVICES;
+const PRESENT: FeatureLevel = FeatureLevel::SERVICE_LIMITS;
+
+/// The service with a table of these limits, outside of the pool and in it. None if this machine has no pool.
+fn in_both_engines(table: &str) -> Option<[WasmService; 2]> {
+    let (bytes, pool) = (component(WIT, &CODE.replace("TABLE", table)), Pool::new()?);
+    Some([(new_engine().unwrap(), None), (pool.engine, Some(pool.slots))].map(|(engine, slots)| {
+        let component = wasmtime::component::Component::new(&engine, &bytes).unwrap();
+        let described = (Digest::of(&bytes), Arc::new(interface_of(&bytes).unwrap()));
+        WasmService::new(&engine, &component, described, slots, Watchdog::default()).unwrap()
+    }))
+}
+
+/// A new cluster of this level, and the data of a call with one number.
+fn prepare(
+    service: &WasmService,
+    level: FeatureLevel,
+    function: &str,
+    number: u32,
+) -> (Box<dyn Backend>, bytes::Bytes) {
+    let factory = WasmComponent::Service(service.clone()).factory(ClusterId(7), Budgets::default(), Arc::default());
+    let mut backend = factory.init(Moment::default(), b"").unwrap();
+    backend.set_level(level);
+    let (digest, arguments) =
+        (service.interface().functions[function].digest(), encode_arguments(&[Value::U32(number)]));
+    (backend, Call { window: 1, function: function.to_owned(), digest, arguments }.encode())
+}
+
+/// The size of a command's reply, or why it was refused.
+fn command(service: &WasmService, level: FeatureLevel, function: &str, number: u32) -> Result<usize, String> {
+    let (mut backend, data) = prepare(service, level, function, number);
+    let (at, caller) = (Moment { index: 1, time_ms: 1 }, Some(Box::new(Caller::default())));
+    let outcome = backend.apply(&[BackendCommand { at, session: None, caller, data }]).unwrap().remove(0);
+    outcome.reply.map(|reply| reply.len())
+}
+
+#[test]
+fn tables_and_memories_end_at_the_same_size_with_and_without_the_pool() {
+    on_guest_thread(|| {
+        for (table, most) in [("0", 1 << 20), ("0 50000", 50_000), ("0 1048576", 1 << 20), ("0 2000000", 1 << 20)] {
+            let Some([fresh, pooled]) = in_both_engines(table) else { return };
+            for (function, most) in [("grow-table", most), ("grow-memory", 4095)] {
+                for number in [most, most + 1, 70_000, 3_000_000, u32::MAX] {
+                    let reply = command(&pooled, PRESENT, function, number);
+                    assert_eq!(reply, command(&fresh, PRESENT, function, number), "{table}: {function} {number}");
+                    assert_eq!(reply.is_ok(), number <= most, "{table}: {function} {number}: {reply:?}");
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn entries_of_earlier_levels_grow_tables_as_they_did_on_that_node() {
+    on_guest_thread(|| {
+        let Some([fresh, pooled]) = in_both_engines("0") else { return };
+        assert!(command(&fresh, EARLIER, "grow-table", 40_000).is_ok());
+        assert!(command(&pooled, EARLIER, "grow-table", 32_768).is_ok());
+        let refusal = "trap: it asked for a table of 40000 elements, and was built with a maximum of 32768";
+        assert_eq!(command(&pooled, EARLIER, "grow-table", 40_000), Err(refusal.to_owned()));
+        let Some([_, large]) = in_both_engines("40000") else { return };
+        assert!(command(&large, EARLIER, "grow-table", 1).is_ok(), "it did not fit into the pool");
+    });
+}
