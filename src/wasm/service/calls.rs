@@ -7,7 +7,7 @@ use wasmtime::component::{ComponentExportIndex, Instance, Val};
 use wasmtime::{OutOfMemory, Store};
 
 use super::values::{from_engine, to_engine};
-use super::{Exports, Service, WasmService};
+use super::{Exports, Service, WasmService, transfer};
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Function, Interface, Value};
 use crate::machine::{Budget, Fault, GuestFault, Moment};
@@ -23,10 +23,6 @@ use crate::wasm::meter::{Meter, Usage};
 
 /// Most linear memory of a call, in bytes. What the arguments and results take counts.
 pub const CALL_MEMORY_BYTES: u64 = 256 << 20;
-
-/// Most memory that one call of the host, or a result, may take in the host, in bytes. A byte of a `list<u8>` in a result
-/// takes 40 while the engine converts it, so such a list can have 3 MiB.
-const MAX_TRANSFER_BYTES: usize = 128 << 20;
 
 /// What `migration.migrate` returns.
 pub(super) type MigrationResult = Result<Option<Vec<u8>>, String>;
@@ -57,6 +53,37 @@ impl ServiceFunctions {
             Invocation::SessionEnded { .. } => ("expire-session", apply_fuel),
             Invocation::Migrate { .. } => ("migrate", chunk_fuel),
         }
+    }
+
+    /// Runs a call in a fresh instance. Its result may take `transfer_bytes` of the host's memory.
+    fn run_within(
+        &self,
+        invocation: Invocation<'_>,
+        transaction: Transaction,
+        transfer_bytes: usize,
+    ) -> Result<Completed, Fault> {
+        let service = &self.service.0;
+        // Declared first, so that it is returned only after the instance has gone.
+        let _slot = service.slots.as_ref().map(|slots| slots.take());
+        let (at, level) = (transaction.context().at, transaction.context().level);
+        let (name, fuel) = self.kind(&invocation, transaction.is_read_only());
+        let salt = random_salt(&invocation);
+        let limits = service.limits(level);
+        let state = HostState::for_call(self.cluster, limits, service.watchdog.watch(), transaction, salt);
+        let mut store = new_store(service, state);
+        prepare(&mut store, name, at, fuel, transfer_bytes);
+        let called = self.call(&mut store, invocation);
+        let left = store.get_fuel().expect("the engine counts fuel");
+        self.meter.note(Usage::of(name, fuel.saturating_sub(left), store.data().limits.memory_bytes()));
+        let result = match called {
+            Ok(returned) => {
+                store.data_mut().end();
+                Ok(returned)
+            }
+            Err(failure) => Err(failure.into_refusal(&mut store, level)?),
+        };
+        let transaction = store.data_mut().transaction.take().expect("nothing else takes it out");
+        Ok(Completed { transaction, result, fuel: fuel.saturating_sub(left) })
     }
 
     fn call(&self, store: &mut Store<HostState>, invocation: Invocation<'_>) -> Result<Returned, Failure> {
@@ -100,7 +127,7 @@ impl WasmService {
         let mut state = HostState::new(ClusterId(0), InstanceLimits::new(CALL_MEMORY_BYTES), service.watchdog.watch());
         state.charges_for_wasi = true;
         let mut store = new_store(service, state);
-        prepare(&mut store, "start", Moment::default(), fuel, MAX_TRANSFER_BYTES);
+        prepare(&mut store, "start", Moment::default(), fuel, transfer::USUAL_BYTES);
         let started = service.pre.instantiate(&mut store);
         started.map_err(|error| fault(&mut store, &error, Fault::Host))?;
         let left = store.get_fuel().expect("the engine counts fuel");
@@ -147,28 +174,20 @@ impl Functions for ServiceFunctions {
     /// The budget is always the configured one. Running out of it is an answer, so it must not depend on who applies the
     /// entry, and when.
     fn run(&self, invocation: Invocation<'_>, transaction: Transaction, _budget: Budget) -> Result<Completed, Fault> {
-        let service = &self.service.0;
-        // Declared first, so that it is returned only after the instance has gone.
-        let _slot = service.slots.as_ref().map(|slots| slots.take());
-        let at = transaction.context().at;
-        let (name, fuel) = self.kind(&invocation, transaction.is_read_only());
-        let salt = random_salt(&invocation);
-        let limits = service.limits(transaction.context().level);
-        let state = HostState::for_call(self.cluster, limits, service.watchdog.watch(), transaction, salt);
-        let mut store = new_store(service, state);
-        prepare(&mut store, name, at, fuel, MAX_TRANSFER_BYTES);
-        let called = self.call(&mut store, invocation);
-        let left = store.get_fuel().expect("the engine counts fuel");
-        self.meter.note(Usage::of(name, fuel.saturating_sub(left), store.data().limits.memory_bytes()));
-        let result = match called {
-            Ok(returned) => {
-                store.data_mut().end();
-                Ok(returned)
-            }
-            Err(failure) => Err(failure.into_refusal(&mut store)?),
-        };
-        let transaction = store.data_mut().transaction.take().expect("nothing else takes it out");
-        Ok(Completed { transaction, result, fuel: fuel.saturating_sub(left) })
+        if transaction.context().level < FeatureLevel::SERVICE_LIMITS {
+            return self.run_within(invocation, transaction, transfer::USUAL_BYTES);
+        }
+        if !transaction.is_read_only() {
+            return self.run_within(invocation, transaction, transfer::MAX_BYTES);
+        }
+        // All workers answer queries at once. One with a large result runs a second time, while no other such query does.
+        // It has written nothing, and reads the same again.
+        let first = self.run_within(invocation.clone(), transaction, transfer::USUAL_BYTES)?;
+        if !first.result.as_ref().is_err_and(|reason| *reason == transfer::too_large()) {
+            return Ok(first);
+        }
+        let _only = transfer::lock_large_query();
+        self.run_within(invocation, first.transaction, transfer::MAX_BYTES)
     }
 }
 
@@ -192,7 +211,12 @@ fn call_function(
     match (results.pop(), &ty.result) {
         (Some(value), Some(ty)) => {
             let wrong_type = || Failure::Refused("it returned a value of another type".to_owned());
-            Ok(Some(from_engine(value, ty).ok_or_else(wrong_type)?))
+            let value = from_engine(value, ty).ok_or_else(wrong_type)?;
+            // Within the memory of earlier levels, no result has that many.
+            if transfer::has_too_many_values(&value) {
+                return Err(Failure::Refused(transfer::too_large()));
+            }
+            Ok(Some(value))
         }
         _ => Ok(None),
     }
@@ -231,11 +255,15 @@ impl Failure {
     ///
     /// # Errors
     /// [`Fault`] if other replicas may come to another result.
-    fn into_refusal(self, store: &mut Store<HostState>) -> Result<String, Fault> {
+    fn into_refusal(self, store: &mut Store<HostState>, level: FeatureLevel) -> Result<String, Fault> {
         let (error, is_started) = match self {
             Self::Refused(reason) => {
                 store.data_mut().end();
                 return Ok(reason);
+            }
+            Self::Call(error) if level >= FeatureLevel::SERVICE_LIMITS && transfer::is_exhausted(&error) => {
+                store.data_mut().end();
+                return Ok(transfer::too_large());
             }
             Self::Start(error) => (error, false),
             Self::Call(error) => (error, true),

@@ -9,6 +9,7 @@
 //! - `calls`: the calls, and what becomes of their failures.
 //! - `host`: the store and the context, which the component imports.
 //! - `values`: converts arguments and results for the engine.
+//! - `transfer`: the memory that large results take.
 //! - `pool`: an engine whose instances start fast.
 
 mod calls;
@@ -16,6 +17,7 @@ mod docs;
 pub(super) mod host;
 mod interface;
 pub(super) mod pool;
+mod transfer;
 mod values;
 
 #[cfg(test)]

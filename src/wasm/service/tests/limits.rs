@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::*;
 use crate::feature_level::FeatureLevel;
-use crate::interface::{Call, Value, encode_arguments};
+use crate::interface::{Call, MAX_VALUES, Value, encode_arguments};
 use crate::machine::{Backend, BackendCommand, Caller, Moment};
+use crate::protocol::MAX_REPLY_BYTES;
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use crate::wasm::engine::new_engine;
@@ -17,6 +18,9 @@ const WIT: &str = "package demo:limits;
     interface api {
         grow-table: func(elements: u32) -> u32;
         grow-memory: func(pages: u32) -> u32;
+        record file { content: list<u8> }
+        file-of: func(bytes: u32) -> result<option<file>, string>;
+        flags-of: func(count: u32) -> list<bool>;
     }
     world limits { export api; }";
 
@@ -24,7 +28,19 @@ const CODE: &str = r#"(module
     (memory (export "memory") 1)
     (table TABLE funcref)
     (func (export "demo:limits/api#grow-table") (param i32) (result i32) (table.grow (ref.null func) (local.get 0)))
-    (func (export "demo:limits/api#grow-memory") (param i32) (result i32) (memory.grow (local.get 0))))"#;
+    (func (export "demo:limits/api#grow-memory") (param i32) (result i32) (memory.grow (local.get 0)))
+    ;; Writes the address and the length of a list of zeroes.
+    (func $zeroes (param $at i32) (param $length i32)
+        (drop (memory.grow (i32.add (i32.shr_u (local.get $length) (i32.const 16)) (i32.const 1))))
+        (i32.store (local.get $at) (i32.const 65536))
+        (i32.store offset=4 (local.get $at) (local.get $length)))
+    (func (export "demo:limits/api#file-of") (param i32) (result i32)
+        (i32.store (i32.const 4) (i32.const 1))
+        (call $zeroes (i32.const 8) (local.get 0))
+        (i32.const 0))
+    (func (export "demo:limits/api#flags-of") (param i32) (result i32)
+        (call $zeroes (i32.const 0) (local.get 0))
+        (i32.const 0)))"#;
 
 const EARLIER: FeatureLevel = FeatureLevel::SERVICES;
 const PRESENT: FeatureLevel = FeatureLevel::SERVICE_LIMITS;
@@ -62,6 +78,12 @@ fn command(service: &WasmService, level: FeatureLevel, function: &str, number: u
     outcome.reply.map(|reply| reply.len())
 }
 
+/// The same for a query.
+fn query(service: &WasmService, level: FeatureLevel, function: &str, number: u32) -> Result<usize, String> {
+    let (mut backend, data) = prepare(service, level, function, number);
+    backend.query(Moment::default(), &data).unwrap().reply.map(|reply| reply.len())
+}
+
 #[test]
 fn tables_and_memories_end_at_the_same_size_with_and_without_the_pool() {
     on_guest_thread(|| {
@@ -88,5 +110,30 @@ fn entries_of_earlier_levels_grow_tables_as_they_did_on_that_node() {
         assert_eq!(command(&pooled, EARLIER, "grow-table", 40_000), Err(refusal.to_owned()));
         let Some([_, large]) = in_both_engines("40000") else { return };
         assert!(command(&large, EARLIER, "grow-table", 1).is_ok(), "it did not fit into the pool");
+    });
+}
+
+#[test]
+fn a_result_can_have_the_size_of_a_reply_and_a_larger_one_is_told_the_limit() {
+    on_guest_thread(|| {
+        let service = service(&component(WIT, &CODE.replace("TABLE", "0"))).unwrap();
+        // Two cases and a length.
+        let overhead = 6;
+        assert_eq!(query(&service, PRESENT, "file-of", (MAX_REPLY_BYTES - overhead) as u32), Ok(MAX_REPLY_BYTES));
+        assert_eq!(command(&service, PRESENT, "file-of", 4 << 20), Ok((4 << 20) + overhead));
+        let refusal = Err("the result exceeds 16 MiB or 4194304 values: return it in parts".to_owned());
+        assert_eq!(query(&service, PRESENT, "file-of", 100 << 20), refusal);
+        assert_eq!(command(&service, PRESENT, "file-of", 100 << 20), refusal);
+        assert_eq!(command(&service, PRESENT, "flags-of", MAX_VALUES as u32), refusal, "no client would decode it");
+    });
+}
+
+#[test]
+fn entries_of_earlier_levels_refuse_large_results_as_they_did() {
+    on_guest_thread(|| {
+        let service = service(&component(WIT, &CODE.replace("TABLE", "0"))).unwrap();
+        let refusal = "broken contract: too much data is being copied between the host and the guest: fuel allocated \
+                       for hostcalls has been exhausted";
+        assert_eq!(command(&service, EARLIER, "file-of", 4 << 20), Err(refusal.to_owned()));
     });
 }
