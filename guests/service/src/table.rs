@@ -56,6 +56,9 @@ pub struct Table<K: 'static, V: 'static> {
     version: u8,
     convert: Option<fn(OldRow<'_>) -> V>,
     indexes: &'static [&'static dyn IndexOf<K, V>],
+    /// Changes the index entries of the row at a place. It is a pointer so that a service without indexes does not import
+    /// the functions for lifetimes, and still runs on nodes that lack them.
+    change_entries: fn(EntryChanges, &[u8]),
 }
 
 impl<K, V> Clone for Table<K, V> {
@@ -106,7 +109,7 @@ impl<K, V> Table<K, V> {
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         check_name(name);
-        Self { name, version: 1, convert: None, indexes: &[] }
+        Self { name, version: 1, convert: None, indexes: &[], change_entries: |_, _| {} }
     }
 
     /// Rows have this version from now on. They begin with 1. `convert` makes one of them of an older row, whenever such a
@@ -137,7 +140,7 @@ impl<K, V> Table<K, V> {
     /// Rows that were written before a new index existed are not in it: call [`rewrite`](Self::rewrite) in a migration.
     #[must_use]
     pub const fn indexed(self, indexes: &'static [&'static dyn IndexOf<K, V>]) -> Self {
-        Self { indexes, ..self }
+        Self { indexes, change_entries: EntryChanges::apply, ..self }
     }
 }
 
@@ -168,10 +171,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         let place = self.place(&key);
         let entries = self.entry_changes(self.entries_at(&place), &place, row);
         store::put(&place, &self.encode(row));
-        // The host has chosen the lifetime. Without an index, there is no need to ask for it.
-        if !self.indexes.is_empty() {
-            entries.apply(store::lifetime_of(&place));
-        }
+        (self.change_entries)(entries, &place);
     }
 
     /// Writes a row that the cluster removes by itself: at a time, or when a session ends. Returns false, and writes nothing,
@@ -182,7 +182,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         let entries = self.entry_changes(self.entries_at(&place), &place, row);
         let is_written = store::put_for(&place, &self.encode(row), lifetime);
         if is_written {
-            entries.apply(Some(lifetime));
+            (self.change_entries)(entries, &place);
         }
         is_written
     }
@@ -209,7 +209,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         // The stored row is read again, since `change` may have written to the table.
         let entries = self.entry_changes(self.entries_at(&place), &place, &row);
         put_with_lifetime(&place, &self.encode(&row), lifetime);
-        entries.apply(lifetime);
+        (self.change_entries)(entries, &place);
         Some(result)
     }
 
@@ -338,9 +338,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
             if !piece.admit(keys, value.len().max(bytes.len())) {
                 return Some(place);
             }
-            let lifetime = store::lifetime_of(&place);
-            put_with_lifetime(&place, &value, lifetime);
-            entries.apply(lifetime);
+            put_with_lifetime(&place, &value, store::lifetime_of(&place));
+            (self.change_entries)(entries, &place);
         }
         None
     }
@@ -441,8 +440,9 @@ struct EntryChanges {
 }
 
 impl EntryChanges {
-    /// `lifetime` is that of the row.
-    fn apply(self, lifetime: Option<Lifetime>) {
+    /// The row at `place` is already written, and the entries get its lifetime.
+    fn apply(self, place: &[u8]) {
+        let lifetime = store::lifetime_of(place);
         self.deleted.iter().for_each(|entry| store::delete(entry));
         self.written.iter().for_each(|entry| put_with_lifetime(entry, &[], lifetime));
     }
