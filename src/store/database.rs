@@ -14,7 +14,7 @@ use super::high_water_mark::HighWaterMarkFile;
 use super::recovery::{Recovered, Recovery};
 use super::space_wait::{SpaceWait, SpaceWaitStorage};
 use super::wal;
-use super::{Snapshots, StoreError, StoreOptions, manifest, offline_changes, page_cache};
+use super::{Snapshots, StoreError, StoreOptions, manifest, offline_changes, page_cache, verified_storage};
 use crate::types::{NodeAddr, ParseError};
 
 /// `seq -> batch`. New batches go to the right edge of the tree, whatever peers they are for.
@@ -54,8 +54,7 @@ pub(super) fn path_in(log_dir: &Path) -> PathBuf {
 
 /// Opens the node's database, or creates it for a new node.
 ///
-/// Checks every page: otherwise redb trusts a file that was closed cleanly, and panics when it is damaged. All batches
-/// are read on open anyway.
+/// Checks every page now, since all batches are read on open anyway, and again whenever it is read later.
 ///
 /// Once `space_wait` is enabled, writes to the database wait for disk space.
 pub(super) fn open(
@@ -112,10 +111,8 @@ pub(super) fn open_file(
     path: &Path,
 ) -> Result<Database, StoreError> {
     let storage = disk.open_storage(path).map_err(StoreError::io(path, "open"))?;
-    let mut builder = Database::builder();
-    builder.set_cache_size(cache_bytes).set_check_integrity_on_open(true);
     let storage = SpaceWaitStorage::new(storage, Arc::clone(space_wait));
-    builder.create_with_backend(storage).map_err(StoreError::database(path))
+    verified_storage::open_checked(storage, cache_bytes).map_err(StoreError::database(path))
 }
 
 /// Reads the address of the node that the database belongs to, after checking the format version.

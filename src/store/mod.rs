@@ -37,8 +37,9 @@
 //! snapshot_dir/archive/<cluster>/<incarnation>/<index>-<term>.snap
 //! ```
 //!
-//! Everything that is read is checked against a checksum. Damage is an error that names the file, never a fresh start;
-//! so is a file that is missing beside the others (`manifest`). Only the state of a service is replaced. After a failed sync the page cache is not trusted
+//! Everything that is read is checked against a checksum, also each page of a database (`verified_storage`). Damage is an
+//! error that names the file, never a fresh start; so is a file that is missing beside the others (`manifest`). Only the
+//! state of a service is replaced. After a failed sync the page cache is not trusted
 //! (`page_cache`). If a batch cannot be written the writer stops: it acknowledges nothing more, and only the next open
 //! can tell whether that batch is durable. A full disk is the exception: the writer waits for space (`space_wait`).
 //!
@@ -73,6 +74,7 @@ mod offline;
 mod offline_changes;
 mod open_states;
 mod page_cache;
+mod page_format;
 mod preallocation;
 mod queue;
 mod read_only;
@@ -88,6 +90,7 @@ mod state_database;
 mod state_space;
 #[cfg(test)]
 mod tests;
+mod verified_storage;
 mod view;
 mod wal;
 mod writer;

@@ -14,10 +14,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::disk::Disk;
+use super::page_format::MAGIC;
 use super::{Components, Snapshots, StoreError, database, high_water_mark, rollback_detection, wal};
 
-/// The first bytes of a redb file. A byte of flags follows.
-const REDB_MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
 /// The flags that say which of two headers is valid and how it was committed. Any other flag means that redb did not
 /// finish something.
 const REDB_HARMLESS_FLAGS: u8 = 0b101;
@@ -53,14 +52,14 @@ pub(super) fn drop_file(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> 
 /// Whether the disk itself says that the database was synced and closed. False if it can only be read through the
 /// cache.
 pub(super) fn was_closed(disk: &dyn Disk, database: &Path) -> bool {
-    let mut start = [0; REDB_MAGIC.len() + 1];
+    let mut start = [0; MAGIC.len() + 1];
     let is_read = disk.read_uncached(database, &mut start).is_ok_and(|count| count == start.len());
     is_read && says_closed(&start)
 }
 
 /// Whether a database with these first bytes was closed.
 fn says_closed(start: &[u8]) -> bool {
-    let flags = start.strip_prefix(&REDB_MAGIC).and_then(<[u8]>::first);
+    let flags = start.strip_prefix(&MAGIC).and_then(<[u8]>::first);
     flags.is_some_and(|flags| flags & !REDB_HARMLESS_FLAGS == 0)
 }
 

@@ -12,7 +12,7 @@ use super::disk::SystemDisk;
 use super::engine::stored_peers;
 use super::lock::FolderLocks;
 use super::view::View;
-use super::{StoreError, StoredPeer};
+use super::{StoreError, StoredPeer, verified_storage};
 use crate::raft::{Entry, LogRead};
 use crate::types::{Incarnation, NodeAddr};
 
@@ -81,14 +81,12 @@ impl ReadOnlyLog {
     }
 }
 
-/// Opens a database that no node has open, and may check every page of it. Repairs after a crash are done in memory.
+/// Opens a database that no node has open, and may check every page of it first, as the log requires. Repairs after
+/// a crash are done in memory.
 pub(super) fn open(path: &Path, is_checked: bool) -> Result<Database, StoreError> {
     let overlay = CopyOnWriteFile::new(open_file(path)?).map_err(StoreError::io(path, "measure"))?;
-    Database::builder()
-        .set_cache_size(CACHE_BYTES)
-        .set_check_integrity_on_open(is_checked)
-        .create_with_backend(overlay)
-        .map_err(StoreError::database(path))
+    let open = if is_checked { verified_storage::open_checked } else { verified_storage::open };
+    open(overlay, CACHE_BYTES).map_err(StoreError::database(path))
 }
 
 /// Whether the node closed the database, which must be undamaged. If not, the node's next start repairs it.

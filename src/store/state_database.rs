@@ -8,9 +8,9 @@
 //! | `entries` | a key of the state, with its value |
 //! | `meta` | `version` of these tables; `checkpoint`, the [`SnapshotHeader`]; `peak_bytes`, the most that the entries took |
 //!
-//! A start must not read all of a large state, so redb checks its pages only after a crash in the middle of a write, and
-//! `zraft store check` does always. Instead there is a checksum in front of each value. Commits keep the map of free pages,
-//! since redb would otherwise read the whole file after a crash.
+//! A start must not read all of a large state, so each page is verified when it is read (`verified_storage`). A checksum in
+//! front of each value also covers its time in the cache. Commits have two phases and keep the map of free pages, since redb
+//! would otherwise read the whole file after a crash.
 //!
 //! An open file is shared by all who need it (`open_states`): the peer's machine, backups, and whoever sends it to another
 //! node. Each holds a [`Checkpoint`], which stays as it is. Its pages are used again once nobody holds it, and
@@ -34,7 +34,7 @@ use super::disk::{Disk, SystemDisk};
 use super::forward::forward_locks;
 use super::open_states::Closing;
 use super::snapshot_format::{extend_checksum, number};
-use super::{SnapshotHeader, StoreError, StoredPeer, files, page_cache, read_only, snapshots};
+use super::{SnapshotHeader, StoreError, StoredPeer, files, page_cache, read_only, snapshots, verified_storage};
 use crate::codec;
 use crate::machine::Key;
 use crate::service::{Base, Change, KeyRange, Order, State};
@@ -91,8 +91,7 @@ impl StateDatabase {
         let database = catch_panics(path, || {
             let storage = disk.open_large_storage(present).map_err(StoreError::io(present, "open"))?;
             let storage = SyncedInSteps { storage, unsynced_bytes: AtomicU64::new(0) };
-            let mut builder = Database::builder();
-            builder.set_cache_size(CACHE_BYTES).create_with_backend(storage).map_err(StoreError::database(path))
+            verified_storage::open(storage, CACHE_BYTES).map_err(StoreError::database(path))
         })?;
         let (disk, path, damage) = (Arc::clone(disk), path.to_owned(), OnceLock::new());
         Ok(Self { database: Some(database), disk, path, damage, _closing: closing })
@@ -317,7 +316,7 @@ fn read_header(disk: &dyn Disk, path: &Path) -> Result<SnapshotHeader, StoreErro
         let storage = disk.open_large_storage(path).map_err(StoreError::io(path, "open"))?;
         let storage = SyncedInSteps { storage, unsynced_bytes: AtomicU64::new(0) };
         let overlay = CopyOnWriteFile::new(storage).map_err(StoreError::io(path, "measure"))?;
-        let database = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(overlay);
+        let database = verified_storage::open(overlay, CACHE_BYTES);
         read(&database.map_err(StoreError::database(path))?, path).map(|rows| rows.header)
     })
 }
