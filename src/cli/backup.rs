@@ -7,6 +7,7 @@ mod archived;
 mod check;
 pub(super) mod contents;
 pub(super) mod files;
+mod restorable;
 pub(super) mod restore;
 
 use std::path::{Path, PathBuf};
@@ -29,7 +30,7 @@ use crate::types::PeerId;
 /// Chunks of at most half a megabyte that wait between the network and the disk.
 pub(super) const CHUNKS_AHEAD: usize = 4;
 
-/// The lowest rate limit, in bytes per second. The peer keeps its log until the backup has ended.
+/// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.
 const MIN_RATE: u64 = 1 << 20;
 
 #[derive(Debug, Args)]

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::cli::backup::archived::{ArchivedSnapshot, unusable};
+use crate::cli::backup::restorable::{check_entries, check_snapshot};
 use crate::cli::members::names;
 use crate::cli::output::Failure;
 use crate::cli::progress::{Progress, amount};
 use crate::cli::units;
-use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader};
+use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader, SnapshotHeader};
 use crate::types::{Digest, Index};
 
 /// What a backup holds, once all of it was read and found intact.
@@ -41,19 +42,54 @@ impl Contents {
         let mut progress = Progress::begin();
         let mut contents = Self::of(backup.header()?);
         let expected_bytes = size_bytes.unwrap_or(contents.header.size_hint_bytes);
-        while let Some(part) = backup.next()? {
-            match part {
-                BackupPart::Component(bytes) => contents.components.push((Digest::of(&bytes), bytes.len() as u64)),
-                BackupPart::Snapshot(snapshot) => contents.snapshot = Some(snapshot.meta.position.index),
-                BackupPart::State(chunk) => contents.state_bytes += chunk.len() as u64,
-                BackupPart::Entries(entries) => contents.entry_count += entries.len() as u64,
-                BackupPart::Header(_) | BackupPart::End => {}
-            }
+        let mut next_part = || {
             let done_bytes = read_bytes.get();
             progress.show(|| format!("{work}: {}", amount(done_bytes, expected_bytes.max(done_bytes))));
+            backup.next()
+        };
+        let mut next = next_part()?;
+        while let Some(part) = next {
+            match part {
+                BackupPart::Snapshot(snapshot) => {
+                    next = contents.read_state(&snapshot, &mut next_part)?;
+                    continue;
+                }
+                BackupPart::Component(bytes) => contents.components.push((Digest::of(&bytes), bytes.len() as u64)),
+                BackupPart::Entries(entries) => {
+                    check_entries(&contents.header, &contents.components, &entries).map_err(BackupError::Damaged)?;
+                    contents.entry_count += entries.len() as u64;
+                }
+                BackupPart::Header(_) | BackupPart::State(_) | BackupPart::End => {}
+            }
+            next = next_part()?;
         }
         contents.size_bytes = read_bytes.get();
         Ok(contents)
+    }
+
+    /// Reads and checks the state behind the header of a snapshot, and returns the part that follows it.
+    fn read_state(
+        &mut self,
+        snapshot: &SnapshotHeader,
+        next_part: &mut dyn FnMut() -> Result<Option<BackupPart>, BackupError>,
+    ) -> Result<Option<BackupPart>, BackupError> {
+        self.snapshot = Some(snapshot.meta.position.index);
+        let mut behind = Ok(None);
+        let mut chunks = || match next_part() {
+            Ok(Some(BackupPart::State(chunk))) => {
+                self.state_bytes += chunk.len() as u64;
+                Ok(Some(chunk))
+            }
+            other => {
+                behind = other;
+                Ok(None)
+            }
+        };
+        let component = self.components.first().map(|(digest, _)| *digest);
+        let checked = check_snapshot(&self.header, component, snapshot, &mut chunks);
+        // If the file is cut short, that is why the state is incomplete.
+        let behind = behind?;
+        checked.map(|()| behind).map_err(BackupError::Damaged)
     }
 
     /// Reads and checks a snapshot of a node's archive, which is a backup without a component.
@@ -61,9 +97,15 @@ impl Contents {
         let ArchivedSnapshot { mut snapshot, header } = archived;
         let at = header.position.index;
         let mut contents = Self { snapshot: Some(at), size_bytes, ..Self::of(header) };
-        while let Some(chunk) = snapshot.next().map_err(unusable)? {
-            contents.state_bytes += chunk.len() as u64;
-        }
+        let (of_snapshot, mut failure) = (snapshot.header().clone(), None);
+        let mut chunks = || {
+            let chunk = snapshot.next().map_err(|error| failure.insert(error).to_string())?;
+            contents.state_bytes += chunk.as_ref().map_or(0, Bytes::len) as u64;
+            Ok(chunk)
+        };
+        let checked = check_snapshot(&contents.header, Some(of_snapshot.backend), &of_snapshot, &mut chunks);
+        let invalid = |reason| Failure::failed(format!("the snapshot cannot be used: it is damaged: {reason}"));
+        checked.map_err(|reason| failure.map_or_else(|| invalid(reason), unusable))?;
         Ok(contents)
     }
 

@@ -1,0 +1,51 @@
+//! Checks what a restore checks in a backup, as far as that is possible without running a component.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::machine::{Genesis, HostPart, Ruling};
+use crate::raft::{Entry, Payload};
+use crate::service::{self, read_entries};
+use crate::store::{BackupHeader, SnapshotHeader};
+use crate::types::Digest;
+
+/// Checks that a snapshot is of the backup's cluster and of `component`, and that the state of a service is whole. Reads
+/// `chunks` of the state to their end.
+pub(super) fn check_snapshot(
+    header: &BackupHeader,
+    component: Option<Digest>,
+    snapshot: &SnapshotHeader,
+    chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
+) -> Result<(), String> {
+    let HostPart { config, settings, backend_version, .. } =
+        HostPart::decode(&snapshot.host).map_err(|error| format!("the header of its snapshot is invalid: {error}"))?;
+    let found = Genesis { cluster: snapshot.cluster, component: header.genesis.component, config, settings };
+    if found != header.genesis || component != Some(snapshot.backend) {
+        return Err("its parts are of different clusters".to_owned());
+    }
+    if backend_version == service::VERSION {
+        return read_entries(chunks, &mut |_, _| Ok(())).map_err(|error| error.to_string());
+    }
+    // Only the component can read the state of a backend.
+    while chunks()?.is_some() {}
+    Ok(())
+}
+
+/// Checks that the components of the upgrades among these entries have come before them.
+pub(super) fn check_entries(
+    header: &BackupHeader,
+    components: &[(Digest, u64)],
+    entries: &[Entry],
+) -> Result<(), String> {
+    let skips = header.rulings.iter().filter(|(_, ruling)| matches!(ruling, Ruling::Skip(_)));
+    let skipped: BTreeSet<_> = skips.map(|(index, _)| *index).collect();
+    for entry in entries.iter().filter(|entry| !skipped.contains(&entry.index)) {
+        if let Payload::Upgrade(upgrade) = &entry.payload
+            && components.iter().all(|(digest, _)| *digest != upgrade.to)
+        {
+            return Err(format!("it lacks component {}", upgrade.to));
+        }
+    }
+    Ok(())
+}
