@@ -53,6 +53,7 @@
 //! | live queries | `event_loop::live_queries`, `peer::live_clients`, `workers::live_queries` |
 //! | clusters that nobody uses | `event_loop::quiescence`, `liveness`, `wakes` |
 //! | files that were put back to an older copy | `store_histories`, `event_loop::replacement` |
+//! | damage in the states of services | `scrub`, `workers::machine::lost_state` |
 //! | full disks, wrong clocks, renewed certificates | `disk_space`, `clock`, `certificates` |
 //! | clusters that mix processor architectures | `architectures` |
 //! | what monitoring is told | `event_loop::metrics`, `peer::metrics`, `latencies`; `http::metrics` makes text of it |
@@ -93,6 +94,7 @@ mod replies;
 mod request_trace;
 mod reservations;
 mod restoration;
+mod scrub;
 mod server;
 mod service_state;
 mod session_events;

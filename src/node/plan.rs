@@ -89,7 +89,7 @@ pub(super) struct BackupPlan {
     /// Gets the state of the peer's machine. Closed without it if there is no machine.
     pub(super) state: oneshot::Receiver<Result<BackupState, StoreError>>,
     /// While this exists, the peer keeps the log behind its snapshot.
-    pub(super) _log_hold: Arc<()>,
+    pub(super) log_hold: Arc<()>,
 }
 
 /// What the coordinator of a canary needs to know.

@@ -199,6 +199,7 @@ impl Restoration {
         };
         let restored = if is_of_service(&head.host) {
             let imported = service_state::import(&self.snapshots, self.first, &snapshot, &mut chunks);
+            let imported = imported.map_err(StartError::from);
             imported.and_then(|state| Ok((service_state::machine_at(&state, head, &*factory)?, Some(state))))
         } else {
             Machine::restore(head, &*factory, &mut chunks).map(|machine| (machine, None))

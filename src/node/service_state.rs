@@ -21,17 +21,38 @@ pub(in crate::node) fn state_of(machine: &mut Machine) -> Option<&mut State> {
     machine.state_mut()?.downcast_mut()
 }
 
+/// Why a snapshot was not read into a database.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::node) enum ImportError {
+    /// The snapshot cannot be read, or is no whole state.
+    #[error(transparent)]
+    Snapshot(StartError),
+    /// The database cannot be written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl From<ImportError> for StartError {
+    fn from(error: ImportError) -> Self {
+        match error {
+            ImportError::Snapshot(error) => error,
+            ImportError::Store(error) => Self::Source(error.to_string()),
+        }
+    }
+}
+
 /// Reads a snapshot into the database of a peer, piece by piece.
 pub(in crate::node) fn import(
     snapshots: &Snapshots,
     peer: Incarnation,
     header: &SnapshotHeader,
     chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
-) -> Result<Arc<Checkpoint>, StartError> {
-    let failed = |error: StoreError| StartError::Source(error.to_string());
-    let mut loader = snapshots.load_state(peer).map_err(failed)?;
-    read_entries(chunks, &mut |key, value| loader.insert(key, value).map_err(|error| error.to_string()))?;
-    loader.finish(header).map(Arc::new).map_err(failed)
+) -> Result<Arc<Checkpoint>, ImportError> {
+    let (mut loader, mut failure) = (snapshots.load_state(peer)?, None);
+    let mut insert = |key, value| loader.insert(key, value).map_err(|error| failure.insert(error).to_string());
+    let read = read_entries(chunks, &mut insert);
+    read.map_err(|error| failure.map_or(ImportError::Snapshot(error), ImportError::Store))?;
+    Ok(Arc::new(loader.finish(header)?))
 }
 
 /// The machine of a checkpoint, whose head is `head`.
@@ -63,7 +84,7 @@ pub(in crate::node) fn create(
     Ok(Some(checkpoint))
 }
 
-/// Commits what has changed in a machine that runs a service.
+/// Commits what has changed in a machine that runs a service. A full disk is an error, after which the database is given up.
 pub(in crate::node) fn commit(
     before: &Checkpoint,
     machine: &mut Machine,
@@ -73,7 +94,7 @@ pub(in crate::node) fn commit(
         return Err(StoreError::State("the machine runs no service".to_owned()));
     };
     state.freeze();
-    let checkpoint = Arc::new(before.commit(state, header)?);
+    let checkpoint = Arc::new(before.commit_without_waiting(state, header)?);
     state.committed(Arc::clone(&checkpoint) as Arc<dyn Base>);
     Ok(checkpoint)
 }

@@ -30,6 +30,7 @@ use crate::node::network::Network;
 use crate::node::peer::RestoredPeer;
 use crate::node::recent::Recent;
 use crate::node::refusals::RefusalLog;
+use crate::node::scrub;
 use crate::node::server::Listener;
 use crate::node::snapshot_transfer::{SnapshotTransferParts, SnapshotTransferThread, SnapshotTransfers};
 use crate::node::store_histories::{StoreHistories, seeds};
@@ -70,6 +71,7 @@ pub(super) async fn run(
         parts.recent.clone(),
     );
     let (latencies, recent) = (parts.latencies.clone(), parts.recent.clone());
+    let scrubbing = scrub::run(parts.store.snapshots(), parts.workers.clone());
     let event_loop = EventLoop::new(parts, peers);
     http.iter().for_each(|http| http.node_started(&listener, &latencies));
     let endpoints = [endpoint.clone(), transfer_thread.endpoint.clone()];
@@ -77,6 +79,7 @@ pub(super) async fn run(
     let tasks = [
         tokio::spawn(listener.run()),
         tokio::spawn(watching_disk),
+        tokio::spawn(scrubbing),
         tokio::spawn(certificates::watch(endpoints, http_control, credentials)),
         tokio::spawn(recent.sample(latencies)),
     ];

@@ -17,6 +17,9 @@ const FORMAT: u8 = 1;
 /// What the host adds to a component's key at most: a kind and a number.
 const MAX_PREFIX_BYTES: usize = 9;
 
+const ENDS_EARLY: &str = "it ends too early";
+const MORE_FOLLOWS: &str = "more follows after its end";
+
 /// Reads a state.
 pub(super) struct Reader<'a> {
     /// None after the last entry.
@@ -56,11 +59,13 @@ impl StateReader for Reader<'_> {
     }
 }
 
-/// Reads the state that a base has, which need not fit into memory.
+/// Reads the state that a base has, which need not fit into memory. It checks what [`read_entries`] checks, so what it reads
+/// to the end can be restored.
 pub struct BaseReader {
     base: Arc<dyn Base>,
     /// None after the last entry.
     rest: Option<KeyRange>,
+    check: EntryCheck,
     encoded: BytesMut,
 }
 
@@ -71,24 +76,82 @@ impl BaseReader {
     /// Begins to read.
     #[must_use]
     pub fn new(base: Arc<dyn Base>) -> Self {
-        Self { base, rest: Some(KeyRange::default()), encoded: BytesMut::from(&[FORMAT][..]) }
+        Self {
+            base,
+            rest: Some(KeyRange::default()),
+            check: EntryCheck::default(),
+            encoded: BytesMut::from(&[FORMAT][..]),
+        }
     }
 
     /// The next chunk of at most so many bytes; none after the last.
     ///
     /// # Errors
-    /// Why this node cannot read the base.
+    /// Why this node cannot read the base, or why that is no whole state.
     pub fn next_chunk(&mut self, max_bytes: usize) -> Result<Option<Bytes>, String> {
         while self.encoded.len() < max_bytes
-            && let Some(range) = self.rest.take()
+            && let Some(entries) = self.next_entries()?
         {
-            // The counters are an entry like any other here, and have the last key.
-            let page = self.base.range(&range, Order::Ascending, Self::PAGE_ENTRIES)?;
-            page.iter().for_each(|(key, value)| encode(&mut self.encoded, key, value));
-            self.rest = page.last().map(|(last, _)| range.after(last, Order::Ascending));
+            entries.iter().for_each(|(key, value)| encode(&mut self.encoded, key, value));
         }
         Ok(next_chunk(&mut self.encoded, max_bytes))
     }
+
+    /// The next entries, for a caller that does not read chunks; none after the last.
+    ///
+    /// # Errors
+    /// As [`next_chunk`](Self::next_chunk).
+    pub fn next_entries(&mut self) -> Result<Option<Vec<(Key, Bytes)>>, String> {
+        let Some(range) = &self.rest else { return Ok(None) };
+        // The counters are an entry like any other here, and have the last key.
+        let entries = self.base.range(range, Order::Ascending, Self::PAGE_ENTRIES)?;
+        entries.iter().try_for_each(|(key, value)| self.check.add(key, value))?;
+        if entries.is_empty() && !self.check.is_complete {
+            return Err(ENDS_EARLY.to_owned());
+        }
+        self.rest = entries.last().map(|(last, _)| range.after(last, Order::Ascending));
+        Ok(Some(entries).filter(|entries| !entries.is_empty()))
+    }
+}
+
+/// Checks that entries are those of a whole state: valid, in order, and as many as the counters at their end say.
+#[derive(Default)]
+struct EntryCheck {
+    found: Counters,
+    last: Key,
+    /// Whether the counters have come.
+    is_complete: bool,
+}
+
+impl EntryCheck {
+    fn add(&mut self, key: &Key, value: &Bytes) -> Result<(), String> {
+        check_sizes(key.len(), value.len())?;
+        layout::check(key, value).map_err(|error| error.to_string())?;
+        if self.is_complete {
+            return Err(MORE_FOLLOWS.to_owned());
+        }
+        if *key <= self.last {
+            return Err("its keys are not in order".to_owned());
+        }
+        self.last = key.clone();
+        if key[0] == layout::COUNTERS {
+            if Counters::decode(value).map_err(|error| error.to_string())? != self.found {
+                return Err("it does not have as many entries as it says".to_owned());
+            }
+            self.is_complete = true;
+            return Ok(());
+        }
+        self.found.bytes += (key.len() + value.len()) as u64;
+        self.found.timers += u64::from(key[0] == layout::TIMER);
+        Ok(())
+    }
+}
+
+fn check_sizes(key_bytes: usize, value_bytes: usize) -> Result<(), String> {
+    if key_bytes > MAX_KEY_BYTES + MAX_PREFIX_BYTES || value_bytes > MAX_VALUE_BYTES {
+        return Err("an entry is larger than any can be".to_owned());
+    }
+    Ok(())
 }
 
 fn encode(encoded: &mut BytesMut, key: &[u8], value: &[u8]) {
@@ -131,32 +194,17 @@ pub fn read_entries(
         FORMAT => {}
         other => return Err(StartError::Source(format!("it has format {other}, and this version knows {FORMAT}"))),
     }
-    let (mut found, mut last) = (Counters::default(), Key::new());
-    loop {
+    let mut check = EntryCheck::default();
+    while !check.is_complete {
         let lengths = source.take(6)?;
         let key_bytes = u16::from_be_bytes([lengths[0], lengths[1]]) as usize;
         let value_bytes = u32::from_be_bytes([lengths[2], lengths[3], lengths[4], lengths[5]]) as usize;
-        if key_bytes > MAX_KEY_BYTES + MAX_PREFIX_BYTES || value_bytes > MAX_VALUE_BYTES {
-            return Err(StartError::Source("an entry is larger than any can be".to_owned()));
-        }
+        check_sizes(key_bytes, value_bytes).map_err(StartError::Source)?;
         let (key, value) = (source.take(key_bytes)?, source.take(value_bytes)?);
-        layout::check(&key, &value).map_err(|error| StartError::Source(error.to_string()))?;
-        if key <= last {
-            return Err(StartError::Source("its keys are not in order".to_owned()));
-        }
-        let counters = (key[0] == layout::COUNTERS).then(|| Counters::decode(&value));
-        if let Some(counters) = counters.transpose().map_err(|error| StartError::Source(error.to_string()))? {
-            if counters != found {
-                return Err(StartError::Source("it does not have as many entries as it says".to_owned()));
-            }
-            sink(key, value).map_err(StartError::Source)?;
-            return source.end();
-        }
-        found.bytes += (key.len() + value.len()) as u64;
-        found.timers += u64::from(key[0] == layout::TIMER);
-        last = key.clone();
+        check.add(&key, &value).map_err(StartError::Source)?;
         sink(key, value).map_err(StartError::Source)?;
     }
+    source.end()
 }
 
 struct Source<'a> {
@@ -170,7 +218,7 @@ impl Source<'_> {
         let mut bytes = Vec::with_capacity(count);
         while bytes.len() < count {
             if self.chunk.is_empty() && !self.next_chunk()? {
-                return Err(StartError::Source("it ends too early".to_owned()));
+                return Err(StartError::Source(ENDS_EARLY.to_owned()));
             }
             let part = self.chunk.split_to(self.chunk.len().min(count - bytes.len()));
             bytes.extend_from_slice(&part);
@@ -184,7 +232,7 @@ impl Source<'_> {
                 return Ok(());
             }
         }
-        Err(StartError::Source("more follows after its end".to_owned()))
+        Err(StartError::Source(MORE_FOLLOWS.to_owned()))
     }
 
     fn next_chunk(&mut self) -> Result<bool, StartError> {

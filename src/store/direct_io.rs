@@ -8,7 +8,7 @@
 //! A wrapper that keeps track of writes must be above this one, because there are two file handles below it.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -56,6 +56,46 @@ impl DirectIoFile {
             }
             written => written.map(|()| true),
         }
+    }
+}
+
+/// A file that is read past the page cache where that is possible, in whole blocks.
+pub(super) struct UncachedReader {
+    cached: File,
+    /// The same file, opened for direct I/O. None once that was refused.
+    direct: Option<File>,
+    size_bytes: u64,
+}
+
+impl UncachedReader {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        let (cached, direct) = (File::open(path)?, open_direct(path, OpenOptions::new().read(true)).ok());
+        Ok(Self { size_bytes: cached.metadata()?.len(), cached, direct })
+    }
+
+    pub(super) fn read(&mut self, offset: u64, size_bytes: u64) -> io::Result<Vec<u8>> {
+        if offset + size_bytes > self.size_bytes {
+            // The file may have grown.
+            self.size_bytes = self.cached.metadata()?.len();
+        }
+        if offset + size_bytes > self.size_bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let mut memory = vec![0; size_bytes as usize + BLOCK_BYTES];
+        let start = memory.as_ptr().align_offset(BLOCK_BYTES);
+        memory.truncate(start + size_bytes as usize);
+        let mut read =
+            |mut file: &File| file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_exact(&mut memory[start..]));
+        match self.direct.as_ref().map(&mut read) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {
+                self.direct = None;
+                read(&self.cached)?;
+            }
+            Some(result) => result?,
+            None => read(&self.cached)?,
+        }
+        memory.drain(..start);
+        Ok(memory)
     }
 }
 

@@ -235,6 +235,7 @@ impl StoreError {
         match self {
             Self::Corrupt { path, reason } => Some(format!("{} is damaged: {reason}", path.display())),
             Self::Database { path, source } => Some(format!("{} cannot be read: {source}", path.display())),
+            Self::State(reason) => Some(reason.clone()),
             _ => None,
         }
     }

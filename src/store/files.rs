@@ -32,11 +32,7 @@ impl AtomicFile {
     /// Starts a file that will be named `target`, in an existing folder. Several drafts of one target may exist; the
     /// last one published wins.
     pub(super) fn create(disk: &Arc<dyn Disk>, target: PathBuf) -> Result<Self, StoreError> {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let mut name = target.as_os_str().to_owned();
-        name.push(format!(".{number}{TEMPORARY_SUFFIX}"));
-        let temporary = PathBuf::from(name);
+        let temporary = temporary_name(&target);
         let file = disk.create(&temporary).map_err(StoreError::io(&temporary, "create"))?;
         Ok(Self::new(disk, file, (temporary, target), false))
     }
@@ -213,6 +209,15 @@ pub(super) fn is_temporary(name: &str) -> bool {
 }
 
 /// The parent folder of a path. The root is its own parent.
+/// A name beside `target` for an unfinished file, which this process has not used before.
+pub(super) fn temporary_name(target: &Path) -> PathBuf {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    let mut name = target.as_os_str().to_owned();
+    name.push(format!(".{number}{TEMPORARY_SUFFIX}"));
+    PathBuf::from(name)
+}
+
 fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent_dir) if parent_dir.as_os_str() == OsStr::new("") => Path::new("."),

@@ -39,7 +39,7 @@
 //!
 //! Everything that is read is checked against a checksum, also each page of a database (`verified_storage`). Damage is an
 //! error that names the file, never a fresh start; so is a file that is missing beside the others (`manifest`). Only the
-//! state of a service is replaced. After a failed sync the page cache is not trusted
+//! state of a service is replaced (`state_damage`), and a [`Scrub`] looks for damage in it. After a failed sync the page cache is not trusted
 //! (`page_cache`). If a batch cannot be written the writer stops: it acknowledges nothing more, and only the next open
 //! can tell whether that batch is durable. A full disk is the exception: the writer waits for space (`space_wait`).
 //!
@@ -81,11 +81,13 @@ mod read_only;
 mod receiver;
 mod recovery;
 mod rollback_detection;
+mod scrub;
 mod snapshot_format;
 mod snapshot_reader;
 mod snapshots;
 mod space_usage;
 mod space_wait;
+mod state_damage;
 mod state_database;
 mod state_space;
 #[cfg(test)]
@@ -103,7 +105,7 @@ use std::thread::{self, JoinHandle};
 use bytes::Bytes;
 
 pub use backup::{
-    BackupError, BackupFile, BackupHeader, BackupLog, BackupPart, BackupReader, BackupSource, BackupWriteError,
+    BackupError, BackupFile, BackupHeader, BackupLog, BackupPart, BackupReader, BackupSource, BackupWriteError, HeldLog,
 };
 pub use check::{CheckedLog, CheckedPeer, CheckedSnapshot, DamagedFile, SnapshotRole, StoreCheck};
 pub use components::Components;
@@ -119,6 +121,7 @@ pub use queue::{MAX_QUEUED_BYTES, Operation};
 pub use read_only::ReadOnlyLog;
 pub use receiver::SnapshotReceiver;
 pub use rollback_detection::{History, HistoryCheck, RollbackDetector, Seeds, SeenOpening, StoreId};
+pub use scrub::Scrub;
 pub use snapshot_format::{MAX_BLOCK_BYTES, SnapshotHeader, SnapshotIdentity};
 pub use snapshot_reader::SnapshotReader;
 pub use snapshots::{SnapshotFile, SnapshotWriter, Snapshots};
@@ -351,7 +354,8 @@ impl Store {
 impl Shared {
     fn close(&self) {
         self.queue.close();
-        self.space_monitor.space_wait.disable();
+        self.space_monitor.space_wait.cancel();
+        self.snapshots.cancel_waiting_commits();
         let writer = self.writer.lock().expect("no thread panics while it holds the handle").take();
         // The sink may own the last handle. Then this runs on the writer thread, which cannot join itself.
         if let Some(writer) = writer.filter(|writer| writer.thread().id() != thread::current().id())

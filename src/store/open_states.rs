@@ -10,6 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 
 use super::disk::Disk;
+use super::state_damage::{DamageListener, DamageMark};
 use super::state_database::{Checkpoint, FILE_NAME, MARKER_NAME, StateDatabase};
 use super::{SnapshotHeader, StoreError, files};
 use crate::machine::Key;
@@ -21,11 +22,22 @@ const LOAD_STEP_BYTES: usize = 8 << 20;
 
 /// The open databases of a node.
 #[derive(Debug, Default)]
-pub(super) struct OpenStates(Mutex<BTreeMap<Incarnation, Arc<Slot>>>);
+pub(super) struct OpenStates {
+    slots: Mutex<BTreeMap<Incarnation, Arc<Slot>>>,
+    pub(super) damage_listener: Arc<DamageListener>,
+}
 
 /// The database of one peer.
-#[derive(Debug, Default)]
-pub(super) struct Slot(Mutex<(Weak<StateDatabase>, Arc<Gate>)>);
+#[derive(Debug)]
+pub(super) struct Slot(Mutex<CurrentFile>);
+
+/// The file that is a peer's state now.
+#[derive(Debug)]
+struct CurrentFile {
+    database: Weak<StateDatabase>,
+    gate: Arc<Gate>,
+    damage: Arc<DamageMark>,
+}
 
 /// Whether the file is open.
 #[derive(Debug, Default)]
@@ -47,21 +59,36 @@ impl OpenStates {
     ) -> Result<Option<Arc<StateDatabase>>, StoreError> {
         let (path, slot) = (dir.join(FILE_NAME), self.slot(peer));
         let mut open = slot.lock();
-        if let Some(database) = open.0.upgrade() {
+        if let Some(reason) = open.damage.reason() {
+            return Err(StoreError::State(reason.to_owned()));
+        }
+        if let Some(database) = open.database.upgrade() {
             return Ok(Some(database));
         }
-        open.1.wait_until_closed();
+        open.gate.wait_until_closed();
         match files::size_bytes(disk.as_ref(), &path)? {
             None => return Ok(None),
             // redb would treat it as a new database.
-            Some(0) => return Err(StoreError::corrupt(&path, "it is empty")),
+            Some(0) => return open.damage.note(Err(StoreError::corrupt(&path, "it is empty"))),
             Some(_) => {}
         }
         let closing = Closing::new();
         let gate = Arc::clone(&closing.0);
-        let database = Arc::new(StateDatabase::open(disk, &path, &path, closing)?);
-        *open = (Arc::downgrade(&database), gate);
+        let database = open.damage.note(StateDatabase::open(disk, &path, &path, closing))?;
+        let database = Arc::new(database.with_mark(&open.damage));
+        (open.database, open.gate) = (Arc::downgrade(&database), gate);
         Ok(Some(database))
+    }
+
+    /// The mark of a peer's current file.
+    pub(super) fn damage_mark(&self, peer: Incarnation) -> Arc<DamageMark> {
+        Arc::clone(&self.slot(peer).lock().damage)
+    }
+
+    /// Makes the commits that wait for room on the disk fail.
+    pub(super) fn cancel_waiting(&self) {
+        let slots: Vec<_> = self.lock().values().cloned().collect();
+        slots.iter().for_each(|slot| slot.lock().cancel_waiting());
     }
 
     /// Begins a new database for a peer whose folder, `dir`, exists. It may be a copy of another one.
@@ -80,12 +107,15 @@ impl OpenStates {
         files::remove_file(disk.as_ref(), &temporary)?;
         let closing = Closing::new();
         let gate = Arc::clone(&closing.0);
-        let database = Arc::new(StateDatabase::open(disk, &temporary, &dir.join(FILE_NAME), closing)?);
+        let damage = DamageMark::new(&self.damage_listener, peer);
+        let database =
+            Arc::new(StateDatabase::open(disk, &temporary, &dir.join(FILE_NAME), closing)?.with_mark(&damage));
         Ok(StateLoader {
             disk: Arc::clone(disk),
             slot: self.slot(peer),
             database,
             gate,
+            damage,
             dir: dir.to_owned(),
             temporary: Some(temporary),
             original: original.map(Arc::downgrade),
@@ -97,8 +127,9 @@ impl OpenStates {
 
     /// Removes the database of a peer whose folder is `dir`. If somebody has it open, it can be read until it is closed.
     pub(super) fn remove(&self, disk: &Arc<dyn Disk>, dir: &Path, peer: Incarnation) -> Result<(), StoreError> {
-        let slot = self.lock().remove(&peer).unwrap_or_default();
-        let gate = Arc::clone(&slot.lock().1);
+        let slot = self.lock().remove(&peer);
+        slot.iter().for_each(|slot| slot.lock().cancel_waiting());
+        let gate = slot.map(|slot| Arc::clone(&slot.lock().gate)).unwrap_or_default();
         let path = dir.join(FILE_NAME);
         if files::size_bytes(disk.as_ref(), &path)?.is_some() {
             let discarded = discarded_path(dir);
@@ -109,18 +140,28 @@ impl OpenStates {
     }
 
     fn slot(&self, peer: Incarnation) -> Arc<Slot> {
-        Arc::clone(self.lock().entry(peer).or_default())
+        let closed = || {
+            let damage = DamageMark::new(&self.damage_listener, peer);
+            Arc::new(Slot(Mutex::new(CurrentFile { database: Weak::new(), gate: Arc::default(), damage })))
+        };
+        Arc::clone(self.lock().entry(peer).or_insert_with(closed))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Incarnation, Arc<Slot>>> {
         // Each change is a single step.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Slot {
-    fn lock(&self) -> MutexGuard<'_, (Weak<StateDatabase>, Arc<Gate>)> {
+    fn lock(&self) -> MutexGuard<'_, CurrentFile> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl CurrentFile {
+    fn cancel_waiting(&self) {
+        self.database.upgrade().iter().for_each(|database| database.cancel_waiting());
     }
 }
 
@@ -152,6 +193,7 @@ pub struct StateLoader {
     slot: Arc<Slot>,
     database: Arc<StateDatabase>,
     gate: Arc<Gate>,
+    damage: Arc<DamageMark>,
     dir: PathBuf,
     /// None once the file has its final name.
     temporary: Option<PathBuf>,
@@ -208,7 +250,7 @@ impl StateLoader {
     pub(super) fn publish(mut self) -> Result<bool, StoreError> {
         let slot = Arc::clone(&self.slot);
         let mut open = slot.lock();
-        if self.original.as_ref().is_some_and(|original| !original.ptr_eq(&open.0)) {
+        if self.original.as_ref().is_some_and(|original| !original.ptr_eq(&open.database)) {
             return Ok(false);
         }
         if let Some(temporary) = &self.temporary {
@@ -217,12 +259,14 @@ impl StateLoader {
             let is_kept = self.disk.link(&path, &discarded).is_ok();
             files::rename(self.disk.as_ref(), temporary, &path)?;
             if is_kept {
-                remove_once_closed(&self.disk, discarded, Arc::clone(&open.1));
+                remove_once_closed(&self.disk, discarded, Arc::clone(&open.gate));
             }
         }
         self.temporary = None;
         // Whoever still has the old database open reads a file that has no name any more.
-        *open = (Arc::downgrade(&self.database), Arc::clone(&self.gate));
+        open.cancel_waiting();
+        let (gate, damage) = (Arc::clone(&self.gate), Arc::clone(&self.damage));
+        *open = CurrentFile { database: Arc::downgrade(&self.database), gate, damage };
         drop(open);
         files::sync_dir(self.disk.as_ref(), &self.dir)?;
         Ok(true)

@@ -150,8 +150,12 @@ impl<'a> Page<'a> {
         Some(tables)
     }
 
-    /// A key. In a branch, no key in the child with this index is greater, and all keys in the next child are.
-    pub(super) fn key(&self, index: usize) -> Option<&'a [u8]> {
+    /// The keys. In a branch, no key in the child with the same index is greater, and all keys in the next child are.
+    pub(super) fn keys(&self) -> Option<Vec<&'a [u8]>> {
+        (0..self.key_count).map(|index| self.key(index)).collect()
+    }
+
+    fn key(&self, index: usize) -> Option<&'a [u8]> {
         let start = index.checked_sub(1).map_or(Some(self.keys_at()), |before| self.key_end(before))?;
         self.bytes.get(start..self.key_end(index)?)
     }

@@ -179,7 +179,7 @@ impl FileReader {
 
 impl CheckpointReader {
     fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
-        let chunk = self.state.next_chunk(MAX_BLOCK_BYTES).map_err(StoreError::State)?;
+        let chunk = self.state.next_chunk(MAX_BLOCK_BYTES).map_err(|reason| self.checkpoint.reject(&reason))?;
         self.left_bytes = self.left_bytes.saturating_sub(chunk.as_ref().map_or(0, Bytes::len) as u64);
         Ok(chunk)
     }

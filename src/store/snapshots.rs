@@ -20,6 +20,7 @@ use super::open_states::OpenStates;
 use super::receiver::partial_position;
 use super::snapshot_format::{END_BYTES, MAX_BLOCK_BYTES, SnapshotEncoder, SnapshotHeader, SnapshotIdentity};
 use super::snapshot_reader::missing_or_io;
+use super::state_damage::DamageMark;
 use super::state_database::{self, Checkpoint};
 use super::state_space;
 use super::{SnapshotReader, SnapshotReceiver, StateLoader, StoreError};
@@ -191,7 +192,10 @@ impl Snapshots {
         if !self.is_of_service(incarnation).unwrap_or_default() {
             return None;
         }
-        let path = self.folder(incarnation).join(state_database::FILE_NAME);
+        if let Some(damage) = self.damage(incarnation) {
+            return Some(damage);
+        }
+        let path = self.state_path(incarnation);
         match self.open(incarnation, position) {
             Err(StoreError::SnapshotMissing { .. }) if path.exists() => {
                 Some(format!("{} has another state than that at entry {}", path.display(), position.index))
@@ -199,6 +203,50 @@ impl Snapshots {
             Err(StoreError::SnapshotMissing { .. }) => Some(format!("{} is missing", path.display())),
             opened => opened.err()?.damage(),
         }
+    }
+
+    /// Sets the function that is called when the state of a peer's service is found damaged. It is called once for each file,
+    /// on the thread that has found the damage, and must not use the store. Only the first function that is set counts.
+    pub fn on_damage(&self, listener: impl Fn(Incarnation) + Send + Sync + 'static) {
+        self.states.damage_listener.set(Box::new(listener));
+    }
+
+    /// What is wrong with the state of a peer's service, if it was found damaged since it was last replaced.
+    #[must_use]
+    pub fn damage(&self, incarnation: Incarnation) -> Option<String> {
+        self.damage_mark(incarnation).reason().map(str::to_owned)
+    }
+
+    /// Records that the snapshot at `position`, which was to replace the state of a peer's service, cannot be imported. The
+    /// peer's state counts as damaged until another one replaces it.
+    pub fn reject_state(&self, incarnation: Incarnation, position: LogPosition, reason: &str) {
+        let path = self.path(incarnation, position);
+        self.damage_mark(incarnation).set(format!("{} cannot be imported: {reason}", path.display()));
+    }
+
+    /// Makes the commits of services fail that wait for room on the disk, so that the node can stop.
+    pub fn cancel_waiting_commits(&self) {
+        self.states.cancel_waiting();
+    }
+
+    pub(super) fn damage_mark(&self, incarnation: Incarnation) -> Arc<DamageMark> {
+        self.states.damage_mark(incarnation)
+    }
+
+    pub(super) fn state_path(&self, incarnation: Incarnation) -> PathBuf {
+        self.folder(incarnation).join(state_database::FILE_NAME)
+    }
+
+    /// A new name for a file that the next start removes.
+    pub(super) fn temporary_path(&self) -> PathBuf {
+        files::temporary_name(&self.root.join("backup"))
+    }
+
+    /// The peers that have the database of a service.
+    pub(super) fn peers_with_state(&self) -> Result<Vec<Incarnation>, StoreError> {
+        let names = files::names(self.disk.as_ref(), &self.root)?;
+        let peers = names.iter().filter_map(|name| parse_folder_name(name));
+        Ok(peers.filter(|peer| self.has_state(*peer).unwrap_or_default()).collect())
     }
 
     /// Starts to write the database for the state of a service.
@@ -234,8 +282,7 @@ impl Snapshots {
     }
 
     fn has_state(&self, incarnation: Incarnation) -> Result<bool, StoreError> {
-        let path = self.folder(incarnation).join(state_database::FILE_NAME);
-        Ok(files::size_bytes(self.disk.as_ref(), &path)?.is_some())
+        Ok(files::size_bytes(self.disk.as_ref(), &self.state_path(incarnation))?.is_some())
     }
 
     /// How many bytes [`open_raw`](Self::open_raw) will write, if it has to export the snapshot first.
@@ -285,12 +332,15 @@ impl Snapshots {
     /// file can be read to its end even if it is removed meanwhile.
     ///
     /// # Errors
-    /// [`StoreError::SnapshotMissing`], [`StoreError::Corrupt`], [`StoreError::Io`].
+    /// [`StoreError::SnapshotMissing`], [`StoreError::Corrupt`], [`StoreError::State`], [`StoreError::Io`].
     pub fn open_raw(
         &self,
         incarnation: Incarnation,
         position: LogPosition,
     ) -> Result<(File, SnapshotIdentity), StoreError> {
+        if let Some(damage) = self.damage(incarnation) {
+            return Err(StoreError::State(damage));
+        }
         let path = self.path(incarnation, position);
         let exporting = self.exporting.lock().unwrap_or_else(PoisonError::into_inner);
         if !path.exists() && self.has_state(incarnation)? {

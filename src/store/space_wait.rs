@@ -1,4 +1,4 @@
-//! Makes writes to the database and the WAL wait while the disk is full.
+//! Makes writes to the databases and the WAL wait while the disk is full.
 //!
 //! After a failed write redb refuses all further work: its file would have to be opened and checked again, and could
 //! not be read meanwhile. A full disk is no reason for that. A write that finds no space waits here, on the thread that
@@ -29,6 +29,7 @@ pub(super) struct SpaceWait {
 #[derive(Debug, Default)]
 struct State {
     is_enabled: bool,
+    is_cancelled: bool,
     /// The number of writes that wait.
     waiting: usize,
 }
@@ -39,9 +40,14 @@ impl SpaceWait {
         self.lock().is_enabled = true;
     }
 
-    /// Makes writes fail again when there is no space, including those that wait.
+    /// Makes later writes fail again when there is no space.
     pub(super) fn disable(&self) {
         self.lock().is_enabled = false;
+    }
+
+    /// Makes all writes fail for good when there is no space, including those that wait.
+    pub(super) fn cancel(&self) {
+        self.lock().is_cancelled = true;
         self.changed.notify_all();
     }
 
@@ -50,7 +56,7 @@ impl SpaceWait {
         self.lock().waiting > 0
     }
 
-    /// Repeats a write that finds no space until it succeeds or waiting is disabled.
+    /// Repeats a write that finds no space until it succeeds or waiting is cancelled.
     fn wait_for_space(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         let is_out_of_space = |result: &io::Result<()>| result.as_ref().is_err_and(|error| is_disk_full(error.kind()));
         let mut result = write();
@@ -59,7 +65,7 @@ impl SpaceWait {
         }
         let mut state = self.lock();
         state.waiting += 1;
-        while is_out_of_space(&result) && state.is_enabled {
+        while is_out_of_space(&result) && state.is_enabled && !state.is_cancelled {
             drop(self.changed.wait_timeout(state, RETRY_INTERVAL));
             result = write();
             state = self.lock();
@@ -69,7 +75,7 @@ impl SpaceWait {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // The flag and the number change one at a time, so a panic cannot leave them inconsistent.
+        // The flags and the number change one at a time, so a panic cannot leave them inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

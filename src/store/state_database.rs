@@ -16,14 +16,15 @@
 //! node. Each holds a [`Checkpoint`], which stays as it is. Its pages are used again once nobody holds it, and
 //! `state_space` gives them back if there are many.
 //!
-//! A database that is missing or damaged stops nobody: its peer gets the state from the leader. Whoever meets the damage
-//! first has the open database remember it.
+//! A database that is missing or damaged stops nobody: its peer gets the state from the leader (`state_damage`).
+//!
+//! redb cannot be used after a failed write, so a commit that finds the disk full waits for room (`space_wait`).
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
@@ -34,6 +35,8 @@ use super::disk::{Disk, SystemDisk};
 use super::forward::forward_locks;
 use super::open_states::Closing;
 use super::snapshot_format::{extend_checksum, number};
+use super::space_wait::{SpaceWait, SpaceWaitStorage};
+use super::state_damage::DamageMark;
 use super::{SnapshotHeader, StoreError, StoredPeer, files, page_cache, read_only, snapshots, verified_storage};
 use crate::codec;
 use crate::machine::Key;
@@ -45,7 +48,8 @@ pub(super) const FILE_NAME: &str = "state.redb";
 /// An empty file beside it. It tells that a peer without a database has lost it.
 pub(super) const MARKER_NAME: &str = "service";
 
-const ENTRIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
+pub(super) const ENTRIES_NAME: &str = "entries";
+const ENTRIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new(ENTRIES_NAME);
 const META_VERSION: &str = "version";
 const META_CHECKPOINT: &str = "checkpoint";
 const META_PEAK_BYTES: &str = "peak_bytes";
@@ -74,7 +78,12 @@ pub(super) struct StateDatabase {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     /// What is wrong with the file, once somebody has noticed it.
-    damage: OnceLock<String>,
+    damage: Arc<DamageMark>,
+    space_wait: Arc<SpaceWait>,
+    /// The entries of all checkpoints that somebody may still hold.
+    readers: Mutex<Vec<Weak<EntryTable>>>,
+    /// How much the file has grown in commits during which somebody held an older checkpoint, in bytes.
+    pinned_bytes: AtomicU64,
     /// Tells the next one who wants to open the file when it is closed.
     _closing: Closing,
 }
@@ -88,13 +97,38 @@ impl StateDatabase {
         closing: Closing,
     ) -> Result<Self, StoreError> {
         drop_stale(disk.as_ref(), present)?;
+        let space_wait = Arc::default();
         let database = catch_panics(path, || {
             let storage = disk.open_large_storage(present).map_err(StoreError::io(present, "open"))?;
+            let storage = Box::new(SpaceWaitStorage::new(storage, Arc::clone(&space_wait)));
             let storage = SyncedInSteps { storage, unsynced_bytes: AtomicU64::new(0) };
             verified_storage::open(storage, CACHE_BYTES).map_err(StoreError::database(path))
         })?;
-        let (disk, path, damage) = (Arc::clone(disk), path.to_owned(), OnceLock::new());
-        Ok(Self { database: Some(database), disk, path, damage, _closing: closing })
+        Ok(Self::new(database, Arc::clone(disk), path, space_wait, closing))
+    }
+
+    fn new(database: Database, disk: Arc<dyn Disk>, path: &Path, space_wait: Arc<SpaceWait>, closing: Closing) -> Self {
+        Self {
+            database: Some(database),
+            disk,
+            path: path.to_owned(),
+            damage: Arc::default(),
+            space_wait,
+            readers: Mutex::default(),
+            pinned_bytes: AtomicU64::new(0),
+            _closing: closing,
+        }
+    }
+
+    /// Has damage recorded in this mark.
+    pub(super) fn with_mark(mut self, mark: &Arc<DamageMark>) -> Self {
+        self.damage = Arc::clone(mark);
+        self
+    }
+
+    /// Makes a commit that waits for room on the disk fail, and all later ones that find none.
+    pub(super) fn cancel_waiting(&self) {
+        self.space_wait.cancel();
     }
 
     /// Opens the latest checkpoint in a file whose node is stopped, and writes nothing to it; none if there is no file. May
@@ -104,13 +138,15 @@ impl StateDatabase {
             return Ok(None);
         }
         let database = catch_panics(path, || read_only::open(path, is_checked))?;
-        let (disk, path, damage) = (Arc::new(SystemDisk), path.to_owned(), OnceLock::new());
-        Arc::new(Self { database: Some(database), disk, path, damage, _closing: Closing::new() }).checkpoint().map(Some)
+        Arc::new(Self::new(database, Arc::new(SystemDisk), path, Arc::default(), Closing::new())).checkpoint().map(Some)
     }
 
     /// The latest checkpoint.
     pub(super) fn checkpoint(self: &Arc<Self>) -> Result<Checkpoint, StoreError> {
         let CheckpointRows { header, peak_bytes, entries } = self.note(read(self.database(), &self.path))?;
+        let (entries, mut readers) = (Arc::new(entries), self.readers());
+        readers.retain(|reader| reader.strong_count() > 0);
+        readers.push(Arc::downgrade(&entries));
         Ok(Checkpoint { entries, header, peak_bytes, database: Arc::clone(self) })
     }
 
@@ -122,6 +158,8 @@ impl StateDatabase {
         header: Option<(&SnapshotHeader, u64)>,
     ) -> Result<(), StoreError> {
         let write = || -> Result<(), redb::Error> {
+            // As in a commit, redb must not free pages afterwards.
+            let _reader = header.map(|_| self.database().begin_read()).transpose()?;
             let mut transaction = self.database().begin_write()?;
             transaction.set_durability(Durability::Immediate)?;
             transaction.set_quick_repair(true);
@@ -149,11 +187,12 @@ impl StateDatabase {
 
     /// Remembers what is wrong with the file, if a result tells that.
     fn note<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
-        if let Some(damage) = result.as_ref().err().and_then(StoreError::damage) {
-            // The first reason is the cause of the others.
-            let _ = self.damage.set(damage);
-        }
-        result
+        self.damage.note(result)
+    }
+
+    fn readers(&self) -> MutexGuard<'_, Vec<Weak<EntryTable>>> {
+        // Each change is a single step.
+        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn database(&self) -> &Database {
@@ -182,7 +221,7 @@ impl fmt::Debug for StateDatabase {
 /// The state of a service at one entry. It stays as it is, also after later commits.
 pub struct Checkpoint {
     // Reads the database, so it is dropped first.
-    entries: EntryTable,
+    entries: Arc<EntryTable>,
     header: SnapshotHeader,
     peak_bytes: u64,
     database: Arc<StateDatabase>,
@@ -215,7 +254,18 @@ impl Checkpoint {
     /// What is wrong with the database, if anybody has met damage in it.
     #[must_use]
     pub fn damage(&self) -> Option<&str> {
-        self.database.damage.get().map(String::as_str)
+        self.database.damage.reason()
+    }
+
+    /// Marks the database as damaged, since its entries are no whole state, and returns the error.
+    pub(super) fn reject(&self, reason: &str) -> StoreError {
+        self.database.damage.set(format!("{} is damaged: {reason}", self.database.path.display()));
+        StoreError::State(self.damage().unwrap_or(reason).to_owned())
+    }
+
+    /// How much the file has grown, in bytes, while somebody kept pages from being used again.
+    pub(super) fn pinned_bytes(&self) -> u64 {
+        self.database.pinned_bytes.load(Ordering::Relaxed)
     }
 
     /// The most bytes that the entries have taken since the file was made.
@@ -246,31 +296,63 @@ impl Checkpoint {
 
     /// Makes the next checkpoint with what a state has [set aside](State::freeze). It is durable on return.
     ///
+    /// While the disk is full it waits, and all checkpoints can still be read. It gives up when the store is closed, or the
+    /// peer's state is removed or replaced.
+    ///
     /// # Errors
-    /// [`StoreError`]. Nobody knows then what is durable, and the database must be closed and opened again.
+    /// [`StoreError`], but never [`StoreError::DiskFull`]. Nobody knows then what is durable, and the database must be closed
+    /// and opened again.
     pub fn commit(&self, state: &State, header: &SnapshotHeader) -> Result<Self, StoreError> {
+        let database = &self.database;
+        database.space_wait.enable();
+        let committed = self.commit_without_waiting(state, header);
+        database.space_wait.disable();
+        committed.map_err(|error| match error {
+            StoreError::DiskFull { path } => {
+                let error = StoreError::Io { path, action: "write", source: io::ErrorKind::StorageFull.into() };
+                // Another state has to replace it, as after any other failure of the disk.
+                database.damage.set(error.to_string());
+                error
+            }
+            error => error,
+        })
+    }
+
+    /// As [`commit`](Self::commit), for a database that is given up if the disk is full.
+    ///
+    /// # Errors
+    /// [`StoreError`]. The database cannot be used any more.
+    pub fn commit_without_waiting(&self, state: &State, header: &SnapshotHeader) -> Result<Self, StoreError> {
         let peak_bytes = self.peak_bytes.max(state.size_bytes());
         let changes = state.frozen().map(|change| change.map_err(|error| error.to_string()));
+        // If a reader ended during the commit, redb would free its pages afterwards, in a commit that stays in its write
+        // buffer. Reads would then lock that buffer during the next commit, and wait with it for room on the disk.
+        let readers: Vec<_> = self.database.readers().iter().filter_map(Weak::upgrade).collect();
+        let before_bytes = self.size_bytes()?;
         self.database.write(changes, Some((header, peak_bytes)))?;
+        if readers.first().is_some_and(|oldest| !Arc::ptr_eq(oldest, &self.entries)) {
+            let grown_bytes = self.size_bytes()?.saturating_sub(before_bytes);
+            self.database.pinned_bytes.fetch_add(grown_bytes, Ordering::Relaxed);
+        }
         self.database.checkpoint()
     }
 
     fn read<T>(&self, read: impl FnOnce() -> Result<T, redb::StorageError>) -> Result<T, String> {
         let path = &self.database.path;
         let read = catch_panics(path, || read().map_err(StoreError::database(path)));
-        self.database.note(read).map_err(|error| error.to_string())
+        self.database.note(read).map_err(describe)
     }
 
     fn value(&self, key: &[u8], sealed: &[u8]) -> Result<Bytes, String> {
         let damaged = || StoreError::corrupt(&self.database.path, "the checksum of an entry does not match");
         let value = unseal(key, sealed).map(Bytes::copy_from_slice).ok_or_else(damaged);
-        self.database.note(value).map_err(|error| error.to_string())
+        self.database.note(value).map_err(describe)
     }
 }
 
 impl Base for Checkpoint {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, String> {
-        let row = self.read(|| ReadableTable::get(&self.entries, key))?;
+        let row = self.read(|| ReadableTable::get(&*self.entries, key))?;
         row.map(|row| self.value(key, row.value())).transpose()
     }
 
@@ -280,8 +362,8 @@ impl Base for Checkpoint {
         }
         let start = &range.start[..];
         let mut rows = self.read(|| match &range.end {
-            Some(end) => ReadableTable::range::<&[u8]>(&self.entries, start..&end[..]),
-            None => ReadableTable::range::<&[u8]>(&self.entries, start..),
+            Some(end) => ReadableTable::range::<&[u8]>(&*self.entries, start..&end[..]),
+            None => ReadableTable::range::<&[u8]>(&*self.entries, start..),
         })?;
         let (mut page, mut page_bytes) = (Vec::new(), 0);
         while page.len() < limit && page_bytes < MAX_PAGE_BYTES {
@@ -302,6 +384,11 @@ impl fmt::Debug for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Checkpoint").field("at", &self.header.meta.position).finish_non_exhaustive()
     }
+}
+
+/// An error of a read, without the advice for other damaged files: a state is replaced by itself.
+fn describe(error: StoreError) -> String {
+    error.damage().unwrap_or_else(|| error.to_string())
 }
 
 /// Drops what the system's cache has of a file that was not closed: see [`page_cache`].
@@ -390,7 +477,7 @@ fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
 }
 
 /// The value, if the checksum matches.
-fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     let (checksum, value) = sealed.split_at_checked(CHECKSUM_BYTES)?;
     (number(checksum) == extend_checksum(0, &[key, value])).then_some(value)
 }

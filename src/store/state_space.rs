@@ -1,26 +1,29 @@
-//! Gives disk space back after large deletions from the state of a service.
+//! Gives disk space back after large deletions from the state of a service, and after slow backups.
 //!
 //! redb uses the pages of deleted entries again, but the file stays as large as it was, and only a database that nobody
 //! reads can be compacted. So the entries are copied into a new file, which takes the place of the old one. That happens on
 //! the thread that commits changes, and nobody waits for it: calls go on, and whoever reads the old file can read on.
 //!
 //! A file is copied after a commit if its entries take no more than a quarter of the most that they took in it. Then the
-//! copy writes less than what was deleted. Small files stay, and so do all while the disk lacks room for the copy.
+//! copy writes less than what was deleted.
+//!
+//! A backup or an export keeps the pages of its checkpoint from being used again, so the file grows by all that is written
+//! meanwhile. It is also copied once it has grown in that way by the size of its entries. The reader keeps the old file, which
+//! grows no further and is freed when the reader ends.
+//!
+//! Small files stay, and so do all while the disk lacks room for the copy.
 
 use std::sync::Arc;
 
 use super::state_database::{Checkpoint, StateDatabase};
 use super::{StateLoader, StoreError};
-use crate::service::{Base as _, KeyRange, Order};
+use crate::service::{Base, BaseReader};
 
 /// Smaller files are not copied.
 const MIN_FILE_BYTES: u64 = 16 << 20;
 
 /// A file is copied once its entries took so many times more than they do now.
 const MIN_RATIO: u64 = 4;
-
-/// How many entries are read at a time.
-const PAGE_ENTRIES: usize = 1024;
 
 /// Copies the latest checkpoint of a peer if most of its file is free, and returns the one to go on with. `begin` begins the
 /// copy of a database.
@@ -32,6 +35,7 @@ pub(super) fn shrink(
     entries_bytes: u64,
     begin: impl FnOnce(&Arc<StateDatabase>) -> Result<StateLoader, StoreError>,
 ) -> Result<Checkpoint, StoreError> {
+    let checkpoint = Arc::new(checkpoint);
     let copied = || {
         if !is_due(&checkpoint, entries_bytes)? {
             return Ok(None);
@@ -40,31 +44,33 @@ pub(super) fn shrink(
         copy(&checkpoint, &mut loader).map(|copy| Some((copy, loader)))
     };
     match copied() {
-        Ok(Some((copy, loader))) => Ok(if loader.publish()? { copy } else { checkpoint }),
-        Ok(None) => Ok(checkpoint),
-        Err(error) => {
-            tracing::warn!(%error, "the state of a service could not be moved to a smaller file");
-            Ok(checkpoint)
+        Ok(Some((copy, loader))) => {
+            if loader.publish()? {
+                return Ok(copy);
+            }
         }
+        Ok(None) => {}
+        Err(error) => tracing::warn!(%error, "the state of a service could not be moved to a smaller file"),
     }
+    Ok(Arc::into_inner(checkpoint).expect("the reader of the copy is gone"))
 }
 
 fn is_due(checkpoint: &Checkpoint, entries_bytes: u64) -> Result<bool, StoreError> {
-    if checkpoint.peak_bytes() / MIN_RATIO < entries_bytes {
+    let is_mostly_deleted = checkpoint.peak_bytes() / MIN_RATIO >= entries_bytes;
+    let was_pinned = checkpoint.pinned_bytes() >= entries_bytes.max(MIN_FILE_BYTES);
+    if !is_mostly_deleted && !was_pinned {
         return Ok(false);
     }
     let file_bytes = checkpoint.size_bytes()?;
-    // The copy takes about a quarter of the file. The log needs room as well.
-    Ok(file_bytes >= MIN_FILE_BYTES && checkpoint.free_bytes()? >= file_bytes / 2)
+    // After deletions the copy takes about a quarter of the file, and else up to half of it. The log needs room as well.
+    let needed_bytes = if is_mostly_deleted { file_bytes / 2 } else { file_bytes };
+    Ok(file_bytes >= MIN_FILE_BYTES && checkpoint.free_bytes()? >= needed_bytes)
 }
 
-fn copy(checkpoint: &Checkpoint, loader: &mut StateLoader) -> Result<Checkpoint, StoreError> {
-    let mut rest = KeyRange::default();
-    loop {
-        let page = checkpoint.range(&rest, Order::Ascending, PAGE_ENTRIES).map_err(StoreError::State)?;
-        let Some((last, _)) = page.last() else { break };
-        rest.start = [&last[..], &[0]].concat().into();
-        page.into_iter().try_for_each(|(key, value)| loader.insert(key, value))?;
+fn copy(checkpoint: &Arc<Checkpoint>, loader: &mut StateLoader) -> Result<Checkpoint, StoreError> {
+    let mut reader = BaseReader::new(Arc::clone(checkpoint) as Arc<dyn Base>);
+    while let Some(entries) = reader.next_entries().map_err(|reason| checkpoint.reject(&reason))? {
+        entries.into_iter().try_for_each(|(key, value)| loader.insert(key, value))?;
         // Others may wait for the processor.
         std::thread::yield_now();
     }

@@ -59,8 +59,8 @@ pub(in crate::node) struct Coordinator {
     canary_slots: Arc<Semaphore>,
     restore_slots: Arc<Semaphore>,
     snapshots: Snapshots,
-    /// The space in bytes that restored snapshots must leave free.
-    min_free_bytes: u64,
+    /// The space in bytes that restored snapshots and backups must leave free.
+    pub(in crate::node) min_free_bytes: u64,
     /// The highest level that this node's peers support.
     feature_level: FeatureLevel,
 }

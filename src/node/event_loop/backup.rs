@@ -41,7 +41,7 @@ impl EventLoop {
             genesis: peer.record.genesis.clone(),
             store,
             state,
-            _log_hold: log_hold,
+            log_hold,
         };
         self.parts.workers.give(incarnation, MachineJob::Backup(reply));
         Ok(plan)

@@ -151,7 +151,11 @@ impl EventLoop {
         let Parts { worker_threads, store, network, backends, .. } = self.parts;
         backends.stop();
         network.close().await;
-        let workers = tokio::task::spawn_blocking(move || worker_threads.stop());
+        let snapshots = store.snapshots();
+        let workers = tokio::task::spawn_blocking(move || {
+            snapshots.cancel_waiting_commits();
+            worker_threads.stop();
+        });
         if tokio::time::timeout(WORKERS_STOP_TIMEOUT, workers).await.is_err() {
             tracing::warn!("a call into a component does not end, and is left behind");
         }

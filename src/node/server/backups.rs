@@ -1,7 +1,8 @@
 //! Sends backups to clients, and receives those from which a cluster is to be created.
 //!
-//! A thread that may wait for the disk reads a backup ahead of the network.
+//! A thread that may wait for the disk reads a backup ahead of the network. `backup_space` watches what a slow one costs.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +14,13 @@ use crate::codec;
 use crate::node::event::{BackupEvent, Event};
 use crate::node::plan::BackupPlan;
 use crate::node::server::limits::invalid;
-use crate::node::server::{Listener, MAX_BACKUPS};
+use crate::node::server::{Listener, MAX_BACKUPS, backup_space};
 use crate::node::timing::wall_clock_ms;
 use crate::node::workers::backup::BackupState;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::store::{BackupHeader, BackupSource, BackupWriteError};
+use crate::store::{BackupHeader, BackupSource, HeldLog};
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
-use crate::types::PeerId;
+use crate::types::{Index, PeerId};
 
 /// Chunks of half a megabyte that are read ahead of the network, or wait for the machine that is restored.
 const CHUNKS_AHEAD: usize = 4;
@@ -40,20 +41,46 @@ impl Listener {
             Err(error) => return finish(writer, Reply::Failed(error)).await,
         };
         writer.write(&codec::encode(&Reply::BackupFollows)).await?;
+        let (store, incarnation, header) = (plan.store.clone(), plan.incarnation, header(&plan, &state));
+        let first =
+            state.snapshot.as_ref().map_or(Index::ZERO, |snapshot| snapshot.header().meta.position.index).next();
+        let log = Arc::new(HeldLog::new(plan.store, incarnation, (first, header.position.index), plan.log_hold));
+        let mut watching =
+            Some(Box::pin(backup_space::watch(store, Arc::clone(&log), self.coordinator.min_free_bytes)));
         let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
         let reading = tokio::task::spawn_blocking(move || {
             let _slot = slot;
-            write_backup(plan, state, &mut |chunk| sender.blocking_send(chunk).map_err(|_| "nobody reads".to_owned()))
+            let source = BackupSource { header, incarnation, snapshot: state.snapshot, log: &*log };
+            source.write(&mut |chunk| sender.blocking_send(chunk).map_err(|_| "nobody reads".to_owned()))
         });
+        let mut lack_of_space = None;
         while let Some(chunk) = chunks.recv().await {
-            writer.write_parts([Bytes::new(), chunk]).await?;
+            let mut sending = pin!(writer.write_parts([Bytes::new(), chunk]));
+            if let Some(watch) = &mut watching {
+                tokio::select! {
+                    biased;
+                    reason = watch => lack_of_space = Some(reason),
+                    sent = &mut sending => {
+                        sent?;
+                        continue;
+                    }
+                }
+            }
+            // The reader ends at once and frees what it has pinned, even if the client takes nothing any more.
+            watching = None;
+            chunks.close();
+            sending.await?;
         }
+        drop(watching);
         let error = match reading.await {
             Ok(Ok(())) => {
                 writer.finish();
                 return Ok(());
             }
-            Ok(Err(error)) => invalid(format!("the backup could not be completed, try again: {error}")),
+            Ok(Err(error)) => {
+                let reason = lack_of_space.unwrap_or_else(|| error.to_string());
+                invalid(format!("the backup could not be completed, try again: {reason}"))
+            }
             Err(_) => RequestError::Stopping,
         };
         writer.write(&[]).await?;
@@ -115,12 +142,8 @@ impl Listener {
     }
 }
 
-fn write_backup(
-    plan: BackupPlan,
-    state: BackupState,
-    sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
-) -> Result<(), BackupWriteError> {
-    let header = BackupHeader {
+fn header(plan: &BackupPlan, state: &BackupState) -> BackupHeader {
+    BackupHeader {
         peer: Some(plan.peer.clone()),
         made_ms: wall_clock_ms(),
         members: plan.members.clone(),
@@ -129,10 +152,9 @@ fn write_backup(
         position: state.position,
         chain: Some(state.chain),
         sessions: Some(state.session_count as u64),
-        rulings: state.rulings,
+        rulings: state.rulings.clone(),
         size_hint_bytes: 0,
-    };
-    BackupSource { header, incarnation: plan.incarnation, snapshot: state.snapshot, log: &plan.store }.write(sink)
+    }
 }
 
 async fn finish(writer: &mut FrameWriter, reply: Reply) -> Result<(), FrameError> {

@@ -10,6 +10,7 @@
 //! A node also passes on what clients ask it by HTTP. Such requests have the rights and the quota of the client.
 
 pub(super) mod administration;
+pub(super) mod backup_space;
 pub(super) mod backups;
 pub(super) mod clients;
 pub(super) mod limits;

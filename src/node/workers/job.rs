@@ -28,6 +28,8 @@ pub(in crate::node) enum MachineJob {
     Unload,
     /// Tries again to make a machine whose component, or whose room on the disk, was missing.
     RetryStart,
+    /// Another thread has found the state of the service damaged.
+    CheckDamage,
     /// The end of a snapshot task. The replica learns of the snapshot only when the host can rebuild its machines from
     /// it, since the replica then deletes the log before it.
     SnapshotDone(SnapshotResult),

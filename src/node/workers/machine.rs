@@ -163,6 +163,7 @@ impl MachineHost {
                 self.live_queries.take(job);
                 Vec::new()
             }
+            MachineJob::CheckDamage => self.check_damage().into_iter().collect(),
             MachineJob::Returned(returned) => self.end_loan(*returned),
             MachineJob::Built(Built::Spare { number, copy }) => {
                 self.spare_made(number, copy);
@@ -266,6 +267,7 @@ impl MachineHost {
             // No component was missing, and nothing was rebuilt.
             (MachineJob::RetryStart | MachineJob::Built(Built::Main(_)), _) => Ok(Vec::new()),
             // `run` has done these.
+            (MachineJob::CheckDamage, _) => Ok(Vec::new()),
             (MachineJob::Live(_) | MachineJob::Returned(_) | MachineJob::Built(Built::Spare { .. }), _) => {
                 Ok(Vec::new())
             }

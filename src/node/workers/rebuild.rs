@@ -8,7 +8,7 @@ use crate::machine::{
     BackendFactory, BackendSource, Fault, Genesis, HostPart, Machine, Rebuild, SnapshotHead, StartError,
 };
 use crate::node::backends::{BackendError, Backends, MissingComponent};
-use crate::node::service_state;
+use crate::node::service_state::{self, ImportError};
 use crate::node::workers::read_ahead::{self, read_ahead};
 use crate::raft::{Entry, LogRead, LogReadPurpose, SnapshotMeta};
 use crate::settings::Budgets;
@@ -121,17 +121,24 @@ impl RebuildSource {
         // A snapshot that does not belong here must not take the place of the state.
         self.head(header.clone())?;
         let mut chunks = || reader.next().map_err(|error| error.to_string());
-        let checkpoint = service_state::import(&snapshots, self.incarnation, &header, &mut chunks)?;
+        let checkpoint = match service_state::import(&snapshots, self.incarnation, &header, &mut chunks) {
+            Ok(checkpoint) => checkpoint,
+            Err(ImportError::Store(error @ StoreError::DiskFull { .. })) => return Err(error.into()),
+            Err(error) => {
+                snapshots.reject_state(self.incarnation, meta.position, &error.to_string());
+                return Err(StartError::from(error).into());
+            }
+        };
         snapshots.remove_export(self.incarnation, meta.position)?;
         Ok(Some(checkpoint))
     }
 
     /// Why the state of a service is not here any more though the log goes on from it; none if that is not so.
     pub(super) fn lost_state(&self) -> Option<String> {
-        let position = self.snapshot.as_ref()?.position;
+        let snapshots = self.store.snapshots();
         match &self.checkpoint {
             Some(checkpoint) => checkpoint.damage().map(str::to_owned),
-            None => self.store.snapshots().lost_state(self.incarnation, position),
+            None => snapshots.lost_state(self.incarnation, self.snapshot.as_ref()?.position),
         }
     }
 

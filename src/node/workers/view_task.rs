@@ -8,7 +8,9 @@ use crate::machine::{BackendAnswer, MachineView, ViewAnswer};
 use crate::node::workers::job::{MachineEvent, MachineJob};
 use crate::node::workers::live_queries::{LiveJob, LiveRun};
 use crate::node::workers::query_batch::BatchTask;
+use crate::protocol::RequestError;
 use crate::replica::{Query, QueryAnswer};
+use crate::store::Checkpoint;
 
 /// A query to be answered from a view.
 pub(super) enum ViewTask {
@@ -33,6 +35,8 @@ pub(super) struct QueryTask {
     pub(super) query: Query,
     pub(super) view: MachineView,
     pub(super) state: StateMark,
+    /// The database that the view reads, if there is one.
+    pub(super) checkpoint: Option<Arc<Checkpoint>>,
 }
 
 /// Tells whether the state of a machine was replaced since its view was made. It may have been wrong.
@@ -64,9 +68,11 @@ impl ViewTask {
 
 impl QueryTask {
     fn run(self) -> MachineEvent {
-        let Self { query, view, state } = self;
+        let Self { query, view, state, checkpoint } = self;
         let to_answer = |ViewAnswer { reply, reads }| BackendAnswer { reply, watched: reads.into_trigger_keys() };
         let result = match query.answer_from(&view) {
+            // The client asks another peer.
+            _ if checkpoint.is_some_and(|checkpoint| checkpoint.damage().is_some()) => Err(RequestError::Quarantined),
             Ok(answer) if query.needs_present_time(&answer) => return MachineEvent::Outdated(query),
             result => result.map(to_answer),
         };

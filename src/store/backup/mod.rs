@@ -14,12 +14,14 @@
 //!
 //! - `encoder` writes parts, and [`BackupSource`] the parts of a cluster, in their order.
 //! - [`BackupReader`] reads them, and checks the order and that no entry is missing.
+//! - [`HeldLog`] has the entries for a backup of a running peer.
 //! - [`BackupFile`] is a file that appears once it is complete.
 //!
 //! Later versions must read the files of all earlier ones: `backup/version-1.golden` is one.
 
 mod encoder;
 mod file;
+mod held_log;
 mod reader;
 mod source;
 #[cfg(test)]
@@ -29,6 +31,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use file::BackupFile;
+pub use held_log::HeldLog;
 pub use reader::BackupReader;
 pub use source::{BackupLog, BackupSource};
 

@@ -13,7 +13,7 @@ use crate::store::{Components, ReadOnlyLog, SnapshotReader, Store, StoreError};
 use crate::types::{Digest, Incarnation, Index};
 
 /// Bytes of the log that are read at a time.
-const READ_BYTES: usize = 256 << 10;
+pub(super) const READ_BYTES: usize = 256 << 10;
 
 /// The log and the components of a node.
 pub trait BackupLog {

@@ -1,8 +1,10 @@
 //! Services whose state is missing or damaged on this node, while the log before it is gone.
 //!
 //! Nothing here can make the machine again. So its jobs wait, and the replica gets a snapshot from the leader, which replaces
-//! the state. The damage may be found when the machine is made, by a command, by a commit, or by a query on another thread.
+//! the state. The damage may be found when the machine is made, or by a command. If it is found on another thread, the host
+//! gets [`MachineJob::CheckDamage`].
 
+use crate::machine::Runner;
 use crate::node::workers::job::{MachineEvent, MachineJob};
 use crate::node::workers::machine::MachineHost;
 
@@ -16,10 +18,27 @@ impl MachineHost {
         }
     }
 
-    /// Drops the machine if anybody has met damage in its database.
+    /// Drops the machine if anybody has met damage in its database. Called before each job.
     pub(super) fn notice_damage(&mut self) -> Option<MachineEvent> {
-        self.source.checkpoint.as_ref()?.damage()?;
-        let loss = self.source.lost_state()?;
+        let loss = self.source.checkpoint.as_ref()?.damage()?.to_owned();
+        if self.source.snapshot.is_none() {
+            self.close_database();
+        }
+        if self.source.checkpoint.is_some() {
+            return Some(self.lose_state(loss));
+        }
+        // The log is complete, so the next job builds the machine from it, with a new database.
+        tracing::warn!(peer = %self.source.incarnation, "{loss}; the state is rebuilt from the log");
+        self.runner.iter_mut().for_each(Runner::unload);
+        None
+    }
+
+    /// The same for a machine that is unloaded, whose database is closed.
+    pub(super) fn check_damage(&mut self) -> Option<MachineEvent> {
+        if self.runner.is_none() || self.source.snapshot.is_none() || self.source.checkpoint.is_some() {
+            return None;
+        }
+        let loss = self.source.store.snapshots().damage(self.source.incarnation)?;
         Some(self.lose_state(loss))
     }
 

@@ -23,7 +23,7 @@ impl MachineHost {
     pub(super) fn query_view(&mut self, view: &MachineView, queries: Vec<Query>) {
         let task = |query| {
             let (view, state) = (view.clone(), self.state_mark.clone());
-            ViewTask::Query(QueryTask { query, view, state })
+            ViewTask::Query(QueryTask { query, view, state, checkpoint: self.source.checkpoint.clone() })
         };
         self.view_tasks.extend(queries.into_iter().map(task));
     }
