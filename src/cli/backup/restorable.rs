@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::machine::{Genesis, HostPart, Ruling};
+use crate::machine::{HostPart, Ruling};
 use crate::raft::{Entry, Payload};
 use crate::service::{self, read_entries};
 use crate::store::{BackupHeader, SnapshotHeader};
@@ -18,10 +18,10 @@ pub(super) fn check_snapshot(
     snapshot: &SnapshotHeader,
     chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
 ) -> Result<(), String> {
-    let HostPart { config, settings, backend_version, .. } =
+    let HostPart { config, backend_version, .. } =
         HostPart::decode(&snapshot.host).map_err(|error| format!("the header of its snapshot is invalid: {error}"))?;
-    let found = Genesis { cluster: snapshot.cluster, component: header.genesis.component, config, settings };
-    if found != header.genesis || component != Some(snapshot.backend) {
+    let is_of_cluster = snapshot.cluster == header.genesis.cluster && config == header.genesis.config;
+    if !is_of_cluster || component != Some(snapshot.backend) {
         return Err("its parts are of different clusters".to_owned());
     }
     if backend_version == service::VERSION {
