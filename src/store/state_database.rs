@@ -59,8 +59,9 @@ const VERSION: u32 = 1;
 
 const CHECKSUM_BYTES: usize = 4;
 
-/// The page cache of each open database, in bytes. The system's cache has more where there is memory for it.
-const CACHE_BYTES: usize = 32 << 20;
+/// The page cache of each open database, in bytes. The system's cache has more where there is memory for it. In unit tests
+/// it is so small that their reads reach the file.
+const CACHE_BYTES: usize = if cfg!(test) { 64 << 10 } else { 32 << 20 };
 
 /// A range returns no more entries once it has so many bytes: values may be large.
 const MAX_PAGE_BYTES: usize = 1 << 20;

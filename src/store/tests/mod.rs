@@ -1,6 +1,7 @@
 //! Tests of the whole store on real files.
 
 mod archive;
+mod bit_flips;
 mod check;
 mod damage;
 mod lock;

@@ -4,11 +4,13 @@ use std::ffi::OsString;
 use std::io;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use redb::{BackendError, StorageBackend};
 
+use super::states::{change, load};
 use super::*;
+use crate::service::State;
 
 /// The machine's disk, with switches that make it full and that make syncs of the database fail.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +19,8 @@ struct SwitchedDisk {
     /// Files cannot grow, but their existing space can be written.
     is_short: Arc<AtomicBool>,
     is_broken: Arc<AtomicBool>,
+    /// How often it was found full.
+    refusals: Arc<AtomicU64>,
 }
 
 impl SwitchedDisk {
@@ -25,7 +29,11 @@ impl SwitchedDisk {
     }
 
     fn check(&self) -> io::Result<()> {
-        if self.is_full.load(Ordering::SeqCst) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if !self.is_full.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        self.refusals.fetch_add(1, Ordering::SeqCst);
+        Err(io::ErrorKind::StorageFull.into())
     }
 }
 
@@ -263,4 +271,39 @@ fn opening_a_store_on_a_full_disk_is_an_error() {
     assert!(matches!(refused, StoreError::DiskFull { .. }), "{refused}");
     disk.set_full(false);
     assert_eq!(Bench::at(dir, limits).peers[0].restored.last, Index(100));
+}
+
+#[test]
+fn a_commit_of_a_state_waits_for_space_while_reads_continue() {
+    for is_cancelled in [false, true] {
+        let (bench, disk, peer) = bench();
+        let snapshots = bench.store.snapshots();
+        let fill = |state, byte| {
+            change(state, |call| (0..=255).for_each(|n| call.put(vec![n].into(), vec![byte; 2_000].into()).unwrap()))
+        };
+        let mut state = fill(State::default(), 1);
+        let first = load(&snapshots, peer, &mut state);
+        let mut state = fill(state, 2);
+        state.freeze();
+        disk.set_full(true);
+        let committed = thread::scope(|scope| {
+            let committing = scope.spawn(|| first.commit(&state, &header(snapshot_meta(1, 2))));
+            while disk.refusals.load(Ordering::SeqCst) < 2 {
+                assert!(!committing.is_finished(), "it does not wait");
+                thread::yield_now();
+            }
+            SnapshotReader::of_checkpoint(Arc::clone(&first)).verify().unwrap();
+            if is_cancelled {
+                snapshots.cancel_waiting_commits()
+            } else {
+                disk.set_full(false)
+            }
+            committing.join().unwrap()
+        });
+        match committed {
+            Ok(next) if !is_cancelled => SnapshotReader::of_checkpoint(Arc::new(next)).verify().unwrap(),
+            Err(StoreError::Io { .. }) if is_cancelled => assert!(first.damage().is_some()),
+            other => panic!("{other:?}"),
+        }
+    }
 }

@@ -1,10 +1,11 @@
-//! The databases of services: missing files, and the space of what was deleted.
+//! The databases of services: missing and damaged files, and the space of what was deleted or pinned.
 
 use std::fs;
 
+use super::bit_flips::scrub;
 use super::*;
 use crate::machine::Key;
-use crate::service::{Base, CallContext, State, Transaction};
+use crate::service::{Base, CallContext, KeyRange, Order, State, Transaction};
 
 const PEER: Incarnation = Incarnation(0xab);
 const VALUE_BYTES: usize = 1 << 20;
@@ -14,10 +15,20 @@ fn key(number: u8) -> Key {
 }
 
 /// Calls a function that may write to a state, and returns the state after it.
-fn change(state: State, change: impl FnOnce(&mut Transaction)) -> State {
+pub(super) fn change(state: State, change: impl FnOnce(&mut Transaction)) -> State {
     let mut call = Transaction::command(state, CallContext::default(), None, u64::MAX);
     change(&mut call);
     call.into_state().unwrap()
+}
+
+/// Makes a new state a peer's checkpoint at entry 1.
+pub(super) fn load(snapshots: &Snapshots, peer: Incarnation, state: &mut State) -> Arc<Checkpoint> {
+    state.freeze();
+    let mut loader = snapshots.load_state(peer).unwrap();
+    loader.insert_frozen(state).unwrap();
+    let checkpoint = Arc::new(loader.finish(&header(snapshot_meta(1, 1))).unwrap());
+    state.committed(Arc::clone(&checkpoint) as Arc<dyn Base>);
+    checkpoint
 }
 
 fn value_in(checkpoint: &Arc<Checkpoint>, number: u8) -> Option<usize> {
@@ -51,11 +62,7 @@ fn large_deletions_give_space_back() {
     for numbers in [0..12, 12..24] {
         state = change(state, |call| numbers.for_each(|number| call.put(key(number), value.clone()).unwrap()));
     }
-    state.freeze();
-    let mut loader = snapshots.load_state(PEER).unwrap();
-    loader.insert_frozen(&state).unwrap();
-    let full = Arc::new(loader.finish(&header(snapshot_meta(1, 1))).unwrap());
-    state.committed(Arc::clone(&full) as Arc<dyn Base>);
+    let full = load(&snapshots, PEER, &mut state);
 
     // Half of the entries are not worth a copy.
     let mut sizes_bytes = Vec::new();
@@ -76,4 +83,111 @@ fn large_deletions_give_space_back() {
     assert_eq!([1, 23].map(|number| value_in(&full, number)), [Some(VALUE_BYTES); 2], "it can still be read");
     let opened = snapshots.checkpoint(PEER, snapshot_meta(1, 3).position).unwrap().unwrap();
     assert_eq!(value_in(&opened, 23), Some(VALUE_BYTES));
+}
+
+#[test]
+fn a_slow_reader_does_not_make_the_file_grow_without_bound() {
+    let bench = Bench::new();
+    let snapshots = bench.store.snapshots();
+    let fill = |state, byte| {
+        let value = Bytes::from(vec![byte; VALUE_BYTES / 2 - 100]);
+        change(state, |call| (0..8).for_each(|number| call.put(key(number), value.clone()).unwrap()))
+    };
+    let mut state = fill(State::default(), 0);
+    let mut last = load(&snapshots, PEER, &mut state);
+    let reader = SnapshotReader::of_checkpoint(Arc::clone(&last));
+    let mut sizes_bytes = Vec::new();
+    for index in 2..16 {
+        state = fill(state, index);
+        state.freeze();
+        let committed = last.commit(&state, &header(snapshot_meta(1, index.into()))).unwrap();
+        last = Arc::new(snapshots.shrink_state(PEER, committed, state.size_bytes()).unwrap());
+        state.committed(Arc::clone(&last) as Arc<dyn Base>);
+        sizes_bytes.push(last.size_bytes().unwrap());
+    }
+    // 56 MiB were written.
+    assert!(sizes_bytes.iter().all(|size_bytes| *size_bytes < 40 << 20), "{sizes_bytes:?}");
+    reader.verify().unwrap();
+}
+
+#[test]
+fn entries_that_are_no_whole_state_are_neither_sent_nor_copied() {
+    let bench = Bench::new();
+    let (snapshots, (sender, reported)) = (bench.store.snapshots(), channel());
+    snapshots.on_damage(move |peer| sender.send(peer).unwrap());
+    let mut state = change(State::default(), |call| (0..3).for_each(|n| call.put(key(n), key(n)).unwrap()));
+    let entries = load(&snapshots, PEER, &mut state).range(&KeyRange::default(), Order::Ascending, 9).unwrap();
+    for (missing, reason) in [(1, "as many entries as it says"), (entries.len() - 1, "it ends too early")] {
+        let mut loader = snapshots.load_state(PEER).unwrap();
+        for (_, (key, value)) in entries.iter().enumerate().filter(|(index, _)| *index != missing) {
+            loader.insert(key.clone(), value.clone()).unwrap();
+        }
+        let checkpoint = loader.finish(&header(snapshot_meta(1, 1))).unwrap();
+        assert_eq!(snapshots.damage(PEER), None, "a new file has a new mark");
+        let error = snapshots.open_raw(PEER, snapshot_meta(1, 1).position).unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
+        assert_eq!(reported.try_iter().collect::<Vec<_>>(), [PEER]);
+        drop(checkpoint);
+        let lost = snapshots.lost_state(PEER, snapshot_meta(1, 1).position).unwrap();
+        assert!(lost.contains(reason), "the mark outlasts the open file: {lost}");
+    }
+}
+
+#[test]
+fn the_scrub_finds_a_damaged_row_in_a_page_with_a_valid_checksum() {
+    let bench = Bench::new();
+    let snapshots = bench.store.snapshots();
+    drop(load(&snapshots, PEER, &mut State::default()));
+    let database = redb::Database::open(snapshots.state_path(PEER)).unwrap();
+    let transaction = database.begin_write().unwrap();
+    let table = redb::TableDefinition::<&[u8], &[u8]>::new("entries");
+    transaction.open_table(table).unwrap().insert(&b"key"[..], &b"no checksum"[..]).unwrap();
+    transaction.commit().unwrap();
+    drop(database);
+    scrub(&snapshots);
+    assert!(snapshots.damage(PEER).unwrap().contains("a damaged entry"));
+}
+
+#[test]
+fn the_scrub_takes_no_commit_for_damage() {
+    let bench = Bench::new();
+    let snapshots = bench.store.snapshots();
+    let fill = |state, byte| {
+        change(state, |call| (0..=255).for_each(|number| call.put(key(number), vec![byte; 3_000].into()).unwrap()))
+    };
+    let mut state = fill(State::default(), 0);
+    let mut last = load(&snapshots, PEER, &mut state);
+    thread::scope(|scope| {
+        let committing = scope.spawn(move || {
+            for index in 2..20 {
+                state = fill(state, index);
+                state.freeze();
+                last = Arc::new(last.commit(&state, &header(snapshot_meta(1, index.into()))).unwrap());
+                state.committed(Arc::clone(&last) as Arc<dyn Base>);
+            }
+        });
+        while !committing.is_finished() {
+            scrub(&snapshots);
+        }
+    });
+    assert_eq!(snapshots.damage(PEER), None);
+}
+
+#[test]
+fn a_backup_that_has_released_the_log_still_has_its_entries() {
+    let bench = Bench::new();
+    let peer = bench.create(1);
+    bench.write(peer, append(2, 9, 100 << 10));
+    let hold = Arc::new(());
+    let held = Arc::downgrade(&hold);
+    let log = HeldLog::new(bench.store.clone(), peer, (Index(2), Index(8)), hold);
+    let mut entries = log.entries(peer, &log_read(2, 8, 0)).unwrap();
+    assert!(matches!(log.release(u64::MAX), Err(StoreError::DiskFull { .. })) && held.strong_count() == 1);
+    log.release(0).unwrap();
+    assert_eq!(held.strong_count(), 0);
+    bench.write(peer, Write { discard_through: Some(snapshot_meta(1, 9).position), ..Write::new(WriteToken(10)) });
+    while entries.len() < 7 {
+        entries.extend(log.entries(peer, &log_read(2 + entries.len() as u64, 8, 0)).unwrap());
+    }
+    assert_eq!(entries, append(2, 8, 100 << 10).entries);
 }

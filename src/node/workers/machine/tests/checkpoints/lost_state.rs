@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use super::*;
-use crate::store::SnapshotIdentity;
+use crate::store::{Scrub, SnapshotIdentity};
 
 /// A capacity whose bytes are nowhere else in the database.
 const CAPACITY: u32 = 0x0506_0708;
@@ -41,6 +41,22 @@ impl Leader {
         receiver.finish().unwrap();
         host.run(MachineJob::Replica(Job::Restore(meta(identity.position.index.0))))
     }
+}
+
+/// Changes the capacity in a peer's file.
+fn damage(peer: &TestPeer) {
+    let path = peer.state_dir().join("state.redb");
+    let mut bytes = fs::read(&path).unwrap();
+    let capacity = u64::from(CAPACITY).to_be_bytes();
+    while let Some(at) = bytes.windows(capacity.len()).position(|found| found == capacity) {
+        bytes[at] = 1;
+    }
+    fs::write(&path, bytes).unwrap();
+}
+
+fn scrub(peer: &TestPeer) {
+    let mut scrub = Scrub::begin(peer.store.snapshots()).unwrap();
+    while scrub.step().is_some() {}
 }
 
 fn query() -> Query {
@@ -98,23 +114,19 @@ fn damage_that_a_call_meets_takes_the_machine_until_there_is_another_state() {
         let peer = TestPeer::with_seats();
         let mut host = peer.seats_host();
         leader.send(0, &peer, &mut host);
-        host.run(MachineJob::Unload);
-        let path = peer.state_dir().join("state.redb");
-        let mut bytes = fs::read(&path).unwrap();
-        let capacity = u64::from(CAPACITY).to_be_bytes();
-        while let Some(at) = bytes.windows(capacity.len()).position(|found| found == capacity) {
-            bytes[at] = 1;
-        }
-        fs::write(&path, bytes).unwrap();
 
         let events = if is_query {
             host.run(MachineJob::Replica(Job::Query(Index::ZERO, vec![query()])));
+            damage(&peer);
+            scrub(&peer);
             let Some(MachineEvent::Answered(answers)) = host.take_view_tasks().remove(0).run().event else {
                 panic!("it is answered")
             };
-            assert!(matches!(answers[0].result, Err(RequestError::BackendFault { .. })), "{answers:?}");
-            host.run(MachineJob::Replica(Job::Query(Index::ZERO, Vec::new())))
+            assert!(matches!(answers[0].result, Err(RequestError::Quarantined)), "{answers:?}");
+            host.run(MachineJob::CheckDamage)
         } else {
+            host.run(MachineJob::Unload);
+            damage(&peer);
             host.run(apply(vec![call(5, "hold", &[text("a"), Value::U32(1)])]))
         };
         assert!(matches!(&events[..], [MachineEvent::StateLost(found)] if found.contains("checksum")), "{events:?}");
@@ -134,6 +146,57 @@ fn a_commit_that_is_under_way_when_the_state_is_lost_becomes_no_snapshot() {
     assert!(matches!(host.lose_state(reason), MachineEvent::StateLost(_)));
     let events = host.run(MachineJob::SnapshotDone(task.run()));
     assert!(matches!(events[..], [MachineEvent::SnapshotFailed(_)]), "{events:?}");
+    leader.send(1, &peer, &mut host);
+    assert_eq!((host.at(), contents(&mut host)), leader.last);
+}
+
+#[test]
+fn an_unloaded_machine_loses_a_state_that_the_scrub_finds_damaged() {
+    let (leader, peer) = (Leader::new(), TestPeer::with_seats());
+    let mut host = peer.seats_host();
+    leader.send(0, &peer, &mut host);
+    host.run(MachineJob::Unload);
+    assert!(host.run(MachineJob::CheckDamage).is_empty());
+    damage(&peer);
+    scrub(&peer);
+    assert!(matches!(host.run(MachineJob::CheckDamage)[..], [MachineEvent::StateLost(_)]));
+    assert!(host.run(MachineJob::CheckDamage).is_empty());
+    leader.send(1, &peer, &mut host);
+    assert!(host.run(MachineJob::CheckDamage).is_empty());
+    assert_eq!((host.at(), contents(&mut host)), leader.last);
+}
+
+#[test]
+fn a_damaged_state_is_rebuilt_from_the_log_before_the_first_snapshot() {
+    let peer = TestPeer::with_seats();
+    let mut host = peer.seats_host();
+    peer.call(&mut host, &calls());
+    let before = (host.at(), contents(&mut host));
+    File::options().write(true).open(peer.state_dir().join("state.redb")).unwrap().set_len(4096).unwrap();
+    scrub(&peer);
+    assert!(host.run(MachineJob::CheckDamage).is_empty());
+    host.run(MachineJob::Replica(Job::Query(Index::ZERO, Vec::new())));
+    assert_eq!((host.at(), contents(&mut host)), before);
+    assert_eq!(peer.store.snapshots().damage(PEER), None);
+}
+
+#[test]
+fn a_snapshot_that_cannot_be_imported_is_a_lost_state() {
+    let (leader, peer) = (Leader::new(), TestPeer::with_seats());
+    let (mut host, snapshots) = (peer.seats_host(), peer.store.snapshots());
+    let (identity, bytes) = &leader.snapshots[0];
+    let mut receiver = snapshots.receive(PEER, *identity).unwrap();
+    receiver.write(bytes).unwrap();
+    receiver.finish().unwrap();
+    // Its checksums are valid, but its last entries are missing.
+    let mut whole = snapshots.open(PEER, identity.position).unwrap();
+    let mut writer = snapshots.create(PEER, whole.header()).unwrap();
+    writer.write(&whole.next().unwrap().unwrap()[..20]).unwrap();
+    writer.finish().unwrap();
+
+    let events = host.run(MachineJob::Replica(Job::Restore(meta(4))));
+    assert!(matches!(&events[..], [MachineEvent::StateLost(found)] if found.contains("ends too early")), "{events:?}");
+    assert!(snapshots.open_raw(PEER, identity.position).is_err(), "it is not passed on");
     leader.send(1, &peer, &mut host);
     assert_eq!((host.at(), contents(&mut host)), leader.last);
 }
