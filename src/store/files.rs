@@ -208,7 +208,6 @@ pub(super) fn is_temporary(name: &str) -> bool {
     name.ends_with(TEMPORARY_SUFFIX)
 }
 
-/// The parent folder of a path. The root is its own parent.
 /// A name beside `target` for an unfinished file, which this process has not used before.
 pub(super) fn temporary_name(target: &Path) -> PathBuf {
     static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -218,6 +217,7 @@ pub(super) fn temporary_name(target: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
+/// The parent folder of a path. The root is its own parent.
 fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent_dir) if parent_dir.as_os_str() == OsStr::new("") => Path::new("."),

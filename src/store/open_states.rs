@@ -176,6 +176,13 @@ impl Closing {
     pub(super) fn new() -> Self {
         Self(Arc::new(Gate { is_open: Mutex::new(true), closed: Condvar::new() }))
     }
+
+    /// For a file that is to be removed once it is closed.
+    pub(super) fn removing(disk: &Arc<dyn Disk>, path: PathBuf) -> Self {
+        let closing = Self::new();
+        remove_once_closed(disk, path, Arc::clone(&closing.0));
+        closing
+    }
 }
 
 impl Drop for Closing {

@@ -28,7 +28,8 @@ pub(super) struct SpaceWait {
 
 #[derive(Debug, Default)]
 struct State {
-    is_enabled: bool,
+    /// How many callers want writes to wait.
+    enabled: usize,
     is_cancelled: bool,
     /// The number of writes that wait.
     waiting: usize,
@@ -37,12 +38,12 @@ struct State {
 impl SpaceWait {
     /// Makes writes wait for space. Before, while the store is being opened, they fail: the operator is present.
     pub(super) fn enable(&self) {
-        self.lock().is_enabled = true;
+        self.lock().enabled += 1;
     }
 
-    /// Makes later writes fail again when there is no space.
+    /// Undoes one call of [`enable`](Self::enable).
     pub(super) fn disable(&self) {
-        self.lock().is_enabled = false;
+        self.lock().enabled -= 1;
     }
 
     /// Makes all writes fail for good when there is no space, including those that wait.
@@ -65,7 +66,7 @@ impl SpaceWait {
         }
         let mut state = self.lock();
         state.waiting += 1;
-        while is_out_of_space(&result) && state.is_enabled && !state.is_cancelled {
+        while is_out_of_space(&result) && state.enabled > 0 && !state.is_cancelled {
             drop(self.changed.wait_timeout(state, RETRY_INTERVAL));
             result = write();
             state = self.lock();

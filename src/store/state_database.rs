@@ -37,10 +37,11 @@ use super::open_states::Closing;
 use super::snapshot_format::{extend_checksum, number};
 use super::space_wait::{SpaceWait, SpaceWaitStorage};
 use super::state_damage::DamageMark;
+use super::state_scratch::ScratchDatabase;
 use super::{SnapshotHeader, StoreError, StoredPeer, files, page_cache, read_only, snapshots, verified_storage};
 use crate::codec;
 use crate::machine::Key;
-use crate::service::{Base, Change, KeyRange, Order, State};
+use crate::service::{Base, Change, KeyRange, Order, Scratch, State};
 use crate::types::LogPosition;
 
 pub(super) const FILE_NAME: &str = "state.redb";
@@ -97,8 +98,25 @@ impl StateDatabase {
         path: &Path,
         closing: Closing,
     ) -> Result<Self, StoreError> {
+        Self::open_with(disk, present, path, Arc::default(), closing)
+    }
+
+    /// Creates an empty database on the same disk, which is removed when it is closed. Its writes stop waiting for space
+    /// when those of this one do.
+    pub(super) fn create_temporary(&self) -> Result<Self, StoreError> {
+        let path = files::temporary_name(self.path.parent().unwrap_or(&self.path));
+        let closing = Closing::removing(&self.disk, path.clone());
+        Self::open_with(&self.disk, &path, &path, Arc::clone(&self.space_wait), closing)
+    }
+
+    fn open_with(
+        disk: &Arc<dyn Disk>,
+        present: &Path,
+        path: &Path,
+        space_wait: Arc<SpaceWait>,
+        closing: Closing,
+    ) -> Result<Self, StoreError> {
         drop_stale(disk.as_ref(), present)?;
-        let space_wait = Arc::default();
         let database = catch_panics(path, || {
             let storage = disk.open_large_storage(present).map_err(StoreError::io(present, "open"))?;
             let storage = Box::new(SpaceWaitStorage::new(storage, Arc::clone(&space_wait)));
@@ -125,6 +143,14 @@ impl StateDatabase {
     pub(super) fn with_mark(mut self, mark: &Arc<DamageMark>) -> Self {
         self.damage = Arc::clone(mark);
         self
+    }
+
+    /// Has the writes of `work` wait while the disk is full.
+    pub(super) fn waiting_for_space<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.space_wait.enable();
+        let result = work();
+        self.space_wait.disable();
+        result
     }
 
     /// Makes a commit that waits for room on the disk fail, and all later ones that find none.
@@ -305,9 +331,7 @@ impl Checkpoint {
     /// and opened again.
     pub fn commit(&self, state: &State, header: &SnapshotHeader) -> Result<Self, StoreError> {
         let database = &self.database;
-        database.space_wait.enable();
-        let committed = self.commit_without_waiting(state, header);
-        database.space_wait.disable();
+        let committed = database.waiting_for_space(|| self.commit_without_waiting(state, header));
         committed.map_err(|error| match error {
             StoreError::DiskFull { path } => {
                 let error = StoreError::Io { path, action: "write", source: io::ErrorKind::StorageFull.into() };
@@ -378,6 +402,10 @@ impl Base for Checkpoint {
             page.push((Key::copy_from_slice(key.value()), value));
         }
         Ok(page)
+    }
+
+    fn scratch(&self) -> Result<Option<Box<dyn Scratch>>, String> {
+        Ok(Some(Box::new(ScratchDatabase::beside(self).map_err(|error| error.to_string())?)))
     }
 }
 

@@ -1,12 +1,15 @@
 //! Snapshots, upgrades, and calls that fail.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::{apply, at, factory, new_service, origin, query, restore, snapshot, state_of, text};
+use super::{TestBase, apply, at, factory, new_service, next_base, origin, query, restore, snapshot, state_of, text};
 use crate::interface::{Call, Value};
 use crate::machine::{Backend, BackendCommand, BackendFactory, Fault, Moment, Origin, StartError};
-use crate::service::INTERFACE_CHANGED;
 use crate::service::testing::Seats;
+use crate::service::{INTERFACE_CHANGED, State};
 
 fn with_events() -> Box<dyn Backend> {
     let mut service = new_service();
@@ -40,6 +43,23 @@ fn an_upgrade_takes_the_state_over_and_migrates_it() {
     assert_eq!(snapshot(&mut *read_out, 100), snapshot(&mut *new, 100));
     assert_eq!(free(&mut *old), [Some(Value::U32(5)), Some(Value::U32(5)), Some(Value::U32(5))]);
     assert!(factory().take_over(at(9, 9), &origin(None), Box::new(7)).is_none());
+}
+
+#[test]
+fn a_large_migration_keeps_its_changes_on_disk() {
+    let mut old = new_service();
+    for number in 0..500 {
+        apply(&mut *old, at(1, 1), "set-capacity", &[text(&format!("{number:0>100}")), Value::U32(5)]).reply.unwrap();
+    }
+    let mut before = state_of(&*old);
+    before.freeze();
+    let base = Arc::new(TestBase(next_base(&BTreeMap::new(), &before)));
+    let state = Box::new(State::of_base(base).unwrap());
+    let mut new = factory().take_over(at(9, 9), &origin(Some("")), state).unwrap().unwrap();
+    assert!(state_of(&*new).memory_bytes() < before.memory_bytes() / 10);
+    for number in 0..500 {
+        assert_eq!(query(&mut *new, "free", &[text(&format!("{number:0>100}"))]), Some(Value::U32(6)));
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use redb::{BackendError, StorageBackend};
 
 use super::states::{change, load};
 use super::*;
-use crate::service::State;
+use crate::service::{Base, Change, State};
 
 /// The machine's disk, with switches that make it full and that make syncs of the database fail.
 #[derive(Clone, Debug, Default)]
@@ -271,6 +271,36 @@ fn opening_a_store_on_a_full_disk_is_an_error() {
     assert!(matches!(refused, StoreError::DiskFull { .. }), "{refused}");
     disk.set_full(false);
     assert_eq!(Bench::at(dir, limits).peers[0].restored.last, Index(100));
+}
+
+#[test]
+fn a_temporary_database_waits_for_space_and_is_removed_after_its_last_reader() {
+    let (bench, disk, peer) = bench();
+    let checkpoint = load(&bench.store.snapshots(), peer, &mut State::default());
+    let has_temporary_file = || {
+        let mut files = std::fs::read_dir(options(&bench.dir).snapshot_dir).unwrap();
+        files.any(|file| file.unwrap().path().extension().is_some_and(|extension| extension == "tmp"))
+    };
+    let mut scratch = checkpoint.scratch().unwrap().unwrap();
+    disk.set_full(true);
+    let entries = thread::scope(|scope| {
+        let writing = scope.spawn(|| scratch.write(&mut [Change::Put("key".into(), "value".into())].into_iter()));
+        while disk.refusals.load(Ordering::SeqCst) < 2 {
+            assert!(!writing.is_finished(), "it does not wait");
+            thread::yield_now();
+        }
+        disk.set_full(false);
+        writing.join().unwrap().unwrap()
+    });
+    drop(scratch);
+    assert_eq!((entries.get(b"key"), checkpoint.get(b"key")), (Ok(Some("value".into())), Ok(None)));
+    assert!(has_temporary_file());
+    drop(entries);
+    let dropped = std::time::Instant::now();
+    while has_temporary_file() {
+        assert!(dropped.elapsed().as_secs() < 60, "the file stays");
+        thread::yield_now();
+    }
 }
 
 #[test]
