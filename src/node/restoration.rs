@@ -99,9 +99,13 @@ impl Restoration {
             match part {
                 BackupPart::Component(component) => drop(components.add(component, machine.settings().base.budgets)?),
                 BackupPart::Entries(entries) => {
-                    apply(&mut machine, &entries, &rulings, &mut components)?;
-                    if state_of(&mut machine).is_some_and(|state| state.written_bytes() > MAX_CHANGES_BYTES) {
-                        checkpoint = Some(self.commit(&mut machine, checkpoint)?);
+                    // A single small entry may change much of a service's state.
+                    let step = if state_of(&mut machine).is_some() { 1 } else { entries.len().max(1) };
+                    for entries in entries.chunks(step) {
+                        apply(&mut machine, entries, &rulings, &mut components)?;
+                        if state_of(&mut machine).is_some_and(|state| state.written_bytes() > MAX_CHANGES_BYTES) {
+                            checkpoint = Some(self.commit(&mut machine, checkpoint)?);
+                        }
                     }
                 }
                 // The reader has checked the order, and the backend has read what it needs of the state.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::machine::{HostPart, Ruling};
+use crate::machine::{HostPart, Ruling, SnapshotHead};
 use crate::raft::{Entry, Payload};
 use crate::service::{self, read_entries};
 use crate::store::{BackupHeader, SnapshotHeader};
@@ -18,13 +18,13 @@ pub(super) fn check_snapshot(
     snapshot: &SnapshotHeader,
     chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
 ) -> Result<(), String> {
-    let HostPart { config, backend_version, .. } =
-        HostPart::decode(&snapshot.host).map_err(|error| format!("the header of its snapshot is invalid: {error}"))?;
-    let is_of_cluster = snapshot.cluster == header.genesis.cluster && config == header.genesis.config;
-    if !is_of_cluster || component != Some(snapshot.backend) {
+    let SnapshotHeader { cluster, meta, backend, chain, host } = snapshot.clone();
+    let host = HostPart::decode(&host).map_err(|error| format!("the header of its snapshot is invalid: {error}"))?;
+    let head = SnapshotHead { meta, cluster, backend, chain, host };
+    if !head.belongs_to(&header.genesis) || component != Some(backend) {
         return Err("its parts are of different clusters".to_owned());
     }
-    if backend_version == service::VERSION {
+    if head.host.backend_version == service::VERSION {
         return read_entries(chunks, &mut |_, _| Ok(())).map_err(|error| error.to_string());
     }
     // Only the component can read the state of a backend.
