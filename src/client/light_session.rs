@@ -285,7 +285,10 @@ impl LightSession {
         Box::pin(async move {
             let mut attempts = Attempts::default();
             let result = self.run_attempts(request, kind, (started, peer, result), &mut attempts).await;
-            result.map_err(|error| if attempts.may_have_run { SessionError::Unknown(error.to_string()) } else { error })
+            result.map_err(|error| match attempts.may_have_run {
+                true => SessionError::Unknown(format!("an attempt got no answer, and the last one failed: {error}")),
+                false => error,
+            })
         })
         .await
     }

@@ -78,7 +78,7 @@ use crate::access::AccessControl;
 use crate::fault_injection::{self, Bug};
 use crate::feature_level::FeatureLevel;
 use crate::raft::SnapshotMeta;
-use crate::settings::{Budgets, ExtendedSettings, Settings};
+use crate::settings::{ExtendedSettings, Settings};
 use crate::types::{ClusterId, Digest, HashChain, LogPosition, SessionId};
 use deadline::Postponed;
 use request_ids::RequestIds;
@@ -101,7 +101,8 @@ pub struct Genesis {
 
 impl Genesis {
     /// The same cluster with another component and other budgets.
-    pub(crate) fn running(&self, component: Digest, budgets: Budgets) -> Self {
+    #[cfg(feature = "server")]
+    pub(crate) fn running(&self, component: Digest, budgets: crate::settings::Budgets) -> Self {
         Self { component, settings: Settings { budgets, ..self.settings }, ..self.clone() }
     }
 }

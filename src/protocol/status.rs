@@ -143,6 +143,7 @@ pub struct ServiceUsage {
 
 impl ServiceUsage {
     /// From this percentage of its quota on, a state is nearly full. The alert `ZraftStateNearlyFull` has the same.
+    #[cfg(feature = "server")]
     const NEARLY_FULL_PERCENT: u64 = 80;
 
     /// The share of the quota that the state takes, in percent. It is above 100 if the quota was lowered below the state.
@@ -152,6 +153,7 @@ impl ServiceUsage {
     }
 
     /// What an operator should attend to, one sentence each. `peer` is a peer of the cluster.
+    #[cfg(feature = "server")]
     pub(crate) fn warnings(&self, peer: &PeerId) -> impl Iterator<Item = String> + use<> {
         let percent = self.full_percent();
         let full = (percent >= Self::NEARLY_FULL_PERCENT).then(|| {

@@ -151,9 +151,10 @@ impl LiveQueries {
         if self.questions.is_empty() {
             return;
         }
-        // Another component may answer differently, and some clients may have lost their access.
-        let concerns_all =
-            |applied: &Applied| matches!(applied.outcome, Outcome::Upgraded { .. } | Outcome::AccessSet(_));
+        // Another component or more fuel may answer differently, and some clients may have lost their access.
+        let concerns_all = |applied: &Applied| {
+            matches!(applied.outcome, Outcome::Upgraded { .. } | Outcome::SettingsChanged(_) | Outcome::AccessSet(_))
+        };
         if applied.iter().any(concerns_all) {
             return self.state_replaced();
         }

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use crate::client::{ServiceError, SessionError, SessionFailure};
 use crate::node::http::problem::Problem;
-use crate::protocol::{INTERFACE_CHANGED, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, RequestError};
+use crate::protocol::{
+    INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, RequestError,
+};
 
 /// When a client that was refused for a moment should try again, in seconds.
 const RETRY_AFTER_S: u32 = 1;
@@ -55,6 +57,9 @@ impl ApiError {
     fn refused(reason: String, status: StatusCode) -> Self {
         if reason == REQUEST_IDS_FULL {
             return Self::too_much(reason);
+        }
+        if reason == NO_EPHEMERAL_CALLS {
+            return Self::new(StatusCode::FORBIDDEN, reason);
         }
         let is_conflict = reason == INTERFACE_CHANGED || reason == REQUEST_ID_REUSED;
         Self::new(if is_conflict { StatusCode::CONFLICT } else { status }, reason)
@@ -174,6 +179,7 @@ mod tests {
             (ServiceError::from(refused("trap")).into(), 500, "no"),
             (ServiceError::from(refused(QUERY_WRITES)).into(), 400, "no"),
             (ServiceError::from(refused(INTERFACE_CHANGED)).into(), 409, "no"),
+            (ServiceError::from(refused(NO_EPHEMERAL_CALLS)).into(), 403, "no"),
             (refused(REQUEST_ID_REUSED).into(), 409, "no"),
             (ServiceError::from(refused(REQUEST_IDS_FULL)).into(), 429, "no"),
             (ServiceError::Returned(json!("sold out")).into(), 422, "no"),
