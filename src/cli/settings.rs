@@ -104,7 +104,8 @@ impl SettingsCommand {
         let (changes, timeout) = (self.flags.changes()?, Duration::from_millis(self.timeout_ms));
         block_on(async {
             let settings = self.identity.client()?.change_settings(&self.peer, &changes, timeout).await?.list();
-            let json: Value = settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
+            let json: Value =
+                settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
             output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);
             Ok(())
         })

@@ -312,7 +312,7 @@ fn formats_between_nodes_have_not_changed() {
     let directive = Directive { apply_limit: Index(3), verdict: Index(2), retry: Some(Index(5)), diverged: mark };
     let applied = Some((Index(7), CHAIN));
     let report = Report { applied, mark, retry, needs_after: Some(Index(6)), level: FeatureLevel::UPGRADES };
-    let piggybacks = [Piggyback::Directive(directive), Piggyback::Report(report)];
+    let piggybacks = [Piggyback::Directive(directive), Piggyback::Report(report), Piggyback::NeedsTime];
     golden.add_each(
         "NodeFrame.piggyback",
         piggybacks.map(|piggyback| NodeFrame::Peer(frame(Message::TimeoutNow, Some(piggyback)))),

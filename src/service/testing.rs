@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::interface::{Call, Function, Interface, Type, Value, encode_arguments};
 use crate::machine::{Budget, Fault, GuestFault, Key};
+use crate::service::limits::MAX_TIMER_ENTRY_FUEL;
 use crate::service::{
     Completed, Functions, Invocation, KeyRange, Lifetime, Order, Page, Returned, StoreError, Transaction,
 };
@@ -92,6 +93,8 @@ impl Functions for Seats {
         _budget: Budget,
     ) -> std::result::Result<Completed, Fault> {
         let store = &mut transaction;
+        let is_costly = matches!(&invocation, Invocation::Timer { name, .. } if name.starts_with("fail/costly"));
+        let fuel = if is_costly { MAX_TIMER_ENTRY_FUEL / 2 } else { 0 };
         let result = match invocation {
             Invocation::Call { function, arguments } => match (function, &arguments[..]) {
                 ("fail", [Value::String(how)]) => fail(store, how)?.map(Returned::Value),
@@ -107,7 +110,7 @@ impl Functions for Seats {
             }
             Invocation::Migrate { argument, progress } => migrate(store, argument, progress).map(Returned::Progress),
         };
-        Ok(Completed { transaction, result: result.map_err(|error| error.to_string()), fuel: 0 })
+        Ok(Completed { transaction, result: result.map_err(|error| error.to_string()), fuel })
     }
 }
 

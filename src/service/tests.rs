@@ -2,7 +2,9 @@
 
 mod events;
 mod layers;
+mod lifetimes;
 mod replicas;
+mod timers;
 mod transactions;
 mod upgrades;
 

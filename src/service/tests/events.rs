@@ -71,7 +71,7 @@ fn a_timer_that_is_set_again_runs_at_the_new_time_alone() {
 }
 
 #[test]
-fn a_timer_that_fails_is_dropped_and_writes_nothing() {
+fn below_level_6_a_timer_that_fails_is_dropped_and_writes_nothing() {
     let mut service = new_service();
     fail_later(&mut *service, 1, "trap", 10);
     fail_later(&mut *service, 2, "refused", 11);
@@ -81,7 +81,7 @@ fn a_timer_that_fails_is_dropped_and_writes_nothing() {
 
 /// Twelve timers are due, and the service dies of the third.
 #[test]
-fn only_the_timer_that_kills_the_service_is_lost() {
+fn below_level_6_only_the_timer_that_kills_the_service_is_lost() {
     let mut service = new_service();
     for number in 0..12 {
         fail_later(&mut *service, number + 1, &format!("not {number:02}"), 10 + number);

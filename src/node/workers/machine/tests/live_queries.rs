@@ -69,6 +69,25 @@ fn an_answer_is_told_again_only_after_a_change_that_concerns_it() {
 }
 
 #[test]
+fn a_query_that_reads_the_clock_runs_again_as_time_passes() {
+    let (peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
+    let mut host = peer.host(Isolation::Separate);
+    let mut answers = watch_as(&mut host, (1, None), "now");
+    let mut due_ms = 0;
+    for index in [3, 5, 7] {
+        let [task] = <[_; 1]>::try_from(host.take_view_tasks()).ok().expect("it runs once");
+        let events = host.run(task.run().job.unwrap());
+        assert_eq!(news(&mut answers), told(index, &due_ms.to_string()));
+        let [MachineEvent::LiveDeadline(Some(next_ms))] = events[..] else { panic!("{events:?}") };
+        assert!((due_ms + 1..=due_ms + 1_000).contains(&next_ms));
+        due_ms = next_ms;
+        host.run(apply(vec![Entry { time_ms: due_ms - 1, ..entry(index + 1, "x=1") }]));
+        assert!(host.take_view_tasks().is_empty(), "not after each entry");
+        host.run(apply(vec![Entry { time_ms: due_ms, ..entry(index + 2, "x=1") }]));
+    }
+}
+
+#[test]
 fn changes_during_a_run_cause_one_more() {
     let (peer, _) = TestPeer::with_notes(&["a=1", "b=a"]);
     let mut host = peer.host(Isolation::Separate);

@@ -160,8 +160,9 @@ impl Backend for Notes {
 }
 
 impl StateView for Notes {
-    /// `name` reads a note, `->name` the note that it names, and `a..b` counts those between. `wait` takes long.
-    fn query(&self, _at: Moment, _caller: &Caller, request: &Bytes) -> Result<ViewAnswer, Fault> {
+    /// `name` reads a note, `->name` the note that it names, and `a..b` counts those between. `wait` takes long, and
+    /// `now` reads the clock.
+    fn query(&self, at: Moment, _caller: &Caller, request: &Bytes) -> Result<ViewAnswer, Fault> {
         let mut keys = BTreeSet::new();
         let mut read = |name: Bytes| {
             keys.insert(name.clone());
@@ -170,6 +171,10 @@ impl StateView for Notes {
         let request = std::str::from_utf8(request).unwrap();
         if request == "wait" {
             self.gate.pass();
+        }
+        if request == "now" {
+            let reads = ReadSet { clock: true, ..ReadSet::default() };
+            return Ok(ViewAnswer { reply: Ok(at.time_ms.to_string().into()), reads });
         }
         if let Some((start, end)) = request.split_once("..") {
             let [start, end] = [start, end].map(|name| Key::copy_from_slice(name.as_bytes()));

@@ -161,3 +161,22 @@ fn a_long_query_holds_up_neither_commands_nor_other_queries() {
     assert_eq!(answered(&events.recv().unwrap()), (3, "".into()));
     threads.stop();
 }
+
+#[test]
+fn queries_that_have_not_begun_can_be_taken_back() {
+    let (peer, factory) = TestPeer::with_notes(&["a=1", "b=2"]);
+    let (sink, events) = channel();
+    let (pool, threads) = WorkerPool::start(1, Box::new(move |_, event| drop(sink.send(event)))).unwrap();
+    pool.add(PEER, peer.host(Isolation::Separate));
+    // More than there are threads, and none ends before the gate opens.
+    pool.give(PEER, query_at(3, &["wait"; 100]));
+    factory.gate().await_query();
+    assert!(pool.take_queries(PEER, &|_| false).is_empty());
+    let taken = pool.take_queries(PEER, &|_| true).len();
+    assert!((50..100).contains(&taken), "{taken}");
+    factory.gate().open();
+    (taken..100).for_each(|_| assert_eq!(answered(&events.recv().unwrap()), (3, "".into())));
+    pool.give(PEER, query_at(3, &["a"]));
+    assert_eq!(answered(&events.recv().unwrap()), (3, "1".into()), "none of the others has run");
+    threads.stop();
+}
