@@ -66,6 +66,12 @@ impl Clocks {
         let (compared, lone) = (self.compared.correct(clocks), self.lone.correct(clocks));
         Times { compared, lone: if self.compared.is_agreed { compared } else { lone } }
     }
+
+    /// As [`Clock::find_wrong`]. That the logs are older than the own clock does not show that the clock is wrong.
+    pub(super) fn find_wrong(&mut self, monotonic_ms: u64) -> Vec<(NodeAddr, Option<Offset>)> {
+        let trusted = if self.compared.others.is_empty() { self.lone.trusted } else { self.compared.trusted };
+        self.compared.find_wrong(monotonic_ms, trusted)
+    }
 }
 
 /// This node's clock, compared with those of other nodes.
@@ -200,9 +206,9 @@ impl Clock {
     }
 
     /// Finds the nodes whose clocks are wrong. Returns those that are wrong since the last call, with how far they are
-    /// ahead, and those that no longer are.
-    pub(super) fn find_wrong(&mut self, monotonic_ms: u64) -> Vec<(NodeAddr, Option<Offset>)> {
-        let right = self.majority(monotonic_ms).unwrap_or(self.trusted);
+    /// ahead, and those that no longer are. Without a majority, `trusted` is taken to be right.
+    fn find_wrong(&mut self, monotonic_ms: u64, trusted: Offset) -> Vec<(NodeAddr, Option<Offset>)> {
+        let right = self.majority(monotonic_ms).unwrap_or(trusted);
         let all = self.others.iter().map(|(node, reading)| (node, reading.offset)).chain([(&self.node, self.own)]);
         let wrong = all.filter(|(_, offset)| differ(*offset, right));
         let wrong = wrong.map(|(node, offset)| (node.clone(), offset - right));
@@ -312,6 +318,7 @@ mod tests {
             let mut clocks = Clocks::new(&node(1), own(0), Some(START_MS));
             let times = clocks.correct(own(1_000));
             assert_eq!((times.compared.wall_ms, times.lone.wall_ms), (START_MS + 1_000, own(1_000).wall_ms));
+            assert_eq!(clocks.find_wrong(1_000), [], "nothing speaks against the clock yet");
             for number in [2, 3] {
                 clocks.compared.received(&node(number), START_MS + others_ahead_ms + 2_000, 2_000);
             }
@@ -394,14 +401,14 @@ mod tests {
         receive(&mut clock, 0, 3);
         // Also when it was wrong from the start.
         assert_eq!(time(&mut clock, 1_000, MONTH_MS), 1_000);
-        assert_eq!(clock.find_wrong(1_000), [(node(1), Some(Offset::from(MONTH_MS)))]);
-        assert_eq!(clock.find_wrong(1_000), [], "it is known");
+        assert_eq!(clock.find_wrong(1_000, clock.trusted), [(node(1), Some(Offset::from(MONTH_MS)))]);
+        assert_eq!(clock.find_wrong(1_000, clock.trusted), [], "it is known");
         assert!(clock.warnings()[0].contains("h1:7400 is 2592000 s ahead"), "{:?}", clock.warnings());
         assert_eq!(time(&mut clock, 2_000, 0), 2_000);
-        assert_eq!(clock.find_wrong(2_000), [(node(1), None)]);
+        assert_eq!(clock.find_wrong(2_000, clock.trusted), [(node(1), None)]);
         clock.received(&node(3), START_MS + MONTH_MS, 3_000);
         assert_eq!(time(&mut clock, 3_000, 0), 3_000, "another node is wrong");
-        assert_eq!(clock.find_wrong(3_000), [(node(3), Some(Offset::from(MONTH_MS) - 3_000))]);
+        assert_eq!(clock.find_wrong(3_000, clock.trusted), [(node(3), Some(Offset::from(MONTH_MS) - 3_000))]);
         // The majority has moved: this machine was suspended.
         clock.received(&node(2), START_MS + MONTH_MS + 4_000, 4_000);
         clock.received(&node(3), START_MS + MONTH_MS + 4_000, 4_000);

@@ -34,7 +34,7 @@ impl EventLoop {
             self.parts.network.send(node, true, &time);
             self.parts.network.send(node, true, &architecture);
         }
-        for (node, ahead) in self.clocks.compared.find_wrong(monotonic_ms) {
+        for (node, ahead) in self.clocks.find_wrong(monotonic_ms) {
             match ahead {
                 Some(ahead) => {
                     let warning = warning(&node, ahead);
