@@ -179,17 +179,6 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
     }
 }
 
-/// The encoding of each byte as a number.
-static BYTE_ENCODINGS: [[u8; 2]; 256] = {
-    let mut encodings = [[tag::U8, 0]; 256];
-    let mut byte = 0;
-    while byte < encodings.len() {
-        encodings[byte][1] = byte as u8;
-        byte += 1;
-    }
-    encodings
-};
-
 /// The remaining items of a packed sequence.
 struct PackedItems<'de>(&'de [u8]);
 
@@ -199,12 +188,35 @@ impl<'de> SeqAccess<'de> for PackedItems<'de> {
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         let Some((byte, rest)) = self.0.split_first() else { return Ok(None) };
         self.0 = rest;
-        // A decoder also reads a number as a newtype, an option or a wider integer, which serde's own would not.
-        seed.deserialize(&mut Decoder::new(&BYTE_ENCODINGS[usize::from(*byte)])).map(Some)
+        seed.deserialize(PackedItem(*byte)).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
         Some(self.0.len())
+    }
+}
+
+/// An item of a packed sequence. It reads a number as [`Decoder`] does, in a fraction of the fuel.
+struct PackedItem(u8);
+
+impl<'de> Deserializer<'de> for PackedItem {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_u64(self.0.into())
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _name: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
+        tuple_struct map struct enum identifier ignored_any
     }
 }
 

@@ -142,8 +142,14 @@ impl<'a> Serializer for &'a mut Encoder {
         }
     }
 
+    // As `unsigned`, but small enough to become part of the loop over a `Vec<u8>`.
+    #[inline]
     fn serialize_u8(self, value: u8) -> Result<(), Error> {
-        self.serialize_u64(value.into())
+        if value >= SMALL {
+            self.bytes.push(tag::U8);
+        }
+        self.bytes.push(SMALL | value);
+        Ok(())
     }
 
     fn serialize_u16(self, value: u16) -> Result<(), Error> {
