@@ -3,6 +3,7 @@
 //! ```text
 //! cargo bench --bench store            # commits, compared with one row for each entry and with the raw disk; a minute
 //! cargo bench --bench store -- open    # time and memory to open a log of 1 GB after kill -9
+//! cargo bench --bench store -- verify  # what checksums add to a read of a service's state
 //! ```
 //!
 //! The data is in a new folder under `target/`, or under `ZRAFT_BENCH_DIR`, which must be on a real disk: on tmpfs a
@@ -16,6 +17,7 @@ mod commits;
 mod judge;
 mod reopen;
 mod subjects;
+mod verification;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -29,8 +31,9 @@ fn main() -> ExitCode {
     let held = match arguments.as_slice() {
         [] => commits::measure(folder().path()),
         ["open"] => reopen::measure(folder().path()),
+        ["verify"] => verification::measure(folder().path()),
         [child @ ("write" | "reopen"), dir, shape] => reopen::child(child, dir.as_ref(), shape.parse().unwrap()),
-        _ => panic!("usage: cargo bench --bench store [-- open], not {arguments:?}"),
+        _ => panic!("usage: cargo bench --bench store [-- open | verify], not {arguments:?}"),
     };
     if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

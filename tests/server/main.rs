@@ -18,6 +18,7 @@ mod config;
 mod copies;
 mod crashes;
 mod creation;
+mod damage;
 mod demo;
 mod disaster;
 mod faults;

@@ -11,10 +11,10 @@ use zraft::client::{LightSession, Service, SessionOptions};
 use crate::harness::{MAX_WAIT, Nodes, runtime, until, until_some};
 
 /// Snapshots are due often.
-const OPTIONS: [&str; 2] = ["--max-log-count", "20"];
+pub const OPTIONS: [&str; 2] = ["--max-log-count", "20"];
 
 /// Gives events so many seats as their numbers say.
-fn write(nodes: &Nodes, name: &str, events: Range<u32>) {
+pub fn write(nodes: &Nodes, name: &str, events: Range<u32>) {
     runtime().block_on(async {
         let options = SessionOptions { request_timeout: MAX_WAIT, ..SessionOptions::default() };
         let session = LightSession::with_options(nodes.client(), nodes.peers(name), options);
@@ -31,7 +31,7 @@ fn read(nodes: &Nodes, name: &str, number: usize, events: [u32; 2]) -> [String; 
     events.map(|event| nodes.run_ok(&["query", &peer, "free", &format!("\"{event}\"")]))
 }
 
-fn snapshot(nodes: &Nodes, number: usize) -> u64 {
+pub fn snapshot(nodes: &Nodes, number: usize) -> u64 {
     nodes.status(&nodes.peers("seats")[number]).and_then(|status| status["snapshot"].as_u64()).unwrap_or_default()
 }
 
@@ -44,7 +44,7 @@ fn files(nodes: &Nodes, number: usize) -> (usize, bool) {
 }
 
 /// The state database on a node that has one peer.
-fn database(nodes: &Nodes, number: usize) -> PathBuf {
+pub fn database(nodes: &Nodes, number: usize) -> PathBuf {
     let folders = fs::read_dir(nodes.data(number).join("snapshots")).unwrap();
     let mut files = folders.map(|entry| entry.unwrap().path().join("state.redb"));
     files.find(|path| path.exists()).unwrap()

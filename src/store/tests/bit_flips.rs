@@ -41,7 +41,8 @@ struct UsedBytes(Vec<(Kind, Vec<(u64, usize)>)>);
 impl UsedBytes {
     /// `table` is the one with the data.
     fn of(file: &[u8], table: &str) -> Self {
-        let mut parts = BTreeMap::from([(Kind::Header, vec![(0, HEADER_BYTES)])]);
+        // No checksum covers the header's flags and sizes, so they get more than their share.
+        let mut parts = BTreeMap::from([(Kind::Header, vec![(0, HEADER_BYTES), (9, 1), (12, 20)])]);
         let catalogs = page_format::catalogs(file.first_chunk().unwrap()).unwrap();
         let mut pending: Vec<_> = catalogs.into_iter().map(|root| (root, false)).collect();
         while let Some((at, is_data)) = pending.pop() {
