@@ -49,6 +49,9 @@ impl Raft {
         }
         let takes_no_part = self.is_rolled_back() || self.is_excluded();
         let is_unable = self.is_disk_stalled() || self.is_quarantined || takes_no_part;
+        if self.is_quarantined && !takes_no_part {
+            self.wake_voters();
+        }
         if !self.may_campaign() || is_unable || self.leaves_election_to_others() {
             return self.become_follower(self.term(), None);
         }

@@ -117,6 +117,15 @@ mod tests {
     }
 
     #[test]
+    fn a_peer_in_quarantine_that_misses_a_leader_wakes_the_others() {
+        let mut raft = follower();
+        raft.quarantine();
+        (0..1000).for_each(|_| raft.tick(0));
+        let wakes = |sent: &Envelope| sent.to == LEADER && sent.message == Message::HeartbeatReply { round: 0 };
+        assert!(raft.ready().messages.iter().any(wakes));
+    }
+
+    #[test]
     fn a_peer_in_quarantine_does_not_campaign() {
         let mut raft = follower();
         raft.quarantine();

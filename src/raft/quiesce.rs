@@ -80,6 +80,16 @@ impl Raft {
         }
     }
 
+    /// Wakes the other voters, for a peer in quarantine that misses a leader. It needs one for its snapshot, but sends no
+    /// pre-votes: a quiesced leader would not learn that it was restarted, nor quiesced followers that it has stepped down.
+    pub(super) fn wake_voters(&mut self) {
+        for to in self.log.configuration().all_voters() {
+            if to != self.id {
+                self.send(to, Message::HeartbeatReply { round: 0 });
+            }
+        }
+    }
+
     fn wake_follower(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             follower.is_quiescent = false;
