@@ -5,6 +5,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::time::Instant;
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
@@ -71,22 +72,24 @@ fn three_nodes_repair_a_flipped_bit_by_themselves() {
         let (path, peer) = (database(&nodes, number), nodes.peers("seats")[number].clone());
         let (earlier, before) = (nodes.log(number).len(), snapshot(&nodes, number));
         flip(&path, &scratch, &mut ChaCha8Rng::seed_from_u64(seed as u64));
-        match seed % 3 {
-            0 => check_answers(&nodes, number),
-            1 => {
+        let is_found = |nodes: &Nodes| nodes.log(number)[earlier..].contains("state.redb");
+        match (seed, seed % 3) {
+            // Nobody uses the cluster, and the scrub makes its next pass within half a minute.
+            (6 | 7, _) => {
+                let deadline = Instant::now() + MAX_WAIT;
+                until("the next pass is due", || is_found(&nodes) || Instant::now() + MAX_WAIT / 4 > deadline);
+                until("the scrub has found it", || is_found(&nodes));
+            }
+            (_, 0) => check_answers(&nodes, number),
+            (_, 1) => {}
+            _ => {
                 if nodes.zraft(&["backup", &peer.to_string(), &backup, "--timeout-ms", "2000"]).status.success() {
                     nodes.run_ok(&["backup", "check", &backup]);
                 }
             }
-            // Nobody uses the cluster.
-            _ => {
-                nodes.kill(number);
-                nodes.start_node_with(number, SETTINGS);
-            }
         }
-        let is_found = |nodes: &Nodes| nodes.log(number)[earlier..].contains("state.redb");
-        if !is_found(&nodes) && seed % 3 != 2 {
-            // Nothing has read the page. The scrub makes its first pass at the start.
+        if !is_found(&nodes) {
+            // Nothing has read the page. The scrub makes a pass at the start, while the others are quiescent.
             nodes.kill(number);
             nodes.start_node_with(number, SETTINGS);
         }
