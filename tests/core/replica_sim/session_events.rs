@@ -93,6 +93,13 @@ impl Sim {
         self.oracle.know(index);
     }
 
+    /// The same for an answer or its trigger. Those of a service may follow events about later entries.
+    fn see_read_index(&mut self, number: usize, index: Index) {
+        if !self.plan.runs_service || index >= self.stream(number).seen_index {
+            self.see_index(number, index);
+        }
+    }
+
     fn on_written(&mut self, number: usize, seq: u64, result: Result<(Index, CommandReply), SessionRefusal>) {
         let client = &mut self.sessions[number];
         let stream = client.stream.as_mut().expect("a stream");
@@ -163,7 +170,7 @@ impl Sim {
             }
         }
         self.check_fired(number, index);
-        self.see_index(number, index);
+        self.see_read_index(number, index);
         let keys: Vec<_> = match self.plan.runs_service {
             // The model checks what a service says it has read.
             true => watched.clone(),
@@ -190,7 +197,7 @@ impl Sim {
                     change.unwrap_or_else(|| panic!("{id:?} fires, and nothing changed since {}", trigger.since));
                 if trigger.is_first || trigger.is_known {
                     self.count("trigger: data-changed");
-                    self.see_index(number, change);
+                    self.see_read_index(number, change);
                 } else {
                     self.count("trigger: data-changed after it was rearmed");
                     self.oracle.know(change);
@@ -201,7 +208,7 @@ impl Sim {
                 // After an answer from before the upgrade it fires at once: what has changed in between is forgotten.
                 let follows_answer = self.stream(number).seen_index == trigger.since;
                 if (trigger.is_first || trigger.is_known) && !follows_answer {
-                    self.see_index(number, upgrade);
+                    self.see_read_index(number, upgrade);
                 }
             }
             TriggerReason::LeaderChanged => {
