@@ -43,6 +43,8 @@ impl FeatureLevel {
     pub const STORE_FUEL: Self = Self(6);
     /// A service's tables have the same limit on every node, and its results can have the full size of a reply.
     pub const SERVICE_LIMITS: Self = Self(6);
+    /// The checkpoint of a service has its request IDs in rows, which older versions cannot read.
+    pub const REQUEST_ID_ROWS: Self = Self(6);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self::SETTINGS;
 

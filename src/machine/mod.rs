@@ -51,6 +51,7 @@ pub use backend::{
 pub use command::Command;
 pub use outcome::{Applied, Outcome};
 pub use read_set::ReadSet;
+pub use request_ids::RequestIdChanges;
 pub use ruling::{Budget, Ruling, Rulings};
 pub use runner::{ApplyFailure, Attempt, Rebuild, ReplayTarget, Run, RunError, RunOutcome, Runner};
 pub use session::SessionTerms;
@@ -79,11 +80,11 @@ use crate::fault_injection::{self, Bug};
 use crate::feature_level::FeatureLevel;
 use crate::raft::SnapshotMeta;
 use crate::settings::{ExtendedSettings, Settings};
-use crate::types::{ClusterId, Digest, HashChain, LogPosition, SessionId};
+use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, SessionId};
 use deadline::Postponed;
 use request_ids::RequestIds;
 use session::Sessions;
-use snapshot::HostPartRef;
+use snapshot::{HostPartRef, split};
 
 /// What a cluster was created with, equal on all its replicas. In a machine, `component` and `settings` are the present
 /// ones. The access list is not part of it, since it changes: a list given at creation is the log's second entry.
@@ -250,6 +251,17 @@ impl Machine {
     /// The host's part of that head, encoded as by [`HostPart::encode`] but without a copy of the sessions.
     #[must_use]
     pub fn encode_host_part(&self) -> Bytes {
+        self.encode_host_part_with(&self.request_ids)
+    }
+
+    /// The host's part for a checkpoint, and the changes to the rows of request IDs, which are those of entry `stored_at`.
+    /// Below [`FeatureLevel::REQUEST_ID_ROWS`] the IDs are in the host's part, and there are no rows.
+    #[must_use]
+    pub fn split_host_part(&self, stored_at: Index) -> (Bytes, RequestIdChanges) {
+        split(self.level, &self.request_ids, stored_at, |request_ids| self.encode_host_part_with(request_ids))
+    }
+
+    fn encode_host_part_with(&self, request_ids: &RequestIds) -> Bytes {
         let Genesis { config, settings, .. } = &self.genesis;
         let none = fault_injection::is_injected(Bug::SessionsNotInSnapshot).then(Sessions::default);
         let part = HostPartRef {
@@ -260,7 +272,7 @@ impl Machine {
             access: &self.access,
             level: self.level,
         };
-        part.encode(&self.request_ids, self.extended)
+        part.encode(request_ids, self.extended)
     }
 
     /// Writes the backend's part of a snapshot of the present state.

@@ -5,12 +5,16 @@
 //! need more memory than there is, the oldest are forgotten before, though none within [`REQUEST_ID_MIN_KEPT_MS`]: a write
 //! that finds no room then is refused. A client that has reached its own limit makes room by its own oldest writes.
 
+mod rows;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use twox_hash::XxHash3_64;
+
+pub use rows::RequestIdChanges;
 
 use crate::machine::session::KeptReply;
 use crate::protocol::{CommandError, CommandReply, REQUEST_ID_MIN_KEPT_MS, REQUEST_ID_REUSED, REQUEST_IDS_FULL};
@@ -160,6 +164,8 @@ impl RequestIds {
     }
 
     /// Forgets the oldest write, of one client or of all, if it has been kept for this time. Returns whether it was.
+    ///
+    /// `rows` relies on each client losing its writes in their order.
     fn forget_oldest(&mut self, client: Option<&str>, kept_ms: u64, now_ms: u64) -> bool {
         let oldest = match client {
             Some(client) => self.clients.get(client).and_then(|client| client.writes.front()),

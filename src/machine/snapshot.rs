@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use crate::access::AccessControl;
 use crate::codec::{self, DecodeError};
 use crate::feature_level::FeatureLevel;
-use crate::machine::request_ids::RequestIds;
+use crate::machine::request_ids::{RequestIdChanges, RequestIds};
 use crate::machine::session::Sessions;
-use crate::machine::{Genesis, Origin};
+use crate::machine::{Genesis, Key, Origin};
 use crate::raft::SnapshotMeta;
 use crate::settings::{ClusterSettings, ExtendedSettings, Setting, Settings};
-use crate::types::{ClusterId, Digest, HashChain};
+use crate::types::{ClusterId, Digest, HashChain, Index};
 
 /// The head of a snapshot. All fields but `host` can be read without knowledge of the machine, for example by the
 /// store.
@@ -103,6 +103,22 @@ impl HostPart {
         with_optional_parts(codec::encode(self), &self.request_ids, self.extended)
     }
 
+    /// Encodes it for a new database, as [`Machine::split_host_part`](super::Machine::split_host_part) does.
+    #[must_use]
+    pub fn split(&self) -> (Bytes, RequestIdChanges) {
+        let encode = |request_ids: &RequestIds| with_optional_parts(codec::encode(self), request_ids, self.extended);
+        split(self.level, &self.request_ids, Index::ZERO, encode)
+    }
+
+    /// Replaces its request IDs by those in these [rows](RequestIdChanges::added).
+    ///
+    /// # Errors
+    /// The first error of `rows`, or what is wrong with a row.
+    pub fn read_request_ids(&mut self, rows: impl Iterator<Item = Result<(Key, Bytes), String>>) -> Result<(), String> {
+        self.request_ids = RequestIds::from_rows(rows)?;
+        Ok(())
+    }
+
     /// Decodes the host part of a snapshot's header.
     ///
     /// # Errors
@@ -124,6 +140,20 @@ impl HostPartRef<'_> {
     pub(super) fn encode(&self, request_ids: &RequestIds, extended: ExtendedSettings) -> Bytes {
         with_optional_parts(codec::encode(self), request_ids, extended)
     }
+}
+
+/// Divides the request IDs between a host part, which `encode` returns, and rows. Below the level of rows, a node must be able
+/// to return to a version that knows none.
+pub(super) fn split(
+    level: FeatureLevel,
+    request_ids: &RequestIds,
+    stored_at: Index,
+    encode: impl FnOnce(&RequestIds) -> Bytes,
+) -> (Bytes, RequestIdChanges) {
+    if level < FeatureLevel::REQUEST_ID_ROWS {
+        return (encode(request_ids), RequestIdChanges::default());
+    }
+    (encode(&RequestIds::default()), request_ids.changes_since(stored_at))
 }
 
 fn with_optional_parts(mut part: Vec<u8>, request_ids: &RequestIds, extended: ExtendedSettings) -> Bytes {

@@ -138,20 +138,20 @@ impl Restoration {
         machine: &mut Machine,
         checkpoint: Option<Arc<Checkpoint>>,
     ) -> Result<SnapshotMeta, RestorationError> {
-        let header = self.snapshot_header(machine);
+        let meta = self.meta(machine);
         if state_of(machine).is_some() {
             self.commit(machine, checkpoint)?;
         } else {
+            let header = SnapshotHeader { cluster: self.cluster, ..snapshot_header(machine, &meta) };
             write_machine(machine, self.snapshots.create(self.first, &header)?, &|| {})?;
         }
-        Ok(header.meta)
+        Ok(meta)
     }
 
-    /// The header for a snapshot of the present state.
-    fn snapshot_header(&self, machine: &Machine) -> SnapshotHeader {
+    /// What Raft needs to know of a snapshot of the present state.
+    fn meta(&self, machine: &Machine) -> SnapshotMeta {
         let (position, time_ms) = (machine.applied(), machine.time_ms());
-        let meta = SnapshotMeta { position, time_ms, configuration: self.configuration.clone() };
-        SnapshotHeader { cluster: self.cluster, ..snapshot_header(machine, &meta) }
+        SnapshotMeta { position, time_ms, configuration: self.configuration.clone() }
     }
 
     /// Commits the present state of a service to the database of the new peer, which is created if there is none.
@@ -166,7 +166,7 @@ impl Restoration {
         };
         let before =
             before.ok_or_else(|| RestorationError::Invalid("its state is not that of a service".to_owned()))?;
-        Ok(service_state::commit(&before, machine, &self.snapshot_header(machine))?)
+        Ok(service_state::commit(&before, machine, self.cluster, self.meta(machine))?)
     }
 
     /// Makes the machine of the backup's snapshot, or a new one.
@@ -187,7 +187,7 @@ impl Restoration {
                 return Ok((Machine::start(genesis, &*factory)?, None, next));
             }
         };
-        let head = components.head(snapshot.clone(), digest)?;
+        let head = components.head(snapshot, digest)?;
         let factory = components.add(component, head.host.settings.budgets)?;
         let (mut behind, mut failure, mut is_over) = (None, None, false);
         let mut chunks = || match is_over {
@@ -202,7 +202,7 @@ impl Restoration {
             },
         };
         let restored = if is_of_service(&head.host) {
-            let imported = service_state::import(&self.snapshots, self.first, &snapshot, &mut chunks);
+            let imported = service_state::import(&self.snapshots, self.first, &head, &mut chunks);
             let imported = imported.map_err(StartError::from);
             imported.and_then(|state| Ok((service_state::machine_at(&state, head, &*factory)?, Some(state))))
         } else {

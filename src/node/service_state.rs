@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::{BackendFactory, HostPart, Machine, SnapshotHead, StartError};
-use crate::node::workers::rebuild::snapshot_header;
+use crate::machine::{BackendFactory, HostPart, Machine, RequestIdChanges, SnapshotHead, StartError};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::service::{self, Base, State, read_entries};
 use crate::store::{Checkpoint, SnapshotHeader, Snapshots, StoreError};
-use crate::types::Incarnation;
+use crate::types::{ClusterId, Incarnation, Index};
 
 /// Whether a snapshot has the state of a service.
 pub(in crate::node) fn is_of_service(host: &HostPart) -> bool {
@@ -19,6 +18,17 @@ pub(in crate::node) fn is_of_service(host: &HostPart) -> bool {
 /// The state of a machine that runs a service.
 pub(in crate::node) fn state_of(machine: &mut Machine) -> Option<&mut State> {
     machine.state_mut()?.downcast_mut()
+}
+
+/// The header for a checkpoint of a machine, and the changes to the rows of request IDs, which are those of entry `stored_at`.
+pub(in crate::node) fn checkpoint_header(
+    machine: &Machine,
+    meta: SnapshotMeta,
+    stored_at: Index,
+) -> (SnapshotHeader, RequestIdChanges) {
+    let (host, request_ids) = machine.split_host_part(stored_at);
+    let (cluster, backend, chain) = (machine.cluster(), machine.component(), machine.chain());
+    (SnapshotHeader { cluster, meta, backend, chain, host }, request_ids)
 }
 
 /// Why a snapshot was not read into a database.
@@ -45,17 +55,20 @@ impl From<ImportError> for StartError {
 pub(in crate::node) fn import(
     snapshots: &Snapshots,
     peer: Incarnation,
-    header: &SnapshotHeader,
+    head: &SnapshotHead,
     chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
 ) -> Result<Arc<Checkpoint>, ImportError> {
     let (mut loader, mut failure) = (snapshots.load_state(peer)?, None);
     let mut insert = |key, value| loader.insert(key, value).map_err(|error| failure.insert(error).to_string());
     let read = read_entries(chunks, &mut insert);
     read.map_err(|error| failure.map_or(ImportError::Snapshot(error), ImportError::Store))?;
-    Ok(Arc::new(loader.finish(header)?))
+    let (host, request_ids) = head.host.split();
+    request_ids.added().try_for_each(|(key, value)| loader.insert_request_id(key, value))?;
+    let SnapshotHead { cluster, backend, chain, .. } = *head;
+    Ok(Arc::new(loader.finish(&SnapshotHeader { cluster, meta: head.meta.clone(), backend, chain, host })?))
 }
 
-/// The machine of a checkpoint, whose head is `head`.
+/// The machine of a checkpoint, whose head, with all request IDs, is `head`.
 pub(in crate::node) fn machine_at(
     checkpoint: &Arc<Checkpoint>,
     head: SnapshotHead,
@@ -74,27 +87,32 @@ pub(in crate::node) fn create(
 ) -> Result<Option<Arc<Checkpoint>>, StoreError> {
     let (position, time_ms) = (machine.applied(), machine.time_ms());
     let meta = SnapshotMeta { position, time_ms, configuration: Configuration::default() };
-    let header = snapshot_header(machine, &meta);
+    let (header, request_ids) = checkpoint_header(machine, meta, Index::ZERO);
     let Some(state) = state_of(machine) else { return Ok(None) };
     let mut loader = snapshots.load_state(peer)?;
     state.freeze();
     loader.insert_frozen(state)?;
+    request_ids.added().try_for_each(|(key, value)| loader.insert_request_id(key, value))?;
     let checkpoint = Arc::new(loader.finish(&header)?);
     state.committed(Arc::clone(&checkpoint) as Arc<dyn Base>);
     Ok(Some(checkpoint))
 }
 
-/// Commits what has changed in a machine that runs a service. A full disk is an error, after which the database is given up.
+/// Commits what has changed in a machine that runs a service, as a checkpoint of `cluster`. A full disk is an error, after which
+/// the database is given up.
 pub(in crate::node) fn commit(
     before: &Checkpoint,
     machine: &mut Machine,
-    header: &SnapshotHeader,
+    cluster: ClusterId,
+    meta: SnapshotMeta,
 ) -> Result<Arc<Checkpoint>, StoreError> {
+    let (header, request_ids) = checkpoint_header(machine, meta, before.request_ids_stored_at());
     let Some(state) = state_of(machine) else {
         return Err(StoreError::State("the machine runs no service".to_owned()));
     };
     state.freeze();
-    let checkpoint = Arc::new(before.commit_without_waiting(state, header)?);
+    let checkpoint =
+        Arc::new(before.commit_without_waiting(state, &SnapshotHeader { cluster, ..header }, &request_ids)?);
     state.committed(Arc::clone(&checkpoint) as Arc<dyn Base>);
     Ok(checkpoint)
 }

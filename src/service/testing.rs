@@ -175,6 +175,7 @@ fn fail(store: &mut Transaction, how: &str) -> std::result::Result<Result<Option
     let written = store.put(Key::from_static(b"failed"), how.to_owned().into());
     match how {
         "error" => Ok(Ok(Some(Value::Result(Err(Some(Box::new(Value::String("as you wish".to_owned())))))))),
+        _ if how.starts_with("error: ") => Ok(Ok(Some(Value::Result(Err(Some(Box::new(Value::String(how.into())))))))),
         "trap" => Ok(written.and(Err(StoreError::Refused("trapped".to_owned())))),
         "overflow" => Err(Fault::Guest { kind: GuestFault::StackOverflow, message: "recursion".to_owned() }),
         "node" => Err(Fault::Host("out of memory".to_owned())),

@@ -50,7 +50,7 @@ pub enum StoreError {
         path: PathBuf,
         /// The version of the file.
         found: u32,
-        /// The only version that this release reads.
+        /// The newest version that this release reads.
         supported: u32,
     },
     /// The snapshot folder was used by a node, but the log is missing. With a new log the node would have forgotten its

@@ -89,6 +89,7 @@ mod space_usage;
 mod space_wait;
 mod state_damage;
 mod state_database;
+mod state_request_ids;
 mod state_scratch;
 mod state_space;
 #[cfg(test)]

@@ -120,6 +120,7 @@ impl OpenStates {
             temporary: Some(temporary),
             original: original.map(Arc::downgrade),
             waiting: Vec::new(),
+            waiting_request_ids: Vec::new(),
             waiting_bytes: 0,
             total_bytes: 0,
         })
@@ -207,8 +208,9 @@ pub struct StateLoader {
     /// The database of which this one is a copy.
     original: Option<Weak<StateDatabase>>,
     waiting: Vec<(Key, Bytes)>,
+    waiting_request_ids: Vec<(Key, Bytes)>,
     waiting_bytes: usize,
-    /// The size of all entries.
+    /// The size of all rows.
     total_bytes: u64,
 }
 
@@ -218,9 +220,24 @@ impl StateLoader {
     /// # Errors
     /// [`StoreError`]. Drop the loader after an error.
     pub fn insert(&mut self, key: Key, value: Bytes) -> Result<(), StoreError> {
-        self.waiting_bytes += key.len() + value.len();
-        self.total_bytes += (key.len() + value.len()) as u64;
+        let row_bytes = key.len() + value.len();
         self.waiting.push((key, value));
+        self.added(row_bytes)
+    }
+
+    /// Adds the [row](crate::machine::RequestIdChanges::added) of a request ID.
+    ///
+    /// # Errors
+    /// As [`Self::insert`].
+    pub fn insert_request_id(&mut self, key: Key, value: Bytes) -> Result<(), StoreError> {
+        let row_bytes = key.len() + value.len();
+        self.waiting_request_ids.push((key, value));
+        self.added(row_bytes)
+    }
+
+    fn added(&mut self, row_bytes: usize) -> Result<(), StoreError> {
+        self.waiting_bytes += row_bytes;
+        self.total_bytes += row_bytes as u64;
         if self.waiting_bytes < LOAD_STEP_BYTES { Ok(()) } else { self.write(None) }
     }
 
@@ -281,8 +298,8 @@ impl StateLoader {
 
     fn write(&mut self, header: Option<(&SnapshotHeader, u64)>) -> Result<(), StoreError> {
         self.waiting_bytes = 0;
-        let waiting = std::mem::take(&mut self.waiting);
-        self.database.write(waiting.into_iter().map(|(key, value)| Ok(Change::Put(key, value))), header)
+        let puts = |rows: &mut Vec<_>| std::mem::take(rows).into_iter().map(|(key, value)| Change::Put(key, value));
+        self.database.write(puts(&mut self.waiting).map(Ok), puts(&mut self.waiting_request_ids), header)
     }
 }
 

@@ -17,18 +17,25 @@ use std::path::Path;
 use super::direct_io::UncachedReader;
 use super::page_format::{self, HEADER_BYTES, Page, PageRef};
 use super::state_database::{ENTRIES_NAME, unseal};
+use super::state_request_ids::REQUEST_IDS_NAME;
 use super::{Snapshots, StoreError};
 use crate::types::Incarnation;
 
 /// A step ends with the first leaf after it has read this many bytes.
 const STEP_BYTES: u64 = 256 << 10;
 
+/// The tables that may be large, in the order in which they are checked. Their rows have checksums.
+const ROW_TABLES: [&str; 2] = [ENTRIES_NAME, REQUEST_IDS_NAME];
+
+/// How far a state was checked: up to this key in the table with this index in [`ROW_TABLES`].
+type Progress = (usize, Vec<u8>);
+
 /// One pass over the states of all services on a node. The states take turns, so a large one does not delay the others.
 #[derive(Debug)]
 pub struct Scrub {
     snapshots: Snapshots,
-    /// The peers that are left, each with the key up to which its state was checked.
-    pending: VecDeque<(Incarnation, Option<Vec<u8>>)>,
+    /// The peers that are left, each with how far its state was checked.
+    pending: VecDeque<(Incarnation, Option<Progress>)>,
 }
 
 impl Scrub {
@@ -50,15 +57,15 @@ impl Scrub {
         let mark = self.snapshots.damage_mark(peer);
         // The peer may have been removed.
         let Ok(file) = UncachedReader::open(&path) else { return Some(0) };
-        let mut walk = Walk { file, read_bytes: 0, checked: checked.as_deref() };
+        let mut walk = Walk { file, read_bytes: 0 };
         let header = walk.header();
-        match header.clone().and_then(|header| walk.run(&header)) {
+        match header.clone().and_then(|header| walk.run(&header, checked.as_ref())) {
             Ok(None) => {}
-            Ok(Some(key)) => self.pending.push_back((peer, Some(key))),
+            Ok(Some(progress)) => self.pending.push_back((peer, Some(progress))),
             Err(reason) if has_header(&path, &header) => {
                 let _ = mark.note::<()>(Err(StoreError::corrupt(&path, reason)));
             }
-            Err(_) => self.pending.push_back((peer, checked.clone())),
+            Err(_) => self.pending.push_back((peer, checked)),
         }
         Some(walk.read_bytes)
     }
@@ -68,24 +75,23 @@ type Header = [u8; HEADER_BYTES];
 
 /// Whether reading the header of the file at `path` still has this result.
 fn has_header(path: &Path, header: &Result<Header, String>) -> bool {
-    UncachedReader::open(path).is_ok_and(|file| Walk { file, read_bytes: 0, checked: None }.header() == *header)
+    UncachedReader::open(path).is_ok_and(|file| Walk { file, read_bytes: 0 }.header() == *header)
 }
 
 /// One step in one file. Its errors say what is wrong with the file.
-struct Walk<'a> {
+struct Walk {
     file: UncachedReader,
     read_bytes: u64,
-    /// The key up to which earlier steps have checked the entries. The first step also checks all other tables.
-    checked: Option<&'a [u8]>,
 }
 
 /// The keys that a page may have: after the first, up to the second.
 type Bounds<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
-impl Walk<'_> {
-    /// Returns the key up to which the entries are checked now; `None` if all are.
-    fn run(&mut self, header: &Header) -> Result<Option<Vec<u8>>, String> {
-        let mut entries = None;
+impl Walk {
+    /// Resumes behind what earlier steps have checked, and returns how far it got; `None` at the end. The first step also checks
+    /// the small tables.
+    fn run(&mut self, header: &Header, checked: Option<&Progress>) -> Result<Option<Progress>, String> {
+        let mut roots = [None; ROW_TABLES.len()];
         let mut pending = page_format::catalogs(header)?;
         while let Some(next) = pending.pop() {
             let bytes = self.read(next.offset, next.size_bytes)?;
@@ -96,17 +102,26 @@ impl Walk<'_> {
                 pending.extend(page.children().ok_or_else(invalid)?);
             }
             for (name, root) in tables {
-                if name == ENTRIES_NAME.as_bytes() {
-                    entries = Some(root);
-                } else if self.checked.is_none() {
+                if let Some(table) = ROW_TABLES.iter().position(|table| table.as_bytes() == name) {
+                    roots[table] = Some(root);
+                } else if checked.is_none() {
                     pending.push(root);
                 }
             }
         }
-        entries.map_or(Ok(None), |root| self.entries(&root, (None, None)))
+        for (table, root) in roots.iter().enumerate().skip(checked.map_or(0, |(table, _)| *table)) {
+            let checked = checked.filter(|(checked, _)| *checked == table).map(|(_, key)| &key[..]);
+            if let Some(root) = root
+                && let Some(key) = self.rows(root, (None, None), checked)?
+            {
+                return Ok(Some((table, key)));
+            }
+        }
+        Ok(None)
     }
 
-    fn entries(&mut self, at: &PageRef, bounds: Bounds<'_>) -> Result<Option<Vec<u8>>, String> {
+    /// Checks the rows behind the key `checked`. Returns the key up to which they are checked now; `None` if all are.
+    fn rows(&mut self, at: &PageRef, bounds: Bounds<'_>, checked: Option<&[u8]>) -> Result<Option<Vec<u8>>, String> {
         let bytes = self.read(at.offset, at.size_bytes)?;
         let page = verified(&bytes, at)?;
         let invalid = || format!("the page at byte {} has a damaged entry", at.offset);
@@ -118,11 +133,11 @@ impl Walk<'_> {
         }
         for (index, child) in children.iter().enumerate() {
             let last = keys.get(index).copied();
-            if last.is_some() && last <= self.checked {
+            if last.is_some() && last <= checked {
                 continue;
             }
             let before = index.checked_sub(1).map(|before| keys[before]);
-            if let Some(key) = self.entries(child, (before.or(bounds.0), last.or(bounds.1)))? {
+            if let Some(key) = self.rows(child, (before.or(bounds.0), last.or(bounds.1)), checked)? {
                 return Ok(Some(key));
             }
             if let Some(last) = last.filter(|_| self.read_bytes >= STEP_BYTES) {

@@ -72,6 +72,7 @@ impl SnapshotReader {
     pub fn of_checkpoint(checkpoint: Arc<Checkpoint>) -> Self {
         let state = BaseReader::new(Arc::clone(&checkpoint) as Arc<dyn Base>);
         let left_bytes = State::of_base(Arc::clone(&checkpoint) as Arc<dyn Base>).map_or(0, |state| state.size_bytes());
+        let left_bytes = left_bytes + checkpoint.request_ids_bytes();
         Self(Source::Checkpoint(CheckpointReader { checkpoint, state, left_bytes }))
     }
 
@@ -109,12 +110,23 @@ impl SnapshotReader {
         matches!(self.0, Source::File(_))
     }
 
-    /// The header of the snapshot.
+    /// The header of the snapshot. Its `host` may lack the request IDs: to restore or copy it, use the [full](Self::full_header) one.
     #[must_use]
     pub fn header(&self) -> &SnapshotHeader {
         match &self.0 {
             Source::File(reader) => reader.checker.header().expect("it was read when the file was opened"),
             Source::Checkpoint(reader) => reader.checkpoint.header(),
+        }
+    }
+
+    /// The header with all request IDs, which may have to be read from a database.
+    ///
+    /// # Errors
+    /// [`StoreError::State`] if the database is damaged.
+    pub fn full_header(&self) -> Result<SnapshotHeader, StoreError> {
+        match &self.0 {
+            Source::File(_) => Ok(self.header().clone()),
+            Source::Checkpoint(reader) => reader.checkpoint.full_header(),
         }
     }
 
@@ -142,6 +154,7 @@ impl SnapshotReader {
 
     /// Reads and checks the rest of the file.
     pub(super) fn verify(mut self) -> Result<(), StoreError> {
+        self.full_header()?;
         while self.next()?.is_some() {}
         Ok(())
     }

@@ -300,7 +300,7 @@ impl Snapshots {
         if reader.is_file() {
             return Ok(());
         }
-        let mut writer = self.create(incarnation, reader.header())?;
+        let mut writer = self.create(incarnation, &reader.full_header()?)?;
         while let Some(chunk) = reader.next()? {
             writer.write(&chunk)?;
         }

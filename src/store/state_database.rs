@@ -6,7 +6,11 @@
 //! | table | row |
 //! |---|---|
 //! | `entries` | a key of the state, with its value |
-//! | `meta` | `version` of these tables; `checkpoint`, the [`SnapshotHeader`]; `peak_bytes`, the most that the entries took |
+//! | `request_ids` | a remembered write with a request ID (`state_request_ids`) |
+//! | `meta` | `version` of these tables; `checkpoint`, the [`SnapshotHeader`]; `peak_bytes`, the most that the rows took; `request_ids_bytes` |
+//!
+//! The version is 2 while `request_ids` has rows, so that a release which would overlook them refuses the file. Otherwise it is
+//! 1, and request IDs, if there are any, are in the header.
 //!
 //! A start must not read all of a large state, so each page is verified when it is read (`verified_storage`). A checksum in
 //! front of each value also covers its time in the cache. Commits have two phases and keep the map of free pages, since redb
@@ -37,10 +41,11 @@ use super::open_states::Closing;
 use super::snapshot_format::{extend_checksum, number};
 use super::space_wait::{SpaceWait, SpaceWaitStorage};
 use super::state_damage::DamageMark;
+use super::state_request_ids::{self, RequestIdTable};
 use super::state_scratch::ScratchDatabase;
 use super::{SnapshotHeader, StoreError, StoredPeer, files, page_cache, read_only, snapshots, verified_storage};
 use crate::codec;
-use crate::machine::Key;
+use crate::machine::{Key, RequestIdChanges};
 use crate::service::{Base, Change, KeyRange, Order, Scratch, State};
 use crate::types::LogPosition;
 
@@ -55,8 +60,9 @@ const META_VERSION: &str = "version";
 const META_CHECKPOINT: &str = "checkpoint";
 const META_PEAK_BYTES: &str = "peak_bytes";
 
-/// The version of the tables.
-const VERSION: u32 = 1;
+/// The versions of the tables, without and with rows of request IDs.
+const FIRST_VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 const CHECKSUM_BYTES: usize = 4;
 
@@ -71,7 +77,7 @@ const MAX_PAGE_BYTES: usize = 1 << 20;
 const SYNC_STEP_BYTES: u64 = 2 << 20;
 
 /// What a changed key writes at most, apart from its value: a leaf, and part of a branch.
-const PAGES_BYTES: u64 = 8 << 10;
+pub(super) const PAGES_BYTES: u64 = 8 << 10;
 
 /// An open database.
 pub(super) struct StateDatabase {
@@ -170,18 +176,20 @@ impl StateDatabase {
 
     /// The latest checkpoint.
     pub(super) fn checkpoint(self: &Arc<Self>) -> Result<Checkpoint, StoreError> {
-        let CheckpointRows { header, peak_bytes, entries } = self.note(read(self.database(), &self.path))?;
+        let CheckpointRows { header, peak_bytes, entries, request_ids } =
+            self.note(read(self.database(), &self.path))?;
         let (entries, mut readers) = (Arc::new(entries), self.readers());
         readers.retain(|reader| reader.strong_count() > 0);
         readers.push(Arc::downgrade(&entries));
-        Ok(Checkpoint { entries, header, peak_bytes, database: Arc::clone(self) })
+        Ok(Checkpoint { entries, request_ids, header, peak_bytes, database: Arc::clone(self) })
     }
 
-    /// Makes changes. If there is a header, the result is the checkpoint with it, and
-    /// the number is the most bytes that the entries have taken in this file.
+    /// Makes changes to the entries and to the request IDs. If there is a header, the result is the checkpoint with it, and
+    /// the number is the most bytes that the rows have taken in this file.
     pub(super) fn write(
         &self,
         changes: impl Iterator<Item = Result<Change, String>>,
+        request_ids: impl Iterator<Item = Change>,
         header: Option<(&SnapshotHeader, u64)>,
     ) -> Result<(), StoreError> {
         let write = || -> Result<(), redb::Error> {
@@ -201,9 +209,11 @@ impl StateDatabase {
                     }
                 }
             }
+            let has_request_ids = state_request_ids::write(&transaction, request_ids)?;
             if let Some((header, peak_bytes)) = header {
+                let version = if has_request_ids { VERSION } else { FIRST_VERSION };
                 let mut meta = transaction.open_table(META)?;
-                meta.insert(META_VERSION, VERSION.to_le_bytes().as_slice())?;
+                meta.insert(META_VERSION, version.to_le_bytes().as_slice())?;
                 meta.insert(META_CHECKPOINT, &seal(META_CHECKPOINT.as_bytes(), &codec::encode(header))[..])?;
                 meta.insert(META_PEAK_BYTES, peak_bytes.to_le_bytes().as_slice())?;
             }
@@ -247,7 +257,8 @@ impl fmt::Debug for StateDatabase {
 
 /// The state of a service at one entry. It stays as it is, also after later commits.
 pub struct Checkpoint {
-    // Reads the database, so it is dropped first.
+    // These read the database, so they are dropped first.
+    pub(super) request_ids: Option<RequestIdTable>,
     entries: Arc<EntryTable>,
     header: SnapshotHeader,
     peak_bytes: u64,
@@ -259,12 +270,13 @@ struct CheckpointRows {
     header: SnapshotHeader,
     peak_bytes: u64,
     entries: EntryTable,
+    request_ids: Option<RequestIdTable>,
 }
 
 type EntryTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 impl Checkpoint {
-    /// The header that a snapshot of this state has.
+    /// Its header, without the request IDs that are in rows. A snapshot needs the [full](Self::full_header) one.
     #[must_use]
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
@@ -295,7 +307,7 @@ impl Checkpoint {
         self.database.pinned_bytes.load(Ordering::Relaxed)
     }
 
-    /// The most bytes that the entries have taken since the file was made.
+    /// The most bytes that the rows have taken since the file was made.
     pub(super) fn peak_bytes(&self) -> u64 {
         self.peak_bytes
     }
@@ -310,13 +322,14 @@ impl Checkpoint {
         self.database.disk.free_bytes(dir).map_err(StoreError::io(dir, "measure the free space of"))
     }
 
-    /// Checks that the disk has room for what a state has [set aside](State::freeze).
+    /// Checks that the disk has room for what a state has [set aside](State::freeze), and for the request IDs.
     ///
     /// # Errors
     /// [`StoreError::DiskFull`], and nothing was changed; [`StoreError::Io`].
-    pub fn check_room(&self, state: &State) -> Result<(), StoreError> {
-        let changes = state.frozen_size();
-        let needed_bytes = changes.bytes + (changes.keys * PAGES_BYTES).min(self.size_bytes()?);
+    pub fn check_room(&self, state: &State, request_ids: &RequestIdChanges) -> Result<(), StoreError> {
+        let (changes, file_bytes) = (state.frozen_size(), self.size_bytes()?);
+        let entries_bytes = changes.bytes + (changes.keys * PAGES_BYTES).min(file_bytes);
+        let needed_bytes = entries_bytes + state_request_ids::needed_bytes(request_ids, file_bytes);
         let has_room = needed_bytes <= self.free_bytes()?;
         if has_room { Ok(()) } else { Err(StoreError::DiskFull { path: self.database.path.clone() }) }
     }
@@ -329,9 +342,14 @@ impl Checkpoint {
     /// # Errors
     /// [`StoreError`], but never [`StoreError::DiskFull`]. Nobody knows then what is durable, and the database must be closed
     /// and opened again.
-    pub fn commit(&self, state: &State, header: &SnapshotHeader) -> Result<Self, StoreError> {
+    pub fn commit(
+        &self,
+        state: &State,
+        header: &SnapshotHeader,
+        request_ids: &RequestIdChanges,
+    ) -> Result<Self, StoreError> {
         let database = &self.database;
-        let committed = database.waiting_for_space(|| self.commit_without_waiting(state, header));
+        let committed = database.waiting_for_space(|| self.commit_without_waiting(state, header, request_ids));
         committed.map_err(|error| match error {
             StoreError::DiskFull { path } => {
                 let error = StoreError::Io { path, action: "write", source: io::ErrorKind::StorageFull.into() };
@@ -347,14 +365,19 @@ impl Checkpoint {
     ///
     /// # Errors
     /// [`StoreError`]. The database cannot be used any more.
-    pub fn commit_without_waiting(&self, state: &State, header: &SnapshotHeader) -> Result<Self, StoreError> {
-        let peak_bytes = self.peak_bytes.max(state.size_bytes());
+    pub fn commit_without_waiting(
+        &self,
+        state: &State,
+        header: &SnapshotHeader,
+        request_ids: &RequestIdChanges,
+    ) -> Result<Self, StoreError> {
+        let peak_bytes = self.peak_bytes.max(state.size_bytes() + self.request_ids_bytes());
         let changes = state.frozen().map(|change| change.map_err(|error| error.to_string()));
         // If a reader ended during the commit, redb would free its pages afterwards, in a commit that stays in its write
         // buffer. Reads would then lock that buffer during the next commit, and wait with it for room on the disk.
         let readers: Vec<_> = self.database.readers().iter().filter_map(Weak::upgrade).collect();
         let before_bytes = self.size_bytes()?;
-        self.database.write(changes, Some((header, peak_bytes)))?;
+        self.database.write(changes, state_request_ids::table_changes(request_ids), Some((header, peak_bytes)))?;
         if readers.first().is_some_and(|oldest| !Arc::ptr_eq(oldest, &self.entries)) {
             let grown_bytes = self.size_bytes()?.saturating_sub(before_bytes);
             self.database.pinned_bytes.fetch_add(grown_bytes, Ordering::Relaxed);
@@ -362,13 +385,13 @@ impl Checkpoint {
         self.database.checkpoint()
     }
 
-    fn read<T>(&self, read: impl FnOnce() -> Result<T, redb::StorageError>) -> Result<T, String> {
+    pub(super) fn read<T>(&self, read: impl FnOnce() -> Result<T, redb::StorageError>) -> Result<T, String> {
         let path = &self.database.path;
         let read = catch_panics(path, || read().map_err(StoreError::database(path)));
         self.database.note(read).map_err(describe)
     }
 
-    fn value(&self, key: &[u8], sealed: &[u8]) -> Result<Bytes, String> {
+    pub(super) fn value(&self, key: &[u8], sealed: &[u8]) -> Result<Bytes, String> {
         let damaged = || StoreError::corrupt(&self.database.path, "the checksum of an entry does not match");
         let value = unseal(key, sealed).map(Bytes::copy_from_slice).ok_or_else(damaged);
         self.database.note(value).map_err(describe)
@@ -478,13 +501,14 @@ fn read(database: &Database, path: &Path) -> Result<CheckpointRows, StoreError> 
             let row = ReadableTable::get(&meta, name).map_err(StoreError::database(path))?;
             row.map(|row| row.value().to_vec()).ok_or_else(|| StoreError::corrupt(path, format!("it has no {name}")))
         };
-        match row(META_VERSION)?.first_chunk().map(|version| u32::from_le_bytes(*version)) {
-            Some(VERSION) => {}
+        let request_ids = match row(META_VERSION)?.first_chunk().map(|version| u32::from_le_bytes(*version)) {
+            Some(FIRST_VERSION) => None,
+            Some(VERSION) => Some(RequestIdTable::open(&transaction).map_err(StoreError::database(path))?),
             found => {
                 let (path, found) = (path.to_owned(), found.unwrap_or_default());
                 return Err(StoreError::UnknownVersion { path, found, supported: VERSION });
             }
-        }
+        };
         let sealed = row(META_CHECKPOINT)?;
         let header = unseal(META_CHECKPOINT.as_bytes(), &sealed)
             .ok_or_else(|| StoreError::corrupt(path, "the checksum of its header does not match"))?;
@@ -493,12 +517,12 @@ fn read(database: &Database, path: &Path) -> Result<CheckpointRows, StoreError> 
         // Only the time of the next copy depends on it.
         let peak_bytes = peak_bytes.and_then(|row| row.value().try_into().ok()).map_or(0, u64::from_le_bytes);
         let entries = transaction.open_table(ENTRIES).map_err(StoreError::database(path))?;
-        Ok(CheckpointRows { header, peak_bytes, entries })
+        Ok(CheckpointRows { header, peak_bytes, entries, request_ids })
     })
 }
 
 /// A value behind a checksum of it and its key.
-fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
+pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(CHECKSUM_BYTES + value.len());
     sealed.extend_from_slice(&extend_checksum(0, &[key, value]).to_le_bytes());
     sealed.extend_from_slice(value);

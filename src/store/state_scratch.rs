@@ -3,6 +3,7 @@
 //! The file has the tables of a state database. It lies beside the folders of the peers, and is removed once nobody has it
 //! open, or by the next start.
 
+use std::iter;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -30,7 +31,9 @@ impl ScratchDatabase {
 impl Scratch for ScratchDatabase {
     /// Waits while the disk is full: all peers must come to the same result, so the migration cannot fail for that.
     fn write(&mut self, changes: &mut dyn Iterator<Item = Change>) -> Result<Arc<dyn Base>, String> {
-        let written = self.database.waiting_for_space(|| self.database.write(changes.map(Ok), Some((&self.header, 0))));
+        let written = self
+            .database
+            .waiting_for_space(|| self.database.write(changes.map(Ok), iter::empty(), Some((&self.header, 0))));
         match written.and_then(|()| self.database.checkpoint()) {
             Ok(entries) => Ok(Arc::new(entries)),
             Err(error) => Err(error.to_string()),

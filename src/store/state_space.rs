@@ -11,6 +11,8 @@
 //! meanwhile. It is also copied once it has grown in that way by the size of its entries. The reader keeps the old file, which
 //! grows no further and is freed when the reader ends.
 //!
+//! The rows of request IDs count as entries here.
+//!
 //! Small files stay, and so do all while the disk lacks room for the copy.
 
 use std::sync::Arc;
@@ -37,7 +39,7 @@ pub(super) fn shrink(
 ) -> Result<Checkpoint, StoreError> {
     let checkpoint = Arc::new(checkpoint);
     let copied = || {
-        if !is_due(&checkpoint, entries_bytes)? {
+        if !is_due(&checkpoint, entries_bytes + checkpoint.request_ids_bytes())? {
             return Ok(None);
         }
         let mut loader = begin(checkpoint.database())?;
@@ -73,6 +75,10 @@ fn copy(checkpoint: &Arc<Checkpoint>, loader: &mut StateLoader) -> Result<Checkp
         entries.into_iter().try_for_each(|(key, value)| loader.insert(key, value))?;
         // Others may wait for the processor.
         std::thread::yield_now();
+    }
+    for row in checkpoint.request_id_rows().map_err(|reason| checkpoint.reject(&reason))? {
+        let (key, value) = row.map_err(|reason| checkpoint.reject(&reason))?;
+        loader.insert_request_id(key, value)?;
     }
     loader.complete(checkpoint.header())
 }

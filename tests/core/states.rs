@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::interface::Value;
-use zraft::machine::{Backend, BackendCommand, BackendFactory, Moment, Origin};
+use zraft::machine::{Backend, BackendCommand, BackendFactory, Moment, Origin, RequestIdChanges};
 use zraft::raft::{Configuration, SnapshotMeta, Write};
 use zraft::service::testing::Seats;
 use zraft::service::{Base, ServiceFactory, State, VERSION};
@@ -127,7 +127,7 @@ fn run(disk: &SimDisk, expected: &mut Expected, next: &mut u64, rng: &mut ChaCha
         assert!(state.freeze());
         expected.in_doubt = Some((*next, contents));
         let committed = match &checkpoint {
-            Some(checkpoint) => checkpoint.commit(state, &header(*next))?,
+            Some(checkpoint) => checkpoint.commit(state, &header(*next), &RequestIdChanges::default())?,
             None => {
                 let mut loader = snapshots.load_state(PEER)?;
                 loader.insert_frozen(state)?;

@@ -25,6 +25,12 @@ pub fn write(nodes: &Nodes, name: &str, events: Range<u32>) {
     });
 }
 
+/// Holds a seat, always with the same request ID, and returns the ticket.
+fn hold_once(nodes: &Nodes, name: &str) -> String {
+    let peers: Vec<_> = nodes.peers(name).iter().map(ToString::to_string).collect();
+    nodes.run_ok(&["call", &peers.join(","), "hold", "once", "1", "--request-id", "once"])
+}
+
 /// Asks a node for the seats of events.
 fn read(nodes: &Nodes, name: &str, number: usize, events: [u32; 2]) -> [String; 2] {
     let peer = nodes.peers(name)[number].to_string();
@@ -96,6 +102,7 @@ fn a_state_that_is_lost_or_damaged_comes_back_from_the_leader() {
 fn the_state_survives_crashes_a_lost_disk_and_a_move_in_a_backup() {
     let mut nodes = Nodes::start(3);
     nodes.create("seats", "seats", &OPTIONS);
+    let ticket = hold_once(&nodes, "seats");
     write(&nodes, "seats", 1..51);
     until("all have a checkpoint", || (0..3).all(|number| snapshot(&nodes, number) > 20));
     (0..3).for_each(|number| nodes.kill(number));
@@ -130,10 +137,15 @@ fn the_state_survives_crashes_a_lost_disk_and_a_move_in_a_backup() {
         nodes.run_ok(&[&["create", "--from", file], &peers[..]].concat());
         nodes.until_equal(name);
         assert_eq!(read(&nodes, name, 2, [50, 250]), ["50", last]);
+        assert_eq!(hold_once(&nodes, name), ticket, "the backup has the request IDs");
         write(&nodes, name, 301..302);
     }
     (0..3).for_each(|number| nodes.kill(number));
     (0..3).for_each(|number| nodes.start_node(number));
     assert_eq!(read(&nodes, "again", 0, [250, 301]), ["250", "301"]);
     assert_eq!(read(&nodes, "seats", 0, [250, 301]), ["250", "100"]);
+    for name in ["seats", "again"] {
+        assert_eq!(hold_once(&nodes, name), ticket);
+        nodes.until_equal(name);
+    }
 }

@@ -65,7 +65,8 @@ impl Rebuild for RebuildSource {
             self.checkpoint = self.snapshot.as_ref().map(|meta| self.find_checkpoint(meta)).transpose()?.flatten();
         }
         if let Some(checkpoint) = &self.checkpoint {
-            let (head, factory) = self.head(checkpoint.header().clone())?;
+            let (mut head, factory) = self.head(checkpoint.header().clone())?;
+            checkpoint.read_request_ids(&mut head.host)?;
             return Ok(service_state::machine_at(checkpoint, head, &*factory)?);
         }
         if let Some(meta) = &self.snapshot {
@@ -114,14 +115,14 @@ impl RebuildSource {
             return Ok(Some(checkpoint));
         }
         let mut reader = snapshots.open(self.incarnation, meta.position)?;
-        let header = reader.header().clone();
+        let header = reader.full_header()?;
         if !HostPart::decode(&header.host).is_ok_and(|host| service_state::is_of_service(&host)) {
             return Ok(None);
         }
         // A snapshot that does not belong here must not take the place of the state.
-        self.head(header.clone())?;
+        let (head, _) = self.head(header)?;
         let mut chunks = || reader.next().map_err(|error| error.to_string());
-        let checkpoint = match service_state::import(&snapshots, self.incarnation, &header, &mut chunks) {
+        let checkpoint = match service_state::import(&snapshots, self.incarnation, &head, &mut chunks) {
             Ok(checkpoint) => checkpoint,
             Err(ImportError::Store(error @ StoreError::DiskFull { .. })) => return Err(error.into()),
             Err(error) => {
@@ -146,7 +147,7 @@ impl RebuildSource {
     pub(super) fn open_snapshot(&self, meta: &SnapshotMeta) -> Result<Machine, RebuildError> {
         let open = || self.store.snapshots().open(self.incarnation, meta.position);
         let mut reader = open()?;
-        let header = reader.header().clone();
+        let header = reader.full_header()?;
         if !self.is_background && reader.left_bytes() > read_ahead::MIN_BYTES {
             if let Ok(mut chunks) = read_ahead(move || reader.next().map_err(|error| error.to_string())) {
                 return self.restore(header, &mut chunks);

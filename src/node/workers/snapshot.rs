@@ -16,7 +16,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::machine::{Fault, Machine, MachineView, ReplayTarget, RunError, SnapshotError, StartError};
+use crate::machine::{
+    Fault, Machine, MachineView, ReplayTarget, RequestIdChanges, RunError, SnapshotError, StartError,
+};
 use crate::node::workers::capture::CapturedState;
 use crate::node::workers::processor::processor_time;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
@@ -52,6 +54,7 @@ pub(super) struct SnapshotTask {
 pub(super) struct FrozenState {
     pub(super) header: SnapshotHeader,
     pub(super) state: State,
+    pub(super) request_ids: RequestIdChanges,
     pub(super) before: Arc<Checkpoint>,
 }
 
@@ -171,10 +174,10 @@ impl FrozenState {
     /// Commits the changes, and gives space back if most of the file is free. Sets the flag if that has failed in the
     /// middle.
     fn commit(self, source: &RebuildSource, has_failed: &mut bool) -> Result<WrittenSnapshot, StoreError> {
-        let Self { header, state, before } = self;
-        before.check_room(&state)?;
+        let Self { header, state, request_ids, before } = self;
+        before.check_room(&state, &request_ids)?;
         *has_failed = true;
-        let checkpoint = before.commit(&state, &header)?;
+        let checkpoint = before.commit(&state, &header, &request_ids)?;
         let checkpoint = source.store.snapshots().shrink_state(source.incarnation, checkpoint, state.size_bytes())?;
         let size_bytes = checkpoint.size_bytes()?;
         *has_failed = false;

@@ -83,7 +83,7 @@ impl BackupSource<'_> {
         let mut next = Index(1);
         if let Some(mut snapshot) = self.snapshot.take() {
             next = snapshot.header().meta.position.index.next();
-            encoder.add(&BackupPart::Snapshot(snapshot.header().clone().into()))?;
+            encoder.add(&BackupPart::Snapshot(snapshot.full_header()?.into()))?;
             while let Some(state) = snapshot.next()? {
                 encoder.add(&BackupPart::State(state))?;
             }

@@ -151,7 +151,8 @@ impl Sample {
         let first = load(&snapshots, peer, &mut state);
         state = change(state, |call| (0..ROWS).step_by(7).for_each(|number| call.delete(&key(number)).unwrap()));
         state.freeze();
-        let second = Arc::new(first.commit(&state, &header(snapshot_meta(1, 2))).unwrap());
+        let second =
+            Arc::new(first.commit(&state, &header(snapshot_meta(1, 2)), &RequestIdChanges::default()).unwrap());
         let entries = read_snapshot(&second).unwrap();
         drop((first, second, state));
         let file = fs::read(snapshots.state_path(peer)).unwrap();
@@ -160,7 +161,10 @@ impl Sample {
         let state = State::of_base(Arc::clone(&second) as Arc<dyn Base>).unwrap();
         let mut changes = change(state, |call| (0..ROWS).step_by(40).for_each(|n| call.put(key(n), value(9)).unwrap()));
         changes.freeze();
-        let changed = read_snapshot(&Arc::new(second.commit(&changes, &header(snapshot_meta(1, 3))).unwrap())).unwrap();
+        let changed = read_snapshot(&Arc::new(
+            second.commit(&changes, &header(snapshot_meta(1, 3)), &RequestIdChanges::default()).unwrap(),
+        ))
+        .unwrap();
         Self { file, entries, changes, changed }
     }
 
@@ -173,7 +177,7 @@ impl Sample {
             flip.check(scan_backwards(checkpoint), &self.entries);
             flip.check(read_snapshot(checkpoint), &self.entries);
         }
-        let committed = checkpoint.commit(&self.changes, &header(snapshot_meta(1, 3)));
+        let committed = checkpoint.commit(&self.changes, &header(snapshot_meta(1, 3)), &RequestIdChanges::default());
         flip.check(committed.and_then(|next| read_snapshot(&Arc::new(next))), &self.changed);
     }
 }

@@ -20,6 +20,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::*;
+use crate::machine::RequestIdChanges;
 use crate::raft::{Configuration, HardState, LogReadPurpose, Payload, SnapshotMeta};
 use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, Term};
 

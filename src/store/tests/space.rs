@@ -10,7 +10,11 @@ use redb::{BackendError, StorageBackend};
 
 use super::states::{change, load};
 use super::*;
-use crate::service::{Base, Change, State};
+use crate::feature_level::FeatureLevel;
+use crate::machine::{Budget, Command, Genesis, Machine, NoOtherBackends, Rulings};
+use crate::service::testing::Seats;
+use crate::service::{Base, Change, ServiceFactory, State};
+use crate::settings::Settings;
 
 /// The machine's disk, with switches that make it full and that make syncs of the database fail.
 #[derive(Clone, Debug, Default)]
@@ -304,6 +308,26 @@ fn a_temporary_database_waits_for_space_and_is_removed_after_its_last_reader() {
 }
 
 #[test]
+fn request_ids_need_room_for_their_commit() {
+    let (component, config, settings) = (Digest::of(b"seats"), Bytes::new(), Settings::default());
+    let factory = ServiceFactory::new(Arc::new(Seats::default()), 1 << 30);
+    let mut machine = Machine::start(Genesis { cluster: ClusterId(7), component, config, settings }, &factory).unwrap();
+    let write = Command::WriteOnce { identity: "ann".to_owned(), id: "1".to_owned(), data: Bytes::new() };
+    for (index, command) in (1..).zip([Command::RaiseLevel { level: FeatureLevel::REQUEST_ID_ROWS }, write]) {
+        let entry = Entry { term: Term(1), index: Index(index), time_ms: 0, payload: Payload::Data(command.encode()) };
+        let rulings = Rulings { budget: Budget::Unlimited, rulings: Vec::new() };
+        machine.apply(&[entry], &rulings, &mut NoOtherBackends).unwrap();
+    }
+    let ((bench, disk, peer), mut state) = (bench(), State::default());
+    let checkpoint = load(&bench.store.snapshots(), peer, &mut state);
+    disk.set_full(true);
+    checkpoint.check_room(&state, &RequestIdChanges::default()).unwrap();
+    let refused = checkpoint.check_room(&state, &machine.split_host_part(Index::ZERO).1);
+    assert!(matches!(refused, Err(StoreError::DiskFull { .. })), "{refused:?}");
+    disk.set_full(false);
+}
+
+#[test]
 fn a_commit_of_a_state_waits_for_space_while_reads_continue() {
     for is_cancelled in [false, true] {
         let (bench, disk, peer) = bench();
@@ -317,7 +341,8 @@ fn a_commit_of_a_state_waits_for_space_while_reads_continue() {
         state.freeze();
         disk.set_full(true);
         let committed = thread::scope(|scope| {
-            let committing = scope.spawn(|| first.commit(&state, &header(snapshot_meta(1, 2))));
+            let committing =
+                scope.spawn(|| first.commit(&state, &header(snapshot_meta(1, 2)), &RequestIdChanges::default()));
             while disk.refusals.load(Ordering::SeqCst) < 2 {
                 assert!(!committing.is_finished(), "it does not wait");
                 thread::yield_now();

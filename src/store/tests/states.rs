@@ -70,7 +70,7 @@ fn large_deletions_give_space_back() {
     for (index, deleted) in [(2, 0..12), (3, 12..23)] {
         state = change(state, |call| deleted.for_each(|number| call.delete(&key(number)).unwrap()));
         state.freeze();
-        let committed = last.commit(&state, &header(snapshot_meta(1, index))).unwrap();
+        let committed = last.commit(&state, &header(snapshot_meta(1, index)), &RequestIdChanges::default()).unwrap();
         let before_bytes = committed.size_bytes().unwrap();
         last = Arc::new(snapshots.shrink_state(PEER, committed, state.size_bytes()).unwrap());
         state.committed(Arc::clone(&last) as Arc<dyn Base>);
@@ -100,7 +100,8 @@ fn a_slow_reader_does_not_make_the_file_grow_without_bound() {
     for index in 2..16 {
         state = fill(state, index);
         state.freeze();
-        let committed = last.commit(&state, &header(snapshot_meta(1, index.into()))).unwrap();
+        let committed =
+            last.commit(&state, &header(snapshot_meta(1, index.into())), &RequestIdChanges::default()).unwrap();
         last = Arc::new(snapshots.shrink_state(PEER, committed, state.size_bytes()).unwrap());
         state.committed(Arc::clone(&last) as Arc<dyn Base>);
         sizes_bytes.push(last.size_bytes().unwrap());
@@ -162,7 +163,9 @@ fn the_scrub_takes_no_commit_for_damage() {
             for index in 2..20 {
                 state = fill(state, index);
                 state.freeze();
-                last = Arc::new(last.commit(&state, &header(snapshot_meta(1, index.into()))).unwrap());
+                last = Arc::new(
+                    last.commit(&state, &header(snapshot_meta(1, index.into())), &RequestIdChanges::default()).unwrap(),
+                );
                 state.committed(Arc::clone(&last) as Arc<dyn Base>);
             }
         });

@@ -7,10 +7,9 @@
 use std::sync::Arc;
 
 use crate::machine::{Machine, Runner};
-use crate::node::service_state::{drop_elsewhere, state_of};
+use crate::node::service_state::{checkpoint_header, drop_elsewhere, state_of};
 use crate::node::workers::job::MachineEvent;
 use crate::node::workers::machine::MachineHost;
-use crate::node::workers::rebuild::snapshot_header;
 use crate::node::workers::snapshot::FrozenState;
 use crate::raft::SnapshotMeta;
 use crate::service::{Base, State};
@@ -51,11 +50,11 @@ impl MachineHost {
     pub(super) fn freeze(&mut self, meta: &SnapshotMeta) -> Option<FrozenState> {
         let before = self.source.checkpoint.clone()?;
         let machine = self.runner.as_mut().and_then(Runner::machine_mut)?;
-        let header = snapshot_header(machine, meta);
+        let (header, request_ids) = checkpoint_header(machine, meta.clone(), before.request_ids_stored_at());
         let state = state_of(machine)?;
         state.freeze();
         (self.commits.is_committing, self.commits.has_asked) = (true, false);
-        Some(FrozenState { header, state: state.clone(), before })
+        Some(FrozenState { header, state: state.clone(), request_ids, before })
     }
 
     /// The changes are in the database, and are read from there. A machine that was rebuilt meanwhile still reads the old

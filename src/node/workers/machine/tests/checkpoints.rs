@@ -1,6 +1,7 @@
 //! Tests of a machine that runs a service, whose state is in a database.
 
 mod lost_state;
+mod request_ids;
 
 use std::io::Read as _;
 use std::path::PathBuf;
