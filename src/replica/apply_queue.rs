@@ -117,7 +117,7 @@ impl ApplyQueue {
     /// The machine has lost the entries that it did not report: they are to be given to it again.
     pub(super) fn requeue(&mut self) {
         self.waiting_bytes += std::mem::take(&mut self.given_bytes);
-        self.given = 0;
+        (self.given, self.is_due) = (0, true);
     }
 }
 

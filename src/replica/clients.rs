@@ -96,6 +96,19 @@ impl Replica {
         }
     }
 
+    /// Reports that these queries were taken back from the machine, because their time is up or their clients have gone.
+    pub fn abandoned(&mut self, queries: Vec<Query>) {
+        for query in queries {
+            self.reads.abandoned(&query);
+            match query.requester {
+                Requester::Client(ticket) => {
+                    self.answers.push(Answer { ticket, result: Err(RequestError::Overloaded) })
+                }
+                Requester::Session { stream, .. } => self.streams.events.query_returned(stream),
+            }
+        }
+    }
+
     /// Reports the machine's answers to queries. Until then the queries count as waiting, which bounds the load on a
     /// slow machine.
     pub fn answered(&mut self, answers: Vec<QueryAnswer>) {

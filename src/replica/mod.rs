@@ -499,8 +499,9 @@ impl Replica {
     /// Adds jobs for the reads that may run now. `request` was just made for the newest ones.
     fn schedule_queries(&mut self, request: Option<ReadId>, now: Now, jobs: &mut Vec<Job>) {
         let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
-        // Jobs run in order, so a query sees all entries of earlier jobs.
-        let position = self.apply_queue.position().0.index;
+        // Jobs run in order, so a query sees all entries of earlier jobs. But the batch of a service may end early.
+        let is_service = self.snapshots.is_of_service();
+        let position = if is_service { self.apply_queue.reported() } else { self.apply_queue.position().0 }.index;
         let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };
         if let (true, Some(request), Some(shown)) = (may_answer, request, self.shown()) {
             queries.extend(self.reads.early(request));

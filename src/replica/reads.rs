@@ -86,10 +86,15 @@ impl Reads {
         self.repeat(query);
     }
 
+    /// A read that the machine was given will not be answered.
+    pub(super) fn abandoned(&mut self, query: &Query) {
+        self.early.declined(query);
+        self.returned(1);
+    }
+
     /// A read that the machine was given, or was about to be, needs the present time.
     pub(super) fn outdated(&mut self, query: Query) {
-        self.early.declined(&query);
-        self.returned(1);
+        self.abandoned(&query);
         self.outdated.push((None, Query { time: QueryTime::Advanced, ..query }));
     }
 

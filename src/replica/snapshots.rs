@@ -66,6 +66,8 @@ struct Writing {
     log_bytes: u64,
     /// The state that it shows was replaced since.
     is_stale: bool,
+    /// It is a commit that has found the disk full halfway.
+    lacks_space: bool,
 }
 
 impl Snapshots {
@@ -237,12 +239,12 @@ impl Snapshots {
     /// A snapshot of the state after entry `at` is being written.
     fn begin(&mut self, at: Index, log_bytes: u64) {
         (self.latest_index, self.begun_bytes, self.is_wanted_soon) = (at, log_bytes, false);
-        self.writing = Some(Writing { log_bytes, is_stale: false });
+        self.writing = Some(Writing { log_bytes, is_stale: false, lacks_space: false });
     }
 
     /// The snapshot that was being written is durable. Returns whether it is valid.
     fn taken(&mut self, at: Index, size_bytes: u64) -> bool {
-        let Some(Writing { log_bytes, is_stale }) = self.writing.take() else { return false };
+        let Some(Writing { log_bytes, is_stale, .. }) = self.writing.take() else { return false };
         // Another replica's snapshot may have arrived meanwhile.
         if self.latest_index == at && !is_stale {
             (self.size_bytes, self.log_bytes, self.failures) = (Some(size_bytes), log_bytes, 0);
@@ -365,10 +367,22 @@ impl Replica {
         self.snapshots.is_wanted_soon |= is_full && self.snapshots.writing.is_none();
     }
 
+    /// Whether a commit of a service is under way.
+    #[must_use]
+    pub fn is_committing(&self) -> bool {
+        self.snapshots.are_commits && self.snapshots.is_writing()
+    }
+
+    /// Reports that this commit waits for room on the disk. It counts as failing until it ends.
+    pub fn commit_lacks_space(&mut self) {
+        self.snapshots.writing.iter_mut().for_each(|writing| writing.lacks_space = true);
+    }
+
     /// Whether the machine applies nothing because its commits fail. Writes should be refused meanwhile.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
-        self.snapshots.are_changes_full && self.snapshots.failures > 0
+        let Snapshots { are_changes_full, failures, writing, .. } = &self.snapshots;
+        *are_changes_full && (*failures > 0 || writing.as_ref().is_some_and(|writing| writing.lacks_space))
     }
 
     /// Requests a snapshot, though the log has not grown much.

@@ -21,15 +21,6 @@ pub enum Change {
     Delete(Key, Key),
 }
 
-/// How much a layer holds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ChangeSize {
-    /// The bytes of its keys and values. A key that was overwritten counts once.
-    pub bytes: u64,
-    /// How many keys it sets or deletes.
-    pub keys: u64,
-}
-
 /// A layer. A clone takes constant time.
 #[derive(Clone, Default)]
 pub(super) struct Layer {
@@ -54,8 +45,9 @@ impl Layer {
         self.values.len() == 0 && self.deleted.len() == 0
     }
 
-    pub(super) fn size(&self) -> ChangeSize {
-        ChangeSize { bytes: self.value_bytes, keys: self.values.len() as u64 + self.deleted_keys }
+    /// The bytes of the keys and values that it sets. A key that was overwritten counts once.
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.value_bytes
     }
 
     /// About how much memory it takes.

@@ -49,7 +49,7 @@ pub use backend::{ServiceFactory, VERSION};
 pub use changes::{ANY_CHANGE, DIGEST};
 pub use functions::{Completed, Functions, Invocation, Returned};
 pub use key_range::{KeyRange, Order};
-pub use layer::{Change, ChangeSize};
+pub use layer::Change;
 pub use snapshot::{BaseReader, read_entries};
 pub use spill::Scratch;
 pub use state::{Base, State};

@@ -12,7 +12,7 @@ use crate::machine::Key;
 use crate::service::layer::Layer;
 use crate::service::merge::{Cursor, Pages, Source};
 use crate::service::ranges::{Ranges, Span};
-use crate::service::{Base, Change, ChangeSize, KeyRange, Order, StoreError, layout, reads};
+use crate::service::{Base, Change, KeyRange, Order, StoreError, layout, reads};
 
 const RANGE: u8 = 0;
 /// How many entries are read at first when the layer is committed.
@@ -32,7 +32,7 @@ pub trait Scratch: Send {
 pub(super) struct Spilled {
     entries: Arc<dyn Base>,
     has_ranges: bool,
-    size: ChangeSize,
+    size_bytes: u64,
 }
 
 impl Spilled {
@@ -51,17 +51,16 @@ impl Spilled {
             [Change::Delete(start.clone(), layout::named(RANGE, end)), Change::Put(start, end.clone())]
         });
         let entries = scratch.write(&mut layer.changes().chain(ranges)).map_err(StoreError::Host)?;
-        let (earlier, added) = (before.map(|before| before.size).unwrap_or_default(), layer.size());
         Ok(Self {
             entries,
             has_ranges: merged.len() > 0 || before.is_some_and(|before| before.has_ranges),
-            size: ChangeSize { bytes: earlier.bytes + added.bytes, keys: earlier.keys + added.keys },
+            size_bytes: before.map_or(0, Self::size_bytes) + layer.size_bytes(),
         })
     }
 
-    /// How much it holds at most.
-    pub(super) fn size(&self) -> ChangeSize {
-        self.size
+    /// As [`Layer::size_bytes`], at most.
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.size_bytes
     }
 
     /// As [`Layer::get`].

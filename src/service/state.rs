@@ -20,7 +20,7 @@ use crate::service::merge::{Cursor, Merge, Pages, Source};
 use crate::service::overlay::Write;
 use crate::service::ranges::Span;
 use crate::service::spill::Spilled;
-use crate::service::{Change, ChangeSize, KeyRange, Order, Scratch, StoreError};
+use crate::service::{Change, KeyRange, Order, Scratch, StoreError};
 
 /// Entries that do not change, below those in memory.
 pub trait Base: Send + Sync {
@@ -127,16 +127,14 @@ impl State {
         })
     }
 
-    /// How much that is at most.
+    /// How many bytes of keys and values that sets, at most.
     #[must_use]
-    pub fn frozen_size(&self) -> ChangeSize {
-        self.below.sealed[..self.below.frozen].iter().fold(ChangeSize::default(), |sum, layer| {
-            let size = match layer {
-                Sealed::InMemory(layer) => layer.size(),
-                Sealed::Spilled(layer) => layer.size(),
-            };
-            ChangeSize { bytes: sum.bytes + size.bytes, keys: sum.keys + size.keys }
-        })
+    pub fn frozen_bytes(&self) -> u64 {
+        let size_bytes = |layer: &Sealed| match layer {
+            Sealed::InMemory(layer) => layer.size_bytes(),
+            Sealed::Spilled(layer) => layer.size_bytes(),
+        };
+        self.below.sealed[..self.below.frozen].iter().map(size_bytes).sum()
     }
 
     /// Replaces the [frozen](Self::freeze) changes by the base that has them. Returns false, and does nothing, if it was

@@ -10,6 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 
 use super::disk::Disk;
+use super::space_wait::SpaceWait;
 use super::state_damage::{DamageListener, DamageMark};
 use super::state_database::{Checkpoint, FILE_NAME, MARKER_NAME, StateDatabase};
 use super::{SnapshotHeader, StoreError, files};
@@ -37,6 +38,7 @@ struct CurrentFile {
     database: Weak<StateDatabase>,
     gate: Arc<Gate>,
     damage: Arc<DamageMark>,
+    space_wait: Arc<SpaceWait>,
 }
 
 /// Whether the file is open.
@@ -76,7 +78,7 @@ impl OpenStates {
         let gate = Arc::clone(&closing.0);
         let database = open.damage.note(StateDatabase::open(disk, &path, &path, closing))?;
         let database = Arc::new(database.with_mark(&open.damage));
-        (open.database, open.gate) = (Arc::downgrade(&database), gate);
+        (open.database, open.gate, open.space_wait) = (Arc::downgrade(&database), gate, database.space_wait());
         Ok(Some(database))
     }
 
@@ -88,7 +90,13 @@ impl OpenStates {
     /// Makes the commits that wait for room on the disk fail.
     pub(super) fn cancel_waiting(&self) {
         let slots: Vec<_> = self.lock().values().cloned().collect();
-        slots.iter().for_each(|slot| slot.lock().cancel_waiting());
+        slots.iter().for_each(|slot| slot.lock().space_wait.cancel());
+    }
+
+    /// Whether a write to a peer's database waits for room on the disk. Does not block.
+    pub(super) fn is_waiting_for_space(&self, peer: Incarnation) -> bool {
+        // The slot is locked for long only while a file is opened or replaced.
+        self.lock().get(&peer).is_some_and(|slot| slot.0.try_lock().is_ok_and(|open| open.space_wait.is_waiting()))
     }
 
     /// Begins a new database for a peer whose folder, `dir`, exists. It may be a copy of another one.
@@ -129,7 +137,7 @@ impl OpenStates {
     /// Removes the database of a peer whose folder is `dir`. If somebody has it open, it can be read until it is closed.
     pub(super) fn remove(&self, disk: &Arc<dyn Disk>, dir: &Path, peer: Incarnation) -> Result<(), StoreError> {
         let slot = self.lock().remove(&peer);
-        slot.iter().for_each(|slot| slot.lock().cancel_waiting());
+        slot.iter().for_each(|slot| slot.lock().space_wait.cancel());
         let gate = slot.map(|slot| Arc::clone(&slot.lock().gate)).unwrap_or_default();
         let path = dir.join(FILE_NAME);
         if files::size_bytes(disk.as_ref(), &path)?.is_some() {
@@ -143,7 +151,12 @@ impl OpenStates {
     fn slot(&self, peer: Incarnation) -> Arc<Slot> {
         let closed = || {
             let damage = DamageMark::new(&self.damage_listener, peer);
-            Arc::new(Slot(Mutex::new(CurrentFile { database: Weak::new(), gate: Arc::default(), damage })))
+            Arc::new(Slot(Mutex::new(CurrentFile {
+                database: Weak::new(),
+                gate: Arc::default(),
+                damage,
+                space_wait: Arc::default(),
+            })))
         };
         Arc::clone(self.lock().entry(peer).or_insert_with(closed))
     }
@@ -157,12 +170,6 @@ impl OpenStates {
 impl Slot {
     fn lock(&self) -> MutexGuard<'_, CurrentFile> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl CurrentFile {
-    fn cancel_waiting(&self) {
-        self.database.upgrade().iter().for_each(|database| database.cancel_waiting());
     }
 }
 
@@ -288,9 +295,14 @@ impl StateLoader {
         }
         self.temporary = None;
         // Whoever still has the old database open reads a file that has no name any more.
-        open.cancel_waiting();
+        open.space_wait.cancel();
         let (gate, damage) = (Arc::clone(&self.gate), Arc::clone(&self.damage));
-        *open = CurrentFile { database: Arc::downgrade(&self.database), gate, damage };
+        *open = CurrentFile {
+            database: Arc::downgrade(&self.database),
+            gate,
+            damage,
+            space_wait: self.database.space_wait(),
+        };
         drop(open);
         files::sync_dir(self.disk.as_ref(), &self.dir)?;
         Ok(true)

@@ -76,9 +76,6 @@ const MAX_PAGE_BYTES: usize = 1 << 20;
 /// The file is synced each time this much was written. One sync of all that a commit writes would delay those of the log.
 const SYNC_STEP_BYTES: u64 = 2 << 20;
 
-/// What a changed key writes at most, apart from its value: a leaf, and part of a branch.
-pub(super) const PAGES_BYTES: u64 = 8 << 10;
-
 /// An open database.
 pub(super) struct StateDatabase {
     /// None while it is being dropped.
@@ -108,11 +105,11 @@ impl StateDatabase {
     }
 
     /// Creates an empty database on the same disk, which is removed when it is closed. Its writes stop waiting for space
-    /// when those of this one do.
+    /// when those of this one do, and its damage counts as this one's.
     pub(super) fn create_temporary(&self) -> Result<Self, StoreError> {
         let path = files::temporary_name(self.path.parent().unwrap_or(&self.path));
         let closing = Closing::removing(&self.disk, path.clone());
-        Self::open_with(&self.disk, &path, &path, Arc::clone(&self.space_wait), closing)
+        Ok(Self::open_with(&self.disk, &path, &path, Arc::clone(&self.space_wait), closing)?.with_mark(&self.damage))
     }
 
     fn open_with(
@@ -159,9 +156,9 @@ impl StateDatabase {
         result
     }
 
-    /// Makes a commit that waits for room on the disk fail, and all later ones that find none.
-    pub(super) fn cancel_waiting(&self) {
-        self.space_wait.cancel();
+    /// Controls whether its writes wait for room on the disk.
+    pub(super) fn space_wait(&self) -> Arc<SpaceWait> {
+        Arc::clone(&self.space_wait)
     }
 
     /// Opens the latest checkpoint in a file whose node is stopped, and writes nothing to it; none if there is no file. May
@@ -324,13 +321,13 @@ impl Checkpoint {
 
     /// Checks that the disk has room for what a state has [set aside](State::freeze), and for the request IDs.
     ///
+    /// Only their bytes count. How many pages a commit rewrites is not known before, and the worst case is a hundred times the
+    /// usual one. A commit that needs more waits for room.
+    ///
     /// # Errors
     /// [`StoreError::DiskFull`], and nothing was changed; [`StoreError::Io`].
     pub fn check_room(&self, state: &State, request_ids: &RequestIdChanges) -> Result<(), StoreError> {
-        let (changes, file_bytes) = (state.frozen_size(), self.size_bytes()?);
-        let entries_bytes = changes.bytes + (changes.keys * PAGES_BYTES).min(file_bytes);
-        let needed_bytes = entries_bytes + state_request_ids::needed_bytes(request_ids, file_bytes);
-        let has_room = needed_bytes <= self.free_bytes()?;
+        let has_room = state.frozen_bytes() + request_ids.added_bytes() <= self.free_bytes()?;
         if has_room { Ok(()) } else { Err(StoreError::DiskFull { path: self.database.path.clone() }) }
     }
 

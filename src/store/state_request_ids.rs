@@ -11,7 +11,7 @@ use redb::{
 };
 
 use super::database::META;
-use super::state_database::{Checkpoint, PAGES_BYTES, seal};
+use super::state_database::{Checkpoint, seal};
 use super::{SnapshotHeader, StoreError};
 use crate::machine::{HostPart, Key, RequestIdChanges};
 use crate::service::Change;
@@ -63,12 +63,6 @@ pub(super) fn write(
     let size_bytes = size_bytes(&meta)?.saturating_add(added_bytes).saturating_sub(deleted_bytes);
     meta.insert(META_SIZE_BYTES, size_bytes.to_le_bytes().as_slice())?;
     Ok(!table.is_empty()?)
-}
-
-/// The free space that a commit needs for these changes to a file of this size, in bytes.
-pub(super) fn needed_bytes(changes: &RequestIdChanges, file_bytes: u64) -> u64 {
-    // Pages are at least half full. The rows of a client change only at their two ends.
-    2 * changes.added_bytes() + (2 * changes.client_count() as u64 * PAGES_BYTES).min(file_bytes)
 }
 
 /// Only estimates depend on it.

@@ -52,12 +52,6 @@ impl RequestIdChanges {
         let ends = oldest.iter().map(|(client, index)| row_key(client, *index));
         [Key::copy_from_slice(&[])].into_iter().chain(starts).zip(ends.chain([Key::copy_from_slice(&END)])).collect()
     }
-
-    /// How many clients have remembered writes.
-    #[must_use]
-    pub fn client_count(&self) -> usize {
-        self.oldest.len()
-    }
 }
 
 impl RequestIds {

@@ -7,7 +7,7 @@ use crate::node::event_loop::state::EventLoop;
 use crate::replica::{Query, Requester};
 
 impl EventLoop {
-    /// Returns such queries to their replicas, whose next tick ends them.
+    /// Returns such queries to their replicas, which end them.
     pub(super) fn take_back_abandoned_queries(&mut self) {
         let now_ms = self.now().monotonic_ms;
         let has_gone = |requester| match requester {
@@ -19,8 +19,7 @@ impl EventLoop {
         let is_abandoned = |query: &Query| query.deadline_ms <= now_ms || has_gone(query.requester);
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.replica.has_reads()) else { continue };
-            let queries = self.parts.workers.take_queries(*incarnation, &is_abandoned);
-            peer.replica.declined(queries.into_iter().map(|query| Query { deadline_ms: 0, ..query }).collect());
+            peer.replica.abandoned(self.parts.workers.take_queries(*incarnation, &is_abandoned));
         }
     }
 }

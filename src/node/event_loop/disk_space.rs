@@ -26,6 +26,21 @@ impl EventLoop {
         if self.full_disks.is_empty() { None } else { self.full_disks.blocking_writes(replica.raft().configuration()) }
     }
 
+    /// Notes the commits of services that have found the disk full halfway. They wait, and report nothing until they end.
+    pub(super) fn note_waiting_commits(&mut self) {
+        for incarnation in &self.quiescence.active {
+            let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.replica.is_committing()) else {
+                continue;
+            };
+            if self.parts.store.snapshots().is_waiting_for_space(*incarnation) {
+                peer.replica.commit_lacks_space();
+                if peer.snapshot_failure.replace("the disk of snapshot_dir is full".to_owned()).is_none() {
+                    tracing::error!(peer = %peer.record.peer, "a checkpoint waits for room on the disk");
+                }
+            }
+        }
+    }
+
     /// A peer's machine cannot start on a full disk. It tries again until there is room.
     pub(super) fn machine_lacks_space(&mut self, incarnation: Incarnation, reason: String) {
         let Some(peer) = self.running_peer(incarnation) else { return };

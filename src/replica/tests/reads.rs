@@ -5,7 +5,7 @@ use crate::machine::{ApplyFailure, Budget};
 use crate::protocol::{BackendFault, GuestFault};
 use crate::replica::early_reads::EarlyReads;
 
-fn read_requests_to(harness: &Harness, to: Incarnation) -> Vec<raft::ReadId> {
+pub(super) fn read_requests_to(harness: &Harness, to: Incarnation) -> Vec<raft::ReadId> {
     let read_request = |envelope: &Envelope| match envelope.message {
         Message::ReadIndex { id } if envelope.to == to => Some(id),
         _ => None,
@@ -14,7 +14,7 @@ fn read_requests_to(harness: &Harness, to: Incarnation) -> Vec<raft::ReadId> {
 }
 
 /// A follower of `TWO` in term 2.
-fn follower() -> Harness {
+pub(super) fn follower() -> Harness {
     let mut harness = Harness::follower();
     harness.receive_entries(TWO, 2, (1, 1), vec![entry(2, 2, Payload::Noop)], 2);
     harness.run_jobs();

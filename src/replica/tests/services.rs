@@ -83,6 +83,51 @@ fn a_failed_checkpoint_is_retried_while_entries_wait_and_queries_do_not() {
 }
 
 #[test]
+fn a_commit_that_waits_for_room_stalls_a_full_machine_until_it_ends() {
+    let mut harness = Harness::alone(settings()).run_service();
+    harness.write_and_settle(0..1);
+    harness.replica.changes_full(true);
+    harness.run_jobs();
+    assert!(harness.replica.is_committing() && !harness.replica.is_stalled());
+    harness.replica.commit_lacks_space();
+    assert!(harness.replica.is_stalled());
+    let meta = harness.snapshot_requests.remove(0);
+    harness.replica.snapshot_taken(meta, 1);
+    assert!(!harness.replica.is_stalled());
+}
+
+#[test]
+fn the_query_of_a_follower_waits_for_its_entry_across_batches() {
+    let mut harness = super::reads::follower().run_service();
+    harness.query(1);
+    harness.settle();
+    let [id] = super::reads::read_requests_to(&harness, TWO)[..] else { panic!("one request") };
+    harness.receive(TWO, 2, Message::ReadIndexReply { id, index: Index(4) });
+    harness.receive_entries(TWO, 2, (2, 2), (3..=5).map(|index| entry(2, index, Payload::Noop)).collect(), 5);
+    let entries = harness.take_entries();
+    harness.apply(&entries[..1]);
+    harness.replica.apply_paused(Index(4));
+    harness.settle();
+    let entries = harness.take_entries();
+    harness.apply(&entries[..1]);
+    harness.replica.apply_paused(Index(5));
+    harness.settle();
+    assert!(matches!(harness.jobs[..], [Job::Apply(_), Job::Query(Index(4), _)]), "{:?}", harness.jobs);
+}
+
+#[test]
+fn a_query_that_is_taken_back_from_the_machine_fails_as_overloaded() {
+    let mut harness = Harness::alone(settings()).run_service();
+    harness.query(1);
+    harness.settle();
+    let query = harness.take_query();
+    harness.replica.abandoned(vec![query]);
+    harness.settle();
+    assert_eq!(harness.answers[&Ticket(1)], Err(RequestError::Overloaded));
+    assert!(!harness.replica.has_reads());
+}
+
+#[test]
 fn entries_of_timers_follow_each_other_without_ticks() {
     let mut harness = Harness::alone(settings()).run_service();
     harness.replica.deadline_changed(Some(0));

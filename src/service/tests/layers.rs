@@ -11,7 +11,7 @@ use super::{TestBase, next_base};
 use crate::feature_level::FeatureLevel;
 use crate::machine::Key;
 use crate::service::overlay::Overlay;
-use crate::service::{Base, CallContext, Change, ChangeSize, KeyRange, Lifetime, Order, Scratch, State, Transaction};
+use crate::service::{Base, CallContext, Change, KeyRange, Lifetime, Order, Scratch, State, Transaction};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -164,12 +164,12 @@ fn overwritten_values_take_no_room_also_after_failed_commits() {
     let mut sizes = (0..50).map(|_| {
         write(&mut state, 7, Some(vec![0; 1_000].into()));
         state.freeze();
-        let sizes = (state.frozen_size(), state.memory_bytes());
+        let sizes = (state.frozen_bytes(), state.memory_bytes());
         state.thaw();
         sizes
     });
     let first = sizes.next().unwrap();
-    assert_eq!(first.0, ChangeSize { bytes: 1_002 + 17, keys: 2 }, "the value and the counters");
+    assert_eq!(first.0, 1_002 + 17, "the value and the counters");
     assert!(sizes.all(|sizes| sizes == first));
 }
 

@@ -347,6 +347,7 @@ fn a_commit_of_a_state_waits_for_space_while_reads_continue() {
                 assert!(!committing.is_finished(), "it does not wait");
                 thread::yield_now();
             }
+            assert!(snapshots.is_waiting_for_space(peer));
             SnapshotReader::of_checkpoint(Arc::clone(&first)).verify().unwrap();
             if is_cancelled {
                 snapshots.cancel_waiting_commits()
@@ -355,6 +356,7 @@ fn a_commit_of_a_state_waits_for_space_while_reads_continue() {
             }
             committing.join().unwrap()
         });
+        assert!(!snapshots.is_waiting_for_space(peer));
         match committed {
             Ok(next) if !is_cancelled => SnapshotReader::of_checkpoint(Arc::new(next)).verify().unwrap(),
             Err(StoreError::Io { .. }) if is_cancelled => assert!(first.damage().is_some()),
