@@ -3,12 +3,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
+use rustix::time::{ClockId, clock_gettime};
 use zraft::raft::{Configuration, SnapshotMeta};
 use zraft::service::Base;
 use zraft::store::{PurgeLimits, SnapshotHeader, StorageEngine, StoreOptions, SystemDisk};
@@ -24,7 +24,7 @@ const CACHE_BYTES: usize = 32 << 20;
 const ROUNDS: u64 = 41;
 const READS: u32 = 10_000;
 
-/// 5% of the processor time that a node has for a call at 12,000 calls a second, in microseconds.
+/// 5% of the CPU time that a node has for a call at 12,000 calls a second, in microseconds.
 const MAX_ADDED_US: f64 = 0.05 * 1e6 / 12_000.0;
 
 pub fn measure(dir: &Path) -> bool {
@@ -60,11 +60,16 @@ pub fn measure(dir: &Path) -> bool {
     judge("checksums add at most 5% of a call to a read", added_us, " µs", added_us <= MAX_ADDED_US)
 }
 
-/// The time of one random read, in microseconds.
+/// The CPU time of one random read, in microseconds.
 fn read_us(seed: u64, read: impl Fn(&[u8]) -> Bytes) -> f64 {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let keys: Vec<_> = (0..READS).map(|_| rng.random_range(0..ROWS).to_be_bytes()).collect();
-    let began = Instant::now();
+    let began_us = cpu_us();
     keys.iter().for_each(|key| drop(std::hint::black_box(read(key))));
-    began.elapsed().as_secs_f64() * 1e6 / f64::from(READS)
+    (cpu_us() - began_us) / f64::from(READS)
+}
+
+fn cpu_us() -> f64 {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    time.tv_sec as f64 * 1e6 + time.tv_nsec as f64 / 1e3
 }
