@@ -92,6 +92,8 @@ struct Sim {
     down: BTreeSet<Incarnation>,
     stalled_disks: BTreeMap<Incarnation, u64>,
     slow_machines: BTreeMap<Incarnation, u64>,
+    /// Whether an entry has changed so many keys that replicas may forget which keys earlier ones have changed.
+    has_mass_change: bool,
     /// Until which step the checkpoints of a service fail.
     full_disks: BTreeMap<Incarnation, u64>,
     paused: BTreeMap<Incarnation, u64>,
@@ -157,6 +159,7 @@ impl Sim {
             down: BTreeSet::new(),
             stalled_disks: BTreeMap::new(),
             slow_machines: BTreeMap::new(),
+            has_mass_change: false,
             full_disks: BTreeMap::new(),
             paused: BTreeMap::new(),
             paused_at: BTreeMap::new(),

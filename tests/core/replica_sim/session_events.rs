@@ -212,7 +212,8 @@ impl Sim {
                 }
             }
             TriggerReason::LeaderChanged => {
-                assert!(!trigger.is_first && !trigger.is_known, "{id:?} is known to be armed");
+                let may_be_late = trigger.is_first && self.has_mass_change;
+                assert!(may_be_late || !trigger.is_first && !trigger.is_known, "{id:?} is known to be armed");
                 self.count("trigger: leader-changed");
             }
             TriggerReason::SessionExpired => panic!("the end of a session is an event of its own"),

@@ -235,7 +235,8 @@ impl Sim {
             }
             SessionEvent::Fired { id, reason: TriggerReason::LeaderChanged } => {
                 let is_upgraded = self.promises.is_upgrade(self.nodes[&stream.node].knows_changes_after);
-                assert!(stream.in_doubt.remove(id) || is_upgraded, "{id:?} fires for a doubt that does not exist");
+                let is_in_doubt = stream.in_doubt.remove(id) || is_upgraded || self.has_mass_change;
+                assert!(is_in_doubt, "{id:?} fires for a doubt that does not exist");
             }
             SessionEvent::Ended(_) => {
                 let session = stream.session.expect("only an open session ends");

@@ -4,6 +4,7 @@ use rand::Rng;
 use zraft::machine::{Outcome, Ruling};
 use zraft::raft::{Entry, Message, Payload};
 use zraft::replica::{PeerMessage, Piggyback, Report};
+use zraft::service::limits::MAX_EXPIRED_KEYS;
 use zraft::types::{Incarnation, Index};
 
 use super::Sim;
@@ -61,6 +62,7 @@ impl Sim {
                 self.count_change(&entry);
                 self.count_upgrade(&entry, &applied.outcome);
             }
+            self.has_mass_change |= applied.changed.len() >= MAX_EXPIRED_KEYS;
             if matches!(applied.outcome, Outcome::Upgraded { .. }) {
                 let node = self.nodes.get_mut(&id).expect("a node");
                 node.knows_changes_after = node.knows_changes_after.max(entry.index);
