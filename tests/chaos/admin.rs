@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use zraft::client::{Client, MembershipError};
-use zraft::protocol::{NodeStatus, PeerStatus};
+use zraft::client::{Client, LightSession, MembershipError, Service, SessionOptions};
+use zraft::protocol::{NodeStatus, PeerStatus, ServiceUsage, TimerInfo, TimerPage};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{NodeAddr, PeerId, RoleName};
 
@@ -11,6 +11,7 @@ use zraft::types::{NodeAddr, PeerId, RoleName};
 /// node may take minutes to compile a component.
 pub const MAX_WAIT: Duration = Duration::from_secs(300);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1500);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long the first attempt to change the members of a cluster may take. Each further attempt has twice the time, up
 /// to the limit of all changes: new peers that are not ready in time are discarded.
@@ -64,6 +65,45 @@ impl Admin {
     /// Waits until a node answers.
     pub async fn until_answers(&self, node: usize) -> Result<(), String> {
         until_some(&format!("node {node} answers"), async || self.status(node).await.map(drop)).await
+    }
+
+    /// Waits until a cluster's peer on a node meets a condition, which `what` names, or has left the cluster.
+    pub async fn until_peer(
+        &self,
+        cluster: &str,
+        node: usize,
+        what: &str,
+        is_met: impl Fn(&PeerStatus) -> bool,
+    ) -> Result<(), String> {
+        let find = async || match self.peer(cluster, node).await {
+            Some(peer) => is_met(&peer).then_some(()),
+            None => (!self.members(cluster).await.ok()?.contains(&node)).then_some(()),
+        };
+        until_some(&format!("the peer of {cluster} on node {node} {what}"), find).await
+    }
+
+    /// A client of a service.
+    pub async fn service(&self, cluster: &str) -> Result<Service, String> {
+        let options = SessionOptions { request_timeout: CALL_TIMEOUT, ..SessionOptions::default() };
+        let connect = async || {
+            let peers = (0..self.nodes.len()).map(|node| self.peer_on(cluster, node)).collect();
+            Service::new(LightSession::with_options(self.client.clone(), peers, options)).await.ok()
+        };
+        until_some(&format!("service {cluster} answers"), connect).await
+    }
+
+    /// What the status of a service's leader reports of its state and timers.
+    pub async fn usage(&self, cluster: &str) -> Option<ServiceUsage> {
+        let (leader, _) = self.leader(cluster).await?;
+        let report = tokio::time::timeout(STATUS_TIMEOUT, self.client.report(&self.nodes[leader])).await.ok()?.ok()?;
+        report.services.get(cluster).copied()
+    }
+
+    /// The timers that `zraft timers --failing` lists.
+    pub async fn failing_timers(&self, cluster: &str) -> Option<Vec<TimerInfo>> {
+        let (leader, _) = self.leader(cluster).await?;
+        let page = TimerPage { only_failing: true, ..TimerPage::default() };
+        self.client.timers(&self.peer_on(cluster, leader), &page, STATUS_TIMEOUT).await.ok()
     }
 
     /// The ID of a cluster's peer on a node.

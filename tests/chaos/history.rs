@@ -36,10 +36,12 @@ pub enum Workload {
     Seats,
     /// `seats`: sessions that are present at an event until they end.
     Presence,
+    /// `expiry`, a service: rows that expire, and timers that fail at first.
+    Expiry,
 }
 
 impl Workload {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Register,
         Self::List,
         Self::Counter,
@@ -48,6 +50,7 @@ impl Workload {
         Self::Trigger,
         Self::Seats,
         Self::Presence,
+        Self::Expiry,
     ];
 
     #[must_use]
@@ -61,6 +64,7 @@ impl Workload {
             Self::Trigger => "trigger",
             Self::Seats => "seats",
             Self::Presence => "presence",
+            Self::Expiry => "expiry",
         }
     }
 }
@@ -163,6 +167,22 @@ pub enum Call {
     CountPresent {
         event: u32,
     },
+    /// Writes rows that end at the same time.
+    PutRows {
+        count: u32,
+    },
+    /// Looks for the row that ends first, by a query or a command.
+    FirstEnd {
+        is_query: bool,
+    },
+    /// Sets a timer that fails at first.
+    SetTimer {
+        timer: u64,
+    },
+    /// Counts how often a timer has succeeded.
+    CountRuns {
+        timer: u64,
+    },
 }
 
 /// Which seats of an event are counted.
@@ -230,6 +250,15 @@ pub enum Answer {
     Seen {
         index: u64,
         count: u64,
+    },
+    /// When rows end.
+    End {
+        end_ms: u64,
+    },
+    /// The time of the call, and the earliest end of the rows that it sees.
+    FirstEnd {
+        now_ms: u64,
+        end_ms: Option<u64>,
     },
     /// The service has failed, which it never does by itself.
     Broken(String),

@@ -76,6 +76,14 @@ pub enum Kind {
     FarClock,
     /// The compiled components are removed.
     NoCache,
+    /// One bit in a used page of a service's state is flipped, while its node runs or is stopped.
+    StateFlip,
+    /// The disk of the services' states is full, and that of the log is not.
+    FullStateDisk,
+    /// Very many rows of a service end at the same moment.
+    MassExpiry,
+    /// Timers of a service fail several times before they succeed.
+    FailingTimers,
 }
 
 /// What a kind of fault affects. Which faults may overlap depends on that.
@@ -97,7 +105,7 @@ enum Class {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 32] = [
         Self::Kill,
         Self::StopLeader,
         Self::PartitionHalves,
@@ -126,6 +134,10 @@ impl Kind {
         Self::ClonedNode,
         Self::FarClock,
         Self::NoCache,
+        Self::StateFlip,
+        Self::FullStateDisk,
+        Self::MassExpiry,
+        Self::FailingTimers,
     ];
 
     /// Its name on the command line and in reports.
@@ -159,6 +171,10 @@ impl Kind {
             Self::ClonedNode => "cloned-node",
             Self::FarClock => "far-clock",
             Self::NoCache => "no-cache",
+            Self::StateFlip => "state-flip",
+            Self::FullStateDisk => "full-state-disk",
+            Self::MassExpiry => "mass-expiry",
+            Self::FailingTimers => "failing-timers",
         }
     }
 
@@ -240,9 +256,15 @@ impl Kind {
             | Self::ThinDisk
             | Self::FullAtStart
             | Self::FarClock
-            | Self::NoCache => Class::Node,
-            Self::Wipe | Self::BitFlip | Self::OldCopy | Self::ClonedNode => Class::Data,
-            Self::Members | Self::Transfer | Self::Upgrade | Self::Snapshot => Class::Cluster,
+            | Self::NoCache
+            | Self::FullStateDisk => Class::Node,
+            Self::Wipe | Self::BitFlip | Self::OldCopy | Self::ClonedNode | Self::StateFlip => Class::Data,
+            Self::Members
+            | Self::Transfer
+            | Self::Upgrade
+            | Self::Snapshot
+            | Self::MassExpiry
+            | Self::FailingTimers => Class::Cluster,
             Self::RestartAll | Self::PowerCut => Class::All,
         }
     }

@@ -81,7 +81,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     let start = Instant::now();
     let target = Target { addresses: nodes.addresses(), tls: nodes.client(), admin: nodes.admin() };
     let clients = Clients::start(target, seed, start).await?;
-    let clusters = clients.clusters().iter().map(cluster).collect::<Result<_, _>>()?;
+    let clusters = clients.clusters().iter().map(cluster).collect();
     let world = Rc::new(World::new(nodes, network, admin, clusters, scratch));
     println!("{} nodes, clusters {}, report in {}", options.nodes, names(&world), folder.display());
 
@@ -181,14 +181,9 @@ fn facts(options: &Options, nodes: &Nodes) -> Result<Vec<(String, String)>, Stri
     ])
 }
 
-fn cluster(info: &ClusterInfo) -> Result<Cluster, String> {
-    let read = |path: &Path| fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
-    let build = read(&info.backend)?;
-    let other = match &info.other_backend {
-        Some(path) => read(path)?,
-        None => another_build(&build),
-    };
-    Ok(Cluster { name: info.name.clone(), builds: vec![build.into(), other.into()] })
+fn cluster(info: &ClusterInfo) -> Cluster {
+    let other = info.other_backend.clone().unwrap_or_else(|| another_build(&info.backend).into());
+    Cluster { name: info.name.clone(), builds: vec![info.backend.clone(), other] }
 }
 
 /// The same component with an empty custom section, which changes its digest and nothing else.

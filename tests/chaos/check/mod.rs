@@ -8,12 +8,14 @@
 //! | `trigger` | notices of changes |
 //! | `seats`, `live` | seats that a service holds and sells, each once, and what live queries tell of them |
 //! | `presence` | what a service keeps as long as a session lives |
+//! | `expiry` | rows that a service shows until their end, and timers that succeed once |
 //!
 //! A checker reports a violation only if no correct cluster could have given the same answers.
 
 pub mod bank;
 pub mod counter;
 pub mod ephemeral;
+pub mod expiry;
 pub mod linearizable;
 pub mod list;
 pub mod live;
@@ -62,6 +64,7 @@ fn outcome(history: &History, workload: Workload) -> Outcome {
         Workload::Trigger => trigger::check(&operations, &notices),
         Workload::Seats => seats::check(&operations),
         Workload::Presence => presence::check(&operations, &notices),
+        Workload::Expiry => expiry::check(&operations),
     };
     match found {
         Outcome::Valid { .. } if history.is_cut => Outcome::Unknown("the history is incomplete".to_owned()),

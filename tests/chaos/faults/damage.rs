@@ -146,7 +146,7 @@ fn is_decided(peer: &PeerStatus) -> bool {
     peer.stopped.is_some() || peer.applied.0 > 0 && peer.quarantine.is_none()
 }
 
-fn flip_bit(path: &Path, place: u64, bit: u32) -> Result<(), String> {
+pub(super) fn flip_bit(path: &Path, place: u64, bit: u32) -> Result<(), String> {
     let flip = || {
         let file = fs::File::options().read(true).write(true).open(path)?;
         let mut byte = [0];

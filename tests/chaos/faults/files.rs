@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use zraft::protocol::PeerStatus;
+
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
 use crate::copies::FilesCopy;
@@ -96,17 +98,10 @@ impl FaultContext<'_> {
 
     /// Waits until the peers of a node have applied these entries. Peers that have left their clusters need not.
     async fn until_applied(&self, node: usize, entries: &LastEntries) -> Result<(), String> {
-        let admin = &self.world.admin;
         for (cluster, last) in entries {
-            let what = format!("the peer of {cluster} on node {node} has applied entry {last}");
-            let has_applied = async || {
-                let Some(peer) = admin.peer(cluster, node).await else {
-                    let members = admin.members(cluster).await.ok()?;
-                    return (!members.contains(&node)).then_some(());
-                };
-                (peer.applied.0 >= *last && peer.quarantine.is_none() && peer.stopped.is_none()).then_some(())
-            };
-            until_some(&what, has_applied).await?;
+            let has_applied =
+                |peer: &PeerStatus| peer.applied.0 >= *last && peer.quarantine.is_none() && peer.stopped.is_none();
+            self.world.admin.until_peer(cluster, node, &format!("has applied entry {last}"), has_applied).await?;
         }
         Ok(())
     }

@@ -2,10 +2,15 @@
 
 mod changes;
 mod damage;
+mod deadlines;
 mod disks;
 mod files;
 mod network;
+#[path = "../../../src/store/page_format.rs"]
+#[allow(dead_code, reason = "the harness only walks the pages")]
+mod page_format;
 mod processes;
+mod states;
 mod tracer;
 
 use std::time::Duration;
@@ -78,5 +83,9 @@ pub async fn apply(world: &World, planned: &Planned) -> FaultResult {
         Kind::ClonedNode => context.cloned_node().await,
         Kind::FarClock => context.far_clock().await,
         Kind::NoCache => context.no_cache().await,
+        Kind::StateFlip => context.state_flip().await,
+        Kind::FullStateDisk => context.full_state_disk().await,
+        Kind::MassExpiry => context.mass_expiry().await,
+        Kind::FailingTimers => context.failing_timers().await,
     }
 }

@@ -38,7 +38,8 @@ fn a_fault_without_effect_is_repeated_after_the_next_one() {
 
 #[test]
 fn one_node_at_a_time_loses_data_and_only_network_faults_overlap_a_restart_of_all() {
-    let losses = [Kind::Wipe, Kind::BitFlip, Kind::FsyncError, Kind::ThinDisk, Kind::OldCopy, Kind::ClonedNode];
+    let losses =
+        [Kind::Wipe, Kind::BitFlip, Kind::FsyncError, Kind::ThinDisk, Kind::OldCopy, Kind::ClonedNode, Kind::StateFlip];
     for (left, right) in losses.iter().flat_map(|left| losses.map(|right| (*left, right))) {
         assert!(!left.may_overlap(right), "{left:?} with {right:?}");
     }

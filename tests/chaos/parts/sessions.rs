@@ -1,4 +1,4 @@
-//! The checkers of ephemeral entries and triggers on small histories.
+//! The checkers of ephemeral entries, triggers and expiry on small histories.
 
 use crate::check::{self, Outcome};
 use crate::history::{Answer, Call, History, Notice, Operation, Outcome as Ended, SessionNotice, Workload};
@@ -164,4 +164,35 @@ fn an_incomplete_history_proves_nothing() {
     let mut builder = trigger().ended(5);
     builder.history.is_cut = true;
     builder.unknown();
+}
+
+#[test]
+fn a_row_is_visible_until_its_end_and_no_longer() {
+    let seen = |now_ms, end_ms| {
+        HistoryBuilder::of(Workload::Expiry).ok(1, Call::PutRows { count: 1 }, Answer::End { end_ms: 50 }).ok(
+            2,
+            Call::FirstEnd { is_query: true },
+            Answer::FirstEnd { now_ms, end_ms },
+        )
+    };
+    seen(49, Some(50)).valid();
+    seen(40, Some(45)).valid();
+    seen(50, None).valid();
+    seen(50, Some(50)).wrong("after its end");
+    seen(49, None).wrong("gone early");
+    seen(49, Some(51)).wrong("gone early");
+}
+
+#[test]
+fn a_timer_takes_effect_once() {
+    let counted = |at, runs| {
+        HistoryBuilder::of(Workload::Expiry)
+            .ok(1, Call::SetTimer { timer: 7 }, Answer::Done)
+            .ok(2, Call::CountRuns { timer: 7 }, Answer::Count(0))
+            .ok(at, Call::CountRuns { timer: 7 }, Answer::Count(runs))
+    };
+    counted(100, 1).valid();
+    counted(3, 0).unknown();
+    counted(100, 0).wrong("lost");
+    counted(3, 2).wrong("more than once");
 }

@@ -6,12 +6,14 @@
 //! | `outcome` | tells from an error of the library whether a request changed nothing, or may have |
 //! | `register`, `list`, `counter`, `bank`, `ephemeral`, `trigger` | the requests of each kind of client |
 //! | `seats`, `live`, `presence` | those of a service's clients |
+//! | `expiry` | a service with rows that expire and timers that fail, and its client |
 
 mod bank;
 #[path = "../../../guests/bank/src/api.rs"]
 mod bank_api;
 mod counter;
 mod ephemeral;
+pub mod expiry;
 mod list;
 mod live;
 mod outcome;
@@ -21,7 +23,7 @@ mod seats;
 mod trigger;
 mod worker;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -38,6 +40,9 @@ use worker::{Stage, WorkerContext};
 
 /// On how many nodes clusters are created.
 const MEMBERS: usize = 3;
+
+/// After so many entries a cluster takes a snapshot.
+pub const MAX_LOG_COUNT: u64 = 200;
 
 /// How long all clients together may take to end. Each of them gives up much earlier.
 const MAX_END: Duration = Duration::from_secs(240);
@@ -61,9 +66,9 @@ pub struct ClusterInfo {
     /// The peers that it was created with.
     pub peers: Vec<PeerId>,
     /// The component that it was created with.
-    pub backend: PathBuf,
+    pub backend: Bytes,
     /// Another build, to which it may be upgraded and back at any time.
-    pub other_backend: Option<PathBuf>,
+    pub other_backend: Option<Bytes>,
 }
 
 /// All clients.
@@ -82,7 +87,7 @@ impl Workloads {
     /// # Errors
     /// If a cluster or a client cannot be created.
     pub async fn start(target: Target, seed: u64, start: Instant) -> Result<Self, String> {
-        let clusters = clusters(&target);
+        let clusters = clusters(&target)?;
         let admin = Credentials::load(&target.admin).map_err(|error| error.to_string())?;
         let admin = Client::new(admin).map_err(|error| error.to_string())?;
         for cluster in &clusters {
@@ -107,6 +112,7 @@ impl Workloads {
         }
         clients.spawn(ephemeral::list(shared.worker(Workload::Ephemeral)?));
         clients.spawn(trigger::change(shared.worker(Workload::Trigger)?));
+        clients.spawn(expiry::run(shared.worker(Workload::Expiry)?));
         Ok(Self { shared, clusters, clients, followers, stage })
     }
 
@@ -139,28 +145,30 @@ impl Workloads {
                 Workload::Bank => bank::read_all(worker).await,
                 Workload::Ephemeral => ephemeral::list_until_gone(worker).await,
                 Workload::Seats => seats::read_all(worker).await,
-                // These sessions report everything before they end.
-                Workload::Trigger | Workload::Presence => {}
+                // These clients report everything before they end.
+                Workload::Trigger | Workload::Presence | Workload::Expiry => {}
             }
         }
         self.shared.recorder.take()
     }
 }
 
-fn clusters(target: &Target) -> Vec<ClusterInfo> {
+fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let cluster = |name: &str, backend: &str, other: Option<&str>| ClusterInfo {
+    let read = |path: &str| std::fs::read(root.join(path)).map(Bytes::from).map_err(|error| format!("{path}: {error}"));
+    let cluster = |name: &str, backend, other_backend| ClusterInfo {
         name: name.to_owned(),
         peers: target.peers(name).into_iter().take(MEMBERS).collect(),
-        backend: root.join(backend),
-        other_backend: other.map(|other| root.join(other)),
+        backend,
+        other_backend,
     };
-    vec![
-        cluster("kv", "guests/dist/kv.wasm", None),
-        cluster("counter", "guests/dist/counter.wasm", None),
-        cluster("bank", "tests/components/bank.wasm", Some("tests/components/bank-2.wasm")),
-        cluster("seats", "guests/dist/seats.wasm", Some("tests/components/seats-2.wasm")),
-    ]
+    Ok(vec![
+        cluster("kv", read("guests/dist/kv.wasm")?, None),
+        cluster("counter", read("guests/dist/counter.wasm")?, None),
+        cluster("bank", read("tests/components/bank.wasm")?, Some(read("tests/components/bank-2.wasm")?)),
+        cluster("seats", read("guests/dist/seats.wasm")?, Some(read("tests/components/seats-2.wasm")?)),
+        cluster(expiry::CLUSTER, expiry::component().map_err(|error| format!("expiry.wat: {error}"))?, None),
+    ])
 }
 
 impl Target {
@@ -172,16 +180,15 @@ impl Target {
 
 /// Snapshots every few seconds, with little log kept, so that a peer that was away for a while needs a snapshot.
 fn settings() -> Settings {
-    Settings { max_log_count: 200, kept_log_count: 20, min_log_percent: 0, ..Settings::default() }
+    Settings { max_log_count: MAX_LOG_COUNT, kept_log_count: 20, min_log_percent: 0, ..Settings::default() }
 }
 
 async fn create(admin: &Client, cluster: &ClusterInfo) -> Result<(), String> {
-    let component = tokio::fs::read(&cluster.backend).await.map_err(|error| error.to_string())?;
     let config = if cluster.name == "bank" { format!("{ACCOUNTS} {INITIAL_BALANCE}") } else { String::new() };
     let new = NewCluster {
         config: Bytes::from(config),
         settings: settings(),
-        ..NewCluster::new(cluster.peers.clone(), Bytes::from(component))
+        ..NewCluster::new(cluster.peers.clone(), cluster.backend.clone())
     };
     let created = admin.create(new).await.map_err(|error| error.to_string())?;
     created.leader.map(drop).ok_or_else(|| "it has no leader".to_owned())

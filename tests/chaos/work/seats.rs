@@ -22,7 +22,7 @@ const MAX_SEATS: u32 = 3;
 /// About how long tickets are held.
 const HOLD: Duration = Duration::from_secs(30);
 
-/// The service by way of each node.
+/// A service by way of each node.
 pub struct Nodes(Vec<Service>);
 
 /// A ticket that the client wants to confirm.
@@ -32,12 +32,17 @@ struct Ticket {
 }
 
 impl Nodes {
-    /// Asks for the functions. Returns none if that fails until the run ends.
+    /// Connects to `seats`.
     pub async fn connect(worker: &mut Worker) -> Option<Self> {
+        Self::connect_to(worker, "seats").await
+    }
+
+    /// Asks a service for its functions. Returns none if that fails until the run ends.
+    pub async fn connect_to(worker: &mut Worker, cluster: &str) -> Option<Self> {
         loop {
-            if let Ok(service) = Service::new(worker.light("seats")).await {
+            if let Ok(service) = Service::new(worker.light(cluster)).await {
                 let interface = service.interface();
-                let on_node = |node| Service::with_interface(worker.light_on("seats", node), Arc::clone(&interface));
+                let on_node = |node| Service::with_interface(worker.light_on(cluster, node), Arc::clone(&interface));
                 return Some(Self((0..worker.nodes()).map(on_node).collect()));
             }
             if worker.is_stopped() {
@@ -153,7 +158,7 @@ fn too_few(why: &Value) -> Answer {
 }
 
 /// Errors of the service itself, which the checker reports.
-fn unless_broken(error: ServiceError) -> Result<Answer, ServiceError> {
+pub fn unless_broken(error: ServiceError) -> Result<Answer, ServiceError> {
     match error {
         ServiceError::Refused(_) | ServiceError::RequestIdReused | ServiceError::Malformed(_) => {
             Ok(Answer::Broken(error.to_string()))
