@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use rand::Rng as _;
 use tokio::time::Instant;
 
@@ -144,9 +145,7 @@ impl FaultContext<'_> {
         tokio::time::sleep_until(begin + self.duration).await;
         drop(wrong);
         world.admin.until_answers(node).await?;
-        for cluster in &world.clusters {
-            self.check_time(&cluster.name).await?;
-        }
+        try_join_all(world.clusters.iter().map(|cluster| self.check_time(&cluster.name))).await?;
         let proof = format!("node {node} {how} {time} for {:.0} s, as its log shows", begin.elapsed().as_secs_f32());
         AppliedFault::on(node, if is_seen { proof } else { String::new() })
     }
