@@ -67,6 +67,9 @@ impl Model {
     /// Follows an entry that the reference machine has applied, and compares both. Returns the keys whose answers have
     /// changed, with the new ones.
     pub fn follow(&mut self, entry: &Entry, applied: &Applied, machine: &Machine) -> Vec<(Key, Bytes)> {
+        if let Outcome::Level(level) = applied.outcome {
+            self.level = level;
+        }
         let held = self.held.len();
         if self.level >= FeatureLevel::PRESENT_TIME {
             self.expire(entry.time_ms);
@@ -133,7 +136,6 @@ impl Model {
                 let orphaned = std::mem::take(&mut self.orphaned);
                 return orphaned.into_iter().for_each(|session| self.end(session, entry.time_ms));
             }
-            Outcome::Level(level) => return self.level = *level,
             Outcome::Ended { session, .. } => return self.end(*session, entry.time_ms),
             Outcome::Orphaned { session, .. } => return self.orphaned.extend([session]),
             Outcome::Nothing if command == Some(Command::AdvanceTime) => return self.advance(entry.time_ms),
