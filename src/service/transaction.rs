@@ -119,7 +119,7 @@ impl Transaction {
     /// The state after the call.
     ///
     /// # Errors
-    /// [`StoreError`] if an operation has failed.
+    /// [`StoreError`] if an operation has failed, or the state would grow beyond its quota.
     pub fn into_state(self) -> Result<State, StoreError> {
         let mut state = self.overlay.state().clone();
         self.into_writes()?.apply(&mut state)?;
@@ -128,7 +128,17 @@ impl Transaction {
 
     /// What the call has changed.
     pub(super) fn into_writes(self) -> Result<Writes, StoreError> {
-        self.failure.map_or_else(|| Ok(self.overlay.into_writes()), Err)
+        if let Some(failure) = self.failure {
+            return Err(failure);
+        }
+        // The whole call counts: it may add before it deletes, also in a state that is beyond a lowered quota.
+        if self.context.level >= FeatureLevel::SETTINGS {
+            self.check_quota(
+                self.overlay.state().counters().bytes,
+                "raise the quota: zraft settings PEER --quota SIZE",
+            )?;
+        }
+        Ok(self.overlay.into_writes())
     }
 
     /// Why an operation has failed, if one has.
@@ -273,6 +283,8 @@ impl Transaction {
     pub fn delete_range(&mut self, range: &KeyRange) -> Result<(), StoreError> {
         self.write(|call| {
             check_range(range)?;
+            // With one more, the operation runs out of fuel, so the rest need not be done.
+            let max_entries = if call.charges_fuel() { call.fuel_limit / EXTRA_ENTRY_FUEL + 1 } else { u64::MAX };
             let mut keys = Vec::new();
             let mut written_bytes = call.writing.as_ref().map_or(0, |writing| writing.written_bytes);
             call.visit(range, (Order::Ascending, usize::MAX), |key, value| {
@@ -281,11 +293,18 @@ impl Transaction {
                     return Err(writes_too_much());
                 }
                 keys.push(key);
-                Ok((value.len() as u64, true))
+                Ok((value.len() as u64, keys.len() as u64 <= max_entries))
             })?;
             call.pass(range)?;
             call.writing.iter_mut().for_each(|writing| writing.written_bytes = written_bytes);
-            keys.iter().try_for_each(|key| call.overlay.delete_data(key))
+            let before = call.overlay.work.entries;
+            for key in keys {
+                call.overlay.delete_data(&key)?;
+                if call.overlay.work.entries - before > max_entries {
+                    break;
+                }
+            }
+            Ok(())
         })
     }
 
@@ -433,28 +452,35 @@ impl Transaction {
         result
     }
 
-    /// The same for an operation that writes. What makes the state smaller works in a full state too.
+    /// The same for an operation that writes.
     fn write<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.attempt(|call| {
-            let Some(Writing { max_state_bytes, .. }) = call.writing else {
+            if call.is_read_only() {
                 return Err(StoreError::Refused(QUERY_WRITES.to_owned()));
-            };
-            let (before, work) = (call.overlay.counters.bytes, call.overlay.work);
+            }
+            let (before_bytes, work) = (call.overlay.counters.bytes, call.overlay.work);
             let result = run(call)?;
-            let after = call.overlay.counters.bytes;
-            if after > max_state_bytes && after > before {
-                let advice = match call.context.level >= FeatureLevel::SETTINGS {
-                    true => "raise the quota: zraft settings PEER --quota SIZE",
-                    false => "raise the limit",
-                };
-                return Err(StoreError::Refused(format!(
-                    "the state is full: its keys and values may take {max_state_bytes} bytes; delete some, or {advice}"
-                )));
+            if call.context.level < FeatureLevel::SETTINGS {
+                call.check_quota(before_bytes, "raise the limit")?;
             }
             let extra_entries = (call.overlay.work.entries - work.entries).saturating_sub(1);
             call.use_fuel(EXTRA_ENTRY_FUEL * extra_entries + call.overlay.work.replaced_bytes - work.replaced_bytes)?;
             Ok(result)
         })
+    }
+
+    /// What makes the state smaller than `before_bytes` works in a full state too.
+    fn check_quota(&self, before_bytes: u64, advice: &str) -> Result<(), StoreError> {
+        match self.writing {
+            Some(Writing { max_state_bytes, .. })
+                if self.overlay.counters.bytes > max_state_bytes.max(before_bytes) =>
+            {
+                Err(StoreError::Refused(format!(
+                    "the state is full: its keys and values may take {max_state_bytes} bytes; delete some, or {advice}"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn charges_fuel(&self) -> bool {

@@ -109,6 +109,11 @@ fn keys_that_an_operation_passes_over_cost_fuel() {
     deleting.delete_range(&KeyRange::default()).unwrap();
     assert!(deleting.take_fuel() >= COUNT * EXTRA_ENTRY_FUEL);
 
+    let mut poor = command(&state, 0, None);
+    poor.limit_fuel(10 * EXTRA_ENTRY_FUEL);
+    assert_eq!(poor.delete_range(&KeyRange::default()), Err(StoreError::Refused("out of fuel".to_owned())));
+    assert!(poor.take_fuel() < 15 * EXTRA_ENTRY_FUEL, "it does not delete the rest first");
+
     let mut poor = Transaction::query(state, context(100));
     poor.limit_fuel(EXTRA_ENTRY_FUEL);
     let refused = poor.scan(&KeyRange::default(), Order::Ascending, 1);

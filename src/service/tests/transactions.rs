@@ -4,6 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::at;
+use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Key};
 use crate::service::limits::{MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_SESSION_KEYS, MAX_VALUE_BYTES};
 use crate::service::overlay::Overlay;
@@ -210,6 +211,20 @@ fn a_full_state_can_only_become_smaller() {
     call.delete(&key("a")).unwrap();
     call.put(key("b"), Bytes::new()).unwrap();
     assert_eq!(call.into_state().unwrap().size_bytes(), 2);
+}
+
+#[test]
+fn from_level_6_the_quota_applies_to_the_whole_call() {
+    let state = with_keys(10);
+    let replace = |value: &'static str| {
+        let context = CallContext { level: FeatureLevel::NEWEST, ..context() };
+        let mut call = Transaction::command(state.clone(), context, None, 1);
+        call.put(numbered(10), value.into()).unwrap();
+        call.delete(&numbered(0)).unwrap();
+        call.into_state().map(|after| after.size_bytes())
+    };
+    assert_eq!(replace("less"), Ok(state.size_bytes() - 1));
+    assert!(reason(replace("longer")).contains("--quota"));
 }
 
 #[test]
