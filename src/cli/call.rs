@@ -22,7 +22,7 @@ pub(super) struct Call {
     #[arg(value_name = "ARGUMENT", allow_hyphen_values = true)]
     arguments: Vec<OsString>,
     /// Run this call once, however often it is sent with this ID: a repeated one prints the first result. The cluster
-    /// remembers IDs for ten minutes.
+    /// remembers IDs for ten minutes, unless its settings say otherwise.
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
 }

@@ -23,7 +23,7 @@ pub(super) struct Write {
     #[arg(long)]
     raw: bool,
     /// Run this command once, however often it is sent with this ID: a repeated one prints the first reply. The cluster
-    /// remembers IDs for ten minutes.
+    /// remembers IDs for ten minutes, unless its settings say otherwise.
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
 }

@@ -194,7 +194,7 @@ impl LightSession {
 
     /// Applies a command exactly once. `id` names this command, for example a random UUID, and has at most
     /// [`MAX_REQUEST_ID_BYTES`] bytes. If a process calls this again with the same command and `id`, also after a crash,
-    /// it gets the first reply. The cluster remembers both for ten minutes ([`REQUEST_ID_KEPT_MS`]), and with thousands of
+    /// it gets the first reply. The cluster remembers both for ten minutes by default ([`REQUEST_ID_KEPT_MS`]), and with thousands of
     /// such commands a second for at least two ([`REQUEST_ID_MIN_KEPT_MS`]).
     ///
     /// # Errors

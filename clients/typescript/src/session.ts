@@ -40,7 +40,7 @@ export interface SessionOptions {
 
 /** Options of a command in a session. */
 export interface SessionCallOptions {
-  /** All keys that the function writes live as long as the session. */
+  /** The keys that the function creates live as long as the session. */
   ephemeral?: boolean | undefined;
 }
 

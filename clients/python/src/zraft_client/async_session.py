@@ -48,7 +48,7 @@ class AsyncSession:
     async def call(
         self, function: str, args: Arguments = (), *, ephemeral: bool = False, timeout: float | None = None
     ) -> Any:
-        """Calls a function as a command. With `ephemeral`, all keys that it writes live as long as the session."""
+        """Calls a function as a command. With `ephemeral`, the keys that it creates live as long as the session."""
         return await self._ask("call", function, args, timeout, ephemeral=ephemeral)
 
     async def query(self, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:

@@ -50,7 +50,7 @@ class Session:
     def call(
         self, function: str, args: Arguments = (), *, ephemeral: bool = False, timeout: float | None = None
     ) -> Any:
-        """Calls a function as a command. With `ephemeral`, all keys that it writes live as long as the session."""
+        """Calls a function as a command. With `ephemeral`, the keys that it creates live as long as the session."""
         return self._ask("call", function, args, timeout, ephemeral=ephemeral)
 
     def query(self, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:
