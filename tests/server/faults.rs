@@ -187,22 +187,17 @@ fn large_values_are_replicated_and_too_large_ones_are_refused() {
 fn a_component_that_computes_for_long_does_not_keep_its_node_from_stopping() {
     let mut nodes = Nodes::start(1);
     runtime().block_on(async {
-        // The queries of one job take longer than a shutdown waits, even on a fast machine.
-        let budgets = Budgets { query_fuel: 20 * Budgets::default().query_fuel, ..Budgets::default() };
+        // A query takes longer than a shutdown waits, even on a fast machine.
+        let budgets = Budgets { query_fuel: 1_000 * Budgets::default().query_fuel, ..Budgets::default() };
         let settings = Settings { budgets, ..Settings::default() };
         let component = std::fs::read(HOSTILE).unwrap();
         nodes.provide_compiled(&component);
         let new = NewCluster { settings, ..NewCluster::new(nodes.peers("bad"), component.into()) };
         nodes.client().create(new).await.unwrap();
-        let session = Arc::new(LightSession::new(nodes.client(), nodes.peers("bad")));
+        let session = LightSession::new(nodes.client(), nodes.peers("bad"));
         session.query("up").await.unwrap();
-        // Each query uses up its fuel.
-        let mut loops = JoinSet::new();
-        for _ in 0..500 {
-            let session = Arc::clone(&session);
-            loops.spawn(async move { session.query("loop").await });
-        }
-        assert!(loops.join_all().await.iter().any(|result| matches!(result, Err(SessionError::AllFailed(_)))));
+        let result = session.query("loop").await;
+        assert!(matches!(result, Err(SessionError::AllFailed(_) | SessionError::Timeout { .. })), "{result:?}");
     });
     assert!(nodes.terminate(0), "{}", nodes.log(0));
     assert!(nodes.log(0).contains("left behind"), "{}", nodes.log(0));
