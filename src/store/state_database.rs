@@ -76,6 +76,9 @@ const MAX_PAGE_BYTES: usize = 1 << 20;
 /// The file is synced each time this much was written. One sync of all that a commit writes would delay those of the log.
 const SYNC_STEP_BYTES: u64 = 2 << 20;
 
+/// Up to this size, a file is not taken to have free pages.
+const SMALL_FILE_BYTES: u64 = 32 << 20;
+
 /// An open database.
 pub(super) struct StateDatabase {
     /// None while it is being dropped.
@@ -322,12 +325,14 @@ impl Checkpoint {
     /// Checks that the disk has room for what a state has [set aside](State::freeze), and for the request IDs.
     ///
     /// Only their bytes count. How many pages a commit rewrites is not known before, and the worst case is a hundred times the
-    /// usual one. A commit that needs more waits for room.
+    /// usual one. A file that is much larger than its entries has free pages. A commit that needs more waits for room.
     ///
     /// # Errors
     /// [`StoreError::DiskFull`], and nothing was changed; [`StoreError::Io`].
     pub fn check_room(&self, state: &State, request_ids: &RequestIdChanges) -> Result<(), StoreError> {
-        let has_room = state.frozen_bytes() + request_ids.added_bytes() <= self.free_bytes()?;
+        let unused_bytes = self.size_bytes()?.saturating_sub(3 * state.size_bytes() + SMALL_FILE_BYTES);
+        let has_room =
+            state.frozen_bytes() + request_ids.added_bytes() <= self.free_bytes()?.saturating_add(unused_bytes);
         if has_room { Ok(()) } else { Err(StoreError::DiskFull { path: self.database.path.clone() }) }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! redb uses the pages of deleted entries again, but the file stays as large as it was, and only a database that nobody
 //! reads can be compacted. So the entries are copied into a new file, which takes the place of the old one. That happens on
-//! the thread that commits changes, and nobody waits for it: calls go on, and whoever reads the old file can read on.
+//! the thread that commits changes. Calls go on until their changes fill the memory, and whoever reads the old file can read on.
 //!
 //! A file is copied after a commit if its entries take no more than a quarter of the most that they took in it. Then the
 //! copy writes less than what was deleted.
@@ -11,7 +11,7 @@
 //! meanwhile. It is also copied once it has grown in that way by the size of its entries. The reader keeps the old file, which
 //! grows no further and is freed when the reader ends.
 //!
-//! The rows of request IDs count as entries here.
+//! The header and the rows of request IDs count as entries here.
 //!
 //! Small files stay, and so do all while the disk lacks room for the copy.
 
@@ -27,6 +27,10 @@ const MIN_FILE_BYTES: u64 = 16 << 20;
 /// A file is copied once its entries took so many times more than they do now.
 const MIN_RATIO: u64 = 4;
 
+/// A file is also copied if it is so many times as long as its entries, whatever the cause. Rewriting all entries again and
+/// again makes it up to twelve times as long, with its sparse end.
+const MAX_FILE_RATIO: u64 = 16;
+
 /// Copies the latest checkpoint of a peer if most of its file is free, and returns the one to go on with. `begin` begins the
 /// copy of a database.
 ///
@@ -39,7 +43,8 @@ pub(super) fn shrink(
 ) -> Result<Checkpoint, StoreError> {
     let checkpoint = Arc::new(checkpoint);
     let copied = || {
-        if !is_due(&checkpoint, entries_bytes + checkpoint.request_ids_bytes())? {
+        if !is_due(&checkpoint, entries_bytes + checkpoint.request_ids_bytes() + checkpoint.header().host.len() as u64)?
+        {
             return Ok(None);
         }
         let mut loader = begin(checkpoint.database())?;
@@ -60,12 +65,12 @@ pub(super) fn shrink(
 fn is_due(checkpoint: &Checkpoint, entries_bytes: u64) -> Result<bool, StoreError> {
     let is_mostly_deleted = checkpoint.peak_bytes() / MIN_RATIO >= entries_bytes;
     let was_pinned = checkpoint.pinned_bytes() >= entries_bytes.max(MIN_FILE_BYTES);
-    if !is_mostly_deleted && !was_pinned {
+    let file_bytes = checkpoint.size_bytes()?;
+    if !is_mostly_deleted && !was_pinned && file_bytes / MAX_FILE_RATIO < entries_bytes {
         return Ok(false);
     }
-    let file_bytes = checkpoint.size_bytes()?;
-    // After deletions the copy takes about a quarter of the file, and else up to half of it. The log needs room as well.
-    let needed_bytes = if is_mostly_deleted { file_bytes / 2 } else { file_bytes };
+    // The copy takes up to twice the size of the entries. The log needs room as well.
+    let needed_bytes = 3 * entries_bytes + MIN_FILE_BYTES;
     Ok(file_bytes >= MIN_FILE_BYTES && checkpoint.free_bytes()? >= needed_bytes)
 }
 

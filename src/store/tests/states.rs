@@ -112,6 +112,20 @@ fn a_slow_reader_does_not_make_the_file_grow_without_bound() {
 }
 
 #[test]
+fn a_file_that_is_far_larger_than_its_entries_is_copied_whatever_the_cause() {
+    let bench = Bench::new();
+    let snapshots = bench.store.snapshots();
+    let mut state = change(State::default(), |call| call.put(key(1), key(1)).unwrap());
+    let first = load(&snapshots, PEER, &mut state);
+    state.freeze();
+    let large = SnapshotHeader { host: pattern(20 << 20).into(), ..header(snapshot_meta(1, 2)) };
+    let second = first.commit(&state, &large, &RequestIdChanges::default()).unwrap();
+    let third = second.commit(&state, &header(snapshot_meta(1, 3)), &RequestIdChanges::default()).unwrap();
+    let copy = snapshots.shrink_state(PEER, third, state.size_bytes()).unwrap();
+    assert!(copy.size_bytes().unwrap() < 16 << 20);
+}
+
+#[test]
 fn entries_that_are_no_whole_state_are_neither_sent_nor_copied() {
     let bench = Bench::new();
     let (snapshots, (sender, reported)) = (bench.store.snapshots(), channel());
