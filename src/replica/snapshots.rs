@@ -45,6 +45,8 @@ pub(super) struct Snapshots {
     retry_at_ms: Option<u64>,
     /// Whether the changes of a service take so much memory that entries must wait for a commit.
     are_changes_full: bool,
+    /// Whether a commit or a migration has found the disk full halfway, and waits.
+    lacks_space: bool,
     writing: Option<Writing>,
     marks: Marks,
 }
@@ -66,8 +68,6 @@ struct Writing {
     log_bytes: u64,
     /// The state that it shows was replaced since.
     is_stale: bool,
-    /// It is a commit that has found the disk full halfway.
-    lacks_space: bool,
 }
 
 impl Snapshots {
@@ -113,6 +113,7 @@ impl Snapshots {
             failures: 0,
             retry_at_ms: None,
             are_changes_full: false,
+            lacks_space: false,
             writing: None,
             marks: Marks::new(latest.map_or(Index::ZERO, |meta| meta.position.index)),
         }
@@ -239,12 +240,12 @@ impl Snapshots {
     /// A snapshot of the state after entry `at` is being written.
     fn begin(&mut self, at: Index, log_bytes: u64) {
         (self.latest_index, self.begun_bytes, self.is_wanted_soon) = (at, log_bytes, false);
-        self.writing = Some(Writing { log_bytes, is_stale: false, lacks_space: false });
+        self.writing = Some(Writing { log_bytes, is_stale: false });
     }
 
     /// The snapshot that was being written is durable. Returns whether it is valid.
     fn taken(&mut self, at: Index, size_bytes: u64) -> bool {
-        let Some(Writing { log_bytes, is_stale, .. }) = self.writing.take() else { return false };
+        let Some(Writing { log_bytes, is_stale }) = self.writing.take() else { return false };
         // Another replica's snapshot may have arrived meanwhile.
         if self.latest_index == at && !is_stale {
             (self.size_bytes, self.log_bytes, self.failures) = (Some(size_bytes), log_bytes, 0);
@@ -367,22 +368,23 @@ impl Replica {
         self.snapshots.is_wanted_soon |= is_full && self.snapshots.writing.is_none();
     }
 
-    /// Whether a commit of a service is under way.
+    /// Whether the machine of a service may be writing to its disk, for a commit or a migration.
     #[must_use]
-    pub fn is_committing(&self) -> bool {
-        self.snapshots.are_commits && self.snapshots.is_writing()
+    pub fn may_write_state(&self) -> bool {
+        self.snapshots.are_commits && (self.snapshots.is_writing() || self.apply_queue.first().is_some())
     }
 
-    /// Reports that this commit waits for room on the disk. It counts as failing until it ends.
-    pub fn commit_lacks_space(&mut self) {
-        self.snapshots.writing.iter_mut().for_each(|writing| writing.lacks_space = true);
+    /// Reports whether such a write waits for room on the disk. Returns whether that has changed.
+    pub fn set_lacks_space(&mut self, lacks_space: bool) -> bool {
+        std::mem::replace(&mut self.snapshots.lacks_space, lacks_space) != lacks_space
     }
 
-    /// Whether the machine applies nothing because its commits fail. Writes should be refused meanwhile.
+    /// Whether the machine waits for room on the disk, or applies nothing because its commits fail. Writes should be refused
+    /// meanwhile.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
-        let Snapshots { are_changes_full, failures, writing, .. } = &self.snapshots;
-        *are_changes_full && (*failures > 0 || writing.as_ref().is_some_and(|writing| writing.lacks_space))
+        let Snapshots { are_changes_full, failures, lacks_space, .. } = self.snapshots;
+        lacks_space || are_changes_full && failures > 0
     }
 
     /// Requests a snapshot, though the log has not grown much.

@@ -229,7 +229,7 @@ impl Snapshots {
         self.states.cancel_waiting();
     }
 
-    /// Whether a commit of a service waits for room on the disk. Does not block.
+    /// Whether a commit or a migration of a service waits for room on the disk. Does not block.
     #[must_use]
     pub fn is_waiting_for_space(&self, incarnation: Incarnation) -> bool {
         self.states.is_waiting_for_space(incarnation)

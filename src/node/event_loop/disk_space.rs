@@ -26,17 +26,14 @@ impl EventLoop {
         if self.full_disks.is_empty() { None } else { self.full_disks.blocking_writes(replica.raft().configuration()) }
     }
 
-    /// Notes the commits of services that have found the disk full halfway. They wait, and report nothing until they end.
-    pub(super) fn note_waiting_commits(&mut self) {
+    /// Notes the commits and migrations that have found the disk full halfway. They wait, and report nothing until they end.
+    pub(super) fn note_waiting_states(&mut self) {
+        let snapshots = self.parts.store.snapshots();
         for incarnation in &self.quiescence.active {
-            let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.replica.is_committing()) else {
-                continue;
-            };
-            if self.parts.store.snapshots().is_waiting_for_space(*incarnation) {
-                peer.replica.commit_lacks_space();
-                if peer.snapshot_failure.replace("the disk of snapshot_dir is full".to_owned()).is_none() {
-                    tracing::error!(peer = %peer.record.peer, "a checkpoint waits for room on the disk");
-                }
+            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
+            let lacks_space = peer.replica.may_write_state() && snapshots.is_waiting_for_space(*incarnation);
+            if peer.replica.set_lacks_space(lacks_space) && lacks_space {
+                tracing::error!(peer = %peer.record.peer, "a checkpoint or a migration waits for room in snapshot_dir");
             }
         }
     }

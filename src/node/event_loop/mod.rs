@@ -173,7 +173,7 @@ impl EventLoop {
 
     fn tick(&mut self) {
         self.take_back_abandoned_queries();
-        self.note_waiting_commits();
+        self.note_waiting_states();
         let now = self.now();
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };

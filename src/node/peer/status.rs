@@ -92,6 +92,9 @@ impl HostedPeer {
         let snapshot = self.snapshot_failure.as_ref().map(|reason| {
             format!("{peer} could not make its latest snapshot, and keeps its log until it can: {reason}")
         });
+        let stalled = self.replica.is_stalled().then(|| {
+            format!("{peer} cannot write the state of its service, and takes no writes: make room in its snapshot_dir")
+        });
         let is_recent = |(_, began_ms): &(_, u64)| now_ms.saturating_sub(*began_ms) < PAST_QUARANTINE_MS;
         let quarantine = self.replica.past_quarantine().filter(is_recent).map(|(at, began_ms)| {
             let hours = now_ms.saturating_sub(began_ms) / 3_600_000;
@@ -104,7 +107,7 @@ impl HostedPeer {
         let level = self.state_usage.get().and_then(|_| self.replica.missing_level(FeatureLevel::SERVICES));
         let level = level
             .map(|reason| format!("the timers of {peer} do not run, and its rows do not expire on time; {reason}"));
-        snapshot.into_iter().chain(quarantine).chain(of_service).chain(level).collect()
+        snapshot.into_iter().chain(stalled).chain(quarantine).chain(of_service).chain(level).collect()
     }
 
     /// The other members as this leader sees them, with how many entries each lags behind. Empty if the peer does not

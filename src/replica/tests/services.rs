@@ -83,17 +83,13 @@ fn a_failed_checkpoint_is_retried_while_entries_wait_and_queries_do_not() {
 }
 
 #[test]
-fn a_commit_that_waits_for_room_stalls_a_full_machine_until_it_ends() {
+fn a_machine_that_waits_for_room_is_stalled() {
     let mut harness = Harness::alone(settings()).run_service();
+    assert!(!harness.replica.may_write_state());
     harness.write_and_settle(0..1);
-    harness.replica.changes_full(true);
-    harness.run_jobs();
-    assert!(harness.replica.is_committing() && !harness.replica.is_stalled());
-    harness.replica.commit_lacks_space();
-    assert!(harness.replica.is_stalled());
-    let meta = harness.snapshot_requests.remove(0);
-    harness.replica.snapshot_taken(meta, 1);
-    assert!(!harness.replica.is_stalled());
+    assert!(harness.replica.may_write_state() && !harness.replica.is_stalled());
+    assert!(harness.replica.set_lacks_space(true) && harness.replica.is_stalled());
+    assert!(harness.replica.set_lacks_space(false) && !harness.replica.is_stalled());
 }
 
 #[test]
