@@ -3,7 +3,7 @@
 //! It walks the Merkle tree in the file ([`page_format`]) and does not open the database. So it also checks states that are
 //! unloaded, and pages that are served from a cache. It evicts nothing from a cache, and pins no pages.
 //!
-//! Commits go on meanwhile. Each step starts at the current header and resumes behind the last key that was checked. redb
+//! Commits continue meanwhile. Each step starts at the current header and resumes behind the last key that was checked. redb
 //! overwrites a page only after the header has stopped referring to it, so a mismatch is damage if the header is still the
 //! same afterwards. Otherwise the step is retried.
 //!

@@ -2,7 +2,7 @@
 //!
 //! redb uses the pages of deleted entries again, but the file stays as large as it was, and only a database that nobody
 //! reads can be compacted. So the entries are copied into a new file, which takes the place of the old one. That happens on
-//! the thread that commits changes. Calls go on until their changes fill the memory, and whoever reads the old file can read on.
+//! the thread that commits changes. Calls continue until their changes fill the memory, and the old file stays readable.
 //!
 //! A file is copied after a commit if its entries take no more than a quarter of the most that they took in it. Then the
 //! copy writes less than what was deleted.

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// A backup that takes longer than this releases the log.
 const RELEASE_LOG_AFTER: Duration = Duration::from_secs(2);
 
-/// A backup goes on, however full a disk is, until the disk has lost this many bytes: a full node must allow backups.
+/// A backup continues, however full a disk is, until the disk has lost this many bytes: a full node must allow backups.
 const MIN_LOST_BYTES: u64 = 8 << 20;
 
 /// The most bytes above `min_free_bytes` at which a backup ends. A checkpoint may write as much between two measurements.
