@@ -13,8 +13,8 @@ const NAME: &str = "bulky";
 const MEGABYTES: usize = 12;
 /// With this limit it takes six seconds to send one.
 const SLOWLY: &str = "snapshot_bytes_per_second = 2000000";
-const EVERY: u64 = 20;
-const MAX_ROUNDS: usize = 20;
+/// The last peer lacks at least this many entries.
+const MISSED: u64 = 20;
 
 /// A cluster whose last peer was down for longer than the log is kept, and a snapshot that this peer needs.
 fn nodes_with_a_lagging_peer() -> Nodes {
@@ -22,8 +22,7 @@ fn nodes_with_a_lagging_peer() -> Nodes {
     (0..3).for_each(|number| nodes.start_node_with(number, SLOWLY));
     let component = nodes.folder().join("bulky.wasm");
     std::fs::write(&component, bulky(MEGABYTES)).unwrap();
-    let every = EVERY.to_string();
-    let options = ["--max-log-count", &every, "--min-log-percent", "0", "--kept-log-count", "0"];
+    let options = ["--min-log-percent", "0", "--kept-log-count", "0"];
     nodes.create(NAME, component.to_str().unwrap(), &options);
     // The peer that is to lag must not lead.
     if nodes.leader(NAME) == 2 {
@@ -38,18 +37,20 @@ fn nodes_with_a_lagging_peer() -> Nodes {
 /// Writes until both other peers have dropped the entries that the last peer needs, and have the same snapshot. They
 /// keep the log for a silent peer no longer than an election timeout or two.
 fn until_same_snapshots(nodes: &Nodes) {
-    let peers = nodes.peers(NAME);
-    let snapshots = || [0, 1].map(|number| snapshot_of(nodes, &peers[number]));
-    for _ in 0..MAX_ROUNDS {
-        let before = snapshots();
-        (0..EVERY).for_each(|_| drop(nodes.run_ok(&["write", &peers[0].to_string(), "x"])));
-        until("there are new snapshots", || snapshots().iter().zip(before).all(|(now, before)| *now > before));
-        let [one, other] = snapshots();
-        if one == other && peers[..2].iter().all(|peer| number_of(nodes, peer, "first") >= EVERY) {
-            return;
-        }
-    }
-    panic!("in {MAX_ROUNDS} rounds the snapshots were never the same");
+    let peers = &nodes.peers(NAME)[..2];
+    let first = peers[0].to_string();
+    let write = || drop(nodes.run_ok(&["write", &first, "x"]));
+    let snapshot_every = |entries: &str| drop(nodes.run_ok(&["settings", &first, "--max-log-count", entries]));
+    (0..MISSED).for_each(|_| write());
+    // With longer intervals, a slow snapshot would shift all later ones of its peer.
+    snapshot_every("1");
+    until("the entries are dropped", || {
+        write();
+        peers.iter().all(|peer| number_of(nodes, peer, "first") >= MISSED)
+    });
+    let last = number_of(nodes, &peers[nodes.leader(NAME)], "applied");
+    until("both have a snapshot of the last entry", || peers.iter().all(|peer| snapshot_of(nodes, peer) >= last));
+    snapshot_every("1000");
 }
 
 fn number_of(nodes: &Nodes, peer: &PeerId, key: &str) -> u64 {
@@ -76,7 +77,7 @@ fn bytes_in(progress: &Value, key: &str) -> u64 {
 /// Waits until the last peer has a snapshot, and all peers are equal.
 fn until_caught_up(nodes: &Nodes) {
     let peer = &nodes.peers(NAME)[2];
-    until("the peer has the snapshot", || snapshot_of(nodes, peer) >= EVERY);
+    until("the peer has the snapshot", || snapshot_of(nodes, peer) >= MISSED);
     nodes.until_equal(NAME);
     let folder = nodes.data(2).join("snapshots");
     let files = std::fs::read_dir(folder).unwrap().flat_map(|peer| std::fs::read_dir(peer.unwrap().path()));
