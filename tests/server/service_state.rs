@@ -56,6 +56,36 @@ pub fn database(nodes: &Nodes, number: usize) -> PathBuf {
     files.find(|path| path.exists()).unwrap()
 }
 
+/// The nice values of the threads of the first node, and how often each has run, by their names.
+fn threads(nodes: &Nodes) -> Vec<(String, i32, u64)> {
+    let tasks = fs::read_dir(format!("/proc/{}/task", nodes.process_id(0))).unwrap();
+    let thread = |task: PathBuf| {
+        let read = |file: &str| fs::read_to_string(task.join(file)).ok();
+        let nice = read("stat")?.rsplit_once(") ")?.1.split(' ').nth(16)?.parse().ok()?;
+        let status = read("status")?;
+        let switches = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        Some((read("comm")?.trim().to_owned(), nice, switches.trim().parse().ok()?))
+    };
+    tasks.filter_map(|task| thread(task.ok()?.path())).collect()
+}
+
+/// Writes may have to wait for a commit, which a busy processor would then starve.
+#[test]
+#[cfg(target_os = "linux")]
+fn commits_run_at_the_priority_of_the_node() {
+    let nodes = Nodes::start(1);
+    nodes.create("seats", "seats", &OPTIONS);
+    let runs = |threads: &[(String, i32, u64)]| -> u64 {
+        let normal = threads[0].1;
+        let is_commit = |(name, nice, _): &&(String, i32, u64)| name.starts_with("zraft-commit") && *nice == normal;
+        threads.iter().filter(is_commit).map(|(.., runs)| runs).sum()
+    };
+    let before = runs(&threads(&nodes));
+    write(&nodes, "seats", 1..51);
+    until("there is a checkpoint", || snapshot(&nodes, 0) > 20);
+    until("a thread of normal priority has made it", || runs(&threads(&nodes)) > before);
+}
+
 #[test]
 fn a_state_that_is_lost_or_damaged_comes_back_from_the_leader() {
     let mut nodes = Nodes::start(3);
