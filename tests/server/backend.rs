@@ -50,6 +50,20 @@ fn a_project_is_created_once_and_its_build_names_what_is_missing() {
     run_err(&folder, 2, &["backend", "new", "../elsewhere", "--lang", "c"]);
 }
 
+/// Otherwise arithmetic that fails in tests would silently wrap in production.
+#[test]
+fn rust_projects_and_the_examples_are_built_with_overflow_checks() {
+    let folder = tempfile::tempdir().unwrap();
+    run_ok(&folder, &["backend", "new", "backend", "--lang", "rust"]);
+    run_ok(&folder, &["backend", "new", "service", "--service"]);
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("guests");
+    for project in [folder.path().join("backend"), folder.path().join("service"), examples] {
+        let manifest: toml::Table = std::fs::read_to_string(project.join("Cargo.toml")).unwrap().parse().unwrap();
+        let checks = manifest["profile"]["release"].get("overflow-checks");
+        assert_eq!(checks, Some(&true.into()), "{}", project.display());
+    }
+}
+
 #[test]
 fn a_component_is_inspected_and_one_that_a_node_refuses_exits_1() {
     let folder = tempfile::tempdir().unwrap();
