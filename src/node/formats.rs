@@ -455,6 +455,7 @@ fn requests() -> Vec<Request> {
             timeout_ms,
         },
         Request::ChangeTimer { peer: peer_name(), name: name("t"), action: TimerAction::Drop, timeout_ms },
+        session(SessionStart::ResumeInEpoch { session: SessionId(2), secret, epoch: 3 }),
     ]
 }
 

@@ -63,6 +63,17 @@ pub enum SessionStart {
         /// The secret from when the session was opened.
         secret: SessionSecret,
     },
+    /// Resumes a session that moves between programs, unless the leader has served it in a higher epoch: then the answer is
+    /// [`RequestError::Superseded`]. So a program that was cut off cannot take the session back from its successor. Nodes of
+    /// earlier versions answer [`RequestError::Invalid`], in a [`Reply`](super::Reply).
+    ResumeInEpoch {
+        /// The session.
+        session: SessionId,
+        /// The secret from when the session was opened.
+        secret: SessionSecret,
+        /// 0 for the program that has opened the session, and higher for each one after it.
+        epoch: u64,
+    },
 }
 
 /// Identifies a trigger on its session stream. The client chooses it, and uses each value once for each stream.

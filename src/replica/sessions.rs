@@ -9,7 +9,7 @@ use crate::protocol::{
     CommandReply, MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, RequestError,
     SessionEvent, SessionRefusal, SessionRequest, SessionStart, TriggerId, TriggerReason,
 };
-use crate::replica::streams::RequestKind;
+use crate::replica::streams::{RequestKind, Resuming};
 use crate::replica::writes::Waiter;
 use crate::replica::{Now, Query, QueryTime, Replica, Requester, SessionStreamId, Wanted};
 use crate::types::{Index, SessionId};
@@ -43,7 +43,11 @@ impl Replica {
                 self.propose(stream, Waiter::Opening(stream), &Command::OpenSession(terms));
             }
             SessionStart::Resume { session, secret } => {
-                self.streams.resuming(stream, identity.to_owned(), session, secret);
+                self.streams.resuming(stream, Resuming { identity: identity.to_owned(), session, secret, epoch: None });
+            }
+            SessionStart::ResumeInEpoch { session, secret, epoch } => {
+                let resuming = Resuming { identity: identity.to_owned(), session, secret, epoch: Some(epoch) };
+                self.streams.resuming(stream, resuming);
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::types::{Index, SessionId, Term};
 
 /// The open sessions of one replica, and their streams.
 ///
-/// - A stream serves one session, and a session uses at most one stream, the latest.
+/// - A stream serves one session, and a session uses at most one stream: the latest, unless that has a lower epoch.
 /// - Only a leader has streams. All of them end with its term.
 /// - No client is told that its session is alive while an entry that expires it is in the log and not applied.
 #[derive(Default)]
@@ -43,6 +43,9 @@ struct OpenSession {
     heard_at_ms: u64,
     is_expiring: bool,
     stream: Option<SessionStreamId>,
+    /// The highest epoch in which this replica has served it. A new leader may begin with a lower one, which does no harm:
+    /// the session's present program takes it from there.
+    epoch: u64,
 }
 
 /// The state of a stream. It is small, because each write reads it and there may be many.
@@ -70,10 +73,12 @@ enum StreamState {
 }
 
 /// The session that a client wants to resume, with its credentials.
-struct Resuming {
-    identity: String,
-    session: SessionId,
-    secret: SessionSecret,
+pub(super) struct Resuming {
+    pub(super) identity: String,
+    pub(super) session: SessionId,
+    pub(super) secret: SessionSecret,
+    /// `None` takes the session in any case.
+    pub(super) epoch: Option<u64>,
 }
 
 /// A ping or an attachment, which is answered once this replica is known to have led after it arrived.
@@ -132,15 +137,8 @@ impl SessionStreams {
     }
 
     /// Adds a stream whose client resumes a session.
-    pub(super) fn resuming(
-        &mut self,
-        stream: SessionStreamId,
-        identity: String,
-        session: SessionId,
-        secret: SessionSecret,
-    ) {
-        self.streams
-            .insert(stream, StreamRecord::new(StreamState::Resuming(Box::new(Resuming { identity, session, secret }))));
+    pub(super) fn resuming(&mut self, stream: SessionStreamId, resuming: Resuming) {
+        self.streams.insert(stream, StreamRecord::new(StreamState::Resuming(Box::new(resuming))));
         self.checks.add(Check { stream, ping: None });
     }
 
@@ -252,9 +250,9 @@ impl SessionStreams {
     fn resume(&mut self, stream: SessionStreamId, access: &AccessList, now_ms: u64) -> Option<SessionStreamId> {
         let state = &self.streams.get(stream)?.state;
         let StreamState::Resuming(resuming) = state else { return None };
-        let Resuming { identity, session, secret } = &**resuming;
+        let Resuming { identity, session, secret, epoch } = &**resuming;
         let session = *session;
-        let Some(open) = self.open.get(&session) else {
+        let Some(open) = self.open.get_mut(&session) else {
             self.end(stream, SessionEnd::Expired);
             return None;
         };
@@ -266,6 +264,11 @@ impl SessionStreams {
             self.refuse(stream, RequestError::AccessDenied(denied));
             return None;
         }
+        if epoch.is_some_and(|epoch| epoch < open.epoch) {
+            self.refuse(stream, RequestError::Superseded);
+            return None;
+        }
+        open.epoch = epoch.unwrap_or(open.epoch);
         let before = open.stream;
         if let Some(before) = before {
             self.refuse(before, RequestError::Superseded);
@@ -293,7 +296,8 @@ impl SessionStreams {
     /// A session was opened. If its client is still there, [`Self::opened_by`] follows.
     pub(super) fn opened(&mut self, session: SessionId, terms: SessionTerms, now_ms: u64) {
         self.next_expiry_ms = self.next_expiry_ms.min(now_ms.saturating_add(terms.timeout_ms));
-        self.open.insert(session, OpenSession { terms, heard_at_ms: now_ms, is_expiring: false, stream: None });
+        let open = OpenSession { terms, heard_at_ms: now_ms, is_expiring: false, stream: None, epoch: 0 };
+        self.open.insert(session, open);
     }
 
     /// The client whose session a stream serves; `None` if it may do everything.
@@ -326,9 +330,9 @@ impl SessionStreams {
     pub(super) fn restored(&mut self, sessions: impl IntoIterator<Item = (SessionId, SessionTerms)>, now_ms: u64) {
         let before = std::mem::take(&mut self.open);
         for (session, terms) in sessions {
-            let (is_expiring, stream) =
-                before.get(&session).map_or((false, None), |open| (open.is_expiring, open.stream));
-            self.open.insert(session, OpenSession { terms, heard_at_ms: now_ms, is_expiring, stream });
+            let (is_expiring, stream, epoch) =
+                before.get(&session).map_or((false, None, 0), |open| (open.is_expiring, open.stream, open.epoch));
+            self.open.insert(session, OpenSession { terms, heard_at_ms: now_ms, is_expiring, stream, epoch });
         }
         self.next_expiry_ms = 0;
     }

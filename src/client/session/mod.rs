@@ -194,8 +194,21 @@ impl Session {
         timeout: Duration,
         options: SessionOptions,
     ) -> Result<(Self, Notices), SessionFailure> {
-        let (timeout_ms, secret) = (as_ms(timeout), SessionSecret(random()));
-        Self::start(SessionConfig { client, peers, options, timeout_ms, secret, resumes: None }, None).await
+        Self::start(SessionConfig::new(client, peers, timeout, options), None).await
+    }
+
+    /// Like [`Session::connect`], for a session that will move between programs, in epoch 0: see
+    /// [`resume_in_epoch`](Self::resume_in_epoch).
+    ///
+    /// # Errors
+    /// The same as [`Session::connect`].
+    pub async fn connect_in_first_epoch(
+        client: Client,
+        peers: Vec<PeerId>,
+        timeout: Duration,
+    ) -> Result<(Self, Notices), SessionFailure> {
+        let config = SessionConfig::new(client, peers, timeout, SessionOptions::default());
+        Self::start(SessionConfig { epoch: Some(0), ..config }, None).await
     }
 
     /// Goes on with a session that another program has opened, with the same identity and timeout. That program then leaves
@@ -211,8 +224,26 @@ impl Session {
         SessionTicket { session, secret }: SessionTicket,
         answered: u64,
     ) -> Result<(Self, Notices), SessionFailure> {
-        let (timeout_ms, options) = (as_ms(timeout), SessionOptions::default());
-        let config = SessionConfig { client, peers, options, timeout_ms, secret, resumes: Some(session) };
+        let config = SessionConfig::new(client, peers, timeout, SessionOptions::default());
+        Self::start(SessionConfig { secret, resumes: Some(session), ..config }, Some(answered)).await
+    }
+
+    /// Like [`Session::resume`], but a program with a lower epoch cannot take the session from this one, as it otherwise does
+    /// when it reaches the cluster again after it was cut off. Give each program a higher epoch than the one before.
+    ///
+    /// # Errors
+    /// The same as [`Session::resume`]; [`RequestError::Superseded`](crate::protocol::RequestError::Superseded) if a higher
+    /// epoch has the session.
+    pub async fn resume_in_epoch(
+        client: Client,
+        peers: Vec<PeerId>,
+        timeout: Duration,
+        SessionTicket { session, secret }: SessionTicket,
+        answered: u64,
+        epoch: u64,
+    ) -> Result<(Self, Notices), SessionFailure> {
+        let config = SessionConfig::new(client, peers, timeout, SessionOptions::default());
+        let config = SessionConfig { secret, resumes: Some(session), epoch: Some(epoch), ..config };
         Self::start(config, Some(answered)).await
     }
 
@@ -260,6 +291,21 @@ impl Session {
     pub fn is_suspended(&self) -> bool {
         let status = self.status.borrow();
         status.is_suspended || status.failure.is_some()
+    }
+
+    /// Waits until no node has served the session for this long, though it has not ended. That comes well before
+    /// [`Notice::Suspended`], so there is time to move the session to a program that reaches the cluster.
+    pub fn unreachable_for(&self, time: Duration) -> impl Future<Output = ()> + Send + use<> {
+        let mut status = self.status.clone();
+        let is_served = |status: &SessionStatus| status.is_attached || status.failure.is_some();
+        async move {
+            while status.wait_for(|status| !is_served(status)).await.is_ok() {
+                if tokio::time::timeout(time, status.wait_for(is_served)).await.is_err() {
+                    return;
+                }
+            }
+            std::future::pending().await
+        }
     }
 
     /// Runs a command, exactly once, and waits for the answer.
@@ -425,14 +471,4 @@ fn check_size(data: &Bytes) -> Result<(), SessionFailure> {
         return Err(SessionFailure::TooLarge { size_bytes: data.len() });
     }
     Ok(())
-}
-
-fn as_ms(timeout: Duration) -> u64 {
-    timeout.as_millis().try_into().unwrap_or(u64::MAX)
-}
-
-fn random() -> u128 {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).expect("TLS has already needed the system's randomness");
-    u128::from_le_bytes(bytes)
 }

@@ -19,8 +19,8 @@ use crate::client::session::attachment::{AttachError, AttachTarget, Attachment, 
 use crate::client::session::outstanding::Outstanding;
 use crate::client::session::state::{Completion, SessionState};
 use crate::client::{CallError, Client, Watched, Written};
-use crate::codec;
-use crate::protocol::{Request, SessionEvent, SessionStart, TriggerId};
+use crate::codec::{self, DecodeError};
+use crate::protocol::{Reply, Request, SessionEvent, SessionStart, TriggerId};
 use crate::transport::FrameError;
 use crate::types::{PeerId, SessionId};
 
@@ -69,6 +69,8 @@ impl<T> PendingCall<T> {
 pub(super) struct SessionStatus {
     pub(super) session: Option<SessionId>,
     pub(super) is_suspended: bool,
+    /// Whether a node serves the session.
+    pub(super) is_attached: bool,
     /// Why the session accepts no more calls.
     pub(super) failure: Option<SessionFailure>,
     /// Why the last attempt to reach the cluster failed. `None` while the cluster is reached.
@@ -80,6 +82,14 @@ impl SessionStatus {
     pub(super) fn final_failure(&self) -> SessionFailure {
         self.failure.clone().unwrap_or(SessionFailure::Dropped)
     }
+}
+
+/// Decodes a node's answer to the request for a session. A node that cannot read the request answers as to any other.
+fn first_event(frame: &[u8]) -> Result<SessionEvent, DecodeError> {
+    codec::decode(frame).or_else(|error| match codec::decode(frame) {
+        Ok(Reply::Failed(refusal)) => Ok(SessionEvent::Detached(refusal)),
+        _ => Err(error),
+    })
 }
 
 /// A session's shared state. The lock is never held across an await.
@@ -107,9 +117,9 @@ pub(super) struct SessionInner {
     /// The earliest deadline of a pending call, or an earlier time.
     next_call_deadline: Option<Instant>,
     status: watch::Sender<SessionStatus>,
-    /// The session's ID, whether it is suspended, and whether it has ended, as last published in `status`. Comparing
+    /// The session's ID, whether it is suspended, attached and ended, as last published in `status`. Comparing
     /// here is cheaper than reading `status`.
-    published: (Option<SessionId>, bool, bool),
+    published: (Option<SessionId>, bool, bool, bool),
     /// When the task wakes up by itself, if ever.
     next_wakeup_at: Option<Instant>,
     /// Whether the owner has dropped the session.
@@ -146,7 +156,7 @@ impl SharedSession {
             request_timeout,
             next_call_deadline: None,
             status,
-            published: (None, false, false),
+            published: (None, false, false, false),
             next_wakeup_at: None,
             is_dropped: false,
             may_move: false,
@@ -323,7 +333,7 @@ impl SessionInner {
         };
         if let Some(attaching) = attachment.attaching.take() {
             let (node, requested_at) = (attachment.target.peer.node().clone(), attachment.target.requested_at);
-            let attached = match frame.map(|frame| codec::decode(&frame)) {
+            let attached = match frame.map(|frame| first_event(&frame)) {
                 Ok(Ok(SessionEvent::Attached { session })) => Ok(session),
                 Ok(Ok(SessionEvent::Ended(end))) => Err(AttachError::Ended(end)),
                 Ok(Ok(SessionEvent::Detached(error))) => Err(AttachError::Refused(error)),
@@ -473,10 +483,11 @@ impl SessionInner {
 
     fn publish(&mut self) {
         let (session, is_suspended, ending) = (self.state.session(), self.state.is_suspended(), self.state.ending());
-        let current = (session, is_suspended, ending.is_some());
+        let is_attached = self.state.is_attached();
+        let current = (session, is_suspended, is_attached, ending.is_some());
         if std::mem::replace(&mut self.published, current) != current {
             self.status.send_modify(|status| {
-                (status.session, status.is_suspended) = (session, is_suspended);
+                (status.session, status.is_suspended, status.is_attached) = (session, is_suspended, is_attached);
                 status.failure = status.failure.take().or_else(|| ending.cloned().map(SessionFailure::Ended));
             });
         }

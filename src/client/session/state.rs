@@ -110,6 +110,10 @@ impl SessionState {
         self.ending.as_deref()
     }
 
+    pub(super) fn is_attached(&self) -> bool {
+        self.is_attached
+    }
+
     pub(super) fn is_suspended(&self) -> bool {
         self.keepalive.is_suspended()
     }

@@ -26,6 +26,19 @@ pub(super) struct SessionConfig {
     pub(super) secret: SessionSecret,
     /// The session that another program has opened; `None` to open one.
     pub(super) resumes: Option<SessionId>,
+    /// See [`SessionStart::ResumeInEpoch`].
+    pub(super) epoch: Option<u64>,
+}
+
+impl SessionConfig {
+    /// For a new session.
+    pub(super) fn new(client: Client, peers: Vec<PeerId>, timeout: Duration, options: SessionOptions) -> Self {
+        let timeout_ms = timeout.as_millis().try_into().unwrap_or(u64::MAX);
+        let mut secret = [0; 16];
+        getrandom::fill(&mut secret).expect("TLS has already needed the system's randomness");
+        let secret = SessionSecret(u128::from_le_bytes(secret));
+        Self { client, peers, options, timeout_ms, secret, resumes: None, epoch: None }
+    }
 }
 
 pub(super) struct Task {
@@ -39,6 +52,8 @@ pub(super) struct Task {
     failed: Vec<(PeerId, String)>,
     /// Failed attempts since the session was last served.
     attempts: u32,
+    /// Whether the current attempt names the epoch.
+    names_epoch: bool,
 }
 
 /// The peer that was dialed, when the attempt began, and its result.
@@ -57,7 +72,7 @@ impl Task {
     pub(super) fn new(config: SessionConfig, shared: Arc<SharedSession>, notices: mpsc::Sender<Notice>) -> Self {
         // The first choice does not matter: every session ends up at the leader.
         let peers = PeerSelector::new(config.peers.clone(), 0, config.options);
-        Self { config, peers, shared, dialing: None, notices, failed: Vec::new(), attempts: 0 }
+        Self { config, peers, shared, dialing: None, notices, failed: Vec::new(), attempts: 0, names_epoch: false }
     }
 
     /// Runs until the session has ended and all notices are read, or until the owner has dropped the session.
@@ -115,6 +130,8 @@ impl Task {
         // It answers, so it does not count as unreachable any more.
         self.failed.retain(|(failed, _)| failed != peer);
         let retry = match error {
+            // A node of an earlier version.
+            RequestError::Invalid { .. } if self.names_epoch => return self.dial_in(None, Duration::ZERO),
             RequestError::NotYourSession
             | RequestError::PermissionDenied { .. }
             | RequestError::AccessDenied(_)
@@ -195,16 +212,22 @@ impl Task {
     }
 
     fn dial(&mut self, pause: Duration) {
+        self.dial_in(self.config.epoch, pause);
+    }
+
+    fn dial_in(&mut self, epoch: Option<u64>, pause: Duration) {
         let client = &self.config.client;
         let Some(peer) = self.peers.choose_unless_lost(client.losses(), |node| client.take_lost(node)) else {
             return self.shared.lock().fail(SessionFailure::NoPeers);
         };
         let secret = self.config.secret;
         let session = self.shared.lock().state.session();
-        let start = match session.or(self.config.resumes) {
-            Some(session) => SessionStart::Resume { session, secret },
-            None => SessionStart::Open { timeout_ms: self.config.timeout_ms, secret },
+        let start = match (session.or(self.config.resumes), epoch) {
+            (Some(session), Some(epoch)) => SessionStart::ResumeInEpoch { session, secret, epoch },
+            (Some(session), None) => SessionStart::Resume { session, secret },
+            (None, _) => SessionStart::Open { timeout_ms: self.config.timeout_ms, secret },
         };
+        self.names_epoch = matches!(start, SessionStart::ResumeInEpoch { .. });
         let (client, after) = (self.config.client.clone(), self.config.options.attempt_timeout);
         let shared = Arc::clone(&self.shared);
         self.dialing = Some(Box::pin(async move {

@@ -156,6 +156,28 @@ fn only_the_owner_resumes_a_session_which_ends_its_former_stream() {
 }
 
 #[test]
+fn a_lower_epoch_does_not_take_a_session_from_a_higher_one() {
+    let (mut harness, session) = Harness::with_session(TIMEOUT_MS);
+    let SessionStart::Resume { secret, .. } = resume(session) else { unreachable!() };
+    let in_epoch = |epoch| SessionStart::ResumeInEpoch { session, secret, epoch };
+    let superseded = [SessionEvent::Detached(RequestError::Superseded)];
+    harness.attach(2, in_epoch(2));
+    assert!(harness.is_attached(2, session));
+    assert_eq!(harness.events_on(1), superseded);
+    harness.attach(3, in_epoch(1));
+    assert_eq!(harness.events_on(3), superseded);
+    assert_eq!(harness.events_on(2), []);
+    // The same program comes back on another stream, and one that knows no epochs.
+    for (stream, start) in [(4, in_epoch(2)), (5, resume(session))] {
+        harness.attach(stream, start);
+        assert!(harness.is_attached(stream, session));
+    }
+    harness.replica.detach(SessionStreamId(5));
+    harness.attach(6, in_epoch(1));
+    assert_eq!(harness.events_on(6), superseded, "also while no stream serves it");
+}
+
+#[test]
 fn resuming_an_unknown_session_reports_its_end() {
     let mut harness = Harness::alone(settings());
     harness.attach(1, resume(SessionId(99)));

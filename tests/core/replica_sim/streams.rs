@@ -58,7 +58,7 @@ impl Sim {
         let stream_id = SessionStreamId(self.last_stream_id);
         let session = match start {
             SessionStart::Open { .. } => None,
-            SessionStart::Resume { session, .. } => Some(session),
+            SessionStart::Resume { session, .. } | SessionStart::ResumeInEpoch { session, .. } => Some(session),
         };
         let stream = Stream {
             client,
