@@ -45,6 +45,8 @@ impl FeatureLevel {
     pub const SERVICE_LIMITS: Self = Self(6);
     /// The checkpoint of a service has its request IDs in rows, which older versions cannot read.
     pub const REQUEST_ID_ROWS: Self = Self(6);
+    /// A call with a request ID can be repeated after an upgrade has changed or removed its function.
+    pub const FORMER_SIGNATURES: Self = Self(6);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self::SETTINGS;
 

@@ -61,6 +61,10 @@ pub const MAX_REQUEST_ID_BYTES: usize = 128;
 /// Why a call of a service is refused whose caller knows another type of the function: an upgrade has changed it. Clients
 /// ask for the interface again.
 pub const INTERFACE_CHANGED: &str = "the interface has changed: ask for it again";
+/// Begins the reason why a service refuses a call of a function that it lacks.
+pub const NO_SUCH_FUNCTION: &str = "the service has no function";
+/// Begins the reason why a service refuses bytes that are no call.
+pub const NOT_A_CALL: &str = "this is no call of a function";
 /// Why a query of a service is refused whose function writes.
 pub const QUERY_WRITES: &str = "a query cannot write: call this function as a command";
 /// Why a write is refused whose request ID the client has used before, for another command.
@@ -286,6 +290,26 @@ pub enum Request {
         /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
+    /// Asks for the signatures that a function of a service has had. The answer is [`Reply::Answered`], with an encoded list
+    /// of [`Signature`], oldest first. Only the leader answers; another peer answers [`RequestError::NotLeader`]. Nodes of
+    /// earlier versions answer [`RequestError::Invalid`].
+    Signatures {
+        /// The peer's name on the node.
+        peer: String,
+        /// The function's name.
+        function: String,
+        /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
+        timeout_ms: u64,
+    },
+}
+
+/// A type that a function of a service has, or had before an upgrade.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Signature {
+    /// See [`Function::signature`](crate::interface::Function::signature).
+    pub bytes: Bytes,
+    /// The upgrade that has replaced it; `None` for the present one.
+    pub until: Option<Index>,
 }
 
 /// The description of a new cluster.

@@ -14,8 +14,9 @@ use crate::client::calls::explained;
 use crate::client::multiplexed::OnSilence;
 use crate::client::peers::PeerSelector;
 use crate::client::{CallError, Client};
+use crate::codec;
 use crate::interface::Interface;
-use crate::protocol::{MAX_DATA_BYTES, Reply, Request, RequestError};
+use crate::protocol::{MAX_DATA_BYTES, Reply, Request, RequestError, Signature};
 #[cfg(doc)]
 use crate::protocol::{MAX_REQUEST_ID_BYTES, REQUEST_ID_KEPT_MS, REQUEST_ID_MIN_KEPT_MS};
 use crate::transport::{CloseCode, ConnectError};
@@ -233,6 +234,21 @@ impl LightSession {
     pub(super) async fn interface(&self) -> Result<Interface, SessionError> {
         let request = |peer: &PeerId, _| Request::Interface { peer: peer.name().to_owned() };
         read_interface(self.run(request, CallKind::Query).await)
+    }
+
+    /// Asks for the signatures that a function has had. Returns none if the cluster's version keeps none.
+    pub(super) async fn signatures(&self, function: &str) -> Result<Vec<Signature>, SessionError> {
+        let request = |peer: &PeerId, timeout_ms| Request::Signatures {
+            peer: peer.name().to_owned(),
+            function: function.to_owned(),
+            timeout_ms,
+        };
+        match self.run(request, CallKind::Query).await {
+            Ok(Reply::Answered { reply: Ok(reply) }) if let Ok(signatures) = codec::decode(&reply) => Ok(signatures),
+            Ok(_) => Err(invalid("the answer is no list of signatures; this is a bug in zraft".to_owned())),
+            Err(SessionError::Failed(RequestError::Invalid { .. })) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Asks a certain peer for the functions of a service.

@@ -3,6 +3,7 @@
 mod error;
 mod live;
 mod prepared;
+mod repeated;
 mod rust_values;
 #[cfg(all(test, feature = "server"))]
 mod tests;
@@ -101,7 +102,8 @@ impl Service {
     }
 
     /// Calls a function as a command. `arguments` is an array of all arguments, or an object with their names. With a
-    /// request ID, the same call is run only once, however often it is repeated.
+    /// request ID, the same call is run only once, however often it is repeated. It gets the first answer, also after an
+    /// upgrade has changed or removed the function.
     ///
     /// # Errors
     /// [`ServiceError`]. After [`SessionError::Unknown`](crate::client::SessionError::Unknown) the command may have been
@@ -113,8 +115,13 @@ impl Service {
         request_id: Option<&str>,
     ) -> Result<Called, ServiceError> {
         let kind = CallKind::Command { request_id };
-        let (call, Written { index, reply }) = self.run(function, &Arguments::Json(arguments), kind).await?;
-        Ok(Called { index, result: call.read(&reply)? })
+        match (self.run(function, &Arguments::Json(arguments), kind).await, request_id) {
+            (Ok((call, Written { index, reply })), _) => Ok(Called { index, result: call.read(&reply)? }),
+            (Err(error), Some(id)) if error.depends_on_signature() => {
+                self.repeat_former(function, arguments, id).await?.ok_or(error)
+            }
+            (Err(error), _) => Err(error),
+        }
     }
 
     /// Like [`call`](Self::call), with Rust types for arguments and result. The arguments are a tuple, or a struct with

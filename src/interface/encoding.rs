@@ -159,18 +159,18 @@ impl Type {
 }
 
 /// Decodes others' bytes, so it neither panics nor reserves memory for what they only claim.
-struct Decoder<'a> {
+pub(super) struct Decoder<'a> {
     left: &'a [u8],
     /// How many more values may follow.
     allowed: usize,
 }
 
 impl<'a> Decoder<'a> {
-    fn new(bytes: &'a [u8]) -> Self {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self { left: bytes, allowed: MAX_VALUES }
     }
 
-    fn end(self) -> Result<(), ValueError> {
+    pub(super) fn end(self) -> Result<(), ValueError> {
         match self.left.len() {
             0 => Ok(()),
             left => Err(ValueError::new(format!("malformed: {left} bytes follow the last value"))),
@@ -275,7 +275,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], ValueError> {
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], ValueError> {
         let length = self.unsigned()?;
         self.take(length)
     }
@@ -293,7 +293,7 @@ impl<'a> Decoder<'a> {
         Ok(*taken)
     }
 
-    fn byte(&mut self) -> Result<u8, ValueError> {
+    pub(super) fn byte(&mut self) -> Result<u8, ValueError> {
         self.array().map(|[byte]| byte)
     }
 
@@ -305,7 +305,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn varint(&mut self) -> Result<u64, ValueError> {
+    pub(super) fn varint(&mut self) -> Result<u64, ValueError> {
         let mut value = 0;
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.byte()?;
@@ -335,7 +335,7 @@ fn check(is_right: bool, problem: &str) -> Result<(), ValueError> {
     if is_right { Ok(()) } else { Err(malformed(problem)) }
 }
 
-fn malformed(problem: &str) -> ValueError {
+pub(super) fn malformed(problem: &str) -> ValueError {
     ValueError::new(format!("malformed: {problem}"))
 }
 

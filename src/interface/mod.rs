@@ -8,18 +8,18 @@
 //! - [`Value`] is an argument or a result.
 //! - [`Call`] is what a command or a query of a service consists of.
 //! - `encoding` has the bytes of values in calls and answers, and `json` their JSON.
-//! - `digest`: by which a call tells for which type of a function it was made.
+//! - `signature`: the type of a function as bytes, by whose digest a call tells for which type of a function it was made.
 //! - `describe` writes an interface for other languages and tools.
 
 mod call;
 #[cfg(feature = "client")]
 mod describe;
-mod digest;
 mod encoding;
 mod error;
 #[cfg(feature = "client")]
 mod json;
 mod matching;
+mod signature;
 #[cfg(test)]
 mod tests;
 

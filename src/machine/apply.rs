@@ -24,8 +24,8 @@ use crate::machine::{
     Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
 };
 use crate::protocol::{
-    BackendFault, CommandError, CommandReply, INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, SessionEnd, SessionRefusal,
-    UpgradeRefusal,
+    BackendFault, CommandError, CommandReply, INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, SessionEnd,
+    SessionRefusal, UpgradeRefusal,
 };
 use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
@@ -346,10 +346,7 @@ impl Machine {
             }
             Step::RunOnce { identity, id, data, fault } => {
                 let reply = fault.map_or_else(next_reply, |fault| Err(CommandError::Fault(fault)));
-                // The client repeats a call that an upgrade has outdated, with the same ID and new data.
-                let is_outdated = self.level >= FeatureLevel::SERVICES
-                    && matches!(&reply, Err(CommandError::Refused(reason)) if reason == INTERFACE_CHANGED);
-                if !is_outdated {
+                if !is_outdated(&reply, self.level) {
                     self.request_ids.remember((&identity, &id), (entry.index, entry.time_ms), &data, &reply);
                 }
                 Outcome::Written(reply)
@@ -452,6 +449,14 @@ fn decide_write(
     }
     commands.push(BackendCommand { at, session: None, caller, data });
     Step::Run
+}
+
+/// Whether a call was refused because it was made for another version of the service. Its request ID stays free: the client
+/// repeats the call with new data.
+fn is_outdated(reply: &CommandReply, level: FeatureLevel) -> bool {
+    let Err(CommandError::Refused(reason)) = reply else { return false };
+    level >= FeatureLevel::SERVICES && reason == INTERFACE_CHANGED
+        || level >= FeatureLevel::FORMER_SIGNATURES && reason.starts_with(NO_SUCH_FUNCTION)
 }
 
 /// Who sends a command, if the backend needs to know. Only then is the client looked up.

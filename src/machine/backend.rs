@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::feature_level::FeatureLevel;
+use crate::interface::Interface;
 use crate::machine::{Budget, ReadSet};
 use crate::protocol::{GuestFault, TimerAction, TimerInfo};
 use crate::settings::Budgets;
@@ -186,6 +187,11 @@ pub trait Backend: Send {
     /// Whether commands must name their callers. To look these up costs a good part of what the host adds to a command.
     fn needs_callers(&self) -> bool {
         false
+    }
+
+    /// The functions of a service. `None` for other backends.
+    fn interface(&self) -> Option<Arc<Interface>> {
+        None
     }
 
     /// The present state, to be read while the backend goes on. It is made in an instant. `None` for backends that

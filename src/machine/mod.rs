@@ -11,6 +11,7 @@
 //! - `apply`: how entries are applied.
 //! - `session`: why a session's commands run exactly once.
 //! - `request_ids`: how a write without a session does.
+//! - `signatures`: how such a write can be repeated after an upgrade.
 //! - `upgrade`: the change to another backend.
 //! - `settings`: changes of the cluster's settings.
 //! - `deadline`: how a backend gets to act at certain times.
@@ -31,6 +32,7 @@ mod ruling;
 mod runner;
 mod session;
 mod settings;
+mod signatures;
 mod snapshot;
 mod step;
 mod transactional;
@@ -84,6 +86,7 @@ use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, SessionId};
 use deadline::Postponed;
 use request_ids::RequestIds;
 use session::Sessions;
+use signatures::FormerSignatures;
 use snapshot::{HostPartRef, split};
 
 /// What a cluster was created with, equal on all its replicas. In a machine, `component` and `settings` are the present
@@ -119,6 +122,8 @@ pub struct Machine {
     request_ids: RequestIds,
     /// Shared with views.
     access: Arc<AccessControl>,
+    /// Shared with views.
+    signatures: Arc<FormerSignatures>,
     level: FeatureLevel,
     backend_version: String,
     backend: Box<dyn Backend>,
@@ -145,6 +150,7 @@ impl Machine {
             sessions: Sessions::default(),
             request_ids: RequestIds::default(),
             access: Arc::default(),
+            signatures: Arc::default(),
             level: FeatureLevel::FIRST,
             backend_version,
             backend,
@@ -214,6 +220,7 @@ impl Machine {
             sessions: head.host.sessions,
             request_ids: head.host.request_ids,
             access: Arc::new(access),
+            signatures: Arc::new(head.host.signatures),
             level,
             backend_version,
             backend,
@@ -243,8 +250,9 @@ impl Machine {
         let lacks_sessions = fault_injection::is_injected(Bug::SessionsNotInSnapshot);
         let sessions = if lacks_sessions { Sessions::default() } else { self.sessions.clone() };
         let (backend_version, access, level) = (self.backend_version.clone(), (*self.access).clone(), self.level);
-        let (request_ids, extended) = (self.request_ids.clone(), self.extended);
-        let host = HostPart { config, settings, backend_version, sessions, access, level, request_ids, extended };
+        let (request_ids, extended, signatures) = (self.request_ids.clone(), self.extended, (*self.signatures).clone());
+        let host =
+            HostPart { config, settings, backend_version, sessions, access, level, request_ids, extended, signatures };
         SnapshotHead { meta, cluster, backend: component, chain: self.chain, host }
     }
 
@@ -272,7 +280,7 @@ impl Machine {
             access: &self.access,
             level: self.level,
         };
-        part.encode(request_ids, self.extended)
+        part.encode(request_ids, self.extended, &self.signatures)
     }
 
     /// Writes the backend's part of a snapshot of the present state.

@@ -8,6 +8,7 @@ use crate::codec::{self, DecodeError};
 use crate::feature_level::FeatureLevel;
 use crate::machine::request_ids::{RequestIdChanges, RequestIds};
 use crate::machine::session::Sessions;
+use crate::machine::signatures::FormerSignatures;
 use crate::machine::{Genesis, Key, Origin};
 use crate::raft::SnapshotMeta;
 use crate::settings::{ClusterSettings, ExtendedSettings, Setting, Settings};
@@ -82,6 +83,9 @@ pub struct HostPart {
     /// and only if there are any, for the same reason.
     #[serde(skip)]
     pub(super) extended: ExtendedSettings,
+    /// Encoded last, and likewise only if there are any.
+    #[serde(skip)]
+    pub(super) signatures: FormerSignatures,
 }
 
 /// A borrowed [`HostPart`] for encoding. There may be many sessions, and commands wait while a state is read, so the
@@ -100,13 +104,15 @@ impl HostPart {
     /// Encodes the host part for the snapshot's header.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        with_optional_parts(codec::encode(self), &self.request_ids, self.extended)
+        with_optional_parts(codec::encode(self), &self.request_ids, self.extended, &self.signatures)
     }
 
     /// Encodes it for a new database, as [`Machine::split_host_part`](super::Machine::split_host_part) does.
     #[must_use]
     pub fn split(&self) -> (Bytes, RequestIdChanges) {
-        let encode = |request_ids: &RequestIds| with_optional_parts(codec::encode(self), request_ids, self.extended);
+        let encode = |request_ids: &RequestIds| {
+            with_optional_parts(codec::encode(self), request_ids, self.extended, &self.signatures)
+        };
         split(self.level, &self.request_ids, Index::ZERO, encode)
     }
 
@@ -128,17 +134,25 @@ impl HostPart {
         let rest = &bytes[used..];
         let (request_ids, used) = if rest.is_empty() { Default::default() } else { codec::decode_prefix(rest)? };
         let rest = &rest[used..];
-        let changes: Vec<Setting> = if rest.is_empty() { Vec::new() } else { codec::decode(rest)? };
+        let (changes, used): (Vec<Setting>, _) =
+            if rest.is_empty() { Default::default() } else { codec::decode_prefix(rest)? };
+        let rest = &rest[used..];
+        let signatures = if rest.is_empty() { FormerSignatures::default() } else { codec::decode(rest)? };
         let mut settings = ClusterSettings::default();
         changes.into_iter().for_each(|setting| settings.set(setting));
-        Ok(Self { sessions: part.sessions.with_counts(), request_ids, extended: settings.extended, ..part })
+        Ok(Self { sessions: part.sessions.with_counts(), request_ids, extended: settings.extended, signatures, ..part })
     }
 }
 
 impl HostPartRef<'_> {
     /// Encodes it as a [`HostPart`].
-    pub(super) fn encode(&self, request_ids: &RequestIds, extended: ExtendedSettings) -> Bytes {
-        with_optional_parts(codec::encode(self), request_ids, extended)
+    pub(super) fn encode(
+        &self,
+        request_ids: &RequestIds,
+        extended: ExtendedSettings,
+        signatures: &FormerSignatures,
+    ) -> Bytes {
+        with_optional_parts(codec::encode(self), request_ids, extended, signatures)
     }
 }
 
@@ -156,13 +170,23 @@ pub(super) fn split(
     (encode(&RequestIds::default()), request_ids.changes_since(stored_at))
 }
 
-fn with_optional_parts(mut part: Vec<u8>, request_ids: &RequestIds, extended: ExtendedSettings) -> Bytes {
+/// Appends the parts up to the last one that is not empty.
+fn with_optional_parts(
+    mut part: Vec<u8>,
+    request_ids: &RequestIds,
+    extended: ExtendedSettings,
+    signatures: &FormerSignatures,
+) -> Bytes {
     let changes = extended.changes();
-    if !request_ids.is_empty() || !changes.is_empty() {
+    let has_changes = !changes.is_empty() || !signatures.is_empty();
+    if !request_ids.is_empty() || has_changes {
         codec::encode_into(request_ids, &mut part);
     }
-    if !changes.is_empty() {
+    if has_changes {
         codec::encode_into(&changes, &mut part);
+    }
+    if !signatures.is_empty() {
+        codec::encode_into(signatures, &mut part);
     }
     part.into()
 }

@@ -15,8 +15,11 @@
 //! Snapshots do not contain the outcome of the latest upgrade, so a peer that starts from a later snapshot does not
 //! report it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
+use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
 use crate::machine::{
     Backend, BackendFactory, BackendSource, Budget, Fault, Key, Machine, Moment, Origin, Outcome, StartError,
@@ -68,6 +71,9 @@ impl Machine {
             changed.append(&mut backend.expire_session(at, session.0)?);
         }
         self.sessions.forget_orphans();
+        if let Some(old) = self.backend.interface().filter(|_| self.level >= FeatureLevel::FORMER_SIGNATURES) {
+            Arc::make_mut(&mut self.signatures).upgraded(at, &old, backend.interface().as_deref());
+        }
         (self.backend, self.backend_version, self.genesis.component) = (backend, version.clone(), upgrade.to);
         self.postponed = Postponed::default();
         Ok((Outcome::Upgraded { component: upgrade.to, version }, changed))

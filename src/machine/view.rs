@@ -6,7 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::access::AccessControl;
+use crate::interface::Interface;
+use crate::machine::signatures::FormerSignatures;
 use crate::machine::{Caller, Fault, Machine, Moment, StateView, ViewAnswer};
+use crate::protocol::Signature;
 use crate::types::LogPosition;
 
 /// The state of a machine at one entry, which stays as it is. Cheap to make and to clone.
@@ -15,6 +18,8 @@ pub struct MachineView {
     applied: LogPosition,
     time_ms: u64,
     access: Arc<AccessControl>,
+    interface: Option<Arc<Interface>>,
+    signatures: Arc<FormerSignatures>,
     state: Arc<dyn StateView>,
 }
 
@@ -35,6 +40,12 @@ impl MachineView {
     #[must_use]
     pub fn access(&self) -> &AccessControl {
         &self.access
+    }
+
+    /// The signatures that a function has had, oldest first.
+    #[must_use]
+    pub fn signatures(&self, function: &str) -> Vec<Signature> {
+        self.signatures.of(function, self.interface.as_deref())
     }
 
     /// The backend's state.
@@ -65,6 +76,13 @@ impl Machine {
     #[must_use]
     pub fn view(&self) -> Option<MachineView> {
         let state = self.backend.view()?;
-        Some(MachineView { applied: self.applied, time_ms: self.time_ms, access: Arc::clone(&self.access), state })
+        Some(MachineView {
+            applied: self.applied,
+            time_ms: self.time_ms,
+            access: Arc::clone(&self.access),
+            interface: self.backend.interface(),
+            signatures: Arc::clone(&self.signatures),
+            state,
+        })
     }
 }

@@ -75,6 +75,8 @@ pub(super) enum Event {
     Settings { peer: String, client: Option<String>, timeout_ms: u64, reply: ReplyTo },
     /// Returns timers of a service. If `client` is set, it must be an admin of the cluster.
     Timers { peer: String, client: Option<String>, page: Box<TimerPage>, timeout_ms: u64, reply: ReplyTo },
+    /// Returns the signatures of a service's function. If `client` is set, it must have read access.
+    Signatures { peer: String, client: Option<String>, function: String, timeout_ms: u64, reply: ReplyTo },
     /// Proposes an administrator's encoded command, if the cluster has the feature level for it.
     AdminWrite { peer: String, kind: AdminChange, command: Bytes, timeout_ms: u64, reply: ReplyTo },
     /// The requests that a client has sent at once. The quota of `server::quota` bounds them.

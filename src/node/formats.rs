@@ -456,6 +456,7 @@ fn requests() -> Vec<Request> {
         },
         Request::ChangeTimer { peer: peer_name(), name: name("t"), action: TimerAction::Drop, timeout_ms },
         session(SessionStart::ResumeInEpoch { session: SessionId(2), secret, epoch: 3 }),
+        Request::Signatures { peer: peer_name(), function: name("f"), timeout_ms },
     ]
 }
 

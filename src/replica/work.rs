@@ -69,6 +69,9 @@ pub enum Wanted {
     Access,
     /// Timers of a service, as an encoded list of [`TimerInfo`](crate::protocol::TimerInfo). It needs [`Access::Admin`].
     Timers(Box<TimerPage>),
+    /// Those of this function of a service, as an encoded list of [`Signature`](crate::protocol::Signature). It needs
+    /// [`Access::Read`].
+    Signatures(String),
 }
 
 impl Query {
@@ -97,7 +100,9 @@ impl Query {
             Wanted::Answer(request) => Ok(request),
             Wanted::Access => Err(Ok(BackendAnswer { reply: Ok(Bytes::new()), watched: Vec::new() })),
             // Queries of a service are answered from its views.
-            Wanted::Timers(_) => Err(Err(RequestError::Invalid { reason: NO_SERVICE.to_owned() })),
+            Wanted::Timers(_) | Wanted::Signatures(_) => {
+                Err(Err(RequestError::Invalid { reason: NO_SERVICE.to_owned() }))
+            }
         }
     }
 
@@ -114,6 +119,7 @@ impl Query {
                 request,
             ),
             Wanted::Access => Ok(of_host(Bytes::new())),
+            Wanted::Signatures(function) => Ok(of_host(codec::encode(&view.signatures(function)).into())),
             Wanted::Timers(page) => {
                 let timers = view.state().timers(page.after.as_deref(), page.only_failing, page.limit.into());
                 timers.map(|timers| of_host(codec::encode(&timers).into()))
@@ -130,7 +136,7 @@ impl Query {
 
     fn check_access(&self, list: &AccessList) -> Result<(), RequestError> {
         let needed = match self.wanted {
-            Wanted::Answer(_) => Access::Read,
+            Wanted::Answer(_) | Wanted::Signatures(_) => Access::Read,
             Wanted::Access | Wanted::Timers(_) => Access::Admin,
         };
         let allowed = self.client.as_ref().map_or(Ok(()), |client| list.check_client(client, needed));

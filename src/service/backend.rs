@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::feature_level::FeatureLevel;
+use crate::interface::Interface;
 use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, Moment, Origin,
     StartError, StateReader, StateUsage, StateView, ViewAnswer,
@@ -198,6 +199,10 @@ impl Backend for Service {
             self.component.functions = functions;
         }
         (self.component.max_state_bytes, self.budgets) = (budgets.memory_bytes, Some(budgets));
+    }
+
+    fn interface(&self) -> Option<Arc<Interface>> {
+        Some(Arc::clone(self.component.functions.interface()))
     }
 
     fn set_level(&mut self, level: FeatureLevel) {

@@ -8,6 +8,7 @@ use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
 use crate::machine::{BackendReply, Budget, Caller, Fault, Moment, ViewAnswer};
 use crate::protocol::MAX_REPLY_BYTES;
+use crate::protocol::{NO_SUCH_FUNCTION, NOT_A_CALL};
 use crate::service::overlay::Writes;
 use crate::service::{
     CallContext, Completed, Functions, INTERFACE_CHANGED, Invocation, Returned, State, StoreError, Transaction,
@@ -82,7 +83,7 @@ impl Component {
 /// What is wrong with a call is the same on every replica, since it follows from the component and the bytes.
 fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), String> {
     let Call { window, function, digest, arguments } =
-        Call::decode(data).map_err(|error| format!("this is no call of a function: {error}"))?;
+        Call::decode(data).map_err(|error| format!("{NOT_A_CALL}: {error}"))?;
     if window != 1 {
         return Err(format!("{window} calls cannot share an instance: each has its own"));
     }
@@ -90,7 +91,7 @@ fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), S
         return Err(format!("the name of a function may have {MAX_FUNCTION_NAME_BYTES} bytes"));
     }
     let Some(known) = interface.functions.get(&function) else {
-        return Err(format!("the service has no function \"{function}\""));
+        return Err(format!("{NO_SUCH_FUNCTION} \"{function}\""));
     };
     if Function::digest(known) != digest {
         return Err(INTERFACE_CHANGED.to_owned());

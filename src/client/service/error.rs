@@ -52,6 +52,11 @@ impl From<SessionError> for ServiceError {
 }
 
 impl ServiceError {
+    /// Whether a call that is repeated with its request ID can get this error because an upgrade has changed its function.
+    pub(super) fn depends_on_signature(&self) -> bool {
+        matches!(self, Self::NoSuchFunction { .. } | Self::Arguments(_) | Self::RequestIdReused)
+    }
+
     /// The error for a call that was refused for this reason.
     pub(super) fn refused(reason: String) -> Self {
         match reason.as_str() {

@@ -62,7 +62,7 @@ impl Prepared {
     /// # Errors
     /// [`ServiceError::Returned`] if the function has returned an error, or [`ServiceError::Malformed`].
     pub fn read(&self, reply: &Bytes) -> Result<Value, ServiceError> {
-        self.function().answer_to_json(reply).map_err(malformed)?.map_err(ServiceError::Returned)
+        read_reply(self.function(), reply)
     }
 
     /// Like [`read`](Self::read), as a Rust type.
@@ -75,6 +75,10 @@ impl Prepared {
     }
 }
 
-fn malformed(error: ValueError) -> ServiceError {
+pub(super) fn read_reply(function: &Function, reply: &Bytes) -> Result<Value, ServiceError> {
+    function.answer_to_json(reply).map_err(malformed)?.map_err(ServiceError::Returned)
+}
+
+pub(super) fn malformed(error: ValueError) -> ServiceError {
     ServiceError::Malformed(error.to_string())
 }

@@ -30,6 +30,13 @@ proptest! {
     }
 
     #[test]
+    fn a_function_survives_its_signature(param in any_type(), result in proptest::option::of(any_type())) {
+        let signature = function(&[("a", param)], result).signature();
+        prop_assert_eq!(&Function::from_signature(&signature).unwrap().signature(), &signature);
+        prop_assert!(Function::from_signature(&signature[..signature.len() - 1]).is_err());
+    }
+
+    #[test]
     fn random_bytes_are_refused_or_are_the_encoding_of_their_value(
         ty in any_type(),
         bytes in proptest::collection::vec(prop_oneof![0..3u8, any::<u8>()], 0..24),
@@ -150,6 +157,14 @@ fn a_digest_depends_on_names_and_types_and_not_on_comments_and_names_of_types() 
     ];
     let digests: std::collections::BTreeSet<u64> = others.iter().chain([&first]).map(Function::digest).collect();
     assert_eq!(digests.len(), others.len() + 1);
+}
+
+#[test]
+fn signatures_with_long_lists_and_deep_types_are_refused() {
+    let of = |levels| function(&[], Some(nested(levels))).signature();
+    assert!(Function::from_signature(&of(MAX_TYPE_DEPTH)).is_ok());
+    assert!(Function::from_signature(&of(MAX_TYPE_DEPTH + 1)).is_err());
+    assert!(Function::from_signature(&[0xff, 0xff, 0xff, 0xff, 0x7f]).is_err());
 }
 
 #[test]

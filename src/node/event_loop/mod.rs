@@ -215,13 +215,17 @@ impl EventLoop {
                 self.watch_live(&peer, (caller, client), request, known, updates);
             }
             Event::Access { peer, client, timeout_ms, reply } => {
-                self.read_as_admin(&peer, (client, RequestKind::Access), Wanted::Access, timeout_ms, reply);
+                self.read_from_leader(&peer, (client, RequestKind::Access), Wanted::Access, timeout_ms, reply);
             }
             Event::Settings { peer, client, timeout_ms, reply } => {
-                self.read_as_admin(&peer, (client, RequestKind::Settings), Wanted::Access, timeout_ms, reply);
+                self.read_from_leader(&peer, (client, RequestKind::Settings), Wanted::Access, timeout_ms, reply);
             }
             Event::Timers { peer, client, page, timeout_ms, reply } => {
-                self.read_as_admin(&peer, (client, RequestKind::Timers), Wanted::Timers(page), timeout_ms, reply);
+                self.read_from_leader(&peer, (client, RequestKind::Timers), Wanted::Timers(page), timeout_ms, reply);
+            }
+            Event::Signatures { peer, client, function, timeout_ms, reply } => {
+                let wanted = Wanted::Signatures(function);
+                self.read_from_leader(&peer, (client, RequestKind::Query), wanted, timeout_ms, reply);
             }
             Event::AdminWrite { peer, kind, command, timeout_ms, reply } => {
                 self.write(&peer, (None, RequestKind::AdminWrite(kind)), command, timeout_ms, None, reply);

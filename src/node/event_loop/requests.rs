@@ -75,8 +75,8 @@ impl EventLoop {
         }
     }
 
-    /// A read that needs admin access. Only a leader answers it, once it knows that it still leads.
-    pub(super) fn read_as_admin(
+    /// A read of what the host keeps. Only a leader answers it, once it knows that it still leads.
+    pub(super) fn read_from_leader(
         &mut self,
         name: &str,
         (client, kind): (Option<String>, RequestKind),

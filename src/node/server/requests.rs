@@ -119,6 +119,9 @@ impl Listener {
                 Err(invalid("reads, writes and sessions need a multiplexed stream".to_owned()))
             }
             Request::Restore { .. } => Err(invalid("a backup must follow this request on its stream".to_owned())),
+            Request::Signatures { peer, function, timeout_ms } => {
+                self.signatures(identity, peer, function, timeout_ms).await
+            }
             Request::Interface { peer } => self.interface(identity, peer).await,
             Request::Numbered | Request::Backup { .. } | Request::Live { .. } | Request::OnBehalfOf { .. } => {
                 Err(invalid("a stream must begin with this request".to_owned()))

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::codec;
+use crate::interface::MAX_FUNCTION_NAME_BYTES;
 use crate::machine::Caller;
 use crate::node::drain::DrainGuard;
 use crate::node::event::{Event, LiveUpdate};
@@ -30,6 +31,21 @@ pub(super) struct LiveRequest {
 }
 
 impl Listener {
+    /// The signatures that a function of a peer's service has had.
+    pub(super) async fn signatures(
+        &self,
+        identity: &Role,
+        peer: String,
+        function: String,
+        timeout_ms: u64,
+    ) -> Result<Reply, RequestError> {
+        if function.len() > MAX_FUNCTION_NAME_BYTES {
+            return Err(invalid(format!("the name of a function may have {MAX_FUNCTION_NAME_BYTES} bytes")));
+        }
+        let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
+        self.ask(|reply| Event::Signatures { peer, client, function, timeout_ms, reply: reply.into() }).await
+    }
+
     /// The functions of a peer's service.
     pub(super) async fn interface(&self, identity: &Role, peer: String) -> Result<Reply, RequestError> {
         let client = identity.client();

@@ -1,0 +1,66 @@
+//! Calls that are repeated after an upgrade has changed or removed their function.
+//!
+//! The cluster recognizes a repeated call by its bytes, and keeps the first reply as bytes. Both follow the signature that the
+//! function had then, so the client asks for the former ones.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::client::Written;
+use crate::client::service::prepared::{Arguments, malformed, read_reply};
+use crate::client::service::{CallKind, Called, Prepared, Service, ServiceError};
+use crate::interface::{Function, Interface};
+use crate::protocol::NO_SUCH_FUNCTION;
+
+/// How many former signatures a repeated call tries. Each attempt is an entry in the log.
+const MAX_ATTEMPTS: usize = 16;
+
+impl Service {
+    /// Looks for the first answer to a call that was made by a former signature of its function. A call in such a form cannot
+    /// run any more: either its request ID is known, or it is refused.
+    pub(super) async fn repeat_former(
+        &self,
+        function: &str,
+        arguments: &Value,
+        id: &str,
+    ) -> Result<Option<Called>, ServiceError> {
+        let signatures = self.session().signatures(function).await?;
+        let mut former = Vec::new();
+        for signature in signatures.into_iter().rev().filter(|signature| signature.until.is_some()) {
+            if former.len() < MAX_ATTEMPTS && !former.contains(&signature.bytes) {
+                former.push(signature.bytes);
+            }
+        }
+        for signature in former {
+            let functions = [(function.to_owned(), Function::from_signature(&signature).map_err(malformed)?)].into();
+            let interface = Arc::new(Interface { package: String::new(), functions });
+            let Ok(call) = Prepared::new(interface, function, &Arguments::Json(arguments)) else { continue };
+            match self.send(&call, CallKind::Command { request_id: Some(id) }).await {
+                Ok(Written { index, reply }) => return Ok(Some(Called { index, result: call.read(&reply)? })),
+                Err(ServiceError::RequestIdReused) => {}
+                // The ID is unknown.
+                Err(ServiceError::InterfaceChanged) => break,
+                Err(ServiceError::Refused(reason)) if reason.starts_with(NO_SUCH_FUNCTION) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the reply to a call by the signature that its function had when the call ran. Use it for a call that was repeated
+    /// in a [resumed](crate::client::Session::resume) session, since an upgrade may have come in between.
+    ///
+    /// # Errors
+    /// [`ServiceError::Returned`] if the function has returned an error. After any other error the call was applied as well,
+    /// unless the function has returned an error that cannot be read.
+    pub async fn read_earlier(&self, function: &str, written: &Written) -> Result<Value, ServiceError> {
+        let signatures = self.session().signatures(function).await?;
+        let then = signatures.iter().find(|signature| signature.until.is_none_or(|until| written.index < until));
+        if let Some(signature) = then {
+            return read_reply(&Function::from_signature(&signature.bytes).map_err(malformed)?, &written.reply);
+        }
+        let unknown = || ServiceError::Malformed(format!("{NO_SUCH_FUNCTION} '{function}' any more"));
+        read_reply(self.interface().find(function).ok_or_else(unknown)?, &written.reply)
+    }
+}
