@@ -346,7 +346,7 @@ fn a_session_goes_on_at_another_node_when_its_socket_is_lost() {
     socket.send(&resume);
     assert_eq!(socket.receive(), json!({ "id": 4, "result": null }));
     socket.send(&refused);
-    assert_eq!(socket.receive()["error"]["applied"], "maybe");
+    assert_eq!(socket.receive()["error"]["applied"], "no", "the log says so");
     socket.send(&hold);
     assert_eq!(socket.receive(), first, "it has run once");
     assert_eq!(api.query("free?event=a").json(), json!(98));

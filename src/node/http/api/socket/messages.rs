@@ -1,23 +1,9 @@
-//! The messages on a socket.
-//!
-//! | client | node |
-//! |---|---|
-//! | `{"id": 1, "call": "hold", "arguments": ["a", 2]}` | `{"id": 1, "index": 17, "result": …}` |
-//! | `{"id": 2, "call": "here", "arguments": ["a"], "ephemeral": true}` | the same |
-//! | `{"id": 3, "query": "free", "arguments": {"event": "a"}}` | `{"id": 3, "result": 98}` |
-//! | `{"id": 4, "live": "free", "arguments": ["a"]}` | `{"id": 4, "index": 17, "result": 98}`, and again with each change |
-//! | `{"id": 4, "cancel": true}` | `{"id": 4, "cancelled": true}` |
-//! | `{"id": 5, "resume": TICKET, "calls": 7, "answered": 5}`, first on a socket | `{"id": 5, "result": null}` |
-//!
-//! Before the answer to the first call comes `{"session": "opened", "ticket": TICKET, "timeout_ms": 10000}`. Calls may say by
-//! `answered` how many calls of the session the client has the answers to.
-//!
-//! Instead of a result, an answer may have an `error`: a problem document as in answers by HTTP. With `"ended": true` it is
-//! the last one of a live query.
+//! The messages on a socket. `docs/sessions.md` lists them.
 
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use crate::client::SessionTicket;
@@ -31,7 +17,7 @@ const MAX_ID_BYTES: usize = 128;
 /// What a client wants.
 #[derive(Debug, PartialEq)]
 pub(super) struct ClientMessage {
-    /// As JSON.
+    /// As JSON. `null` if the message has no usable one.
     pub(super) id: String,
     pub(super) wish: Wish,
 }
@@ -39,29 +25,42 @@ pub(super) struct ClientMessage {
 #[derive(Debug, PartialEq)]
 pub(super) enum Wish {
     Call(Call),
-    Query { function: String, arguments: Value },
-    Live { function: String, arguments: Value },
+    Query {
+        function: String,
+        arguments: Value,
+    },
+    Live {
+        function: String,
+        arguments: Value,
+    },
     Cancel,
     Resume(Resumption),
+    Ping,
+    /// The message is no call, and wrong for this reason.
+    Invalid(String),
 }
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Call {
+    /// Empty if it cannot be read.
     pub(super) function: String,
-    pub(super) arguments: Value,
+    /// Or what is wrong with the message. The client has counted the call in any case.
+    pub(super) arguments: Result<Value, String>,
     pub(super) is_ephemeral: bool,
     /// The client has the answers to this many calls of the session, if it says so.
     pub(super) answered: Option<u64>,
 }
 
 /// The session that a client goes on with.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Resumption {
     pub(super) ticket: SessionTicket,
     /// How many calls of the session it has sent.
     pub(super) calls: u64,
     /// How many of them have an answer. It sends the others again.
     pub(super) answered: u64,
+    /// Never lower than that of an earlier attempt.
+    pub(super) epoch: u64,
 }
 
 #[derive(Deserialize)]
@@ -73,6 +72,8 @@ struct Fields {
     live: Option<String>,
     #[serde(default)]
     cancel: bool,
+    #[serde(default)]
+    ping: bool,
     #[serde(default = "none")]
     arguments: Value,
     #[serde(default)]
@@ -81,6 +82,7 @@ struct Fields {
     // Small enough for all that is computed with them.
     calls: Option<u32>,
     answered: Option<u32>,
+    epoch: Option<u32>,
 }
 
 fn none() -> Value {
@@ -88,47 +90,88 @@ fn none() -> Value {
 }
 
 impl ClientMessage {
-    /// # Errors
-    /// What is wrong with it.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let fields: Fields = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let id = match &fields.id {
-            id @ (Value::Number(_) | Value::String(_)) => id.to_string(),
-            _ => return Err("'id' must be a number or a text".to_owned()),
-        };
-        if id.len() > MAX_ID_BYTES {
-            return Err(format!("'id' must have at most {MAX_ID_BYTES} bytes"));
-        }
-        Ok(Self { id, wish: fields.wish()? })
+    pub(super) fn parse(text: &str) -> Self {
+        let fields = serde_json::from_str::<Fields>(text).map_err(|error| error.to_string());
+        let parsed = fields.and_then(|fields| Ok(Self { id: id_text(&fields.id)?, wish: fields.wish()? }));
+        parsed.unwrap_or_else(|reason| Self::salvage(text, reason))
     }
+
+    /// Reads of a wrong message what the answer and the numbering of calls need. Each member is read alone, since the others
+    /// may have what no value can hold, such as half a surrogate pair.
+    fn salvage(text: &str, reason: String) -> Self {
+        #[derive(Deserialize)]
+        struct Id {
+            id: Value,
+        }
+        #[derive(Deserialize)]
+        struct Called<T> {
+            call: Option<T>,
+        }
+        #[derive(Deserialize)]
+        struct Answered {
+            answered: u32,
+        }
+        fn read<T: DeserializeOwned>(text: &str) -> Option<T> {
+            // serde takes an array for a struct too.
+            serde_json::from_str(text).ok().filter(|_| text.trim_start().starts_with('{'))
+        }
+        let id = read(text).and_then(|Id { id }| id_text(&id).ok()).unwrap_or_else(|| "null".to_owned());
+        let wish = match read(text) {
+            Some(Called { call: Some(IgnoredAny) }) => Wish::Call(Call {
+                function: read(text).and_then(|Called { call }| call).unwrap_or_default(),
+                arguments: Err(reason),
+                is_ephemeral: false,
+                answered: read(text).map(|Answered { answered }| answered.into()),
+            }),
+            _ => Wish::Invalid(reason),
+        };
+        Self { id, wish }
+    }
+}
+
+fn id_text(id: &Value) -> Result<String, String> {
+    let text = Some(id).filter(|id| id.is_number() || id.is_string()).map(Value::to_string);
+    text.filter(|text| text.len() <= MAX_ID_BYTES)
+        .ok_or_else(|| format!("'id' must be a number or a text of at most {MAX_ID_BYTES} bytes"))
 }
 
 impl Fields {
     fn wish(self) -> Result<Wish, String> {
-        let Self { call, query, live, cancel, resume, arguments, ephemeral: is_ephemeral, calls, answered, .. } = self;
+        let Self { call, query, live, cancel, ping, resume, arguments, ephemeral, calls, answered, epoch, .. } = self;
         let answered = answered.map(u64::from);
-        let is_of_call = is_ephemeral || answered.is_some();
-        Ok(match (call, query, live, cancel, resume) {
-            (Some(function), None, None, false, None) => {
-                Wish::Call(Call { function, arguments, is_ephemeral, answered })
-            }
-            (None, Some(function), None, false, None) if !is_of_call => Wish::Query { function, arguments },
-            (None, None, Some(function), false, None) if !is_of_call => Wish::Live { function, arguments },
-            (None, None, None, true, None) => Wish::Cancel,
-            (None, None, None, false, Some(ticket)) => {
-                let (Some(calls), Some(answered)) = (calls.map(u64::from), answered) else {
-                    return Err("'resume' needs 'calls' and 'answered'".to_owned());
-                };
-                let ticket = parse_ticket(&ticket).ok_or("'resume' must be the ticket of a session")?;
-                Wish::Resume(Resumption { ticket, calls, answered })
-            }
-            _ => {
-                let expected = "expected one of 'call', 'query', 'live', 'cancel' and 'resume'; 'ephemeral' and 'answered' \
-                                are for calls";
-                return Err(expected.to_owned());
-            }
+        let kinds = [call.is_some(), query.is_some(), live.is_some(), resume.is_some(), cancel, ping];
+        let is_reading = query.is_some() || live.is_some();
+        if kinds.into_iter().filter(|is_named| *is_named).count() != 1
+            || is_reading && (ephemeral || answered.is_some())
+        {
+            let expected = "expected one of 'call', 'query', 'live', 'cancel', 'resume' and 'ping'; 'ephemeral' and \
+                            'answered' are for calls";
+            return Err(expected.to_owned());
+        }
+        Ok(if let Some(function) = call {
+            Wish::Call(Call { function, arguments: Ok(arguments), is_ephemeral: ephemeral, answered })
+        } else if let Some(function) = query {
+            Wish::Query { function, arguments }
+        } else if let Some(function) = live {
+            Wish::Live { function, arguments }
+        } else if let Some(ticket) = resume {
+            let (calls, answered) =
+                calls.map(u64::from).zip(answered).ok_or("'resume' needs 'calls' and 'answered'")?;
+            let ticket = parse_ticket(&ticket).ok_or("'resume' must be the ticket of a session")?;
+            // Neither number ever falls, so they order the attempts of a client that counts none, though not all of them.
+            let epoch = epoch.map_or(1 + calls + answered, u64::from);
+            Wish::Resume(Resumption { ticket, calls, answered, epoch })
+        } else if cancel {
+            Wish::Cancel
+        } else {
+            Wish::Ping
         })
     }
+}
+
+/// The answer to a request that has no result.
+pub(super) fn done(id: &str) -> String {
+    result(id, None, &Value::Null)
 }
 
 /// A function's result. `index` is the entry that has run the call, or the last one that the answer shows.
@@ -170,35 +213,61 @@ mod tests {
     use crate::protocol::SessionSecret;
     use crate::types::SessionId;
 
+    fn parse(text: &str) -> (String, Wish) {
+        let ClientMessage { id, wish } = ClientMessage::parse(text);
+        (id, wish)
+    }
+
     #[test]
-    fn messages_are_read_and_what_is_wrong_is_said() {
-        let parse = |text: &str| ClientMessage::parse(text).map(|message| (message.id, message.wish));
+    fn messages_are_read() {
         let function = || "free".to_owned();
-        let call = Call { function: function(), arguments: json!(["a"]), is_ephemeral: true, answered: Some(3) };
+        let call = Call { function: function(), arguments: Ok(json!(["a"])), is_ephemeral: true, answered: Some(3) };
         let text = r#"{"id":1,"call":"free","arguments":["a"],"ephemeral":true,"answered":3}"#;
-        assert_eq!(parse(text), Ok(("1".to_owned(), Wish::Call(call))));
+        assert_eq!(parse(text), ("1".to_owned(), Wish::Call(call)));
         let ticket = SessionTicket { session: SessionId(7), secret: SessionSecret(10) };
-        let resume = Wish::Resume(Resumption { ticket, calls: 7, answered: 5 });
-        assert_eq!(parse(r#"{"id":1,"resume":"7.a","calls":7,"answered":5}"#), Ok(("1".to_owned(), resume)));
+        let resume = |epoch| Wish::Resume(Resumption { ticket, calls: 7, answered: 5, epoch });
+        assert_eq!(parse(r#"{"id":1,"resume":"7.a","calls":7,"answered":5,"epoch":2}"#).1, resume(2));
+        assert_eq!(parse(r#"{"id":1,"resume":"7.a","calls":7,"answered":5}"#).1, resume(13));
         let live = Wish::Live { function: function(), arguments: json!([]) };
-        assert_eq!(parse(r#"{"id":"a\"b","live":"free"}"#), Ok((r#""a\"b""#.to_owned(), live)));
-        assert_eq!(parse(r#"{"id":1,"cancel":true}"#), Ok(("1".to_owned(), Wish::Cancel)));
-        for wrong in [
-            "",
-            "[]",
-            r#"{"call":"free"}"#,
-            r#"{"id":null,"call":"free"}"#,
-            r#"{"id":1}"#,
-            r#"{"id":1,"call":"free","query":"free"}"#,
-            r#"{"id":1,"query":"free","ephemeral":true}"#,
-            r#"{"id":1,"query":"free","answered":1}"#,
-            r#"{"id":1,"call":"free","answered":-1}"#,
-            r#"{"id":1,"resume":"7.a"}"#,
-            r#"{"id":1,"resume":"7","calls":7,"answered":5}"#,
-            r#"{"id":1,"call":"free","argument":[]}"#,
-            &format!(r#"{{"id":"{}","cancel":true}}"#, "x".repeat(200)),
+        assert_eq!(parse(r#"{"id":"a\"b","live":"free"}"#), (r#""a\"b""#.to_owned(), live));
+        assert_eq!(parse(r#"{"id":1,"cancel":true}"#).1, Wish::Cancel);
+        assert_eq!(parse(r#"{"id":0,"ping":true}"#).1, Wish::Ping);
+    }
+
+    #[test]
+    fn a_wrong_message_keeps_its_id() {
+        let long_id = format!(r#"{{"id":"{}","cancel":true}}"#, "x".repeat(200));
+        for (text, expected) in [
+            ("", "null"),
+            ("[1]", "null"),
+            (&long_id, "null"),
+            (r#"{"id":1}"#, "1"),
+            (r#"{"id":1,"query":"free","ephemeral":true}"#, "1"),
+            (r#"{"id":1,"query":"free","answered":1}"#, "1"),
+            (r#"{"id":1,"query":"free","arguments":["\ud83d"]}"#, "1"),
+            (r#"{"id":1,"resume":"7.a"}"#, "1"),
+            (r#"{"id":1,"resume":"7","calls":7,"answered":5}"#, "1"),
         ] {
-            assert!(parse(wrong).is_err(), "{wrong}");
+            assert!(matches!(parse(text), (id, Wish::Invalid(_)) if id == expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_call_is_still_a_call() {
+        let deep = format!(r#"{{"id":1,"call":"free","arguments":{}{}}}"#, "[".repeat(999), "]".repeat(999));
+        for (text, expected) in [
+            (r#"{"call":"free"}"#, ("null", "free", None)),
+            (r#"{"id":1,"call":"free","query":"free"}"#, ("1", "free", None)),
+            (r#"{"id":1,"call":"free","answered":-1}"#, ("1", "free", None)),
+            (r#"{"id":1,"call":"free","argument":[],"answered":2}"#, ("1", "free", Some(2))),
+            (r#"{"arguments":["hi \ud83d",1e999],"id":1,"call":"free"}"#, ("1", "free", None)),
+            (r#"{"id":1,"call":"\ud83d"}"#, ("1", "", None)),
+            (&deep, ("1", "free", None)),
+        ] {
+            let (id, Wish::Call(Call { function, arguments: Err(_), answered, .. })) = parse(text) else {
+                panic!("{text}")
+            };
+            assert_eq!((id.as_str(), function.as_str(), answered), expected, "{text}");
         }
     }
 

@@ -1,13 +1,23 @@
 //! A session over a WebSocket: calls that run exactly once and in order, ephemeral data, and live queries.
 //!
-//! The client sends JSON objects with an `id` of its choice, and each answer has that `id` (`messages`). A client that closes
-//! the socket ends the session, and all data that lives as long. If the socket is lost, or the node ends it, the client can go on
-//! with the session on another one (`session`).
+//! `docs/sessions.md` has the protocol. A client that closes the socket ends the session, and all data that lives as long. If
+//! the socket is lost, or the node ends it, the client can go on with the session on another one.
+//!
+//! | file | content |
+//! |---|---|
+//! | `messages` | their JSON |
+//! | `work` | passes requests on, and runs queries and live queries |
+//! | `calls` | opens or resumes the session, and numbers and answers calls in order |
+//! | `outcome` | what the client is told about a call |
+//! | `session` | the session, and its ticket |
 
+mod calls;
 mod messages;
+mod outcome;
 mod session;
 mod work;
 
+use std::error::Error as _;
 use std::time::Duration;
 
 use axum::Extension;
@@ -15,7 +25,8 @@ use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
 use axum::http::StatusCode;
 use axum::response::Response;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio_tungstenite::tungstenite;
 
 use crate::node::http::api::body::MAX_JSON_BYTES;
 use crate::node::http::api::error::ApiError;
@@ -23,11 +34,17 @@ use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::connections::{Connection, OpenStream};
 use work::Work;
 
-/// The protocol's name, for clients that must name one, as browsers do that send a token in this way.
-const PROTOCOL: &str = "zraft";
+/// The names of the protocol's versions, the preferred one first. A client that names none gets the first version.
+const PROTOCOLS: [&str; 2] = ["zraft.2", "zraft"];
+
+/// Calls and queries without an answer. The socket is not read while there are so many.
+const MAX_OPEN: usize = 256;
 
 /// Largest message of a client: arguments and their envelope.
 const MAX_MESSAGE_BYTES: usize = MAX_JSON_BYTES + (4 << 10);
+
+/// What is read at once. The default of 128 KiB would be most of what an idle socket takes.
+const READ_BUFFER_BYTES: usize = 4 << 10;
 
 /// How often the client is asked whether it is still there.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,8 +52,18 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a client may be silent. Its session then waits for it on another socket.
 const MAX_SILENCE: Duration = Duration::from_secs(12);
 
+/// How long a connection stays after its last message, so that the close frame arrives before a reset.
+const LINGER: Duration = Duration::from_secs(1);
+
 /// The longest reason that fits into a close frame.
 const MAX_REASON_BYTES: usize = 123;
+
+/// A version of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Version {
+    First,
+    Second,
+}
 
 /// Why a socket ends.
 enum End {
@@ -44,8 +71,39 @@ enum End {
     Closed,
     /// The client has vanished, or goes on with the session on another socket.
     Lost,
+    /// A message is too large to be read. If it is a call, the later ones cannot be numbered.
+    TooLarge,
+    /// The client's numbers of calls have a gap, as described.
+    Gap(String),
+    /// This node does not reach the cluster.
+    Unreachable,
     /// The node ends it, with this code and reason.
     ByNode(u16, String),
+}
+
+impl End {
+    fn failed(reason: impl Into<String>) -> Self {
+        Self::ByNode(close_code::ERROR, reason.into())
+    }
+
+    /// Whether the session ends too. One that cannot go on must not keep its locks.
+    fn closes_session(&self) -> bool {
+        matches!(self, Self::Closed | Self::TooLarge | Self::Gap(_))
+    }
+
+    /// What tells the client, unless that has ended the socket itself.
+    fn frame(&self) -> Option<CloseFrame> {
+        let (code, reason) = match self {
+            Self::Closed | Self::Lost => return None,
+            Self::TooLarge => {
+                (close_code::SIZE, format!("a message may have {MAX_MESSAGE_BYTES} bytes; the session ends"))
+            }
+            Self::Gap(reason) => (close_code::PROTOCOL, format!("the session ends: {reason}")),
+            Self::Unreachable => (close_code::AGAIN, "this node cannot reach the cluster: try another".to_owned()),
+            Self::ByNode(code, reason) => (*code, reason.clone()),
+        };
+        Some(CloseFrame { code, reason: reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into() })
+    }
 }
 
 pub(super) async fn open(
@@ -58,7 +116,8 @@ pub(super) async fn open(
     // Whoever asks for a cluster without a service learns it by the status.
     asked.in_time(false, asked.way.service()).await?;
     let stream = connection.open_stream()?;
-    let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
+    let upgrade = upgrade.protocols(PROTOCOLS).read_buffer_size(READ_BUFFER_BYTES);
+    let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     Ok(upgrade.on_upgrade(|socket| async move {
         serve(socket, asked, stream).await;
         drop(permit);
@@ -68,21 +127,47 @@ pub(super) async fn open(
 /// Serves a socket until either side ends it. The session ends if the client wants that.
 async fn serve(mut socket: WebSocket, asked: ClusterRequest, stream: OpenStream) {
     let expiry = asked.identity.expiry();
-    let mut work = Work::new(asked.way);
+    let version =
+        if socket.protocol().is_some_and(|name| name == PROTOCOLS[0]) { Version::Second } else { Version::First };
+    let mut work = Work::new(asked.way, version);
     let end = tokio::select! {
         end = exchange(&mut socket, &mut work) => end,
         () = stream.ending() => End::ByNode(close_code::RESTART, "the node is stopping, or has a new certificate".to_owned()),
         () = expiry => End::ByNode(close_code::POLICY, "the token has expired".to_owned()),
     };
-    if let End::ByNode(code, reason) = &end {
-        let reason: &str = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
-        // Whoever is gone needs no reason.
-        let _ = socket.send(Message::Close(Some(CloseFrame { code: *code, reason: reason.into() }))).await;
+    match end {
+        End::Closed => drop(tokio::join!(hang_up(socket, stream, &end), work.close())),
+        // A client that learns of it earlier could resume the session, and would send the same message again.
+        End::TooLarge => {
+            work.close().await;
+            hang_up(socket, stream, &end).await;
+        }
+        _ => {
+            drop(work);
+            hang_up(socket, stream, &end).await;
+        }
     }
-    drop((socket, stream));
-    if matches!(end, End::Closed) {
-        work.close().await;
-    }
+}
+
+/// Sends a close frame, or the answer to the client's.
+async fn hang_up(mut socket: WebSocket, _stream: OpenStream, end: &End) {
+    let closing = async {
+        if let Some(frame) = end.frame() {
+            // Whoever is gone needs no reason.
+            let _ = socket.send(Message::Close(Some(frame))).await;
+        }
+        // Reading also sends the answer to a close frame. It ends with the handshake.
+        while let Some(Ok(_)) = socket.recv().await {}
+        if matches!(end, End::TooLarge) {
+            // The rest of the message cannot be read.
+            std::future::pending::<()>().await;
+        }
+    };
+    let _ = timeout(LINGER, closing).await;
+}
+
+fn is_too_large(error: &axum::Error) -> bool {
+    matches!(error.source().and_then(|source| source.downcast_ref()), Some(tungstenite::Error::Capacity(_)))
 }
 
 /// Whether a client that closes its socket is done with the session. Browsers send these codes, or none, when a page closes the
@@ -101,21 +186,22 @@ async fn exchange(socket: &mut WebSocket, work: &mut Work) -> End {
             received = socket.recv(), if work.has_room() => {
                 heard_at = Instant::now();
                 match received {
-                    Some(Ok(Message::Text(text))) => match work.begin(&text).await {
-                        Ok(answers) => send_all(socket, answers).await,
-                        Err(reason) => return End::ByNode(close_code::ERROR, reason),
+                    Some(Ok(Message::Text(text))) => match work.begin(&text) {
+                        Some(answer) => socket.send(Message::text(answer)).await,
+                        None => Ok(()),
                     },
                     Some(Ok(Message::Binary(_))) => {
                         return End::ByNode(close_code::UNSUPPORTED, "send JSON as text".to_owned());
                     }
                     Some(Ok(Message::Ping(_) | Message::Pong(_))) => Ok(()),
                     Some(Ok(Message::Close(frame))) if is_done(frame.as_ref()) => return End::Closed,
+                    Some(Err(error)) if is_too_large(&error) => return End::TooLarge,
                     Some(Ok(Message::Close(_)) | Err(_)) | None => return End::Lost,
                 }
             }
             next = work.next() => match next {
                 Ok(message) => socket.send(Message::text(message)).await,
-                Err(ended) => return End::ByNode(close_code::ERROR, ended),
+                Err(end) => return end,
             },
             _ = pings.tick() => {
                 if heard_at.elapsed() > MAX_SILENCE && work.has_room() {
@@ -128,11 +214,4 @@ async fn exchange(socket: &mut WebSocket, work: &mut Work) -> End {
             return End::Lost;
         }
     }
-}
-
-async fn send_all(socket: &mut WebSocket, messages: Vec<String>) -> Result<(), axum::Error> {
-    for message in messages {
-        socket.send(Message::text(message)).await?;
-    }
-    Ok(())
 }

@@ -2,8 +2,7 @@
 //!
 //! A client that has lost its socket opens another one, at any node, and names the session there by its ticket. It sends the
 //! calls again that have no answer. The cluster knows them by their numbers, so each runs once, and its reply is kept until the
-//! client has it. The calls of a session are numbered in the order of their messages, on all sockets. So each takes a number,
-//! also one that is refused here.
+//! client has it. The calls of a session are numbered in the order of their messages, on all sockets.
 
 use std::time::Duration;
 
@@ -22,6 +21,10 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 /// For how long a client can resume the session: nodes keep it alive every 4 s.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// After this time without the leader, the client had better go to another node. A silent leader is noticed within 6 s, so
+/// about half of the session's timeout is left for that.
+const MAX_UNREACHABLE: Duration = Duration::from_secs(2);
+
 /// A session whose calls have numbers.
 pub(super) struct SocketSession {
     session: Session,
@@ -37,14 +40,15 @@ pub(super) struct SocketSession {
 impl SocketSession {
     pub(super) async fn open(way: &Way) -> Result<Self, SessionFailure> {
         let (client, peers) = way.for_session();
-        let (session, notices) = Session::connect(client, peers, SESSION_TIMEOUT).await?;
+        let (session, notices) = Session::connect_in_first_epoch(client, peers, SESSION_TIMEOUT).await?;
         Ok(Self { session, notices, last_call: 0, answered: None, last_repeated: 0 })
     }
 
     pub(super) async fn resume(way: &Way, resumption: &Resumption) -> Result<Self, SessionFailure> {
         let (client, peers) = way.for_session();
-        let Resumption { ticket, calls, answered } = *resumption;
-        let (session, notices) = Session::resume(client, peers, SESSION_TIMEOUT, ticket, answered).await?;
+        let Resumption { ticket, calls, answered, epoch } = *resumption;
+        let (session, notices) =
+            Session::resume_in_epoch(client, peers, SESSION_TIMEOUT, ticket, answered, epoch).await?;
         Ok(Self { session, notices, last_call: answered, answered: None, last_repeated: calls })
     }
 
@@ -72,12 +76,14 @@ impl SocketSession {
         submitted.map_err(|failure| failure.to_string())
     }
 
-    /// Uses up the number of a call that is refused here. Returns whether the call may have run before. As for
-    /// [`submit`](Self::submit), the socket must end after a failure.
-    pub(super) async fn skip(&mut self) -> Result<bool, String> {
-        // No service takes this for a call. Nobody waits for the refusal.
-        drop(self.submit(Bytes::new(), false).await?);
-        Ok(self.last_call <= self.last_repeated)
+    /// Whether the last call may have come before, on another socket.
+    pub(super) fn is_repeating(&self) -> bool {
+        self.last_call <= self.last_repeated
+    }
+
+    /// Waits until this node has not reached the cluster for so long that another one should be tried.
+    pub(super) fn unreachable(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.session.unreachable_for(MAX_UNREACHABLE)
     }
 
     /// Waits for the next notice. Cancel safe.

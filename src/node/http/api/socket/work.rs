@@ -3,44 +3,36 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures_util::StreamExt as _;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
-use crate::client::{Live, LiveAnswer, Notice, Prepared, ServiceError, SessionFailure};
+use crate::client::{Live, LiveAnswer, ServiceError};
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::Way;
-use crate::node::http::api::limits::RequestPermit;
 use crate::node::http::api::live::may_go_on;
-use crate::node::http::api::socket::messages::{self, Call, ClientMessage, Resumption, Wish};
-use crate::node::http::api::socket::session::SocketSession;
-use crate::protocol::{MAX_DATA_BYTES, RequestError};
-
-/// Calls and queries without an answer. The socket is not read while there are more.
-const MAX_OPEN: usize = 256;
+use crate::node::http::api::socket::calls::{self, Calls, Output, Request};
+use crate::node::http::api::socket::messages::{self, Call, ClientMessage, Wish};
+use crate::node::http::api::socket::{End, MAX_OPEN, Version};
 
 /// Live queries on one socket.
-const MAX_LIVE: usize = 64;
-
-/// How long the functions are taken for unchanged. A call that comes too early after an upgrade is refused, and changes
-/// nothing.
-const MAX_INTERFACE_AGE: Duration = Duration::from_secs(2);
+const MAX_LIVE: usize = 256;
 
 type Task = Pin<Box<dyn Future<Output = Done> + Send>>;
 
 /// The work of one socket.
 pub(super) struct Work {
     way: Arc<Way>,
-    /// Opened by the first call, since queries need none.
-    session: Option<SocketSession>,
-    interface_known_at: Instant,
+    version: Version,
+    /// Started by the first request that needs a session. Queries need none.
+    calls: Option<Calls>,
+    /// Queries and live queries.
     tasks: FuturesUnordered<Task>,
-    /// Calls and queries in `tasks`.
+    /// Requests in `calls`, and queries in `tasks`.
     open: usize,
     /// The live queries in `tasks`, by their IDs. Each has the way to cancel it, until that was used.
     live: BTreeMap<String, Option<oneshot::Sender<()>>>,
@@ -65,9 +57,8 @@ enum Done {
 }
 
 impl Work {
-    pub(super) fn new(way: Arc<Way>) -> Self {
-        let (tasks, live) = (FuturesUnordered::new(), BTreeMap::new());
-        Self { way, session: None, interface_known_at: Instant::now(), tasks, open: 0, live }
+    pub(super) fn new(way: Arc<Way>, version: Version) -> Self {
+        Self { way, version, calls: None, tasks: FuturesUnordered::new(), open: 0, live: BTreeMap::new() }
     }
 
     /// Whether the client may send more.
@@ -75,46 +66,38 @@ impl Work {
         self.open < MAX_OPEN
     }
 
-    /// Begins what a message asks for. Returns what there is to say at once. Fails with the reason if the socket must end.
-    pub(super) async fn begin(&mut self, text: &str) -> Result<Vec<String>, String> {
-        let ClientMessage { id, wish } = match ClientMessage::parse(text) {
-            Ok(message) => message,
-            Err(reason) => return Ok(vec![messages::error("null", &ApiError::new(StatusCode::BAD_REQUEST, reason))]),
-        };
+    /// Begins what a message asks for. Returns the answer if there is one at once.
+    pub(super) fn begin(&mut self, text: &str) -> Option<String> {
+        let ClientMessage { id, wish } = ClientMessage::parse(text);
+        let invalid = |reason| ApiError::new(StatusCode::BAD_REQUEST, reason);
         let begun = match wish {
+            Wish::Ping => return Some(messages::done(&id)),
+            Wish::Invalid(reason) => Err(invalid(reason)),
             Wish::Cancel => {
                 // If the query has just ended, its last answer is on its way.
                 let cancel = self.live.get_mut(&id).and_then(Option::take);
                 cancel.map(|cancel| cancel.send(()));
-                return Ok(Vec::new());
+                Ok(())
             }
             Wish::Live { function, arguments } => self.begin_live(&id, function, arguments),
             Wish::Query { function, arguments } => self.begin_query(&id, text.len(), function, arguments),
-            Wish::Call(call) => return self.begin_call(&id, text.len(), call).await,
+            Wish::Call(Call { function, arguments, is_ephemeral, answered }) => {
+                let admit = |arguments| Ok((arguments, self.way.limits.request(text.len())?));
+                let admitted = arguments.map_err(invalid).and_then(admit);
+                self.queue(&id, Request::Call(calls::Call { function, admitted, is_ephemeral, answered }));
+                Ok(())
+            }
             Wish::Resume(resumption) => {
-                let resumed = self.resume(&resumption).await;
-                return Ok(vec![resumed.map_or_else(
-                    |error| messages::error(&id, &error),
-                    |()| messages::result(&id, None, &Value::Null),
-                )]);
+                self.queue(&id, Request::Resume(resumption));
+                Ok(())
             }
         };
-        Ok(begun.err().map(|error| messages::error(&id, &error)).into_iter().collect())
+        begun.err().map(|error| messages::error(&id, &error))
     }
 
-    async fn resume(&mut self, resumption: &Resumption) -> Result<(), ApiError> {
-        if self.session.is_some() {
-            return Err(ApiError::new(StatusCode::BAD_REQUEST, "this socket has a session: use another one to resume"));
-        }
-        let resumed = SocketSession::resume(&self.way, resumption).await;
-        self.session = Some(resumed.map_err(|failure| match failure {
-            SessionFailure::Ended(_) => ApiError::new(StatusCode::GONE, failure.to_string()),
-            SessionFailure::Failed(RequestError::NotYourSession) => {
-                ApiError::new(StatusCode::FORBIDDEN, failure.to_string())
-            }
-            failure => failure.into(),
-        })?);
-        Ok(())
+    fn queue(&mut self, id: &str, request: Request) {
+        self.open += 1;
+        self.calls.get_or_insert_with(|| Calls::start(Arc::clone(&self.way), self.version)).add(id.to_owned(), request);
     }
 
     fn begin_live(&mut self, id: &str, function: String, arguments: Value) -> Result<(), ApiError> {
@@ -144,100 +127,30 @@ impl Work {
     fn begin_query(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
         let permit = self.way.limits.request(bytes)?;
         let (id, way) = (id.to_owned(), Arc::clone(&self.way));
-        let querying = async move { way.service().await?.query(&function, &arguments).await };
-        self.push(permit, async move {
-            match querying.await {
-                Ok(result) => messages::result(&id, None, &result),
-                Err(error) => messages::error(&id, &error.into()),
-            }
-        });
-        Ok(())
-    }
-
-    /// Queues a call, so that calls run in the order of their messages. The first one opens the session.
-    async fn begin_call(&mut self, id: &str, bytes: usize, call: Call) -> Result<Vec<String>, String> {
-        let Call { function, arguments, is_ephemeral, answered } = call;
-        let mut prepared = self.prepare(bytes, &function, &arguments).await;
-        let mut answers = Vec::new();
-        if self.session.is_none() && prepared.is_ok() {
-            match SocketSession::open(&self.way).await {
-                Ok(session) => answers.push(self.session.insert(session).opened()),
-                Err(failure) => prepared = Err(failure.into()),
-            }
-        }
-        let Some(session) = &mut self.session else {
-            answers.extend(prepared.err().map(|error| messages::error(id, &error)));
-            return Ok(answers);
-        };
-        session.note_answered(answered)?;
-        let (permit, prepared) = match prepared {
-            Ok(prepared) => prepared,
-            Err(error) => {
-                let error = if session.skip().await? { error.and_may_be_applied() } else { error };
-                answers.push(messages::error(id, &error));
-                return Ok(answers);
-            }
-        };
-        let pending = session.submit(prepared.data.clone(), is_ephemeral).await?;
-        let id = id.to_owned();
-        self.push(permit, async move {
-            let called = async {
-                let written = pending.await?;
-                Ok::<_, ApiError>((written.index, prepared.read(&written.reply)?))
-            };
-            match called.await {
-                Ok((index, result)) => messages::result(&id, Some(index), &result),
-                Err(error) => messages::error(&id, &error),
-            }
-        });
-        Ok(answers)
-    }
-
-    /// Encodes a call. An upgrade may have changed the functions since they were last asked for.
-    async fn prepare(
-        &mut self,
-        bytes: usize,
-        function: &str,
-        arguments: &Value,
-    ) -> Result<(RequestPermit, Prepared), ApiError> {
-        let permit = self.way.limits.request(bytes)?;
-        let service = self.way.service().await?;
-        if self.interface_known_at.elapsed() >= MAX_INTERFACE_AGE {
-            service.refresh().await?;
-            self.interface_known_at = Instant::now();
-        }
-        let prepared = service.prepare(function, arguments)?;
-        if prepared.data.len() > MAX_DATA_BYTES {
-            return Err(SessionFailure::TooLarge { size_bytes: prepared.data.len() }.into());
-        }
-        Ok((permit, prepared))
-    }
-
-    fn push(&mut self, permit: RequestPermit, answering: impl Future<Output = String> + Send + 'static) {
         self.open += 1;
         self.tasks.push(Box::pin(async move {
-            let answer = answering.await;
+            let answer = match async { way.service().await?.query(&function, &arguments).await }.await {
+                Ok(result) => messages::result(&id, None, &result),
+                Err(error) => messages::error(&id, &error.into()),
+            };
             drop(permit);
             Done::Answered { answer }
         }));
+        Ok(())
     }
 
-    /// Waits for the next message for the client. Fails with the reason if the session has ended. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<String, String> {
-        loop {
-            let notice = next_notice(self.session.as_mut());
-            let done = tokio::select! {
-                Some(done) = self.tasks.next() => done,
-                notice = notice => match notice {
-                    Notice::Ended(ending) => return Err(format!("the session {ending}")),
-                    Notice::Suspended => return Ok(messages::session("suspended")),
-                    Notice::Resumed => return Ok(messages::session("resumed")),
-                    // Live queries have their own way.
-                    Notice::Fired { .. } => continue,
-                },
-            };
-            return Ok(self.message(done));
-        }
+    /// Waits for the next message for the client, or for the reason to end the socket. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<String, End> {
+        let done = tokio::select! {
+            Some(done) = self.tasks.next() => done,
+            Some(output) = OptionFuture::from(self.calls.as_mut().map(Calls::next)) => match output {
+                Output::Answer(answer) => Done::Answered { answer },
+                Output::Notice(notice) => return Ok(notice),
+                Output::End(end) => return Err(end),
+            },
+            else => std::future::pending().await,
+        };
+        Ok(self.message(done))
     }
 
     fn message(&mut self, done: Done) -> String {
@@ -260,8 +173,8 @@ impl Work {
     /// The client is done. Ends the session, and with it all data that lives as long.
     pub(super) async fn close(self) {
         drop(self.tasks);
-        if let Some(session) = self.session {
-            session.close().await;
+        if let Some(calls) = self.calls {
+            calls.close().await;
         }
     }
 }
@@ -273,14 +186,6 @@ impl Done {
 
     fn live_failed(id: String, error: ServiceError) -> Self {
         Self::LiveEnded { answer: messages::ended(&id, &error.into()), id }
-    }
-}
-
-/// Waits for the next notice, for ever without a session.
-async fn next_notice(session: Option<&mut SocketSession>) -> Notice {
-    match session {
-        Some(session) => session.notice().await,
-        None => std::future::pending().await,
     }
 }
 

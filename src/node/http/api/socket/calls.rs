@@ -1,0 +1,267 @@
+//! The calls of a socket, and the session that they need. They are numbered and answered in the order of their messages.
+//!
+//! A task of its own does that, since it may have to wait for the cluster. The socket is read meanwhile, so a client that gives
+//! it up is noticed, and its attempt to resume goes no further.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use futures_util::future::OptionFuture;
+use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use serde_json::Value;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::client::{Ending, Notice, Prepared, SessionFailure};
+use crate::node::http::api::error::ApiError;
+use crate::node::http::api::gateway::Way;
+use crate::node::http::api::limits::RequestPermit;
+use crate::node::http::api::socket::messages::{self, Resumption};
+use crate::node::http::api::socket::outcome::{NumberedCall, Unanswered};
+use crate::node::http::api::socket::session::SocketSession;
+use crate::node::http::api::socket::{End, MAX_OPEN, Version};
+use crate::protocol::{MAX_DATA_BYTES, RequestError};
+
+/// How long the functions are taken for unchanged. A call that comes too early after an upgrade is refused, and changes
+/// nothing.
+const MAX_INTERFACE_AGE: Duration = Duration::from_secs(2);
+
+/// How long a node tries to resume a session. The client must have time left to try another node.
+const MAX_RESUME: Duration = Duration::from_secs(4);
+
+/// How long a node tries to run the last calls and close the session. It then expires.
+const MAX_CLOSE: Duration = Duration::from_secs(10);
+
+/// A request that needs the session.
+pub(super) enum Request {
+    Call(Call),
+    Resume(Resumption),
+}
+
+pub(super) struct Call {
+    pub(super) function: String,
+    /// The arguments and the room that they take, or why the call is refused.
+    pub(super) admitted: Result<(Value, RequestPermit), ApiError>,
+    pub(super) is_ephemeral: bool,
+    pub(super) answered: Option<u64>,
+}
+
+/// What the task has for the socket.
+pub(super) enum Output {
+    /// The answer to the oldest request.
+    Answer(String),
+    /// A message about the session.
+    Notice(String),
+    End(End),
+}
+
+/// The socket's side of the task. Dropping it leaves the session to another socket.
+pub(super) struct Calls {
+    requests: mpsc::Sender<(String, Request)>,
+    outputs: mpsc::Receiver<Output>,
+    task: JoinSet<()>,
+}
+
+impl Calls {
+    pub(super) fn start(way: Arc<Way>, version: Version) -> Self {
+        let ((requests, receiver), (sender, outputs)) = (mpsc::channel(MAX_OPEN), mpsc::channel(1));
+        let answers = FuturesOrdered::new();
+        let state = Task { way, version, session: None, interface_known_at: Instant::now(), answers, outputs: sender };
+        let mut task = JoinSet::new();
+        task.spawn(state.run(receiver));
+        Self { requests, outputs, task }
+    }
+
+    /// Queues a request. At most [`MAX_OPEN`] may be unanswered.
+    pub(super) fn add(&self, id: String, request: Request) {
+        // This fails only if the task has ended, which its last output says.
+        let _ = self.requests.try_send((id, request));
+    }
+
+    /// Waits for the next output. Cancel safe.
+    pub(super) async fn next(&mut self) -> Output {
+        self.outputs.recv().await.unwrap_or_else(|| Output::End(End::failed("the session has failed")))
+    }
+
+    /// Runs the calls that have come, and ends the session with all data that lives as long.
+    pub(super) async fn close(self) {
+        let Self { requests, outputs, mut task } = self;
+        drop((requests, outputs));
+        let _ = timeout(MAX_CLOSE, task.join_next()).await;
+    }
+}
+
+type PendingAnswer = Pin<Box<dyn Future<Output = Result<String, Unanswered>> + Send>>;
+
+struct Task {
+    way: Arc<Way>,
+    version: Version,
+    /// Opened by the first call, or resumed.
+    session: Option<SocketSession>,
+    interface_known_at: Instant,
+    answers: FuturesOrdered<PendingAnswer>,
+    outputs: mpsc::Sender<Output>,
+}
+
+impl Task {
+    async fn run(mut self, mut requests: mpsc::Receiver<(String, Request)>) {
+        let end = self.serve(&mut requests).await;
+        if let Some(session) = self.session.take().filter(|_| end.closes_session()) {
+            session.close().await;
+        }
+        self.send(Output::End(end)).await;
+    }
+
+    async fn serve(&mut self, requests: &mut mpsc::Receiver<(String, Request)>) -> End {
+        while self.session.is_none() {
+            if let Err(end) = self.step(requests).await {
+                return end;
+            }
+        }
+        // Clients of the first version would give the session up if no node reaches the cluster.
+        let session = self.session.as_ref().filter(|_| self.version >= Version::Second);
+        let unreachable = OptionFuture::from(session.map(SocketSession::unreachable));
+        let serving = async {
+            loop {
+                if let Err(end) = self.step(requests).await {
+                    return end;
+                }
+            }
+        };
+        tokio::select! {
+            end = serving => end,
+            Some(()) = unreachable => End::Unreachable,
+        }
+    }
+
+    /// Handles what comes next.
+    async fn step(&mut self, requests: &mut mpsc::Receiver<(String, Request)>) -> Result<(), End> {
+        let notice = OptionFuture::from(self.session.as_mut().map(SocketSession::notice));
+        tokio::select! {
+            biased;
+            Some(answer) = self.answers.next() => self.answer(answer).await,
+            Some(notice) = notice => self.notice(notice).await,
+            request = requests.recv() => match request.ok_or(End::Closed)? {
+                (id, Request::Call(call)) => self.call(id, call).await,
+                (id, Request::Resume(resumption)) => {
+                    let resumed = self.resume(&resumption).await;
+                    let answer = resumed.map_or_else(|error| messages::error(&id, &error), |()| messages::done(&id));
+                    self.answers.push_back(std::future::ready(Ok(answer)).boxed());
+                    Ok(())
+                }
+            },
+        }
+    }
+
+    async fn answer(&mut self, answer: Result<String, Unanswered>) -> Result<(), End> {
+        let answer = answer.map_err(|unanswered| match unanswered {
+            Unanswered::Unsettled(reason) => End::failed(reason),
+            Unanswered::Gap(reason) => End::Gap(reason),
+        })?;
+        self.send(Output::Answer(answer)).await;
+        Ok(())
+    }
+
+    async fn notice(&mut self, notice: Notice) -> Result<(), End> {
+        let state = match notice {
+            Notice::Ended(ending) => {
+                // Some of the last calls may still be answered.
+                while let Some(Ok(answer)) = self.answers.next().await {
+                    self.send(Output::Answer(answer)).await;
+                }
+                return Err(End::failed(format!("the session {ending}")));
+            }
+            Notice::Suspended => "suspended",
+            Notice::Resumed => "resumed",
+            // Live queries have their own way.
+            Notice::Fired { .. } => return Ok(()),
+        };
+        self.send(Output::Notice(messages::session(state))).await;
+        Ok(())
+    }
+
+    async fn send(&mut self, output: Output) {
+        // A client that has closed the socket wants no more answers.
+        let _ = self.outputs.send(output).await;
+    }
+
+    async fn resume(&mut self, resumption: &Resumption) -> Result<(), ApiError> {
+        if self.session.is_some() {
+            return Err(ApiError::new(StatusCode::BAD_REQUEST, "this socket has a session: use another one to resume"));
+        }
+        let resumed = timeout(MAX_RESUME, SocketSession::resume(&self.way, resumption)).await;
+        let resumed = resumed.unwrap_or(Err(SessionFailure::Timeout { after: MAX_RESUME, trouble: None }));
+        self.session = Some(resumed.map_err(not_resumed)?);
+        Ok(())
+    }
+
+    /// Gives a call its number. The first call that is not refused opens the session, and those before it have none.
+    async fn call(&mut self, id: String, call: Call) -> Result<(), End> {
+        let Call { function, admitted, is_ephemeral, answered } = call;
+        let (prepared, permit) = match admitted {
+            Ok((arguments, permit)) => (self.prepare(&function, &arguments).await, Some(permit)),
+            Err(error) => (Err(error), None),
+        };
+        let session = match &mut self.session {
+            Some(session) => session,
+            None => match open(&self.way, &prepared).await {
+                Ok(session) => {
+                    self.send(Output::Notice(session.opened())).await;
+                    self.session.insert(session)
+                }
+                Err(error) => return self.answer(Ok(messages::error(&id, &error))).await,
+            },
+        };
+        session.note_answered(answered).map_err(End::failed)?;
+        // The placeholder is empty, which no service takes for a call.
+        let data = prepared.as_ref().map(|prepared| prepared.data.clone()).unwrap_or_default();
+        let pending = session.submit(data, is_ephemeral && prepared.is_ok()).await.map_err(End::failed)?;
+        let call = NumberedCall { way: Arc::clone(&self.way), function, prepared, is_repeated: session.is_repeating() };
+        self.answers.push_back(Box::pin(async move {
+            let answer = call.settle(pending).await?;
+            drop(permit);
+            Ok(match answer {
+                Ok((index, result)) => messages::result(&id, Some(index), &result),
+                Err(error) => messages::error(&id, &error),
+            })
+        }));
+        Ok(())
+    }
+
+    /// Encodes a call. An upgrade may have changed the functions since they were last asked for.
+    async fn prepare(&mut self, function: &str, arguments: &Value) -> Result<Prepared, ApiError> {
+        let service = self.way.service().await?;
+        if self.interface_known_at.elapsed() >= MAX_INTERFACE_AGE {
+            service.refresh().await?;
+            self.interface_known_at = Instant::now();
+        }
+        let prepared = service.prepare(function, arguments)?;
+        if prepared.data.len() > MAX_DATA_BYTES {
+            return Err(SessionFailure::TooLarge { size_bytes: prepared.data.len() }.into());
+        }
+        Ok(prepared)
+    }
+}
+
+/// Opens a session for a first call, unless that is refused.
+async fn open(way: &Way, call: &Result<Prepared, ApiError>) -> Result<SocketSession, ApiError> {
+    call.as_ref().map_err(ApiError::clone)?;
+    Ok(SocketSession::open(way).await?)
+}
+
+/// 410 is final, so it is only for a session that the cluster has ended.
+fn not_resumed(failure: SessionFailure) -> ApiError {
+    match failure {
+        SessionFailure::Ended(Ending::Closed | Ending::Expired) => ApiError::new(StatusCode::GONE, failure.to_string()),
+        SessionFailure::Failed(error) | SessionFailure::Ended(Ending::Refused(error)) => match error {
+            RequestError::NotYourSession => ApiError::new(StatusCode::FORBIDDEN, error.to_string()),
+            RequestError::Superseded => ApiError::new(StatusCode::CONFLICT, error.to_string()),
+            error => error.into(),
+        },
+        failure => failure.into(),
+    }
+}

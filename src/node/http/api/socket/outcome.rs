@@ -1,0 +1,106 @@
+//! What a client is told about a call of its session.
+//!
+//! The same call may be on its way through several nodes, of which one refuses it and another does not. Only the log says which
+//! came first. So a refused call takes its number with a placeholder, and every answer follows from the reply to that number.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use serde_json::Value;
+
+use crate::client::{Ending, PendingWrite, Prepared, ServiceError, SessionFailure, Written};
+use crate::node::http::api::error::ApiError;
+use crate::node::http::api::gateway::Way;
+use crate::protocol::NOT_A_CALL;
+use crate::types::Index;
+
+const REFUSED_BEFORE: &str = "a node refused this call when it was sent before: make it again, as a new call";
+
+/// A call that has its number.
+pub(super) struct NumberedCall {
+    pub(super) way: Arc<Way>,
+    pub(super) function: String,
+    /// The call as it was submitted, or why a placeholder was.
+    pub(super) prepared: Result<Prepared, ApiError>,
+    /// Whether it may have come before, on another socket.
+    pub(super) is_repeated: bool,
+}
+
+pub(super) type Answer = Result<(Index, Value), ApiError>;
+
+/// Why a call gets no answer on this socket.
+#[derive(Debug, PartialEq)]
+pub(super) enum Unanswered {
+    /// Its outcome is not known here. The client learns it by resuming.
+    Unsettled(String),
+    /// The cluster expects an earlier number than the client says is next, so no call of the session can ever run.
+    Gap(String),
+}
+
+impl NumberedCall {
+    /// Waits until the log has settled the call's number.
+    pub(super) async fn settle(self, pending: PendingWrite) -> Result<Answer, Unanswered> {
+        match pending.await {
+            Ok(written) => self.read(&written).await,
+            Err(failure) => error_of(failure, self.prepared.err(), self.is_repeated).map(Err),
+        }
+    }
+
+    /// Reads the reply of a call that has run.
+    async fn read(self, written: &Written) -> Result<Answer, Unanswered> {
+        let result = match self.prepared {
+            _ if self.is_repeated => {
+                async { self.way.service().await?.read_earlier(&self.function, written).await }.await
+            }
+            Ok(prepared) => prepared.read(&written.reply),
+            // The client has sent more calls than it said when it resumed.
+            Err(error) => return Ok(Err(error.and_may_be_applied())),
+        };
+        match result {
+            Err(ServiceError::Session(error)) => Err(Unanswered::Unsettled(error.to_string())),
+            result => Ok(result.map(|result| (written.index, result)).map_err(ApiError::from)),
+        }
+    }
+}
+
+/// The error for a call without a result. `refusal` is why this node has submitted a placeholder, if it has.
+fn error_of(failure: SessionFailure, refusal: Option<ApiError>, is_repeated: bool) -> Result<ApiError, Unanswered> {
+    match failure {
+        SessionFailure::Refused(reason) if reason.starts_with(NOT_A_CALL) => {
+            Ok(refusal.unwrap_or_else(|| ApiError::new(StatusCode::CONFLICT, REFUSED_BEFORE)))
+        }
+        SessionFailure::Refused(_) | SessionFailure::Denied(_) | SessionFailure::Skipped { .. } => Ok(failure.into()),
+        SessionFailure::Ended(Ending::Closed | Ending::Expired) if !is_repeated => Ok(failure.into()),
+        // Resuming would not bring the reply back.
+        SessionFailure::ReplyLost => Ok(failure.into()),
+        SessionFailure::NotRun(_) => Err(Unanswered::Gap(failure.to_string())),
+        _ => Err(Unanswered::Unsettled(failure.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::{RequestError, SessionRefusal};
+
+    #[test]
+    fn a_call_is_said_not_to_be_applied_only_if_it_never_will_be() {
+        let told = |failure, refusal, is_repeated| {
+            let error = error_of(failure, refusal, is_repeated).ok()?;
+            Some((error.status().as_u16(), error.to_json()["applied"] == "no"))
+        };
+        let placeholder = || SessionFailure::Refused(format!("{NOT_A_CALL}: it is empty"));
+        let busy = || Some(ApiError::too_much("wait"));
+        assert_eq!(told(placeholder(), busy(), true), Some((429, true)));
+        assert_eq!(told(placeholder(), None, true), Some((409, true)));
+        assert_eq!(told(SessionFailure::Refused("a panic".to_owned()), busy(), true), Some((500, true)));
+        assert_eq!(told(SessionFailure::ReplyLost, busy(), true), Some((504, false)));
+        assert_eq!(told(SessionFailure::Ended(Ending::Expired), None, false), Some((503, true)));
+        assert_eq!(told(SessionFailure::Ended(Ending::Expired), None, true), None, "another node may have run it");
+        assert_eq!(told(SessionFailure::Unknown(Ending::Expired), busy(), false), None);
+        let superseded = SessionFailure::Ended(Ending::Refused(RequestError::Superseded));
+        assert_eq!(told(superseded, busy(), false), None, "the client sends it again on its other socket");
+        let gap = SessionFailure::NotRun(SessionRefusal::OutOfOrder { expected: 2 });
+        assert!(matches!(error_of(gap, None, false), Err(Unanswered::Gap(_))));
+    }
+}
