@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use crate::history::History;
+use crate::history::{History, Recorder};
 use crate::work::{ClusterInfo, Target, Workloads};
 
 /// Clients that run until [`Clients::finish`].
@@ -22,7 +22,7 @@ impl Clients {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot make a runtime: {error}"))?;
         let run = async move {
-            let workloads = Workloads::start(target, seed, start).await;
+            let workloads = Workloads::start(target, seed, Recorder::new(start)).await;
             // A send fails only if the harness has given the run up.
             match workloads {
                 Ok(workloads) => {

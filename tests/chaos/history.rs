@@ -2,7 +2,7 @@
 //!
 //! Times are nanoseconds since the start of the run. An operation with an unknown outcome stays open for ever: it may
 //! take effect once, at any time after its call, or never. Its process number is not used again, so the operations of
-//! one process never overlap.
+//! one process never overlap, except calls on a WebSocket.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -38,10 +38,12 @@ pub enum Workload {
     Presence,
     /// `expiry`, a service: rows that expire, and timers that fail at first.
     Expiry,
+    /// `journal`, a service over HTTP: calls with keys, and sessions over WebSockets.
+    Journal,
 }
 
 impl Workload {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Register,
         Self::List,
         Self::Counter,
@@ -51,6 +53,7 @@ impl Workload {
         Self::Seats,
         Self::Presence,
         Self::Expiry,
+        Self::Journal,
     ];
 
     #[must_use]
@@ -65,6 +68,7 @@ impl Workload {
             Self::Seats => "seats",
             Self::Presence => "presence",
             Self::Expiry => "expiry",
+            Self::Journal => "journal",
         }
     }
 }
@@ -260,7 +264,7 @@ pub enum Answer {
         now_ms: u64,
         end_ms: Option<u64>,
     },
-    /// The service has failed, which it never does by itself.
+    /// The service has failed, which it never does by itself, or a node has broken a protocol.
     Broken(String),
 }
 
@@ -421,6 +425,13 @@ impl Recorder {
         if history.has_room() {
             history.notices.push(notice);
         }
+    }
+
+    /// How many operations have succeeded in the workload with the fewest.
+    #[must_use]
+    #[allow(dead_code, reason = "it is for tests/server, which shares the clients")]
+    pub fn fewest_successes(&self) -> usize {
+        self.history().successes_since(Duration::ZERO).into_values().min().unwrap_or_default()
     }
 
     /// Takes everything that was recorded.

@@ -1,5 +1,5 @@
 //! The nodes: processes of the real binary, each with its own namespace, disk and clock. Nodes run with default
-//! settings but one wasm worker, and with more time to compile.
+//! settings but one wasm worker, with HTTP, and with more time to compile.
 
 use std::cell::{RefCell, RefMut};
 use std::fs;
@@ -78,6 +78,7 @@ impl Nodes {
         self.certificate(&["ca"])?;
         self.certificate(&["client", ADMIN, "--admin"])?;
         self.certificate(&["client", CLIENT])?;
+        self.certificate(&["token-key"])?;
         self.nodes.iter().try_for_each(|node| self.certificate(&["node", node.address.as_str()]))
     }
 
@@ -93,8 +94,11 @@ impl Nodes {
 
     /// Gives all nodes more settings. Call this before they start.
     pub fn set(&self, settings: &str) -> Result<(), String> {
-        (0..self.nodes.len())
-            .try_for_each(|number| self.write_config(number, &self.config(number), &self.data(number), settings))
+        self.nodes.iter().enumerate().try_for_each(|(number, Node { address, .. })| {
+            let http =
+                format!("http_addr = \"{address}\"\nhttp_tls = \"proxy\"\nhttp_token_keys = \"certs/token.pem\"\n");
+            self.write_config(number, &self.config(number), &self.data(number), &(http + settings))
+        })
     }
 
     fn write_config(&self, number: usize, to: &Path, data: &Path, more: &str) -> Result<(), String> {
@@ -139,6 +143,11 @@ impl Nodes {
     /// The clients' certificate.
     pub fn client(&self) -> TlsFiles {
         TlsFiles::in_folder(&self.certs(), CLIENT)
+    }
+
+    /// The clients' token. It is also valid on nodes whose clocks are days fast.
+    pub fn token(&self) -> Result<String, String> {
+        Ok(self.zraft(&["token", CLIENT, "--days", "60"])?.trim().to_owned())
     }
 
     /// What a node has logged so far.

@@ -79,7 +79,8 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         }
     }
     let start = Instant::now();
-    let target = Target { addresses: nodes.addresses(), tls: nodes.client(), admin: nodes.admin() };
+    let target =
+        Target { addresses: nodes.addresses(), tls: nodes.client(), admin: nodes.admin(), token: nodes.token()? };
     let clients = Clients::start(target, seed, start).await?;
     let clusters = clients.clusters().iter().map(cluster).collect();
     let world = Rc::new(World::new(nodes, network, admin, clusters, scratch));

@@ -47,6 +47,7 @@ mod service_state;
 mod services;
 mod sessions;
 mod settings;
+mod sockets;
 mod status;
 mod store_command;
 mod timers;

@@ -9,6 +9,7 @@
 //! | `seats`, `live` | seats that a service holds and sells, each once, and what live queries tell of them |
 //! | `presence` | what a service keeps as long as a session lives |
 //! | `expiry` | rows that a service shows until their end, and timers that succeed once |
+//! | `journal` | calls over HTTP, which run once and in order, or never |
 //!
 //! A checker reports a violation only if no correct cluster could have given the same answers.
 
@@ -16,6 +17,7 @@ pub mod bank;
 pub mod counter;
 pub mod ephemeral;
 pub mod expiry;
+pub mod journal;
 pub mod linearizable;
 pub mod list;
 pub mod live;
@@ -65,6 +67,7 @@ fn outcome(history: &History, workload: Workload) -> Outcome {
         Workload::Seats => seats::check(&operations),
         Workload::Presence => presence::check(&operations, &notices),
         Workload::Expiry => expiry::check(&operations),
+        Workload::Journal => journal::check(&operations),
     };
     match found {
         Outcome::Valid { .. } if history.is_cut => Outcome::Unknown("the history is incomplete".to_owned()),

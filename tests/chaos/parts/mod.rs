@@ -29,4 +29,4 @@ pub mod shell;
 #[path = "../timeline.rs"]
 pub mod timeline;
 #[path = "../work/mod.rs"]
-mod work;
+pub mod work;

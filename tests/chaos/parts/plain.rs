@@ -14,8 +14,8 @@ use zraft::transport::TlsFiles;
 use super::report::{self, RunInfo};
 use super::work::{Target, Workloads};
 use crate::check::{self, Outcome, Verdict};
-use crate::harness::{Nodes, runtime};
-use crate::history::{History, Outcome as Ended, Workload};
+use crate::harness::{Nodes, runtime, until};
+use crate::history::{History, Outcome as Ended, Recorder, Workload};
 use crate::timeline::FaultRecord;
 
 const SEED: u64 = 7;
@@ -24,23 +24,38 @@ const UNDISTURBED: Duration = Duration::from_secs(15);
 /// How long clients work before each disturbance, and after the last.
 const PAUSE: Duration = Duration::from_secs(6);
 
+/// How many operations of each workload must succeed.
+const MIN_SUCCESSES: usize = 40;
+
 /// The name of a disturbance, and a function that carries it out and starts the nodes again that it kills.
 type Disturbance = (&'static str, fn(&mut Nodes, Start<'_>));
 type Start<'a> = &'a dyn Fn(&mut Nodes, usize);
 
-/// Runs clients through all disturbances. Returns their history, and the checkers' verdicts.
-fn work(name: &str, nodes: &mut Nodes, disturbances: &[Disturbance], start: Start<'_>) -> (History, Vec<Verdict>) {
+/// Starts a node that serves HTTP, through a program if one is given.
+fn start_under(nodes: &mut Nodes, program: &[&str], number: usize) {
+    let http = format!("http_addr = \"{}\"\nhttp_token_keys = \"certs/token.pem\"", nodes.address(number));
+    nodes.start_node_under(program, number, &http);
+}
+
+/// Starts three nodes, and runs clients through all disturbances. Returns their history, and the checkers' verdicts.
+fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History, Vec<Verdict>) {
+    let nodes = &mut Nodes::prepare(3);
+    nodes.run_ok(&["cert", "token-key"]);
+    (0..3).for_each(|number| start(nodes, number));
     let target = Target {
         addresses: (0..3).map(|number| nodes.address(number).clone()).collect(),
         tls: TlsFiles::in_folder(&nodes.certs(), "alice"),
         admin: TlsFiles::in_folder(&nodes.certs(), "admin"),
+        token: nodes.run_ok(&["token", "alice"]),
     };
     let (started, has_started) = mpsc::channel();
     let (end, is_over) = oneshot::channel::<()>();
     let began = Instant::now();
+    let recorder = Recorder::new(began);
+    let progress = recorder.clone();
     let clients = std::thread::spawn(move || {
         runtime().block_on(async {
-            let workloads = Workloads::start(target, SEED, began).await.unwrap();
+            let workloads = Workloads::start(target, SEED, recorder).await.unwrap();
             started.send(()).unwrap();
             // An error means that the sender was dropped, which ends the work as well.
             let _ = is_over.await;
@@ -57,6 +72,8 @@ fn work(name: &str, nodes: &mut Nodes, disturbances: &[Disturbance], start: Star
         faults.push(FaultRecord { kind, nodes: vec![], from, to, proof: "it was done".to_owned() });
         std::thread::sleep(PAUSE);
     }
+    // On a slow machine that time is not enough.
+    until("all clients have done enough", || progress.fewest_successes() >= MIN_SUCCESSES);
     drop(end);
     let history = clients.join().unwrap();
     let verdicts = check::check(&history);
@@ -98,6 +115,10 @@ const STOP_LEADER: Disturbance = ("leader stopped", stop_leader);
 mod sound {
     use super::*;
 
+    fn start(nodes: &mut Nodes, number: usize) {
+        start_under(nodes, &[], number);
+    }
+
     fn assert_valid(verdicts: &[Verdict]) {
         for verdict in verdicts {
             assert!(matches!(verdict.outcome, Outcome::Valid { .. }), "{verdict:?}");
@@ -107,10 +128,15 @@ mod sound {
     /// Takes over 20 s: each cluster must make several snapshots.
     #[test]
     fn everything_is_valid_when_nothing_fails() {
-        let (history, verdicts) = work("quiet", &mut Nodes::start(3), &[], &Nodes::start_node);
+        let (history, verdicts) = work("quiet", &[], &start);
         for workload in Workload::ALL {
             let (all, ok) = count(&history, workload);
-            assert!(ok > 40 && ok == all, "{}: {ok} of {all} operations succeeded", workload.name());
+            // The clients of the journal spoil some of their calls.
+            assert!(
+                ok == all || workload == Workload::Journal,
+                "{}: {ok} of {all} operations succeeded",
+                workload.name()
+            );
         }
         assert_valid(&verdicts);
     }
@@ -119,11 +145,7 @@ mod sound {
     #[test]
     fn everything_is_valid_when_nodes_are_killed_and_stopped() {
         let disturbances = [STOP_LEADER, KILL_LEADER, KILL_ALL];
-        let (history, verdicts) = work("disturbed", &mut Nodes::start(3), &disturbances, &Nodes::start_node);
-        for workload in Workload::ALL {
-            let (all, ok) = count(&history, workload);
-            assert!(ok > 40, "{}: {ok} of {all} operations succeeded", workload.name());
-        }
+        let (_, verdicts) = work("disturbed", &disturbances, &start);
         assert_valid(&verdicts);
     }
 }
@@ -137,10 +159,8 @@ mod planted {
 
     fn is_found(bug: &str, workload: Workload, disturbance: Disturbance) {
         let variable = format!("ZRAFT_PLANTED={bug}");
-        let start = |nodes: &mut Nodes, number| nodes.start_node_under(&["env", &variable], number, "");
-        let mut nodes = Nodes::prepare(3);
-        (0..3).for_each(|number| start(&mut nodes, number));
-        let (_, verdicts) = work(bug, &mut nodes, &[disturbance; DISTURBANCES], &start);
+        let start = |nodes: &mut Nodes, number| start_under(nodes, &["env", &variable], number);
+        let (_, verdicts) = work(bug, &[disturbance; DISTURBANCES], &start);
         verdicts.iter().for_each(|verdict| eprintln!("{bug}: {verdict:?}"));
         let found = verdicts.iter().find(|verdict| verdict.workload == workload.name()).unwrap();
         assert!(matches!(found.outcome, Outcome::Violation(_)), "{bug} is not seen by {}", workload.name());

@@ -1,4 +1,4 @@
-//! The checkers of ephemeral entries, triggers and expiry on small histories.
+//! The checkers of ephemeral entries, triggers, expiry and the journal on small histories.
 
 use crate::check::{self, Outcome};
 use crate::history::{Answer, Call, History, Notice, Operation, Outcome as Ended, SessionNotice, Workload};
@@ -195,4 +195,20 @@ fn a_timer_takes_effect_once() {
     counted(3, 0).unknown();
     counted(100, 0).wrong("lost");
     counted(3, 2).wrong("more than once");
+}
+
+#[test]
+fn calls_over_http_run_once_and_in_order_or_never() {
+    let append = |value| Call::Append { list: 0, value };
+    let open = || Ended::Unknown(String::new());
+    let sent = |second: Ended| {
+        HistoryBuilder::of(Workload::Journal).operation(1, 2, append(1), open()).operation(1, 2, append(2), second)
+    };
+    let read =
+        |history: HistoryBuilder, all: &[u64]| history.ok(3, Call::ReadList { list: 0 }, Answer::List(all.to_vec()));
+    read(sent(open()), &[1, 2]).valid();
+    read(sent(open()), &[2, 1]).wrong("out of order");
+    read(sent(open()), &[1, 1]).wrong("twice");
+    read(sent(Ended::Failed(String::new())), &[1, 2]).wrong("failed, but is in the list");
+    read(sent(Ended::Ok(Answer::Broken("stuck".to_owned()))), &[1]).wrong("stuck");
 }

@@ -7,8 +7,6 @@ use bytes::Bytes;
 use rand::Rng as _;
 use serde_json::json;
 use tokio::time::Instant;
-use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
-use wit_parser::Resolve;
 
 use super::outcome::{of_read, of_write};
 use super::seats::{Nodes, unless_broken};
@@ -28,13 +26,7 @@ const MAX_FAILING_MS: u64 = 2_500;
 
 /// Builds the service.
 pub fn component() -> Result<Bytes, Box<dyn std::error::Error>> {
-    let mut resolve = Resolve::new();
-    resolve.push_source("service.wit", include_str!("../../../wit/service.wit"))?;
-    let package = resolve.push_source("expiry.wit", include_str!("expiry.wit"))?;
-    let world = resolve.select_world(&[package], None)?;
-    let mut module = wat::parse_str(include_str!("expiry.wat"))?;
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8)?;
-    Ok(ComponentEncoder::default().module(&module)?.encode()?.into())
+    super::component::service(include_str!("expiry.wit"), include_str!("expiry.wat"))
 }
 
 /// Works until the run ends, and then waits for the timers that have not run yet.

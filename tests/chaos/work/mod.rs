@@ -7,24 +7,30 @@
 //! | `register`, `list`, `counter`, `bank`, `ephemeral`, `trigger` | the requests of each kind of client |
 //! | `seats`, `live`, `presence` | those of a service's clients |
 //! | `expiry` | a service with rows that expire and timers that fail, and its client |
+//! | `journal`, `socket`, `http` | a service with lists, and its clients over HTTP |
+//! | `component` | builds these two services |
 
 mod bank;
 #[path = "../../../guests/bank/src/api.rs"]
 mod bank_api;
+mod component;
 mod counter;
 mod ephemeral;
 pub mod expiry;
+pub mod http;
+pub mod journal;
 mod list;
 mod live;
 mod outcome;
 mod presence;
 mod register;
 mod seats;
+mod socket;
 mod trigger;
 mod worker;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -56,6 +62,8 @@ pub struct Target {
     pub tls: TlsFiles,
     /// An admin's certificate.
     pub admin: TlsFiles,
+    /// A client's token. Each node serves HTTP at its address.
+    pub token: String,
 }
 
 /// A cluster that clients use.
@@ -86,7 +94,7 @@ impl Workloads {
     ///
     /// # Errors
     /// If a cluster or a client cannot be created.
-    pub async fn start(target: Target, seed: u64, start: Instant) -> Result<Self, String> {
+    pub async fn start(target: Target, seed: u64, recorder: Recorder) -> Result<Self, String> {
         let clusters = clusters(&target)?;
         let admin = Credentials::load(&target.admin).map_err(|error| error.to_string())?;
         let admin = Client::new(admin).map_err(|error| error.to_string())?;
@@ -94,7 +102,7 @@ impl Workloads {
             create(&admin, cluster).await.map_err(|why| format!("{}: {why}", cluster.name))?;
         }
         let (stage, current) = watch::channel(Stage::Work);
-        let shared = WorkerContext::new(target, Recorder::new(start), seed, current);
+        let shared = WorkerContext::new(target, recorder, seed, current);
         let (mut clients, mut followers) = (JoinSet::new(), JoinSet::new());
         for member in 0..MEMBERS.min(shared.target.addresses.len()) {
             clients.spawn(register::run(shared.worker(Workload::Register)?));
@@ -108,11 +116,13 @@ impl Workloads {
             clients.spawn(trigger::watch(shared.worker(Workload::Trigger)?));
             clients.spawn(seats::trade(shared.worker(Workload::Seats)?));
             clients.spawn(presence::run(shared.worker(Workload::Presence)?));
+            clients.spawn(socket::run(shared.worker(Workload::Journal)?));
             followers.spawn(live::follow_events(shared.worker(Workload::Seats)?));
         }
         clients.spawn(ephemeral::list(shared.worker(Workload::Ephemeral)?));
         clients.spawn(trigger::change(shared.worker(Workload::Trigger)?));
         clients.spawn(expiry::run(shared.worker(Workload::Expiry)?));
+        clients.spawn(journal::call_with_keys(shared.worker(Workload::Journal)?));
         Ok(Self { shared, clusters, clients, followers, stage })
     }
 
@@ -145,6 +155,7 @@ impl Workloads {
                 Workload::Bank => bank::read_all(worker).await,
                 Workload::Ephemeral => ephemeral::list_until_gone(worker).await,
                 Workload::Seats => seats::read_all(worker).await,
+                Workload::Journal => journal::read_all(worker).await,
                 // These clients report everything before they end.
                 Workload::Trigger | Workload::Presence | Workload::Expiry => {}
             }
@@ -162,12 +173,14 @@ fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
         backend,
         other_backend,
     };
+    let (journal, other_journal) = journal::components().map_err(|error| format!("journal.wat: {error}"))?;
     Ok(vec![
         cluster("kv", read("guests/dist/kv.wasm")?, None),
         cluster("counter", read("guests/dist/counter.wasm")?, None),
         cluster("bank", read("tests/components/bank.wasm")?, Some(read("tests/components/bank-2.wasm")?)),
         cluster("seats", read("guests/dist/seats.wasm")?, Some(read("tests/components/seats-2.wasm")?)),
         cluster(expiry::CLUSTER, expiry::component().map_err(|error| format!("expiry.wat: {error}"))?, None),
+        cluster(journal::CLUSTER, journal, Some(other_journal)),
     ])
 }
 

@@ -12,6 +12,7 @@ use zraft::transport::Credentials;
 use zraft::types::PeerId;
 
 use super::Target;
+use super::http::Endpoint;
 use crate::history::{Answer, Call, Notice, Operation, Outcome, Recorder, SessionNotice, Workload};
 
 /// How long a client waits for a request with all its attempts, and for one attempt.
@@ -54,6 +55,7 @@ struct Numbers {
     process: AtomicU32,
     value: AtomicU64,
     key: AtomicU32,
+    list: AtomicU32,
 }
 
 impl WorkerContext {
@@ -124,6 +126,23 @@ impl Worker {
         self.shared.numbers.key.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// A list of the journal that no other client gets. Lists are numbered from 0 without gaps.
+    pub fn list(&self) -> u32 {
+        self.shared.numbers.list.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// A cluster's API on any node.
+    pub fn endpoint(&mut self, cluster: &'static str) -> Endpoint {
+        let Target { addresses, token, .. } = &self.shared.target;
+        let address = addresses[self.rng.random_range(0..addresses.len())].to_string();
+        Endpoint { address, cluster, token: token.clone(), patience: OPTIONS.request_timeout }
+    }
+
+    /// The time of the run.
+    pub fn now_ns(&self) -> u64 {
+        self.shared.recorder.now_ns()
+    }
+
     /// The number of nodes.
     pub fn nodes(&self) -> usize {
         self.shared.target.addresses.len()
@@ -157,24 +176,19 @@ impl Worker {
 
     /// Carries out an operation, and records it.
     pub async fn record(&mut self, call: Call, act: impl Future<Output = Outcome>) -> Outcome {
-        let called_ns = self.shared.recorder.now_ns();
+        let called_ns = self.now_ns();
         let outcome = act.await;
-        let ended_ns = self.shared.recorder.now_ns();
-        let (workload, client, process) = (self.workload, self.number, self.process);
-        let recorded = outcome.clone();
-        self.shared.recorder.operation(Operation {
-            workload,
-            client,
-            process,
-            call,
-            called_ns,
-            ended_ns,
-            outcome: recorded,
-        });
+        self.record_since(called_ns, call, outcome.clone());
+        outcome
+    }
+
+    /// Records an operation that ends now.
+    pub fn record_since(&mut self, called_ns: u64, call: Call, outcome: Outcome) {
+        let (workload, client, process, ended_ns) = (self.workload, self.number, self.process, self.now_ns());
         if matches!(outcome, Outcome::Unknown(_)) {
             self.process = self.shared.numbers.process.fetch_add(1, Ordering::Relaxed);
         }
-        outcome
+        self.shared.recorder.operation(Operation { workload, client, process, call, called_ns, ended_ns, outcome });
     }
 
     /// Repeats a read until it succeeds, for up to a minute.

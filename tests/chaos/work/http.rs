@@ -1,0 +1,102 @@
+//! Requests by HTTP and over WebSockets. They share no code with the project's clients.
+
+use std::time::Duration;
+
+use futures_util::{SinkExt as _, StreamExt as _};
+use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
+use tokio_tungstenite::{WebSocketStream, client_async};
+
+/// A cluster's API on one node.
+pub struct Endpoint {
+    pub address: String,
+    pub cluster: &'static str,
+    pub token: String,
+    /// How long to wait for the node at each step.
+    pub patience: Duration,
+}
+
+impl Endpoint {
+    /// Calls a function with an `Idempotency-Key`. Returns the status and the body.
+    pub async fn call(&self, function: &str, arguments: &Value, key: u64) -> Result<(u16, Value), String> {
+        let (Self { address, cluster, token, patience }, body) = (self, arguments.to_string());
+        let request = format!(
+            "POST /v1/{cluster}/call/{function} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
+             authorization: Bearer {token}\r\nidempotency-key: {key}\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let exchange = async {
+            let (mut stream, mut answer) = (TcpStream::connect(address).await?, String::new());
+            stream.write_all(request.as_bytes()).await?;
+            stream.read_to_string(&mut answer).await.map(|_| answer)
+        };
+        let answer = within(*patience, exchange).await?;
+        let parse = || {
+            let (head, body) = answer.split_once("\r\n\r\n")?;
+            Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).ok()?))
+        };
+        parse().ok_or_else(|| format!("an incomplete answer: {answer}"))
+    }
+
+    /// Opens a socket with the second version of the protocol.
+    pub async fn socket(&self) -> Result<Socket, String> {
+        let Self { address, cluster, token, patience } = self;
+        let uri = format!("ws://{address}/v1/{cluster}/session").parse().expect("the address is valid");
+        let request = ClientRequestBuilder::new(uri).with_sub_protocol("zraft.2");
+        let request = request.with_header("authorization", format!("Bearer {token}"));
+        let stream = within(*patience, TcpStream::connect(address)).await?;
+        stream.set_nodelay(true).map_err(|error| error.to_string())?;
+        let (stream, _) = within(*patience, client_async(request, stream)).await?;
+        Ok(Socket { stream: Box::new(stream), patience: *patience })
+    }
+}
+
+/// A WebSocket. Dropping it ends the connection without a close frame.
+pub struct Socket {
+    stream: Box<WebSocketStream<TcpStream>>,
+    patience: Duration,
+}
+
+impl Socket {
+    pub async fn send(&mut self, text: String) -> Result<(), String> {
+        within(self.patience, self.stream.send(Message::text(text))).await
+    }
+
+    /// Returns the next message, or why the socket has ended: for a close frame, its code and reason.
+    pub async fn receive(&mut self) -> Result<Value, String> {
+        within(self.patience, async {
+            loop {
+                match self.stream.next().await.ok_or("the connection has ended")?.map_err(|error| error.to_string())? {
+                    Message::Text(text) => return serde_json::from_str(&text).map_err(|error| error.to_string()),
+                    Message::Close(Some(frame)) => return Err(format!("{}: {}", frame.code, frame.reason)),
+                    _ => {}
+                }
+            }
+        })
+        .await
+    }
+
+    /// Begins a message of this size, and sends none of its text.
+    #[allow(dead_code, reason = "it is for tests/server, which shares this client")]
+    pub async fn send_head(&mut self, bytes: u64) {
+        let head = [&[0x81, 0x80 | 127][..], &bytes.to_be_bytes(), &[0; 4]].concat();
+        self.stream.get_mut().write_all(&head).await.expect("the socket is open");
+    }
+
+    /// Ends the session, and waits until the node has answered the close frame.
+    pub async fn close(mut self) -> Result<(), String> {
+        within(self.patience, async {
+            self.stream.send(Message::Close(None)).await?;
+            while self.stream.next().await.transpose()?.is_some_and(|message| !message.is_close()) {}
+            Ok::<_, Error>(())
+        })
+        .await
+    }
+}
+
+async fn within<T, E: ToString>(patience: Duration, step: impl Future<Output = Result<T, E>>) -> Result<T, String> {
+    timeout(patience, step).await.map_err(|_| "the node does not answer")?.map_err(|error| error.to_string())
+}
