@@ -1,5 +1,9 @@
 //! Access control: what each client may do on a cluster. The list is part of the machine's state; backends do not see
 //! it.
+//!
+//! A client's name has one of two forms. A *plain name* is that of a certificate. A *qualified name*, `ISSUER#SUBJECT`, is
+//! that of a token's owner. Neither a plain name nor an issuer's name can contain `#`, so no subject can pass for the owner of
+//! a certificate or for a subject of another issuer.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,6 +11,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::feature_level::FeatureLevel;
 use crate::types::Index;
 
 /// The prefix of a client's identity; the client's name follows.
@@ -16,11 +21,43 @@ pub const ADMIN_PREFIX: &str = "zraft://admin/";
 /// The prefix of a node's identity.
 pub const NODE_PREFIX: &str = "zraft://node/";
 
-/// Whether this is a valid name of a client or an administrator.
+/// Stands between the issuer and the subject in a qualified name.
+pub(crate) const ISSUER_SEPARATOR: char = '#';
+
+/// The longest subject of a token, in bytes (OpenID Connect Core, section 2).
+pub const MAX_SUBJECT_BYTES: usize = 255;
+
+/// Whether this is a plain name: that of a client or an administrator in a certificate, or that of an issuer of tokens.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     (1..=AccessList::MAX_NAME_LEN).contains(&name.len()) && name.bytes().all(allowed)
+}
+
+/// Whether a token may have this subject: printable text of 1 to [`MAX_SUBJECT_BYTES`] bytes.
+#[must_use]
+pub fn is_subject(subject: &str) -> bool {
+    // Control characters, and those that hide or reorder text. The machine decides by this list, so it must not depend on a
+    // version of Unicode.
+    let is_unprintable = |c| {
+        matches!(c, '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{ad}' | '\u{61c}' | '\u{feff}')
+            || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
+    };
+    (1..=MAX_SUBJECT_BYTES).contains(&subject.len()) && !subject.contains(is_unprintable)
+}
+
+/// Whether a client may have this name: a plain name, or `ISSUER#SUBJECT`.
+#[must_use]
+pub fn is_client_name(name: &str) -> bool {
+    match name.split_once(ISSUER_SEPARATOR) {
+        Some((issuer, subject)) => is_name(issuer) && is_subject(subject),
+        None => is_name(name),
+    }
+}
+
+/// The feature level that a cluster needs to know the client with this valid name.
+pub(crate) fn level_of_client(name: &str) -> FeatureLevel {
+    if name.contains(ISSUER_SEPARATOR) { FeatureLevel::TOKEN_SUBJECTS } else { FeatureLevel::FIRST }
 }
 
 /// The client's name in access lists. None for nodes and administrators, which may do everything. A malformed identity
@@ -75,7 +112,7 @@ impl FromStr for Access {
 pub struct AccessList {
     /// The access of clients that are not named: none, read or write.
     pub default: Option<Access>,
-    /// The access of named clients, by the name in their certificate.
+    /// The access of named clients, by the name in their certificate or as `ISSUER#SUBJECT`.
     pub named: BTreeMap<String, Access>,
 }
 
@@ -89,7 +126,7 @@ impl Default for AccessList {
 impl AccessList {
     /// The most clients that a list may name.
     pub const MAX_NAMED: usize = 1_000;
-    /// The longest name of a client, in bytes.
+    /// The longest plain name of a client, in bytes.
     pub const MAX_NAME_LEN: usize = 64;
 
     /// Checks whether the list is valid.
@@ -97,16 +134,27 @@ impl AccessList {
     /// # Errors
     /// [`AccessListError`] if it is not.
     pub fn check(&self) -> Result<(), AccessListError> {
+        self.check_at(FeatureLevel::NEWEST)
+    }
+
+    /// Checks whether a cluster at this feature level can have the list.
+    pub(crate) fn check_at(&self, level: FeatureLevel) -> Result<(), AccessListError> {
         if self.named.len() > Self::MAX_NAMED {
             return Err(AccessListError::TooMany { count: self.named.len() });
         }
         if self.default == Some(Access::Admin) {
             return Err(AccessListError::AllAreAdmins);
         }
-        match self.named.keys().find(|name| !is_name(name)) {
+        match self.named.keys().find(|name| !is_client_name(name) || level_of_client(name) > level) {
             Some(name) => Err(AccessListError::Name(name.chars().take(Self::MAX_NAME_LEN).collect())),
             None => Ok(()),
         }
+    }
+
+    /// The feature level that a cluster needs for this list.
+    #[cfg(feature = "server")]
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.named.keys().map(|name| level_of_client(name)).max().unwrap_or(FeatureLevel::FIRST)
     }
 
     /// The access of a client.
@@ -154,13 +202,18 @@ pub struct AccessControl {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
     "this needs {needed} access to the cluster, which client '{client}' does not have; \
-     an admin can give it by `zraft access PEER --grant {client}={needed}`"
+     an admin can give it by `zraft access PEER --grant {}={needed}`", shell_word(.client)
 )]
 pub struct AccessDenied {
-    /// The client, by the name in its certificate.
+    /// The client, by its name in access lists.
     pub client: String,
     /// The access that the request needs.
     pub needed: Access,
+}
+
+/// Quotes a client's name for a shell. Administrators copy it from messages, and a subject may be a stranger's choice.
+fn shell_word(name: &str) -> String {
+    if is_name(name) { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }
 
 /// No cluster can have such a list.
@@ -174,8 +227,11 @@ pub enum AccessListError {
         count: usize,
     },
     /// It contains an invalid name.
-    #[error("'{0}' is not the name of a client: use 1 to {max} letters, digits, '-', '_' or '.'",
-        max = AccessList::MAX_NAME_LEN)]
+    #[error(
+        "'{name}' is not the name of a client: use 1 to {max} letters, digits, '-', '_' or '.', or ISSUER#SUBJECT for the \
+         owner of a token, where ISSUER is a name in the setting `http_issuers`, or `default` for `http_token_keys`",
+        name = .0.escape_debug(), max = AccessList::MAX_NAME_LEN
+    )]
     Name(String),
     /// The default access is admin.
     #[error("the default access is none, read or write: admins are named")]
@@ -244,6 +300,37 @@ mod tests {
             let refused = list(None, &[(name, Access::Read)]).check();
             assert!(matches!(refused, Err(AccessListError::Name(_))), "{name}: {refused:?}");
         }
+    }
+
+    #[test]
+    fn lists_name_any_printable_subject_with_its_issuer() {
+        let longest = format!("{}#{}", "i".repeat(AccessList::MAX_NAME_LEN), "s".repeat(MAX_SUBJECT_BYTES));
+        for name in ["auth0#auth0|6553", "ci#repo:a/b:ref:x=y", "a#b#c", "a# ", "a#m\u{fc}ller@example.com", &longest] {
+            let list = list(None, &[(name, Access::Read)]);
+            assert_eq!(list.check(), Ok(()), "{name}");
+            assert!(list.check_at(FeatureLevel::SERVICES).is_err(), "{name}");
+        }
+        for name in ["auth0|6553", "#a", "a#", "a b#c", "a#b\n", "a#\x1b[0m", "a#\u{202e}b", &(longest + "s")] {
+            let refused = list(None, &[(name, Access::Read)]).check().unwrap_err().to_string();
+            assert!(refused.contains("ISSUER#SUBJECT") && refused.is_ascii() && !refused.contains(['\n', '\x1b']));
+        }
+    }
+
+    #[test]
+    fn a_subject_has_only_the_access_of_its_own_name() {
+        let list = list(None, &[("alice", Access::Admin), ("one#alice", Access::Read)]);
+        let may_read = |name: &str| list.check_identity(&format!("{CLIENT_PREFIX}{name}"), Access::Read).is_ok();
+        assert!(may_read("one#alice") && list.of("one#alice") == Some(Access::Read));
+        for name in ["two#alice", "two#one#alice", "one#zraft://admin/alice", "one#zraft://node/h:1"] {
+            assert!(!may_read(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_command_in_a_denial_is_safe_to_copy_into_a_shell() {
+        let denial = |client: &str| list(None, &[]).check_client(client, Access::Read).unwrap_err().to_string();
+        assert!(denial("alice").ends_with("--grant alice=read`"));
+        assert!(denial("a#it's $HOME|x").ends_with(r"--grant 'a#it'\''s $HOME|x'=read`"));
     }
 
     #[test]

@@ -47,6 +47,8 @@ impl FeatureLevel {
     pub const REQUEST_ID_ROWS: Self = Self(6);
     /// A call with a request ID can be repeated after an upgrade has changed or removed its function.
     pub const FORMER_SIGNATURES: Self = Self(6);
+    /// Access lists can name clients as `ISSUER#SUBJECT`, and nodes pass on the requests of such clients.
+    pub const TOKEN_SUBJECTS: Self = Self(6);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self::SETTINGS;
 

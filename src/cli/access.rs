@@ -7,18 +7,21 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::access::{Access, AccessControl, AccessList, AccessParseError, is_name};
+use crate::access::{Access, AccessControl, AccessList, AccessListError, AccessParseError, is_client_name, is_name};
 use crate::cli::block_on;
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
+use crate::client::Client;
 use crate::types::PeerId;
+
+const DEFAULT_TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Debug, Args)]
 pub(super) struct AccessCommand {
     /// Any peer of the cluster: name@host:port.
     peer: PeerId,
-    /// Give a client access, by the name in its certificate: NAME=read, NAME=write (includes read) or NAME=admin
-    /// (includes write). May be repeated.
+    /// Give a client access, by the name in its certificate or as ISSUER#SUBJECT: NAME=read, NAME=write (includes read)
+    /// or NAME=admin (includes write). May be repeated.
     #[arg(long, value_name = "NAME=ACCESS")]
     grant: Vec<Grant>,
     /// Remove a client from the list, so that it has the default access. May be repeated.
@@ -28,7 +31,7 @@ pub(super) struct AccessCommand {
     #[arg(long, value_name = "ACCESS")]
     default: Option<DefaultAccess>,
     /// Timeout in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", default_value_t = DEFAULT_TIMEOUT_MS)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,
@@ -47,7 +50,11 @@ impl FromStr for Grant {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let malformed = || format!("'{text}' is not NAME=ACCESS, for example alice=write");
-        let (name, access) = text.split_once('=').filter(|(name, _)| is_name(name)).ok_or_else(malformed)?;
+        // A subject may contain '='.
+        let (name, access) = text.rsplit_once('=').ok_or_else(malformed)?;
+        if !is_client_name(name) {
+            return Err(format!("{}: {}", malformed(), AccessListError::Name(name.to_owned())));
+        }
         Ok(Self(name.to_owned(), access.parse().map_err(|error: AccessParseError| error.to_string())?))
     }
 }
@@ -100,6 +107,32 @@ impl AccessCommand {
         list.default = self.default.map_or(list.default, |DefaultAccess(default)| default);
         Ok(())
     }
+}
+
+/// The list with which a cluster is created that should have `wanted`. Qualified names need a feature level, which a new
+/// cluster has yet to reach. Until they are added, only the clients with plain names on the list have access.
+pub(super) fn first_list(wanted: &AccessList) -> AccessList {
+    let mut list = wanted.clone();
+    list.named.retain(|name, _| is_name(name));
+    if list != *wanted {
+        list.default = None;
+    }
+    list
+}
+
+/// Completes the list of a cluster that was created with [`first_list`].
+pub(super) async fn complete_list(client: &Client, peer: &PeerId, wanted: &AccessList) -> Result<(), Failure> {
+    if first_list(wanted) == *wanted {
+        return Ok(());
+    }
+    let timeout = Duration::from_millis(DEFAULT_TIMEOUT_MS);
+    let set = async { client.set_access(peer, wanted, client.access(peer, timeout).await?.set_at, timeout).await };
+    set.await.map(drop).map_err(|error| {
+        Failure::failed(format!(
+            "the cluster was created, but its access list may lack the clients ISSUER#SUBJECT and have the default `none`; \
+             complete it with `zraft access {peer}`: {error}"
+        ))
+    })
 }
 
 fn as_text(AccessControl { list, set_at }: &AccessControl) -> String {

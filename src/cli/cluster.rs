@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::access::AccessList;
-use crate::cli::access::{DefaultAccess, Grant};
+use crate::cli::access::{DefaultAccess, Grant, complete_list, first_list};
 use crate::cli::backup::restore::Restore;
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
@@ -76,7 +76,8 @@ pub(super) struct Create {
     /// Configuration for the backend, as text.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
-    /// Give a client access, by the name in its certificate: NAME=read, NAME=write or NAME=admin. May be repeated.
+    /// Give a client access, by the name in its certificate or as ISSUER#SUBJECT: NAME=read, NAME=write or NAME=admin.
+    /// May be repeated.
     #[arg(long, value_name = "NAME=ACCESS")]
     grant: Vec<Grant>,
     /// Access of all other clients: none, read or write.
@@ -100,8 +101,9 @@ impl Create {
         let mut settings = ClusterSettings::default();
         changes.into_iter().for_each(|setting| settings.set(setting));
         let named = self.grant.into_iter().map(|Grant(name, access)| (name, access)).collect();
-        let access = AccessList { default: self.default_access.0, named };
-        access.check().map_err(|error| Failure::usage(error.to_string()))?;
+        let list = AccessList { default: self.default_access.0, named };
+        list.check().map_err(|error| Failure::usage(error.to_string()))?;
+        let access = first_list(&list);
         block_on(async {
             let client = identity.client()?;
             let (first, count, size_bytes) = (peers[0].clone(), peers.len(), component.len() as u64);
@@ -110,6 +112,7 @@ impl Create {
             let waiting = async || component_progress(&client, size_bytes, COMPILING);
             let created = progress::during(client.create(new), waiting).await?;
             change_after_creation(&client, &first, &settings.extended.changes()).await?;
+            complete_list(&client, &first, &list).await?;
             report_created(&created, count, output);
             Ok(())
         })

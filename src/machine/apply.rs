@@ -245,7 +245,7 @@ impl Machine {
         if expected != self.access.set_at {
             return Step::Access(Err(AccessRefusal::Changed { now: self.access.set_at }));
         }
-        if let Err(error) = list.check() {
+        if let Err(error) = list.check_at(self.level) {
             return Step::Access(Err(AccessRefusal::Invalid(error)));
         }
         let access = AccessControl { list, set_at: at };

@@ -236,6 +236,19 @@ fn different_access_lists_give_different_chains() {
 }
 
 #[test]
+fn a_list_with_qualified_names_is_refused_below_their_level_as_by_older_versions() {
+    use crate::access::{Access, AccessListError, AccessRefusal};
+    let entry = |index, command: Command| Entry { payload: Payload::Data(command.encode()), ..write(index, "") };
+    let list = AccessList { default: None, named: [("login#a|b".to_owned(), Access::Read)].into() };
+    let set = |index| entry(index, Command::SetAccess { by: None, expected: Index::ZERO, list: list.clone() });
+    let entries = [set(1), entry(2, Command::RaiseLevel { level: FeatureLevel::TOKEN_SUBJECTS }), set(3)];
+    let applied = machine().apply(&entries, &Rulings::default(), &mut NoOtherBackends).unwrap();
+    let refusal = AccessRefusal::Invalid(AccessListError::Name("login#a|b".to_owned()));
+    assert_eq!(applied[0].outcome, Outcome::AccessNotSet(refusal));
+    assert!(matches!(applied[2].outcome, Outcome::AccessSet(_)), "{:?}", applied[2].outcome);
+}
+
+#[test]
 fn a_machine_stops_at_an_unsupported_feature_level() {
     let too_new = FeatureLevel(FeatureLevel::NEWEST.0 + 1);
     let raise = |level| {

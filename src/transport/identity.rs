@@ -15,12 +15,13 @@ pub enum Role {
     Node(NodeAddr),
     /// `zraft://admin/NAME`: an administrator, who may do everything that a client may, and administer clusters.
     Admin(String),
-    /// `zraft://client/NAME`: a client, which may do what the access list of a cluster allows.
+    /// `zraft://client/NAME`: a client, which may do what the access list of a cluster allows. For the owner of a token, NAME
+    /// may be `ISSUER#SUBJECT`, which no certificate can have.
     Client(String),
 }
 
 impl Role {
-    /// Parses the URI of a role.
+    /// Parses the URI of a role that a certificate can have.
     ///
     /// # Errors
     /// [`IdentityError::Malformed`] when it is not one.
@@ -32,6 +33,15 @@ impl Role {
         }
         let admin = named(ADMIN_PREFIX).map(Self::Admin);
         admin.or_else(|| named(CLIENT_PREFIX).map(Self::Client)).ok_or_else(malformed)
+    }
+
+    /// Parses the URI of a caller whom a node has authenticated, by a certificate or by a token.
+    #[cfg(feature = "server")]
+    pub(crate) fn of_caller(uri: &str) -> Result<Self, IdentityError> {
+        match uri.strip_prefix(CLIENT_PREFIX) {
+            Some(name) if crate::access::is_client_name(name) => Ok(Self::Client(name.to_owned())),
+            _ => Self::from_uri(uri),
+        }
     }
 
     /// The role that a certificate (DER) names. Does not check whether the certificate is valid.
@@ -121,6 +131,7 @@ mod tests {
             assert_eq!(Role::from_uri(uri), Err(IdentityError::Malformed(uri.to_owned())));
         }
         assert!(Role::from_uri("zraft://client/a/b").is_err());
+        assert!(Role::from_uri("zraft://client/issuer#ann").is_err(), "no certificate names the owner of a token");
         assert!(matches!(Role::of_certificate(b"\x30\x03abc"), Err(IdentityError::NotX509(_))));
     }
 }

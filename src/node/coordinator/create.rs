@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::feature_level::FeatureLevel;
 use crate::node::coordinator::members::check_peers;
 use crate::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
 use crate::node::coordinator::{Coordinator, assign_incarnations, check_digest, random_cluster};
@@ -62,6 +63,12 @@ impl Coordinator {
         }
         request.settings.check().map_err(|error| invalid(error.to_string()))?;
         request.access.check().map_err(|error| invalid(error.to_string()))?;
+        // The list is the second entry of the log, where the cluster still has the first level.
+        if request.access.level() > FeatureLevel::FIRST {
+            let reason = "the first access list of a cluster cannot name a client as ISSUER#SUBJECT: create the cluster, and \
+                          set the list then";
+            return Err(invalid(reason.to_owned()));
+        }
         Ok(ClusterSpec {
             cluster: random_cluster()?,
             peers: assign_incarnations(request.peers)?,

@@ -46,6 +46,7 @@ impl EventLoop {
                 RequestKind::AdminWrite(kind) => {
                     peer.replica.write_at_level(ticket, command, kind.level(), deadline_ms)
                 }
+                RequestKind::SetAccess(level) => peer.replica.write_at_level(ticket, command, level, deadline_ms),
                 _ => peer.replica.write(ticket, command, deadline_ms),
             }
             let peer = peer.replica.raft().id();
@@ -57,8 +58,9 @@ impl EventLoop {
     pub(super) fn set_access(&mut self, name: &str, set: SetAccess, timeout_ms: u64, reply: ReplyTo) {
         let SetAccess { by, expected, list } = set;
         let needed = by.clone().map(|client| (client, Access::Admin));
+        let kind = RequestKind::SetAccess(list.level());
         let command = Command::SetAccess { by, expected, list }.encode();
-        self.write(name, (needed, RequestKind::SetAccess), command, timeout_ms, None, reply);
+        self.write(name, (needed, kind), command, timeout_ms, None, reply);
     }
 
     pub(super) fn query(
@@ -170,7 +172,7 @@ impl EventLoop {
             RequestKind::Settings | RequestKind::AdminWrite(AdminChange::Settings) => {
                 Reply::Settings(serde_json::json!(settings().unwrap_or_default()).to_string())
             }
-            RequestKind::SetAccess => Reply::AccessSet { set_at: index },
+            RequestKind::SetAccess(_) => Reply::AccessSet { set_at: index },
             RequestKind::Upgrade => Reply::Upgraded { index: Some(index) },
         });
         client.reply.send(reply);

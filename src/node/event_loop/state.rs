@@ -140,7 +140,8 @@ pub(super) enum RequestKind {
     /// The first answer to a live query.
     Live,
     Access,
-    SetAccess,
+    /// With the feature level that the list needs.
+    SetAccess(FeatureLevel),
     Upgrade,
     Settings,
     Timers,
@@ -153,7 +154,7 @@ impl RequestKind {
         match self {
             Self::Write | Self::WriteOnce => Some(Counted::Write),
             Self::Query | Self::Live => Some(Counted::Query),
-            Self::Access | Self::SetAccess | Self::Upgrade | Self::Settings | Self::Timers | Self::AdminWrite(_) => {
+            Self::Access | Self::SetAccess(_) | Self::Upgrade | Self::Settings | Self::Timers | Self::AdminWrite(_) => {
                 None
             }
         }

@@ -171,7 +171,7 @@ fn client_behind(sender: &Role, client: &str) -> Result<Role, RequestError> {
     if !sender.is_node() {
         return Err(RequestError::PermissionDenied { identity: sender.to_string() });
     }
-    match Role::from_uri(client) {
+    match Role::of_caller(client) {
         Ok(client) if !client.is_node() => Ok(client),
         Ok(node) => Err(invalid(format!("a request is passed on for clients only, and {node} is a node"))),
         Err(error) => Err(invalid(error.to_string())),
@@ -194,7 +194,9 @@ mod tests {
         assert_eq!(client_behind(&node, "zraft://client/ann"), Ok(ann.clone()));
         assert_eq!(client_behind(&node, "zraft://admin/eve").map(|eve| eve.is_admin()), Ok(true));
         assert!(matches!(client_behind(&ann, "zraft://client/ann"), Err(RequestError::PermissionDenied { .. })));
-        for nobody in ["zraft://node/h:2", "ann", ""] {
+        let subject = Role::Client("auth0#zraft://admin/eve".to_owned());
+        assert_eq!(client_behind(&node, &subject.to_string()), Ok(subject));
+        for nobody in ["zraft://node/h:2", "ann", "", "zraft://admin/auth0#eve", "zraft://client/auth0#\n"] {
             assert!(matches!(client_behind(&node, nobody), Err(RequestError::Invalid { .. })), "{nobody}");
         }
     }

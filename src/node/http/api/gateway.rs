@@ -13,7 +13,9 @@ use axum::http::StatusCode;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+use crate::access::level_of_client;
 use crate::client::{Client, LightSession, Service, ServiceError, SessionOptions};
+use crate::feature_level::FeatureLevel;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::limits::Limits;
 use crate::node::http::state::HttpState;
@@ -51,6 +53,7 @@ struct Known {
 
 struct Cluster {
     facts: Facts,
+    level: FeatureLevel,
     checked_at: Instant,
     is_being_checked: bool,
     ways: BTreeMap<Arc<Role>, (u64, Arc<Way>)>,
@@ -90,6 +93,9 @@ impl Gateway {
             return Ok(way);
         }
         self.check(name).await?;
+        if let Some(cluster) = self.known().clusters.get(name) {
+            cluster.check_level(role)?;
+        }
         let missing = || RequestError::NoSuchPeer { name: name.to_owned(), node: self.0.http.node().clone() }.into();
         self.known_way(name, role)?.ok_or_else(missing)
     }
@@ -104,7 +110,7 @@ impl Gateway {
         let mut known = self.known();
         let Some(cluster) = known.clusters.get_mut(name) else { return Ok(None) };
         let age = cluster.checked_at.elapsed();
-        if age >= MAX_AGE {
+        if age >= MAX_AGE || cluster.check_level(role).is_err() {
             return Ok(None);
         }
         if age >= CHECK_AFTER && !std::mem::replace(&mut cluster.is_being_checked, true) {
@@ -123,7 +129,7 @@ impl Gateway {
     async fn check(&self, name: &str) -> Result<(), ApiError> {
         let status = self.0.http.status().await?;
         let found = status.peers.iter().find(|peer| peer.peer.name() == name);
-        self.known().note(name, found.map(Facts::of), Instant::now());
+        self.known().note(name, found.map(|peer| (Facts::of(peer), peer.level)), Instant::now());
         Ok(())
     }
 
@@ -152,6 +158,22 @@ impl Gateway {
     }
 }
 
+impl Cluster {
+    /// Checks that all peers can serve this caller. Older versions refuse qualified names.
+    fn check_level(&self, role: &Role) -> Result<(), ApiError> {
+        let Role::Client(client) = role else { return Ok(()) };
+        let (needs, has) = (level_of_client(client), self.level);
+        if has >= needs {
+            return Ok(());
+        }
+        let detail = format!(
+            "the client '{client}' needs feature level {needs}, and the cluster has {has}: upgrade zraft on all its nodes, \
+             and remove the setting feature_level"
+        );
+        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail))
+    }
+}
+
 impl Facts {
     fn of(status: &PeerStatus) -> Self {
         let others = status.members.iter().filter(|peer| **peer != status.peer);
@@ -162,17 +184,17 @@ impl Facts {
 
 impl Known {
     /// Notes what a cluster is now; none if there is no such peer any more.
-    fn note(&mut self, name: &str, facts: Option<Facts>, now: Instant) {
-        let Some(facts) = facts else {
+    fn note(&mut self, name: &str, found: Option<(Facts, FeatureLevel)>, now: Instant) {
+        let Some((facts, level)) = found else {
             self.clusters.remove(name);
             return;
         };
         match self.clusters.get_mut(name) {
             Some(cluster) if cluster.facts == facts => {
-                (cluster.checked_at, cluster.is_being_checked) = (now, false);
+                (cluster.level, cluster.checked_at, cluster.is_being_checked) = (level, now, false);
             }
             _ => {
-                let cluster = Cluster { facts, checked_at: now, is_being_checked: false, ways: BTreeMap::new() };
+                let cluster = Cluster { facts, level, checked_at: now, is_being_checked: false, ways: BTreeMap::new() };
                 self.clusters.insert(name.to_owned(), cluster);
             }
         }
