@@ -36,6 +36,10 @@ impl ConfigCommand {
                 if let Some(objection) = config.credentials.objection(SystemTime::now()) {
                     return Err(Failure::usage(format!("others would refuse connections with this node: {objection}")));
                 }
+                // A node starts without these files, but refuses the tokens that need them.
+                if let Some(tokens) = config.http.as_ref().and_then(|http| http.tokens.as_ref()) {
+                    tokens.check_files().map_err(Failure::usage)?;
+                }
                 let is_running = Node::check(&config).map_err(|error| Failure::usage(error.to_string()))?;
                 let warnings = config.credentials.warnings(SystemTime::now());
                 warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));

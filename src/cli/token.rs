@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::cert::{Folder, TOKEN, read_pem};
 use crate::cli::output::{Failure, Output};
@@ -13,18 +13,24 @@ use crate::transport::token::{SigningKey, TokenClaims};
 
 #[derive(Debug, Args)]
 pub(super) struct Token {
-    /// The client's name, as in access lists.
+    /// The token's subject: the client's name, as in access lists.
     name: String,
     /// Validity in days.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
+    /// Validity in minutes, instead of days.
+    #[arg(long, conflicts_with = "days", value_parser = clap::value_parser!(u32).range(1..=3650 * 24 * 60))]
+    minutes: Option<u32>,
+    /// A further claim. VALUE is JSON or, if it is not, a string. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
+    claim: Vec<(String, Value)>,
     /// The private key that signs [default: token-key.pem in the folder of certificates].
     #[arg(long, value_name = "FILE", value_parser = path_parser())]
     key: Option<PathBuf>,
-    /// Who issues it, for nodes with the setting `http_token_issuer`.
+    /// Who issues it, for nodes with the setting `http_token_issuer` or `http_issuers`.
     #[arg(long, value_name = "TEXT")]
     issuer: Option<String>,
-    /// For whom it is, for nodes with the setting `http_token_audience`.
+    /// For whom it is, for nodes with the setting `http_token_audience` or `http_issuers`.
     #[arg(long, value_name = "TEXT")]
     audience: Option<String>,
     #[command(flatten)]
@@ -40,10 +46,19 @@ impl Token {
         }
         let unusable = |reason| Failure::usage(format!("{}: {reason}", path.display()));
         let key = SigningKey::from_pem(&read_pem(&path)?).map_err(unusable)?;
-        let claims =
+        let mut claims =
             TokenClaims { issuer: self.issuer, audience: self.audience, ..TokenClaims::new(&self.name, self.days) };
-        let token = key.sign(&claims).map_err(Failure::usage)?;
+        if let Some(minutes) = self.minutes {
+            claims.expires_s = claims.issued_s + u64::from(minutes) * 60;
+        }
+        let token = key.sign_with(&claims, &self.claim).map_err(Failure::usage)?;
         output.result(&token, &json!({ "token": token, "client": claims.client, "expires_s": claims.expires_s }));
         Ok(())
     }
+}
+
+fn claim(text: &str) -> Result<(String, Value), String> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    let (name, value) = parts.ok_or("expected NAME=VALUE, for example role=editor")?;
+    Ok((name.to_owned(), serde_json::from_str(value).unwrap_or_else(|_| json!(value))))
 }

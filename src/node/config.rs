@@ -12,7 +12,7 @@ use serde::Deserialize;
 use crate::feature_level::FeatureLevel;
 use crate::machine::BackendFactory;
 use crate::store::StoreOptions;
-use crate::transport::token::{TokenKeys, TokenKeysError, TokenRules};
+use crate::transport::token::{DEFAULT_ISSUER, TokenKeys, TokenKeysError, TokenRules};
 use crate::transport::{Credentials, Limits, TlsError};
 use crate::types::{Digest, NodeAddr};
 use crate::wasm::{CompileLimits, Compiler};
@@ -59,7 +59,7 @@ pub struct HttpConfig {
     pub listen: SocketAddr,
     /// When to use TLS.
     pub tls: HttpTls,
-    /// The keys that sign the bearer tokens of clients. Without them, clients need certificates.
+    /// The issuers of clients' bearer tokens, with their keys. Without them, clients need certificates.
     pub tokens: Option<TokenKeys>,
     /// The origins whose pages may call services, such as `https://app.example`.
     pub origins: Vec<String>,
@@ -94,11 +94,17 @@ impl fmt::Display for HttpConfig {
             HttpTls::Proxy => "proxy",
         };
         write!(f, "http_addr = \"{}\"\nhttp_tls = \"{tls}\"", self.listen)?;
-        if let Some(TokenRules { keys, issuer, audience }) = self.tokens.as_ref().map(TokenKeys::rules) {
+        let rules = self.tokens.as_ref().map(TokenKeys::rules).filter(|rules| **rules != TokenRules::default());
+        if let Some(TokenRules { keys, issuer, audience }) = rules {
             write!(f, "\nhttp_token_keys = \"{}\"", keys.display())?;
             issuer.iter().try_for_each(|issuer| write!(f, "\nhttp_token_issuer = \"{issuer}\""))?;
             audience.iter().try_for_each(|audience| write!(f, "\nhttp_token_audience = \"{audience}\""))?;
         }
+        let mut issuers = self.tokens.iter().flat_map(TokenKeys::issuers);
+        issuers.try_for_each(|issuer| match rules {
+            Some(_) if issuer.name == DEFAULT_ISSUER => Ok(()),
+            _ => write!(f, "\n{issuer}"),
+        })?;
         if !self.origins.is_empty() {
             write!(f, "\nhttp_origins = \"{}\"", self.origins.join(" "))?;
         }

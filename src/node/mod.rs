@@ -117,7 +117,7 @@ pub use config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, Lo
 pub use error::NodeError;
 pub use inspect::{NodeCheck, NodeLog, default_snapshot_dir};
 pub use offline::{LostPeers, Readdressed, Recovery, StoppedNode, WrongAddresses};
-pub use settings::{Origins, Settings};
+pub use settings::{Issuers, Origins, Settings};
 pub(crate) use settings::{parse_millis, parse_size, parse_switch, path_parser};
 pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
 pub use wire::{Introduction, PeerRecord};

@@ -3,6 +3,7 @@
 //!
 //! A new setting also goes into `docs/settings.md` and `docs/zraft.toml`; a test compares them.
 
+mod issuers;
 mod origins;
 mod written;
 
@@ -18,10 +19,11 @@ use crate::node::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, L
 use crate::node::inspect::default_snapshot_dir;
 use crate::permission;
 use crate::text_file;
-use crate::transport::token::{TokenKeys, TokenRules};
+use crate::transport::token::TokenRules;
 use crate::transport::{Credentials, TlsFiles};
 use crate::types::NodeAddr;
 use crate::wasm::Compiler;
+pub use issuers::Issuers;
 pub use origins::Origins;
 pub(crate) use written::{millis as parse_millis, path_parser, size as parse_size, switch as parse_switch};
 
@@ -79,6 +81,10 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_HTTP_TOKEN_AUDIENCE", value_name = "TEXT", value_parser = written::parsed::<String>)]
     #[serde(deserialize_with = "written::in_file::parsed")]
     pub http_token_audience: Option<String>,
+    /// Further issuers of tokens, such as identity providers, as a TOML table by their names:
+    /// `{ login = { issuer = "https://login.example", audiences = ["zraft"] } }` [default: none].
+    #[arg(long, env = "ZRAFT_HTTP_ISSUERS", value_name = "TABLE", value_parser = written::parsed::<Issuers>)]
+    pub http_issuers: Option<Issuers>,
     /// The origins whose pages may call services, such as `https://app.example`, with spaces between them [default: none].
     #[arg(long, env = "ZRAFT_HTTP_ORIGINS", value_name = "ORIGINS", value_parser = written::parsed::<Origins>)]
     #[serde(deserialize_with = "written::in_file::parsed")]
@@ -216,6 +222,9 @@ impl Settings {
                 *path = written::path_in(folder, path).map_err(|reason| invalid(format!("{key}: {reason}")))?;
             }
         }
+        if let Some(issuers) = &mut settings.http_issuers {
+            issuers.resolve_paths(folder).map_err(|reason| invalid(format!("http_issuers: {reason}")))?;
+        }
         Ok(settings)
     }
 
@@ -241,6 +250,7 @@ impl Settings {
             http_token_keys: self.http_token_keys.or(fallback.http_token_keys),
             http_token_issuer: self.http_token_issuer.or(fallback.http_token_issuer),
             http_token_audience: self.http_token_audience.or(fallback.http_token_audience),
+            http_issuers: self.http_issuers.or(fallback.http_issuers),
             http_origins: self.http_origins.or(fallback.http_origins),
             log_format: self.log_format.or(fallback.log_format),
             ca: self.ca.or(fallback.ca),
@@ -292,10 +302,8 @@ impl Settings {
             Some(address) => {
                 let listen = resolve("http_addr", address)?[0];
                 let (issuer, audience) = (self.http_token_issuer, self.http_token_audience);
-                let tokens = match self.http_token_keys {
-                    Some(keys) => Some(TokenKeys::load(TokenRules { keys, issuer, audience })?),
-                    None => None,
-                };
+                let rules = self.http_token_keys.map(|keys| TokenRules { keys, issuer, audience });
+                let tokens = self.http_issuers.unwrap_or_default().into_keys(rules)?;
                 let Origins(origins) = self.http_origins.unwrap_or_default();
                 Some(HttpConfig { tokens, origins, ..HttpConfig::new(listen, self.http_tls.unwrap_or_default()) })
             }

@@ -51,6 +51,7 @@ mod sockets;
 mod status;
 mod store_command;
 mod timers;
+mod tokens;
 mod upgrade;
 mod upgrade_files;
 mod upgrade_kills;

@@ -1,128 +1,168 @@
-//! The bearer tokens that this listener accepts, by keys in a file that is read again when it changes.
+//! The bearer tokens that this listener accepts. The issuers' keys change while it runs (`sources`), and a token is valid only
+//! as long as its key is among them.
+
+mod sources;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::transport::Role;
-use crate::transport::token::{TokenError, TokenKeys};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 
-/// How often the file is read.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+use crate::transport::Role;
+use crate::transport::token::{KeyRef, KeySource, LEEWAY_S, TokenError, TokenKeys, Verified};
+use crate::types::Digest;
+use sources::{Fetcher, IssuerKeys};
 
 /// Checked tokens that are remembered. Checking a signature costs more than all else that this listener does for a request.
 const MAX_REMEMBERED: usize = 4_096;
 
 /// Checks tokens. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Tokens(Option<Arc<Mutex<Known>>>);
+pub(super) struct Tokens(Option<Arc<Shared>>);
 
-struct Known {
-    keys: Arc<TokenKeys>,
-    /// The owners of tokens that these keys have signed.
-    owners: HashMap<Box<str>, TokenIdentity>,
+struct Shared {
+    keys: watch::Sender<TokenKeys>,
+    /// One for each issuer, in the order of `keys`.
+    sources: Vec<Source>,
+    /// By the digests of the tokens, which may be long.
+    remembered: Mutex<HashMap<Digest, ValidToken>>,
 }
 
-/// Who has sent a token.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct TokenIdentity {
+enum Source {
+    File(PathBuf, IssuerKeys),
+    Remote(Arc<Fetcher>),
+}
+
+/// A token that was valid when it was checked.
+#[derive(Clone, Debug)]
+pub(super) struct ValidToken {
     pub(super) role: Arc<Role>,
-    /// When the token expires, in seconds since 1970.
-    pub(super) expires_s: u64,
+    /// The first second since 1970 in which it is refused: the one after its expiry and the leeway.
+    ends_s: u64,
+    key: KeyRef,
+    keys: watch::Receiver<TokenKeys>,
+}
+
+/// Why a token is not accepted.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error(
+        "this node accepts no tokens: set `http_token_keys` to the public key of whoever signs them, or name an identity \
+         provider in `http_issuers`; `zraft cert token-key` makes a key"
+    )]
+    NoIssuers,
+    #[error(transparent)]
+    Invalid(#[from] TokenError),
+    /// The issuer with this name may have the token's key, but the node cannot find out now.
+    #[error(
+        "this node does not know the token's key, and cannot fetch the keys of the issuer '{0}' now; see the node's log"
+    )]
+    KeysUnavailable(String),
 }
 
 impl Tokens {
     /// Without keys no token is accepted.
     pub(super) fn new(keys: Option<TokenKeys>) -> Self {
-        let known = |keys| Arc::new(Mutex::new(Known { keys: Arc::new(keys), owners: HashMap::new() }));
-        Self(keys.map(known))
-    }
-
-    /// Returns who has sent a token. None if this listener accepts no tokens.
-    pub(super) fn check(&self, token: &str) -> Option<Result<TokenIdentity, TokenError>> {
-        let mut known = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(known.check(token, now_s()))
-    }
-
-    /// Reads the keys again whenever their file has changed, until the listener stops.
-    pub(super) async fn watch(self) {
-        let Some(known) = self.0 else { return };
-        let mut checks = tokio::time::interval(CHECK_INTERVAL);
-        let mut last_failure = None;
-        loop {
-            checks.tick().await;
-            let keys = Arc::clone(&known.lock().unwrap_or_else(PoisonError::into_inner).keys);
-            let Ok(reloaded) = tokio::task::spawn_blocking(move || keys.reload()).await else { return };
-            let failure = match reloaded {
-                Ok(None) => None,
-                Ok(Some(keys)) => {
-                    tracing::info!(path = %keys.rules().keys.display(), "the keys of tokens were replaced");
-                    *known.lock().unwrap_or_else(PoisonError::into_inner) =
-                        Known { keys: Arc::new(keys), owners: HashMap::new() };
-                    None
+        Self(keys.map(|initial| {
+            let keys = watch::Sender::new(initial.clone());
+            let sources = initial.issuers().enumerate().map(|(position, issuer)| {
+                let keys = IssuerKeys { name: issuer.name.clone(), position, all: keys.clone() };
+                match &issuer.source {
+                    KeySource::File(path) => Source::File(path.clone(), keys),
+                    KeySource::Remote(remote) => Source::Remote(Arc::new(Fetcher::new(remote.clone(), keys))),
                 }
-                Err(error) => Some(error),
+            });
+            Arc::new(Shared { sources: sources.collect(), keys, remembered: Mutex::default() })
+        }))
+    }
+
+    /// Checks a token. If its issuer publishes keys and this one is unknown, waits for the next fetch.
+    pub(super) async fn check(&self, token: &str) -> Result<ValidToken, Refusal> {
+        let shared = self.0.as_ref().ok_or(Refusal::NoIssuers)?;
+        let checked = shared.check(token, now_s());
+        let Some(fetcher) = checked.as_ref().err().and_then(|error| shared.fetcher_for(token, error)) else {
+            return Ok(checked?);
+        };
+        let has_key = || !shared.check(token, now_s()).is_err_and(|error| shared.fetcher_for(token, &error).is_some());
+        if !fetcher.refresh(has_key).await {
+            return Err(Refusal::KeysUnavailable(fetcher.issuer().to_owned()));
+        }
+        Ok(shared.check(token, now_s())?)
+    }
+
+    /// Keeps the keys up to date, until the listener stops.
+    pub(super) async fn watch(self) {
+        let mut tasks = JoinSet::new();
+        for source in self.0.iter().flat_map(|shared| &shared.sources) {
+            match source {
+                Source::File(path, keys) => tasks.spawn(sources::watch_file(path.clone(), keys.clone())),
+                Source::Remote(fetcher) => tasks.spawn(Arc::clone(fetcher).run()),
             };
-            // Each reason is logged once.
-            if let Some(error) = &failure
-                && last_failure.as_ref() != Some(error)
-            {
-                tracing::warn!(%error, "the node keeps the old keys of tokens");
-            }
-            last_failure = failure;
         }
+        while tasks.join_next().await.is_some() {}
     }
 }
 
-impl Known {
-    fn check(&mut self, token: &str, now_s: u64) -> Result<TokenIdentity, TokenError> {
-        if let Some(known) = self.owners.get(token) {
-            if known.expires_s > now_s {
-                return Ok(known.clone());
-            }
-            self.owners.remove(token);
+impl Shared {
+    fn check(&self, token: &str, now_s: u64) -> Result<ValidToken, TokenError> {
+        let (digest, keys) = (Digest::of(token.as_bytes()), self.keys.borrow());
+        if let Some(known) = self.remembered().get(&digest).filter(|known| now_s < known.ends_s && keys.has(known.key))
+        {
+            return Ok(known.clone());
         }
-        let owner = self.keys.check(token)?;
-        let identity = TokenIdentity { role: Arc::new(Role::Client(owner.client)), expires_s: owner.expires_s };
-        if self.owners.len() >= MAX_REMEMBERED {
+        let Verified { owner, key } = keys.verify(token)?;
+        drop(keys);
+        let ends_s = owner.expires_s.saturating_add(LEEWAY_S + 1);
+        if now_s >= ends_s {
+            return Err(TokenError::Expired);
+        }
+        let valid = ValidToken { role: Arc::new(Role::Client(owner.client)), ends_s, key, keys: self.keys.subscribe() };
+        let mut remembered = self.remembered();
+        if remembered.len() >= MAX_REMEMBERED {
             // Rare, and what is still in use comes back at once.
-            self.owners.clear();
+            remembered.clear();
         }
-        self.owners.insert(token.into(), identity.clone());
-        Ok(identity)
+        remembered.insert(digest, valid.clone());
+        Ok(valid)
+    }
+
+    /// What may fetch the key of a token that was refused with this error.
+    fn fetcher_for(&self, token: &str, error: &TokenError) -> Option<&Fetcher> {
+        if !matches!(error, TokenError::NoKeys(_) | TokenError::Algorithm(_) | TokenError::Signature) {
+            return None;
+        }
+        match &self.sources[self.keys.borrow().issuer_of_unknown_key(token)?] {
+            Source::Remote(fetcher) => Some(fetcher),
+            Source::File(..) => None,
+        }
+    }
+
+    fn remembered(&self) -> MutexGuard<'_, HashMap<Digest, ValidToken>> {
+        self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The time in seconds since 1970.
-pub(super) fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+impl ValidToken {
+    /// Waits until the token is no longer valid, and returns the reason.
+    pub(super) async fn expiry(mut self) -> &'static str {
+        let left = Duration::from_secs(self.ends_s).saturating_sub(since_1970());
+        tokio::select! {
+            () = tokio::time::sleep(left) => "the token has expired",
+            Ok(_) = self.keys.wait_for(|keys| !keys.has(self.key)) => "the key that signed the token is no longer accepted",
+        }
+    }
+}
+
+fn now_s() -> u64 {
+    since_1970().as_secs()
+}
+
+fn since_1970() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::transport::token::{SigningKey, TokenClaims, TokenRules};
-
-    #[test]
-    fn a_remembered_token_still_expires() {
-        let pair = SigningKey::create().unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("token.pem");
-        std::fs::write(&path, pair.cert_pem).unwrap();
-        let keys = TokenKeys::load(TokenRules { keys: path, ..TokenRules::default() }).unwrap();
-        let mut known = Known { keys: Arc::new(keys), owners: HashMap::new() };
-        let key = SigningKey::from_pem(&pair.key_pem).unwrap();
-        let mut claims = TokenClaims::new("alice", 1);
-        let token = key.sign(&claims).unwrap();
-        let identity = known.check(&token, now_s()).unwrap();
-        assert_eq!(*identity.role, Role::Client("alice".to_owned()));
-        assert_eq!((known.check(&token, now_s()).unwrap(), known.owners.len()), (identity, 1));
-
-        claims.expires_s = now_s() - 600;
-        let expired = key.sign(&claims).unwrap();
-        let role = Arc::new(Role::Client("alice".to_owned()));
-        known.owners.insert(expired.as_str().into(), TokenIdentity { role, expires_s: claims.expires_s });
-        assert_eq!(known.check(&expired, now_s()), Err(TokenError::Expired));
-        assert!(Tokens::new(None).check(&token).is_none());
-    }
-}
+mod tests;

@@ -1,16 +1,20 @@
 //! Reads public keys from a JSON Web Key Set (RFC 7517) or from PEM.
 
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse};
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use crate::text_file;
+use crate::types::Digest;
+use crate::{codec, text_file};
 
-/// Most keys of a file.
+/// Largest file or document with keys, in bytes.
+pub(super) const MAX_KEY_SET_BYTES: usize = 1 << 20;
+
+/// Most keys of an issuer.
 const MAX_KEYS: usize = 100;
 
 const RSA: &str = "1.2.840.113549.1.1.1";
@@ -18,42 +22,84 @@ const ELLIPTIC_CURVE: &str = "1.2.840.10045.2.1";
 const P256: &str = "1.2.840.10045.3.1.7";
 const ED25519: &str = "1.3.101.112";
 
-/// A key, and the tokens that it may sign.
+/// The public keys of one issuer. An empty set accepts nothing.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct KeySet(pub(super) Vec<PublicKey>);
+
+/// A key that signs tokens.
 #[derive(Clone, Debug)]
 pub(super) struct PublicKey {
     /// The ID by which tokens name it.
     pub(super) id: Option<String>,
+    /// The only algorithm that it may sign with.
+    pub(super) algorithm: Algorithm,
     pub(super) key: DecodingKey,
-    /// Names the key's algorithm alone.
-    pub(super) validation: Validation,
+    /// Identifies the key and its ID among those of later sets.
+    pub(super) fingerprint: Digest,
+}
+
+impl KeySet {
+    /// Reads the keys of a file. Keys of other kinds are left out.
+    ///
+    /// # Errors
+    /// What is wrong, also if it has keys of other kinds only.
+    pub(crate) fn from_file(bytes: &[u8]) -> Result<Self, String> {
+        if bytes.len() > MAX_KEY_SET_BYTES {
+            return Err(format!("it has more than {MAX_KEY_SET_BYTES} bytes"));
+        }
+        let text = text_file::decode(bytes)?;
+        let keys = if text.trim_start().starts_with('{') { from_jwks(&text)? } else { from_pem(bytes)? };
+        if !keys.is_empty() && keys.iter().all(Option::is_none) {
+            return Err("it has no Ed25519, P-256 or RSA key for signatures".to_owned());
+        }
+        Self::of_usable(keys)
+    }
+
+    /// Reads the JSON Web Key Set that an issuer publishes. Keys of other kinds are left out, even if none remains.
+    pub(super) fn from_published(bytes: &[u8]) -> Result<Self, String> {
+        Self::of_usable(from_jwks(&text_file::decode(bytes)?)?)
+    }
+
+    fn of_usable(keys: Vec<Option<PublicKey>>) -> Result<Self, String> {
+        let keys: Vec<_> = keys.into_iter().flatten().collect();
+        if keys.len() > MAX_KEYS {
+            return Err(format!("it has more than {MAX_KEYS} keys"));
+        }
+        Ok(Self(keys))
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The names of the keys' algorithms.
+    pub(super) fn algorithms(&self) -> String {
+        let mut names: Vec<_> = self.0.iter().map(|key| format!("{:?}", key.algorithm)).collect();
+        names.sort_unstable();
+        names.dedup();
+        names.join(", ")
+    }
 }
 
 impl PublicKey {
-    pub(super) fn algorithm(&self) -> Algorithm {
-        self.validation.algorithms[0]
+    fn new(id: Option<String>, algorithm: Algorithm, key: DecodingKey) -> Self {
+        let numbers: [&[u8]; 2] = match key.kind() {
+            DecodingKeyKind::SecretOrDer(der) => [der, &[]],
+            DecodingKeyKind::RsaModulusExponent { n, e } => [n, e],
+        };
+        let fingerprint = Digest::of(&codec::encode(&(&id, numbers)));
+        Self { id, algorithm, key, fingerprint }
     }
 }
 
-/// Reads the keys of a file. Keys of other kinds are left out.
-///
-/// # Errors
-/// What is wrong, if there is no key that can be used.
-pub(super) fn parse(bytes: &[u8], validation: &dyn Fn(Algorithm) -> Validation) -> Result<Vec<PublicKey>, String> {
-    let text = text_file::decode(bytes)?;
-    let keys = if text.trim_start().starts_with('{') { from_jwks(&text)? } else { from_pem(bytes)? };
-    if keys.is_empty() {
-        return Err("it has no Ed25519, P-256 or RSA key for signatures".to_owned());
+impl PartialEq for PublicKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.fingerprint == other.fingerprint
     }
-    if keys.len() > MAX_KEYS {
-        return Err(format!("it has more than {MAX_KEYS} keys"));
-    }
-    let with_rules = |(id, algorithm, key)| PublicKey { id, key, validation: validation(algorithm) };
-    Ok(keys.into_iter().map(with_rules).collect())
 }
 
-type Found = (Option<String>, Algorithm, DecodingKey);
-
-fn from_jwks(text: &str) -> Result<Vec<Found>, String> {
+/// Returns `None` for each key that cannot be used.
+fn from_jwks(text: &str) -> Result<Vec<Option<PublicKey>>, String> {
     let set: Value = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
     let keys = match &set["keys"] {
         Value::Array(keys) => keys.clone(),
@@ -61,10 +107,10 @@ fn from_jwks(text: &str) -> Result<Vec<Found>, String> {
         Value::Null if set.get("kty").is_some() => vec![set],
         _ => return Err("it is no JSON Web Key Set: the member 'keys' is missing".to_owned()),
     };
-    Ok(keys.into_iter().filter_map(|key| from_jwk(&serde_json::from_value(key).ok()?)).collect())
+    Ok(keys.into_iter().map(|key| from_jwk(&serde_json::from_value(key).ok()?)).collect())
 }
 
-fn from_jwk(jwk: &Jwk) -> Option<Found> {
+fn from_jwk(jwk: &Jwk) -> Option<PublicKey> {
     let algorithm = match &jwk.algorithm {
         AlgorithmParameters::RSA(_) => Algorithm::RS256,
         AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => Algorithm::ES256,
@@ -74,10 +120,11 @@ fn from_jwk(jwk: &Jwk) -> Option<Found> {
     let is_for_signatures = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
     let is_for_algorithm = jwk.common.key_algorithm.is_none_or(|meant| meant == KeyAlgorithm::from(algorithm));
     let key = DecodingKey::from_jwk(jwk).ok()?;
-    (is_for_signatures && is_for_algorithm).then(|| (jwk.common.key_id.clone(), algorithm, key))
+    (is_for_signatures && is_for_algorithm).then(|| PublicKey::new(jwk.common.key_id.clone(), algorithm, key))
 }
 
-fn from_pem(bytes: &[u8]) -> Result<Vec<Found>, String> {
+/// Returns `None` for each key that cannot be used.
+fn from_pem(bytes: &[u8]) -> Result<Vec<Option<PublicKey>>, String> {
     let pem = text_file::decode_pem(bytes)?;
     if pem.contains("PRIVATE KEY-----") {
         return Err("it has a private key, which no node may have: give it the public key".to_owned());
@@ -85,10 +132,10 @@ fn from_pem(bytes: &[u8]) -> Result<Vec<Found>, String> {
     let mut keys = Vec::new();
     for der in SubjectPublicKeyInfoDer::pem_slice_iter(pem.as_bytes()) {
         let der = der.map_err(|error| format!("it is no PEM: {error}"))?;
-        keys.extend(from_der(&der).map(|(algorithm, key)| (None, algorithm, key)));
+        keys.push(from_der(&der).map(|(algorithm, key)| PublicKey::new(None, algorithm, key)));
     }
-    if keys.is_empty() && !pem.contains("PUBLIC KEY-----") {
-        return Err("it is neither a JSON Web Key Set nor a public key in PEM".to_owned());
+    if keys.is_empty() {
+        return Err("it is neither a JSON Web Key Set nor a public key in PEM (BEGIN PUBLIC KEY)".to_owned());
     }
     Ok(keys)
 }

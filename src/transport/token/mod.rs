@@ -1,37 +1,39 @@
 //! Bearer tokens, for clients that come by HTTP without a certificate.
 //!
-//! A token is a JWT (RFC 7519). Its subject is the client's name in access lists, and nothing in it makes an administrator or
-//! a node. Nodes know the public keys of those who sign tokens ([`TokenKeys`]): an identity provider, or the owner of a
-//! [`SigningKey`].
+//! A token is a JWT (RFC 7519). Its issuer and subject make the client's name in access lists, and nothing in it makes an
+//! administrator or a node. Nodes know the public keys of those who sign tokens ([`TokenKeys`]): identity providers, or the
+//! owner of a [`SigningKey`].
+//!
+//! `issuer` has the rules for one issuer's tokens, `keys` reads its keys, and `fetch` gets them from a URL.
 
+mod fetch;
+mod issuer;
 mod keys;
 mod ring_provider;
+mod signing;
 
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
 
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Algorithm, EncodingKey, Header, Validation};
-use ring::signature::Ed25519KeyPair;
-use rustls::pki_types::PrivatePkcs8KeyDer;
-use rustls::pki_types::pem::PemObject as _;
-use serde::{Deserialize, Serialize};
+use jsonwebtoken::{Header, TokenData};
 use serde_json::Value;
 
-use crate::access::{AccessList, is_name};
+use crate::access::MAX_SUBJECT_BYTES;
 use crate::permission;
-use crate::transport::issue::Issued;
 use crate::types::Digest;
-use keys::PublicKey;
+pub(crate) use fetch::{KeyUrl, RemoteKeys};
+pub(crate) use issuer::{DEFAULT_CLIENT_CLAIM, DEFAULT_ISSUER, Issuer, KeySource};
+pub(crate) use keys::KeySet;
+pub use signing::{SigningKey, TokenClaims};
 
-/// Longest token, in bytes.
-pub const MAX_TOKEN_BYTES: usize = 8 << 10;
-
-/// Largest file with keys, in bytes.
-const MAX_FILE_BYTES: usize = 1 << 20;
+/// Longest token, in bytes. It leaves 1 KiB for the other headers of a request.
+pub const MAX_TOKEN_BYTES: usize = 15 << 10;
 
 /// How far the clocks of a node and of whoever signs may be apart, in seconds.
-const LEEWAY_S: u64 = 30;
+pub(crate) const LEEWAY_S: u64 = 30;
 
 /// Whose tokens a node accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,12 +46,11 @@ pub struct TokenRules {
     pub audience: Option<String>,
 }
 
-/// The keys that sign the tokens a node accepts.
+/// The issuers whose tokens a node accepts, with their keys.
 #[derive(Clone, Debug)]
 pub struct TokenKeys {
     rules: TokenRules,
-    digest: Digest,
-    keys: Vec<PublicKey>,
+    issuers: Vec<(Arc<Issuer>, Arc<KeySet>)>,
 }
 
 /// Who sends a token.
@@ -59,6 +60,21 @@ pub struct TokenOwner {
     pub client: String,
     /// When the token expires, in seconds since 1970.
     pub expires_s: u64,
+}
+
+/// A valid token.
+#[derive(Debug)]
+pub(crate) struct Verified {
+    pub(crate) owner: TokenOwner,
+    pub(crate) key: KeyRef,
+}
+
+/// Names the key that has signed a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyRef {
+    /// The position in [`TokenKeys::issuers`].
+    issuer: usize,
+    fingerprint: Digest,
 }
 
 /// The file with the keys cannot be used.
@@ -90,27 +106,42 @@ pub enum TokenError {
     #[error("the token is not valid yet; is a clock wrong?")]
     Early,
     /// It comes from somebody else.
-    #[error("the token has another issuer than this node accepts (setting `http_token_issuer`)")]
+    #[error("the token has another issuer than this node accepts (settings `http_token_issuer` and `http_issuers`)")]
     Issuer,
     /// It is for somebody else.
-    #[error("the token is for another audience than this node's (setting `http_token_audience`)")]
+    #[error(
+        "the token is for another audience than this node's (setting `http_token_audience`, or `audiences` in \
+         `http_issuers`)"
+    )]
     Audience,
     /// It lacks a claim, or has one that cannot be read.
     #[error("the token's claim '{0}' is missing or has the wrong form")]
     Claim(String),
-    /// Its subject is no client's name.
-    #[error("the token's subject '{0}' is no client's name: that has up to {max} letters, digits, '-', '_' and '.'",
-        max = AccessList::MAX_NAME_LEN)]
+    /// Its subject cannot name a client.
+    #[error("the token's subject '{subject}' cannot name a client: that takes 1 to {MAX_SUBJECT_BYTES} bytes of printable text",
+        subject = .0.escape_debug())]
     Subject(String),
+    /// It has this many bytes, which is more than [`MAX_TOKEN_BYTES`].
+    #[error(
+        "the token is too long: it has {0} bytes, and at most {MAX_TOKEN_BYTES} are allowed; leave out claims such as groups"
+    )]
+    TooLong(usize),
+    /// The claim with this name has none of the values that the node requires.
+    #[error(
+        "the token's claim '{0}' is missing or has no value that this node accepts (`required_claims` in `http_issuers`)"
+    )]
+    RequiredClaim(String),
+    /// The node has no keys for the issuer with this name.
+    #[error(
+        "this node has no keys for tokens of the issuer '{0}': its key set is empty or unusable; see the node's log"
+    )]
+    NoKeys(String),
 }
 
-/// What this module reads in a token; the library checks the rest.
-#[derive(Deserialize)]
-struct Claims {
-    #[serde(default)]
-    sub: Value,
-    #[serde(default)]
-    exp: Value,
+impl TokenError {
+    fn subject(subject: &str) -> Self {
+        Self::Subject(subject[..subject.floor_char_boundary(MAX_SUBJECT_BYTES)].to_owned())
+    }
 }
 
 impl TokenKeys {
@@ -119,32 +150,64 @@ impl TokenKeys {
     /// # Errors
     /// [`TokenKeysError`]
     pub fn load(rules: TokenRules) -> Result<Self, TokenKeysError> {
-        let bytes = read(&rules.keys)?;
-        Self::parse(rules, &bytes)
+        let keys = read_keys(&rules.keys)?;
+        Ok(Self { issuers: vec![(Arc::new(Issuer::of_rules(&rules)), Arc::new(keys))], rules })
     }
 
-    /// Reads the file again. `None` if it has not changed. Blocks on the file system.
+    /// Accepts tokens by these rules and from these issuers; `None` if there are neither. Issuers have no keys yet if these
+    /// must be fetched, or if their file cannot be used. Blocks on the file system.
+    pub(crate) fn of_issuers(rules: Option<TokenRules>, named: Vec<Issuer>) -> Option<Self> {
+        let with_keys = |issuer: Issuer| {
+            let keys = issuer.key_file().and_then(|path| read_keys(path).ok()).unwrap_or_default();
+            (Arc::new(issuer), Arc::new(keys))
+        };
+        let issuers: Vec<_> = rules.iter().map(Issuer::of_rules).chain(named).map(with_keys).collect();
+        (!issuers.is_empty()).then(|| Self { rules: rules.unwrap_or_default(), issuers })
+    }
+
+    /// Reads the key files again. `None` if no key has changed. Blocks on the file system.
     ///
     /// # Errors
-    /// [`TokenKeysError`], also while the file is being written.
+    /// [`TokenKeysError`], also while a file is being written.
     pub fn reload(&self) -> Result<Option<Self>, TokenKeysError> {
-        let bytes = read(&self.rules.keys)?;
-        if Digest::of(&bytes) == self.digest {
-            return Ok(None);
+        let (mut reloaded, mut has_changed) = (self.clone(), false);
+        for (at, issuer) in self.issuers().enumerate() {
+            if let Some(path) = issuer.key_file() {
+                has_changed |= reloaded.replace_keys(at, read_keys(path)?);
+            }
         }
-        Self::parse(self.rules.clone(), &bytes).map(Some)
+        Ok(has_changed.then_some(reloaded))
     }
 
-    /// Whose tokens these keys are for.
+    /// Checks the files that the issuers need: their keys, or the CAs of their URLs. Blocks on the file system.
+    pub(crate) fn check_files(&self) -> Result<(), String> {
+        self.issuers().try_for_each(|issuer| match &issuer.source {
+            KeySource::File(path) => read_keys(path).map(drop).map_err(|error| error.to_string()),
+            KeySource::Remote(remote) => remote.check_roots(),
+        })
+    }
+
+    /// Whose tokens these keys are for. The rules are empty if all issuers come from the setting `http_issuers`.
     #[must_use]
     pub fn rules(&self) -> &TokenRules {
         &self.rules
     }
 
-    fn parse(rules: TokenRules, bytes: &[u8]) -> Result<Self, TokenKeysError> {
-        let unusable = |reason| TokenKeysError { path: rules.keys.clone(), reason };
-        let keys = keys::parse(bytes, &|algorithm| validation(&rules, algorithm)).map_err(unusable)?;
-        Ok(Self { digest: Digest::of(bytes), keys, rules })
+    pub(crate) fn issuers(&self) -> impl Iterator<Item = &Arc<Issuer>> {
+        self.issuers.iter().map(|(issuer, _)| issuer)
+    }
+
+    /// Replaces the keys of the issuer at this position. Returns whether they have changed.
+    pub(crate) fn replace_keys(&mut self, issuer: usize, keys: KeySet) -> bool {
+        let present = &mut self.issuers[issuer].1;
+        let has_changed = **present != keys;
+        *present = Arc::new(keys);
+        has_changed
+    }
+
+    /// Whether this key still signs tokens.
+    pub(crate) fn has(&self, key: KeyRef) -> bool {
+        self.issuers[key.issuer].1.0.iter().any(|known| known.fingerprint == key.fingerprint)
     }
 
     /// Checks a token. This takes some 100 µs, so remember the answer.
@@ -152,25 +215,29 @@ impl TokenKeys {
     /// # Errors
     /// [`TokenError`]
     pub fn check(&self, token: &str) -> Result<TokenOwner, TokenError> {
+        self.verify(token).map(|verified| verified.owner)
+    }
+
+    /// As [`check`](Self::check), and also returns the key that has signed the token.
+    pub(crate) fn verify(&self, token: &str) -> Result<Verified, TokenError> {
         ring_provider::install();
-        if token.len() > MAX_TOKEN_BYTES {
-            return Err(TokenError::Malformed);
+        let (at, Header { alg, kid, .. }) = self.find_issuer(token)?;
+        let (issuer, set) = &self.issuers[at];
+        if set.0.is_empty() {
+            return Err(TokenError::NoKeys(issuer.name.clone()));
         }
-        let header = jsonwebtoken::decode_header(token);
-        // The library knows neither the algorithm `none` nor others that are no signature.
-        let Header { alg, kid, .. } = header.map_err(|error| match error.kind() {
-            ErrorKind::Json(_) if token.split('.').count() == 3 => TokenError::Algorithm(self.algorithms()),
-            _ => TokenError::Malformed,
-        })?;
-        let mut keys = self.keys.iter().filter(|key| key.algorithm() == alg).peekable();
+        let mut keys = set.0.iter().filter(|key| key.algorithm == alg).peekable();
         if keys.peek().is_none() {
-            return Err(TokenError::Algorithm(self.algorithms()));
+            return Err(TokenError::Algorithm(set.algorithms()));
         }
+        let validation = issuer.validation(alg);
         // A key without an ID may have signed any token.
-        let may_have_signed = |key: &&PublicKey| kid.is_none() || key.id.is_none() || key.id == kid;
-        for key in keys.filter(may_have_signed) {
-            match jsonwebtoken::decode::<Claims>(token, &key.key, &key.validation) {
-                Ok(decoded) => return owner(decoded.claims),
+        for key in keys.filter(|key| kid.is_none() || key.id.is_none() || key.id == kid) {
+            match jsonwebtoken::decode::<Value>(token, &key.key, &validation) {
+                Ok(TokenData { claims, .. }) => {
+                    let key = KeyRef { issuer: at, fingerprint: key.fingerprint };
+                    return Ok(Verified { owner: issuer.owner(&claims)?, key });
+                }
                 Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
                 Err(error) => return Err(refusal(error.into_kind())),
             }
@@ -178,40 +245,33 @@ impl TokenKeys {
         Err(TokenError::Signature)
     }
 
-    fn algorithms(&self) -> String {
-        let mut names: Vec<_> = self.keys.iter().map(|key| format!("{:?}", key.algorithm())).collect();
-        names.sort_unstable();
-        names.dedup();
-        names.join(", ")
+    /// The position of the token's issuer, if the token may be signed by a key of that issuer which is not known here.
+    pub(crate) fn issuer_of_unknown_key(&self, token: &str) -> Option<usize> {
+        let (at, Header { alg, kid, .. }) = self.find_issuer(token).ok()?;
+        let is_known = kid.is_some() && self.issuers[at].1.0.iter().any(|key| key.id == kid);
+        (ring_provider::is_supported(alg) && !is_known).then_some(at)
     }
-}
 
-fn validation(rules: &TokenRules, algorithm: Algorithm) -> Validation {
-    let mut validation = Validation::new(algorithm);
-    validation.leeway = LEEWAY_S;
-    validation.validate_nbf = true;
-    let mut required = vec!["exp", "sub"];
-    if let Some(issuer) = &rules.issuer {
-        validation.set_issuer(&[issuer]);
-        required.push("iss");
+    /// Finds the only issuer whose keys and rules apply to a token, by what the token claims. Nothing is verified yet.
+    fn find_issuer(&self, token: &str) -> Result<(usize, Header), TokenError> {
+        if token.len() > MAX_TOKEN_BYTES {
+            return Err(TokenError::TooLong(token.len()));
+        }
+        let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Value>(token);
+        let claims = claims.map_err(|_| TokenError::Malformed)?;
+        let named = self.issuers().position(|issuer| issuer.is_named_by(&claims["iss"]));
+        let Some(at) = named.or_else(|| self.issuers().position(|issuer| issuer.iss.is_none())) else {
+            return Err(if claims["iss"].is_null() { TokenError::Claim("iss".to_owned()) } else { TokenError::Issuer });
+        };
+        // The library knows neither the algorithm `none` nor others that are no signature.
+        let header = jsonwebtoken::decode_header(token).map_err(|error| match error.kind() {
+            ErrorKind::Json(_) if token.split('.').count() == 3 => {
+                TokenError::Algorithm(self.issuers[at].1.algorithms())
+            }
+            _ => TokenError::Malformed,
+        })?;
+        Ok((at, header))
     }
-    if let Some(audience) = &rules.audience {
-        validation.set_audience(&[audience]);
-        required.push("aud");
-    }
-    validation.set_required_spec_claims(&required);
-    validation
-}
-
-fn owner(Claims { sub, exp }: Claims) -> Result<TokenOwner, TokenError> {
-    let missing = |claim: &str| TokenError::Claim(claim.to_owned());
-    let Value::String(client) = sub else { return Err(missing("sub")) };
-    // The standard allows fractions.
-    let expires_s = exp.as_f64().ok_or_else(|| missing("exp"))? as u64;
-    if !is_name(&client) {
-        return Err(TokenError::Subject(client.chars().take(AccessList::MAX_NAME_LEN).collect()));
-    }
-    Ok(TokenOwner { client, expires_s })
 }
 
 fn refusal(error: ErrorKind) -> TokenError {
@@ -225,83 +285,18 @@ fn refusal(error: ErrorKind) -> TokenError {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TokenKeysError> {
-    let unusable = |reason| TokenKeysError { path: path.to_owned(), reason };
-    let bytes = std::fs::read(path).map_err(|error| unusable(permission::explain(path, error).to_string()))?;
-    if bytes.len() > MAX_FILE_BYTES {
-        return Err(unusable(format!("it has more than {MAX_FILE_BYTES} bytes")));
-    }
+fn read_keys(path: &Path) -> Result<KeySet, TokenKeysError> {
+    let keys = read_key_file(path).map_err(|error| error.to_string()).and_then(|bytes| KeySet::from_file(&bytes));
+    keys.map_err(|reason| TokenKeysError { path: path.to_owned(), reason })
+}
+
+/// Reads a key file; of one that is too large, only enough to tell.
+pub(crate) fn read_key_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(keys::MAX_KEY_SET_BYTES as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| permission::explain(path, error))?;
     Ok(bytes)
 }
 
-/// An Ed25519 key that signs tokens. Its owner can speak for every client.
-pub struct SigningKey(EncodingKey);
-
-/// What a token of [`SigningKey`] says.
-#[derive(Clone, Debug, Serialize)]
-pub struct TokenClaims {
-    /// The client's name in access lists.
-    #[serde(rename = "sub")]
-    pub client: String,
-    /// When it was made, in seconds since 1970.
-    #[serde(rename = "iat")]
-    pub issued_s: u64,
-    /// When it expires, in seconds since 1970.
-    #[serde(rename = "exp")]
-    pub expires_s: u64,
-    /// Who has issued it.
-    #[serde(rename = "iss", skip_serializing_if = "Option::is_none")]
-    pub issuer: Option<String>,
-    /// For whom it is.
-    #[serde(rename = "aud", skip_serializing_if = "Option::is_none")]
-    pub audience: Option<String>,
-}
-
-impl TokenClaims {
-    /// The claims of a token for this client that is valid from now on.
-    #[must_use]
-    pub fn new(client: &str, days: u32) -> Self {
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let expires_s = now_s + u64::from(days) * 24 * 3600;
-        Self { client: client.to_owned(), issued_s: now_s, expires_s, issuer: None, audience: None }
-    }
-}
-
-impl SigningKey {
-    /// Makes a key pair. Nodes need the first part, and whoever signs tokens the second.
-    ///
-    /// # Errors
-    /// The reason, if the system gives no randomness.
-    pub fn create() -> Result<Issued, String> {
-        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).map_err(|error| error.to_string())?;
-        Ok(Issued { cert_pem: pair.public_key_pem(), key_pem: pair.serialize_pem() })
-    }
-
-    /// Reads the private key from PEM.
-    ///
-    /// # Errors
-    /// What is wrong with it.
-    pub fn from_pem(pem: &str) -> Result<Self, String> {
-        let key = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes())
-            .map_err(|_| "there is no private key (PKCS #8) in it; `zraft cert token-key` makes one")?;
-        let der = key.secret_pkcs8_der();
-        Ed25519KeyPair::from_pkcs8_maybe_unchecked(der)
-            .map_err(|_| "it is no Ed25519 key; `zraft cert token-key` makes one")?;
-        Ok(Self(EncodingKey::from_ed_der(der)))
-    }
-
-    /// Signs a token.
-    ///
-    /// # Errors
-    /// What is wrong with the claims.
-    pub fn sign(&self, claims: &TokenClaims) -> Result<String, String> {
-        ring_provider::install();
-        if !is_name(&claims.client) {
-            return Err(TokenError::Subject(claims.client.clone()).to_string());
-        }
-        jsonwebtoken::encode(&Header::new(Algorithm::EdDSA), claims, &self.0).map_err(|error| error.to_string())
-    }
-}
-
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -27,6 +27,11 @@ pub(super) fn install() {
     });
 }
 
+/// Whether tokens may be signed with this algorithm.
+pub(super) fn is_supported(algorithm: Algorithm) -> bool {
+    matches!(algorithm, Algorithm::EdDSA | Algorithm::ES256 | Algorithm::RS256)
+}
+
 struct Ed25519Signer(Ed25519KeyPair);
 
 impl Signer<Vec<u8>> for Ed25519Signer {
@@ -81,9 +86,8 @@ impl JwtVerifier for RingVerifier {
 }
 
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>, Error> {
-    let is_known = matches!(algorithm, Algorithm::EdDSA | Algorithm::ES256 | Algorithm::RS256);
     // A public key must never serve as the secret of an HMAC.
-    if !is_known || key.family() != algorithm.family() {
+    if !is_supported(*algorithm) || key.family() != algorithm.family() {
         return Err(ErrorKind::InvalidAlgorithm.into());
     }
     Ok(Box::new(RingVerifier { algorithm: *algorithm, key: key.clone() }))

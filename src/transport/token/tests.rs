@@ -1,9 +1,14 @@
+pub(crate) mod provider;
+
 use data_encoding::BASE64URL_NOPAD;
+use jsonwebtoken::Algorithm;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::json;
 
 use super::*;
+use crate::transport::issue::Issued;
+use provider::{TestKey, key_set};
 
 fn now_s() -> u64 {
     jsonwebtoken::get_current_timestamp()
@@ -14,7 +19,23 @@ fn rules(issuer: Option<&str>, audience: Option<&str>) -> TokenRules {
 }
 
 fn keys(file: &str) -> TokenKeys {
-    TokenKeys::parse(rules(None, None), file.as_bytes()).unwrap()
+    accepting([(Issuer::of_rules(&rules(None, None)), file)])
+}
+
+/// Issuers, each with the content of its key file.
+fn accepting<const N: usize>(issuers: [(Issuer, &str); N]) -> TokenKeys {
+    let with_keys =
+        |(issuer, file): (_, &str)| (Arc::new(issuer), Arc::new(KeySet::from_file(file.as_bytes()).unwrap()));
+    TokenKeys { rules: TokenRules::default(), issuers: issuers.map(with_keys).into() }
+}
+
+/// An issuer whose tokens have its name as `iss`.
+fn named(name: &str) -> Issuer {
+    Issuer { name: name.to_owned(), ..Issuer::of_rules(&rules(Some(name), None)) }
+}
+
+fn client(keys: &TokenKeys, token: &str) -> Result<String, TokenError> {
+    keys.check(token).map(|owner| owner.client)
 }
 
 fn part(value: &Value) -> String {
@@ -38,14 +59,14 @@ fn a_token_names_its_owner_until_it_expires() {
     let other = SigningKey::create().unwrap().cert_pem;
     assert_eq!(keys(&other).check(&token), Err(TokenError::Signature));
     assert!(keys(&(other + &public)).check(&token).is_ok(), "while a key is replaced, there are two");
-    assert!(SigningKey::from_pem(&private).unwrap().sign(&TokenClaims::new("a b", 1)).is_err());
+    assert!(SigningKey::from_pem(&private).unwrap().sign(&TokenClaims::new("a\nb", 1)).is_err());
 }
 
 #[test]
 fn claims_decide_who_may_use_a_token_and_when() {
     let Issued { cert_pem: public, key_pem: private } = SigningKey::create().unwrap();
     let check = |rules: TokenRules, claims: Value| {
-        TokenKeys::parse(rules, public.as_bytes()).unwrap().check(&signed(&private, &claims)).map(|owner| owner.client)
+        client(&accepting([(Issuer::of_rules(&rules), &public)]), &signed(&private, &claims))
     };
     let (now, later) = (now_s(), now_s() + 600);
     let any = || rules(None, None);
@@ -63,7 +84,11 @@ fn claims_decide_who_may_use_a_token_and_when() {
         (rules(None, Some("z")), json!({ "sub": "a", "exp": later }), claim("aud")),
         (rules(Some("i"), None), json!({ "sub": "a", "exp": later, "iss": "j" }), Err(TokenError::Issuer)),
         (rules(Some("i"), None), json!({ "sub": "a", "exp": later, "iss": "i" }), Ok("a".to_owned())),
-        (any(), json!({ "sub": "zraft://admin/a", "exp": later }), Err(TokenError::Subject("zraft://admin/a".into()))),
+        (rules(Some("i"), None), json!({ "sub": "a", "exp": later }), claim("iss")),
+        (any(), json!({ "sub": 7, "exp": later }), claim("sub")),
+        (any(), json!({ "sub": "", "exp": later }), Err(TokenError::Subject(String::new()))),
+        (any(), json!({ "sub": "a\n", "exp": later }), Err(TokenError::Subject("a\n".into()))),
+        (any(), json!({ "sub": "a".repeat(256), "exp": later }), Err(TokenError::Subject("a".repeat(255)))),
     ] {
         assert_eq!(check(rules, claims.clone()), expected, "{claims}");
     }
@@ -89,7 +114,7 @@ fn no_token_is_accepted_by_another_algorithm_than_its_keys() {
     assert_eq!(refused(&unsigned("EdDSA")), TokenError::Signature);
     let (message, signature) = good.rsplit_once('.').unwrap();
     assert_eq!(refused(&format!("{message}.AAAA{}", &signature[4..])), TokenError::Signature);
-    for token in ["", ".", "..", "a.b.c", &"x".repeat(MAX_TOKEN_BYTES + 1)] {
+    for token in ["", ".", "..", "a.b.c"] {
         assert!(matches!(refused(token), TokenError::Malformed | TokenError::Algorithm(_)), "{token}");
     }
 }
@@ -120,7 +145,7 @@ fn key_sets_may_have_keys_of_several_kinds() {
     assert_eq!(set.check(&token("two")), Err(TokenError::Signature));
     assert!(keys(&key.to_string()).check(&token("one")).is_ok(), "a key alone");
 
-    let error = |file: &str| TokenKeys::parse(rules(None, None), file.as_bytes()).unwrap_err().to_string();
+    let error = |file: &str| KeySet::from_file(file.as_bytes()).unwrap_err();
     assert!(error(&json!({ "keys": others }).to_string()).contains("no Ed25519, P-256 or RSA key"));
     assert!(error("{}").contains("'keys' is missing") && error("{").contains("no JSON") && error("x").contains("PEM"));
     let private = SigningKey::create().unwrap().key_pem;
@@ -134,7 +159,8 @@ fn rsa_keys_check_what_others_have_signed() {
     let keys = keys(include_str!("tests/rs256.pem"));
     assert_eq!(keys.check(token).unwrap().client, "carol");
     let (message, signature) = token.rsplit_once('.').unwrap();
-    let forged = message.replacen('.', ".e", 1);
+    let header = message.split_once('.').unwrap().0;
+    let forged = format!("{header}.{}", part(&json!({ "sub": "eve", "exp": now_s() + 600 })));
     assert_eq!(keys.check(&format!("{forged}.{signature}")), Err(TokenError::Signature));
 }
 
@@ -153,4 +179,94 @@ fn a_changed_file_is_read_again() {
     assert!(keys.check(&token).is_err() && keys.reload().unwrap().unwrap().check(&token).is_ok());
     std::fs::remove_file(&path).unwrap();
     assert!(keys.reload().unwrap_err().to_string().contains("token.pem"));
+}
+
+#[test]
+fn every_subject_of_every_issuer_is_a_client_of_its_own() {
+    let key = TestKey::new("key");
+    let set = key_set(&[&key]);
+    let keys = accepting([(Issuer::of_rules(&rules(None, None)), &set), (named("one"), &set), (named("two"), &set)]);
+    let name = |iss: &str, sub: &str| client(&keys, &key.sign(json!({ "iss": iss, "sub": sub }))).unwrap();
+    assert_eq!(
+        [name("other", "alice"), name("one", "alice"), name("two", "alice")],
+        ["alice", "one#alice", "two#alice"]
+    );
+    for subject in [
+        "auth0|6553da60a54af58e29493993",
+        "awZfdIir8YFdGZWkvCejDoUb7SjTDicx@clients",
+        "repo:octo-org/octo-repo:environment:prod",
+        "system:serviceaccount:my-namespace:my-serviceaccount",
+        "one#alice",
+        "zraft://admin/alice",
+        &"a".repeat(MAX_SUBJECT_BYTES),
+    ] {
+        assert_eq!(name("one", subject), format!("one#{subject}"));
+        assert_eq!(name("other", subject), format!("default#{subject}"));
+    }
+}
+
+#[test]
+fn a_key_signs_only_for_its_own_issuer() {
+    let (own, other) = (TestKey::new("key"), TestKey::new("key"));
+    let keys = accepting([(named("one"), &key_set(&[&own])), (named("two"), &key_set(&[&other]))]);
+    let check = |iss: Value| client(&keys, &other.sign(json!({ "iss": iss, "sub": "a" })));
+    assert_eq!(check(json!("two")), Ok("two#a".to_owned()));
+    assert_eq!(
+        [check(json!("one")), check(json!(["two", "one"]))],
+        [Err(TokenError::Signature), Err(TokenError::Signature)]
+    );
+    assert_eq!(check(json!("three")), Err(TokenError::Issuer));
+}
+
+#[test]
+fn an_issuer_has_audiences_required_claims_and_a_claim_that_names_the_client() {
+    let key = TestKey::new("key");
+    let required = json!({ "azp": ["web", "app"], "verified": [true], "scope": ["write"], "/realm/roles": ["staff"] });
+    let issuer = Issuer {
+        audiences: vec!["x".to_owned(), "y".to_owned()],
+        client_claim: "email".to_owned(),
+        required_claims: serde_json::from_value(required).unwrap(),
+        ..named("one")
+    };
+    let keys = accepting([(issuer, &key_set(&[&key]))]);
+    let with = |name: &str, value: Value| {
+        let mut claims = json!({
+            "iss": "one", "aud": "y", "email": "ann@example.com", "azp": "app", "verified": true, "scope": "read write",
+            "realm": { "roles": ["guest", "staff"] },
+        });
+        claims[name] = value;
+        client(&keys, &key.sign(claims))
+    };
+    assert_eq!(with("aud", json!(["x", "z"])), Ok("one#ann@example.com".to_owned()));
+    assert_eq!(with("aud", json!("z")), Err(TokenError::Audience));
+    assert_eq!(with("email", Value::Null), Err(TokenError::Claim("email".to_owned())));
+    for (name, value) in
+        [("azp", json!("other app")), ("azp", Value::Null), ("verified", json!("true")), ("scope", json!("overwrite"))]
+    {
+        assert_eq!(with(name, value), Err(TokenError::RequiredClaim(name.to_owned())));
+    }
+    assert_eq!(with("realm", json!({})), Err(TokenError::RequiredClaim("/realm/roles".to_owned())));
+}
+
+#[test]
+fn a_token_may_list_200_groups_and_a_longer_one_is_told_so() {
+    let key = TestKey::new("key");
+    let keys = keys(&key_set(&[&key]));
+    let token = |count| key.sign(json!({ "sub": "a", "groups": vec!["aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee"; count] }));
+    assert!(keys.check(&token(200)).is_ok());
+    assert!(keys.check(&token(400)).unwrap_err().to_string().contains("too long"));
+}
+
+#[test]
+fn an_empty_key_set_accepts_nothing() {
+    let token = TestKey::new("key").sign(json!({ "sub": "a" }));
+    assert_eq!(keys(&key_set(&[])).check(&token), Err(TokenError::NoKeys("default".to_owned())));
+}
+
+#[test]
+fn the_signing_key_has_the_form_that_openssl_writes() {
+    // The first characters of the key in RFC 8410, section 10.3, and its length.
+    let private = SigningKey::create().unwrap().key_pem;
+    let lines: Vec<_> = private.lines().collect();
+    assert!(lines.len() == 3 && lines[1].starts_with("MC4CAQAwBQYDK2VwBCIEI") && lines[1].len() == 64);
 }

@@ -5,7 +5,6 @@
 //! have that name.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
@@ -14,7 +13,7 @@ use crate::node::http::api::arguments::{ACCESS_TOKEN, query_value};
 use crate::node::http::api::error::ApiError;
 use crate::node::http::caller::Caller;
 use crate::node::http::state::HttpState;
-use crate::node::http::tokens::{TokenIdentity, now_s};
+use crate::node::http::tokens::{Refusal, ValidToken};
 use crate::transport::Role;
 
 /// Begins the protocol that carries a WebSocket's token.
@@ -23,24 +22,19 @@ const TOKEN_PROTOCOL: &str = "bearer.";
 const UNKNOWN: &str = "this needs a token or a client certificate: send `Authorization: Bearer TOKEN` with one that \
                        `zraft token NAME` has made, or connect by HTTPS with a certificate of `zraft cert client NAME`";
 
-const NO_TOKENS: &str = "this node accepts no tokens: set `http_token_keys` to the public key of whoever signs them; `zraft \
-                         cert token-key` makes one";
-
 /// Who sends a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) role: Arc<Role>,
-    /// When the token expires, in seconds since 1970. None for a certificate.
-    expires_s: Option<u64>,
+    /// None for a certificate.
+    token: Option<ValidToken>,
 }
 
 impl Identity {
-    /// Finds out who sends a request.
-    pub(super) fn of(http: &HttpState, parts: &Parts) -> Result<Self, ApiError> {
+    /// Finds out who sends a request. Waits only if a token's key must be fetched from its issuer.
+    pub(super) async fn of(http: &HttpState, parts: &Parts) -> Result<Self, ApiError> {
         if let Some(token) = token(parts)? {
-            let checked = http.tokens().check(&token).ok_or_else(|| unauthorized(NO_TOKENS))?;
-            let TokenIdentity { role, expires_s } = checked.map_err(|error| unauthorized(&error.to_string()))?;
-            return Ok(Self { role, expires_s: Some(expires_s) });
+            return Self::of_token(http, &token).await;
         }
         let caller = parts.extensions.get::<Caller>().and_then(Caller::shared_identity);
         let role = caller.ok_or_else(|| unauthorized(UNKNOWN))?;
@@ -48,17 +42,38 @@ impl Identity {
             let detail = "a node's certificate is for other nodes: use a client's, made by `zraft cert client NAME`";
             return Err(ApiError::new(StatusCode::FORBIDDEN, detail));
         }
-        Ok(Self { role, expires_s: None })
+        Ok(Self { role, token: None })
     }
 
-    /// Waits until the token has expired.
-    pub(super) fn expiry(&self) -> impl Future<Output = ()> + Send + use<> {
-        let left = self.expires_s.map(|expires_s| Duration::from_secs(expires_s.saturating_sub(now_s())));
+    /// The same client with a new token. Waits only if the token's key must be fetched from its issuer.
+    pub(super) async fn renewed(&self, http: &HttpState, token: &str) -> Result<Self, ApiError> {
+        let renewed = Self::of_token(http, token).await?;
+        if renewed.role != self.role {
+            let detail = format!("the new token is for {}, and this session is for {}", renewed.role, self.role);
+            return Err(ApiError::new(StatusCode::FORBIDDEN, detail));
+        }
+        Ok(renewed)
+    }
+
+    /// Waits until requests with the token would be refused, because it has expired or its key is gone. Returns the reason.
+    pub(super) fn expiry(&self) -> impl Future<Output = String> + Send + use<> {
+        let token = self.token.clone();
         async move {
-            match left {
-                Some(left) => tokio::time::sleep(left).await,
+            match token {
+                Some(token) => token.expiry().await.to_owned(),
                 None => std::future::pending().await,
             }
+        }
+    }
+
+    async fn of_token(http: &HttpState, token: &str) -> Result<Self, ApiError> {
+        match http.tokens().check(token).await {
+            Ok(token) => Ok(Self { role: Arc::clone(&token.role), token: Some(token) }),
+            // The token may be valid, so the client should keep it and retry.
+            Err(refusal @ Refusal::KeysUnavailable(_)) => {
+                Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, refusal.to_string()))
+            }
+            Err(refusal) => Err(unauthorized(&refusal.to_string())),
         }
     }
 }

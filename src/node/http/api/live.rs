@@ -32,7 +32,7 @@ const PROBLEM: &str = "problem";
 struct Answers {
     live: Live,
     first: Option<Result<LiveAnswer, ServiceError>>,
-    /// Ready when the token expires or the connection should end.
+    /// Ready when the token is no longer valid or the connection should end.
     ending: Pin<Box<dyn Future<Output = ()> + Send>>,
     _stream: OpenStream,
     _permit: StreamPermit,
@@ -59,7 +59,7 @@ pub(super) async fn events(
     let ending = Box::pin(async move {
         tokio::select! {
             () = ended => {}
-            () = expired => {}
+            _ = expired => {}
         }
     });
     let answers = Answers { live, first: Some(first), ending, _stream: stream, _permit: permit };

@@ -34,7 +34,7 @@ impl FromRequestParts<Gateway> for ClusterRequest {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, gateway: &Gateway) -> Result<Self, ApiError> {
-        let identity = Identity::of(gateway.http(), parts)?;
+        let identity = Identity::of(gateway.http(), parts).await?;
         let timeout = timeout(&parts.headers)?;
         let path = RawPathParams::from_request_parts(parts, gateway).await;
         let path = path.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;

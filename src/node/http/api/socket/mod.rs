@@ -133,7 +133,7 @@ async fn serve(mut socket: WebSocket, asked: ClusterRequest, stream: OpenStream)
     let end = tokio::select! {
         end = exchange(&mut socket, &mut work) => end,
         () = stream.ending() => End::ByNode(close_code::RESTART, "the node is stopping, or has a new certificate".to_owned()),
-        () = expiry => End::ByNode(close_code::POLICY, "the token has expired".to_owned()),
+        reason = expiry => End::ByNode(close_code::POLICY, reason),
     };
     match end {
         End::Closed => drop(tokio::join!(hang_up(socket, stream, &end), work.close())),

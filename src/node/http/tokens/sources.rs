@@ -1,0 +1,180 @@
+//! Keeps the keys of one issuer up to date, from its file or from its URL.
+//!
+//! The two fail differently. The operator controls a file, so one that is missing or broken stops the issuer's tokens. A
+//! provider that is down has revoked nothing, so its last keys stay in use.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::transport::token::{KeySet, RemoteKeys, TokenKeys, TokenKeysError, read_key_file};
+
+/// How often a key file is read.
+const READ_INTERVAL: Duration = Duration::from_millis(400);
+
+/// How many reads in a row must find a file unusable before its keys are dropped. It may just be being written.
+pub(super) const MAX_BAD_READS: u32 = 3;
+
+/// The shortest time from one fetch to the next that tokens can cause: anybody can send one with an unknown key ID.
+pub(super) const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How soon a failed fetch is retried if no token asks for it.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long a request waits for a fetch. Less than clients wait for an answer.
+const MAX_WAIT: Duration = Duration::from_secs(8);
+
+/// Requests that wait for a fetch of one issuer's keys.
+const MAX_WAITING: usize = 256;
+
+/// The place of one issuer's keys among those of the listener.
+#[derive(Clone)]
+pub(super) struct IssuerKeys {
+    pub(super) name: String,
+    pub(super) position: usize,
+    pub(super) all: watch::Sender<TokenKeys>,
+}
+
+impl IssuerKeys {
+    /// Open streams wake only if the keys have changed.
+    fn replace(&self, keys: KeySet) {
+        let count = keys.count();
+        if self.all.send_if_modified(|all| all.replace_keys(self.position, keys)) {
+            tracing::info!(issuer = self.name, count, "the keys of tokens were replaced");
+        }
+    }
+}
+
+/// Follows the changes of a key file.
+pub(super) async fn watch_file(path: PathBuf, keys: IssuerKeys) {
+    let mut file = KeyFile::new(path, keys);
+    loop {
+        let path = file.path.clone();
+        let Ok(read) = tokio::task::spawn_blocking(move || read_key_file(&path)).await else { return };
+        file.note(read);
+        sleep(READ_INTERVAL).await;
+    }
+}
+
+/// What the last reads of a key file have found.
+pub(super) struct KeyFile {
+    path: PathBuf,
+    keys: IssuerKeys,
+    bad_reads: u32,
+    /// The failure that was logged last, until the file is usable again.
+    logged: Option<String>,
+}
+
+impl KeyFile {
+    pub(super) fn new(path: PathBuf, keys: IssuerKeys) -> Self {
+        Self { path, keys, bad_reads: 0, logged: None }
+    }
+
+    /// Acts on one read of the file.
+    pub(super) fn note(&mut self, read: std::io::Result<Vec<u8>>) {
+        use ErrorKind::{IsADirectory, NotADirectory, NotFound, PermissionDenied};
+        let parsed = match read {
+            Ok(bytes) => KeySet::from_file(&bytes),
+            Err(error) if matches!(error.kind(), NotFound | PermissionDenied | IsADirectory | NotADirectory) => {
+                Err(error.to_string())
+            }
+            // This says nothing about the file: the process may be out of file descriptors.
+            Err(error) => return self.warn(error.to_string(), "the node keeps the keys of tokens that it has"),
+        };
+        match parsed {
+            Ok(keys) => {
+                (self.bad_reads, self.logged) = (0, None);
+                self.keys.replace(keys);
+            }
+            Err(_) if self.bad_reads + 1 < MAX_BAD_READS => self.bad_reads += 1,
+            Err(reason) => {
+                self.warn(reason, "the node refuses the issuer's tokens until the file is fixed");
+                self.keys.replace(KeySet::default());
+            }
+        }
+    }
+
+    fn warn(&mut self, reason: String, consequence: &str) {
+        if self.logged.replace(reason.clone()).as_ref() != Some(&reason) {
+            let error = TokenKeysError { path: self.path.clone(), reason };
+            tracing::warn!(issuer = self.keys.name, %error, "{consequence}");
+        }
+    }
+}
+
+/// Fetches the keys that an issuer publishes: regularly, and when a token needs it.
+pub(super) struct Fetcher {
+    remote: RemoteKeys,
+    keys: IssuerKeys,
+    demand: Notify,
+    last: watch::Sender<Option<Fetch>>,
+    waiting: Semaphore,
+}
+
+/// A fetch that has ended.
+#[derive(Clone, Copy)]
+struct Fetch {
+    started_at: Instant,
+    has_succeeded: bool,
+}
+
+impl Fetcher {
+    pub(super) fn new(remote: RemoteKeys, keys: IssuerKeys) -> Self {
+        let (last, waiting) = (watch::Sender::new(None), Semaphore::new(MAX_WAITING));
+        Self { remote, keys, demand: Notify::new(), last, waiting }
+    }
+
+    pub(super) fn issuer(&self) -> &str {
+        &self.keys.name
+    }
+
+    /// Asks for a fetch, and waits until the keys are newer than this call or `has_key` holds. Returns false if neither
+    /// happens in time. A fetch that is running already may bring the key, but it cannot show that there is none.
+    pub(super) async fn refresh(&self, has_key: impl Fn() -> bool) -> bool {
+        let (asked_at, mut last) = (Instant::now(), self.last.subscribe());
+        self.demand.notify_one();
+        let Ok(_permit) = self.waiting.try_acquire() else { return false };
+        let refreshed = async {
+            while last.changed().await.is_ok() {
+                let fetch = *last.borrow_and_update();
+                match fetch {
+                    Some(Fetch { started_at, has_succeeded }) if started_at >= asked_at => return has_succeeded,
+                    _ if has_key() => return true,
+                    _ => {}
+                }
+            }
+            false
+        };
+        timeout(MAX_WAIT, refreshed).await.unwrap_or(false)
+    }
+
+    /// Fetches the keys until the listener stops.
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut last_failure = None;
+        loop {
+            let started_at = Instant::now();
+            let failure = self.remote.fetch().await.map(|keys| self.keys.replace(keys)).err();
+            let issuer = self.issuer();
+            match &failure {
+                _ if failure == last_failure => {}
+                Some(error) => {
+                    tracing::warn!(issuer, %error, "cannot fetch the keys of tokens; the known ones stay in use")
+                }
+                None => tracing::info!(issuer, "fetching the keys of tokens works again"),
+            }
+            self.last.send_replace(Some(Fetch { started_at, has_succeeded: failure.is_none() }));
+            let pause = if failure.is_some() { self.remote.refresh.min(RETRY_INTERVAL) } else { self.remote.refresh };
+            let demanded = async {
+                sleep_until(started_at + MIN_FETCH_INTERVAL).await;
+                self.demand.notified().await;
+            };
+            // Either way it is time for the next fetch.
+            let _ = timeout(pause, demanded).await;
+            last_failure = failure;
+        }
+    }
+}
