@@ -67,6 +67,8 @@ pub const NO_SUCH_FUNCTION: &str = "the service has no function";
 pub const NOT_A_CALL: &str = "this is no call of a function";
 /// Why a query of a service is refused whose function writes.
 pub const QUERY_WRITES: &str = "a query cannot write: call this function as a command";
+/// How the reason begins when a call of a service is refused because the state would exceed its quota.
+pub const STATE_FULL: &str = "the state is full";
 /// Why a write is refused whose request ID the client has used before, for another command.
 pub const REQUEST_ID_REUSED: &str = "this request ID was used for another command: choose a new one for each command";
 /// Why a write with a request ID is refused while the cluster can remember no more of them.

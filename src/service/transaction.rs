@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Key, Moment, ReadSet};
-use crate::protocol::QUERY_WRITES;
+use crate::protocol::{QUERY_WRITES, STATE_FULL};
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{
     EXTRA_ENTRY_FUEL, MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, MAX_TIMER_DATA_BYTES,
@@ -476,7 +476,7 @@ impl Transaction {
                 if self.overlay.counters.bytes > max_state_bytes.max(before_bytes) =>
             {
                 Err(StoreError::Refused(format!(
-                    "the state is full: its keys and values may take {max_state_bytes} bytes; delete some, or {advice}"
+                    "{STATE_FULL}: its keys and values may take {max_state_bytes} bytes; delete some, or {advice}"
                 )))
             }
             _ => Ok(()),

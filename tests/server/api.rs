@@ -89,11 +89,13 @@ fn backends_take_bytes_from_whoever_the_access_list_lets_in() {
     let other = Bincode::encode(&KvCommand::Put { key: b"b".to_vec(), value: b"1".to_vec() }).unwrap();
     let reused = api.send("POST /v1/kv/write", "idempotency-key: one\r\n", &other);
     assert_eq!((reused.status, &reused.json()["applied"]), (409, &json!("no")));
+    assert_eq!(reused.json()["type"], "urn:zraft:problem:request-id-reused");
     let get = Bincode::encode(&KvQuery::Get { key: b"a".to_vec() }).unwrap();
     assert_eq!(api.send("POST /v1/kv/query", "", &get).status, 200);
 
     let unknown = api.send("POST /v1/other/query", "", &get);
     assert!(unknown.status == 404 && unknown.body.contains("no peer 'other'"), "{}", unknown.body);
+    assert!(unknown.head.contains("cache-control: no-store"), "{}", unknown.head);
     let peer = api.nodes.peers("kv")[0].to_string();
     api.nodes.run_ok(&["access", &peer, "--default", "none", "--grant", "bob=read"]);
     let denied = api.send("POST /v1/kv/write", "", &put);
@@ -121,6 +123,7 @@ fn requests_that_no_well_behaved_client_sends_get_a_clear_answer() {
     ] {
         let answer = query(&authorization, "");
         assert!(answer.status == 401 && answer.head.contains("www-authenticate: bearer"), "{}", answer.head);
+        assert_eq!(answer.head.contains("invalid_token"), authorization.contains("Bearer"), "{}", answer.head);
         assert!(answer.json()["detail"].as_str().unwrap().contains(reason), "{}", answer.body);
     }
     for (headers, status) in

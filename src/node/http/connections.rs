@@ -16,6 +16,7 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::{oneshot, watch};
 
 use crate::node::http::problem::Problem;
+use crate::node::http::problem_type::ProblemType;
 
 /// Connections at a time; more are refused.
 pub(super) const MAX_CONNECTIONS: usize = 1_024;
@@ -247,7 +248,7 @@ impl Connection {
                 "this node has {max} connections with live queries or WebSockets, which is its limit; use another node, \
                  or share a connection by HTTP/2 or a WebSocket"
             );
-            return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail));
+            return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).with_type(ProblemType::TooManyStreams));
         }
         places.streaming += usize::from(is_first);
         streams.send_modify(|count| *count += 1);

@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use crate::node::http::problem::{self, Problem};
 use crate::node::http::state::HttpState;
 use crate::node::metrics::{ClusterMetrics, NodeMetrics};
+use crate::protocol::RequestError;
 
 /// Clusters whose reasons are in the text of a problem. The object lists all.
 const MAX_NAMED: usize = 3;
@@ -36,8 +37,7 @@ async fn ready(State(http): State<HttpState>) -> Result<Response, Problem> {
 async fn cluster_ready(State(http): State<HttpState>, Path(name): Path<String>) -> Result<Response, Problem> {
     let metrics = http.metrics().await.map_err(not_ready)?;
     if metrics.clusters.iter().all(|cluster| cluster.peer.name() != name) {
-        let detail = format!("there is no peer '{name}' on node {}", http.node());
-        return Err(Problem::new(StatusCode::NOT_FOUND, detail));
+        return Err(RequestError::NoSuchPeer { name, node: http.node().clone() }.into());
     }
     readiness(&metrics, |cluster| cluster.peer.name() == name)
 }

@@ -39,6 +39,7 @@ mod health;
 mod metrics;
 mod page;
 pub(super) mod problem;
+mod problem_type;
 mod process;
 pub(super) mod server;
 pub(super) mod state;

@@ -1,15 +1,17 @@
 //! Errors as `application/problem+json` (RFC 9457), and other answers in JSON.
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 
+use crate::node::http::problem_type::ProblemType;
 use crate::protocol::RequestError;
 
 /// An error for whoever has sent a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::node) struct Problem {
     pub(in crate::node) status: StatusCode,
+    pub(in crate::node) kind: ProblemType,
     /// What is wrong, and what to do about it.
     pub(in crate::node) detail: String,
     /// Further members of the JSON object.
@@ -17,38 +19,50 @@ pub(in crate::node) struct Problem {
 }
 
 impl Problem {
+    /// A problem with the default type of its status.
     pub(in crate::node) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
-        Self { status, detail: detail.into(), members: Map::new() }
+        Self { status, kind: ProblemType::of_status(status), detail: detail.into(), members: Map::new() }
+    }
+
+    /// The same problem with a more specific type.
+    pub(in crate::node) fn with_type(self, kind: ProblemType) -> Self {
+        Self { kind, ..self }
+    }
+
+    /// The problem document.
+    pub(super) fn into_json(self) -> Value {
+        let Self { status, kind, detail, members: mut body } = self;
+        body.insert("type".to_owned(), json!(kind.to_string()));
+        body.insert("title".to_owned(), json!(status.canonical_reason()));
+        body.insert("status".to_owned(), json!(status.as_u16()));
+        body.insert("detail".to_owned(), json!(detail));
+        Value::Object(body)
     }
 }
 
 impl From<RequestError> for Problem {
     fn from(error: RequestError) -> Self {
-        let status = match &error {
-            RequestError::Invalid { .. } => StatusCode::BAD_REQUEST,
-            RequestError::PermissionDenied { .. } | RequestError::AccessDenied(_) => StatusCode::FORBIDDEN,
-            RequestError::NoSuchPeer { .. } => StatusCode::NOT_FOUND,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
+        let (status, kind) = match &error {
+            RequestError::Invalid { .. } => (StatusCode::BAD_REQUEST, ProblemType::InvalidRequest),
+            RequestError::PermissionDenied { .. } => (StatusCode::FORBIDDEN, ProblemType::Forbidden),
+            RequestError::AccessDenied(_) => (StatusCode::FORBIDDEN, ProblemType::AccessDenied),
+            RequestError::NoSuchPeer { .. } => (StatusCode::NOT_FOUND, ProblemType::NoSuchCluster),
+            RequestError::DiskFull { .. } => (StatusCode::SERVICE_UNAVAILABLE, ProblemType::DiskFull),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, ProblemType::Unavailable),
         };
-        Self::new(status, error.to_string())
+        Self::new(status, error.to_string()).with_type(kind)
     }
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let Self { status, detail, members: mut body } = self;
-        body.insert("title".to_owned(), json!(status.canonical_reason()));
-        body.insert("status".to_owned(), json!(status.as_u16()));
-        body.insert("detail".to_owned(), json!(detail));
-        (status, with_type("application/problem+json"), Value::Object(body).to_string()).into_response()
+        // Caches may store some errors unless they are told not to, such as a 404 for a URL with a token.
+        let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
+        (self.status, headers, self.into_json().to_string()).into_response()
     }
 }
 
 /// An answer in JSON.
 pub(in crate::node) fn json(value: &Value) -> Response {
-    (with_type("application/json"), value.to_string()).into_response()
-}
-
-fn with_type(content_type: &'static str) -> [(header::HeaderName, HeaderValue); 1] {
-    [(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]
+    ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use crate::client::{ServiceError, SessionError, SessionFailure};
 use crate::node::http::problem::Problem;
+use crate::node::http::problem_type::ProblemType;
 use crate::protocol::{
-    INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, RequestError,
+    INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, RequestError, STATE_FULL,
 };
 
 /// When a client that was refused for a moment should try again, in seconds.
@@ -19,18 +20,27 @@ pub(super) struct ApiError {
     problem: Problem,
     /// Whether the command may have been applied, or may still be.
     may_be_applied: bool,
-    has_to_wait: bool,
 }
 
 impl ApiError {
-    /// An error before anything was sent to the cluster.
+    /// An error before anything was sent to the cluster. It has the default type of its status.
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         Problem::new(status, detail).into()
     }
 
     /// The client has too much open at a time, or the cluster is busy.
     pub(super) fn too_much(detail: impl Into<String>) -> Self {
-        Self { has_to_wait: true, ..Self::new(StatusCode::TOO_MANY_REQUESTS, detail) }
+        Self::new(StatusCode::TOO_MANY_REQUESTS, detail)
+    }
+
+    /// The request has a token, and the node does not accept it.
+    pub(super) fn invalid_token(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, detail).with_type(ProblemType::InvalidToken)
+    }
+
+    /// The same error with a more specific type.
+    pub(super) fn with_type(self, kind: ProblemType) -> Self {
+        Self { problem: self.problem.with_type(kind), ..self }
     }
 
     /// The same, but the command may have been applied.
@@ -42,40 +52,55 @@ impl ApiError {
         self.problem.status
     }
 
-    /// The members of the problem document.
+    /// The problem document.
     pub(super) fn to_json(&self) -> Value {
-        let Problem { status, detail, members } = &self.problem;
-        let mut body = members.clone();
-        body.insert("title".to_owned(), json!(status.canonical_reason()));
-        body.insert("status".to_owned(), json!(status.as_u16()));
-        body.insert("detail".to_owned(), json!(detail));
-        body.insert("applied".to_owned(), json!(if self.may_be_applied { "maybe" } else { "no" }));
-        Value::Object(body)
+        self.clone().into_problem().into_json()
     }
 
-    /// A refusal by the component or by the machine around it.
-    fn refused(reason: String, status: StatusCode) -> Self {
-        if reason == REQUEST_IDS_FULL {
-            return Self::too_much(reason);
+    fn into_problem(self) -> Problem {
+        let Self { mut problem, may_be_applied } = self;
+        problem.members.insert("applied".to_owned(), json!(if may_be_applied { "maybe" } else { "no" }));
+        problem
+    }
+
+    /// The component has trapped or exceeded a limit.
+    fn function_failed(detail: String) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail).with_type(ProblemType::FunctionFailed)
+    }
+
+    /// A refusal by the machine, for a component of either kind. Any other reason is passed to `otherwise`.
+    fn refused(reason: String, otherwise: fn(String) -> Self) -> Self {
+        let (status, kind) = match reason.as_str() {
+            REQUEST_IDS_FULL => (StatusCode::TOO_MANY_REQUESTS, ProblemType::TooManyRequests),
+            NO_EPHEMERAL_CALLS => (StatusCode::FORBIDDEN, ProblemType::EphemeralCallsDisabled),
+            INTERFACE_CHANGED => (StatusCode::CONFLICT, ProblemType::InterfaceChanged),
+            REQUEST_ID_REUSED => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
+            _ => return otherwise(reason),
+        };
+        Self::new(status, reason).with_type(kind)
+    }
+
+    /// A refusal by the host of a service. The function's own errors are results, and do not come here.
+    fn refused_by_host(reason: String) -> Self {
+        if reason == QUERY_WRITES {
+            Self::new(StatusCode::BAD_REQUEST, reason).with_type(ProblemType::QueryWrites)
+        } else if reason.starts_with(STATE_FULL) {
+            Self::new(StatusCode::INSUFFICIENT_STORAGE, reason).with_type(ProblemType::QuotaExceeded)
+        } else {
+            Self::function_failed(reason)
         }
-        if reason == NO_EPHEMERAL_CALLS {
-            return Self::new(StatusCode::FORBIDDEN, reason);
-        }
-        let is_conflict = reason == INTERFACE_CHANGED || reason == REQUEST_ID_REUSED;
-        Self::new(if is_conflict { StatusCode::CONFLICT } else { status }, reason)
     }
 }
 
 impl From<Problem> for ApiError {
     fn from(problem: Problem) -> Self {
-        let has_to_wait = problem.status == StatusCode::SERVICE_UNAVAILABLE;
-        Self { problem, may_be_applied: false, has_to_wait }
+        Self { problem, may_be_applied: false }
     }
 }
 
 impl From<ServiceError> for ApiError {
     fn from(error: ServiceError) -> Self {
-        let status = match error {
+        let (status, kind) = match error {
             ServiceError::Session(error) => return error.into(),
             ServiceError::Returned(value) => {
                 let detail = match &value {
@@ -86,17 +111,17 @@ impl From<ServiceError> for ApiError {
                 problem.members.insert("error".to_owned(), value);
                 return problem.into();
             }
-            ServiceError::Refused(ref reason) if reason == QUERY_WRITES => StatusCode::BAD_REQUEST,
-            ServiceError::Refused(reason) => return Self::refused(reason, StatusCode::INTERNAL_SERVER_ERROR),
-            ServiceError::InterfaceChanged | ServiceError::RequestIdReused => StatusCode::CONFLICT,
-            ServiceError::NoSuchFunction { .. } => StatusCode::NOT_FOUND,
-            ServiceError::Arguments(_) => StatusCode::BAD_REQUEST,
+            ServiceError::Refused(reason) => return Self::refused(reason, Self::refused_by_host),
+            ServiceError::InterfaceChanged => (StatusCode::CONFLICT, ProblemType::InterfaceChanged),
+            ServiceError::RequestIdReused => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
+            ServiceError::NoSuchFunction { .. } => (StatusCode::NOT_FOUND, ProblemType::NoSuchFunction),
+            ServiceError::Arguments(_) => (StatusCode::BAD_REQUEST, ProblemType::InvalidArguments),
             // The function has run.
             ServiceError::Malformed(_) => {
                 return Self::new(StatusCode::BAD_GATEWAY, error.to_string()).and_may_be_applied();
             }
         };
-        Self::new(status, error.to_string())
+        Self::new(status, error.to_string()).with_type(kind)
     }
 }
 
@@ -104,7 +129,9 @@ impl From<SessionError> for ApiError {
     fn from(error: SessionError) -> Self {
         match error {
             // A normal answer of a backend.
-            SessionError::Refused(reason) => Self::refused(reason, StatusCode::UNPROCESSABLE_ENTITY),
+            SessionError::Refused(reason) => {
+                Self::refused(reason, |reason| Self::new(StatusCode::UNPROCESSABLE_ENTITY, reason))
+            }
             SessionError::Unknown(_) => Self::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).and_may_be_applied(),
             SessionError::Failed(error) => error.into(),
             SessionError::AllFailed(_)
@@ -119,7 +146,7 @@ impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::BackendFault { .. } | RequestError::Skipped { .. } => {
-                Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+                Self::function_failed(error.to_string())
             }
             RequestError::Overloaded | RequestError::TooMuch => Self::too_much(error.to_string()),
             RequestError::Unknown => Self::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).and_may_be_applied(),
@@ -132,9 +159,9 @@ impl From<SessionFailure> for ApiError {
     fn from(failure: SessionFailure) -> Self {
         let detail = failure.to_string();
         match failure {
-            SessionFailure::Refused(reason) => Self::refused(reason, StatusCode::INTERNAL_SERVER_ERROR),
-            SessionFailure::Skipped { .. } => Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail),
-            SessionFailure::Denied(_) => Self::new(StatusCode::FORBIDDEN, detail),
+            SessionFailure::Refused(reason) => Self::refused(reason, Self::refused_by_host),
+            SessionFailure::Skipped { .. } => Self::function_failed(detail),
+            SessionFailure::Denied(_) => Self::new(StatusCode::FORBIDDEN, detail).with_type(ProblemType::AccessDenied),
             SessionFailure::TooLarge { .. } => Self::new(StatusCode::PAYLOAD_TOO_LARGE, detail),
             SessionFailure::Failed(error) => error.into(),
             SessionFailure::Unanswered { .. }
@@ -148,15 +175,17 @@ impl From<SessionFailure> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let status = self.status();
-        let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"))];
-        let mut response = (status, content_type, self.to_json().to_string()).into_response();
+        let (status, kind) = (self.status(), self.problem.kind);
+        let mut response = self.into_problem().into_response();
         let headers = response.headers_mut();
-        if self.has_to_wait {
+        if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             headers.insert(header::RETRY_AFTER, RETRY_AFTER_S.into());
         }
         if status == StatusCode::UNAUTHORIZED {
-            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            // RFC 6750, section 3.1: a request without a token gets no error code.
+            let challenge =
+                if kind == ProblemType::InvalidToken { r#"Bearer error="invalid_token""# } else { "Bearer" };
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         }
         response
     }
@@ -169,31 +198,47 @@ mod tests {
     use crate::types::Index;
 
     #[test]
-    fn errors_say_whether_anything_may_have_been_applied() {
+    fn errors_have_a_type_and_say_whether_anything_may_have_been_applied() {
         let refused = |reason: &str| SessionError::Refused(reason.to_owned());
         let fault = BackendFault { kind: GuestFault::Trap, message: "unreachable".to_owned() };
         let skipped = RequestError::Skipped { index: Index(7), fault };
-        for (error, status, applied) in [
-            (ApiError::from(SessionError::Unknown("lost".to_owned())), 504, "maybe"),
-            (refused("no such key").into(), 422, "no"),
-            (ServiceError::from(refused("trap")).into(), 500, "no"),
-            (ServiceError::from(refused(QUERY_WRITES)).into(), 400, "no"),
-            (ServiceError::from(refused(INTERFACE_CHANGED)).into(), 409, "no"),
-            (ServiceError::from(refused(NO_EPHEMERAL_CALLS)).into(), 403, "no"),
-            (refused(REQUEST_ID_REUSED).into(), 409, "no"),
-            (ServiceError::from(refused(REQUEST_IDS_FULL)).into(), 429, "no"),
-            (ServiceError::Returned(json!("sold out")).into(), 422, "no"),
-            (ServiceError::Arguments("two are missing".to_owned()).into(), 400, "no"),
-            (SessionError::Failed(skipped).into(), 500, "no"),
-            (SessionError::Failed(RequestError::Overloaded).into(), 429, "no"),
-            (SessionError::NoPeers.into(), 503, "no"),
+        let full = format!("{STATE_FULL}: its keys and values may take 1 bytes");
+        let disk_full = RequestError::DiskFull { nodes: Vec::new() };
+        for (error, status, kind, applied) in [
+            (ApiError::from(SessionError::Unknown("lost".to_owned())), 504, "timeout", "maybe"),
+            (refused("no such key").into(), 422, "function-error", "no"),
+            (ServiceError::from(refused("trap")).into(), 500, "function-failed", "no"),
+            (ServiceError::from(refused(QUERY_WRITES)).into(), 400, "query-writes", "no"),
+            (ServiceError::from(refused(INTERFACE_CHANGED)).into(), 409, "interface-changed", "no"),
+            (ServiceError::from(refused(NO_EPHEMERAL_CALLS)).into(), 403, "ephemeral-calls-disabled", "no"),
+            (refused(REQUEST_ID_REUSED).into(), 409, "request-id-reused", "no"),
+            (ServiceError::from(refused(REQUEST_IDS_FULL)).into(), 429, "too-many-requests", "no"),
+            (ServiceError::from(refused(&full)).into(), 507, "quota-exceeded", "no"),
+            (SessionFailure::Refused(full.clone()).into(), 507, "quota-exceeded", "no"),
+            // A backend may say anything.
+            (refused(&full).into(), 422, "function-error", "no"),
+            (ServiceError::Returned(json!("sold out")).into(), 422, "function-error", "no"),
+            (ServiceError::Arguments("two are missing".to_owned()).into(), 400, "invalid-arguments", "no"),
+            (SessionError::Failed(skipped).into(), 500, "function-failed", "no"),
+            (SessionError::Failed(RequestError::Overloaded).into(), 429, "too-many-requests", "no"),
+            (SessionError::Failed(disk_full).into(), 503, "disk-full", "no"),
+            (SessionError::NoPeers.into(), 503, "unavailable", "no"),
         ] {
             let body = error.to_json();
             assert_eq!((&body["status"], &body["applied"]), (&json!(status), &json!(applied)), "{body}");
+            assert_eq!(body["type"], format!("urn:zraft:problem:{kind}"));
             let response = error.into_response();
             assert_eq!(response.headers().contains_key(header::RETRY_AFTER), matches!(status, 429 | 503));
+            assert_eq!(response.headers()[header::CACHE_CONTROL], "no-store");
         }
         let returned = ApiError::from(ServiceError::Returned(json!({ "left": 2 })));
         assert_eq!(returned.to_json()["error"], json!({ "left": 2 }));
+    }
+
+    #[test]
+    fn the_challenge_says_whether_a_token_was_refused() {
+        let challenge = |error: ApiError| error.into_response().headers()[header::WWW_AUTHENTICATE].clone();
+        assert_eq!(challenge(ApiError::new(StatusCode::UNAUTHORIZED, "there is no token")), "Bearer");
+        assert_eq!(challenge(ApiError::invalid_token("it has expired")), r#"Bearer error="invalid_token""#);
     }
 }

@@ -73,7 +73,7 @@ impl Identity {
             Err(refusal @ Refusal::KeysUnavailable(_)) => {
                 Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, refusal.to_string()))
             }
-            Err(refusal) => Err(unauthorized(&refusal.to_string())),
+            Err(refusal) => Err(ApiError::invalid_token(refusal.to_string())),
         }
     }
 }

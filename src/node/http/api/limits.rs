@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::node::http::api::error::ApiError;
+use crate::node::http::problem_type::ProblemType;
 use crate::transport::{Charge, MemoryBudget};
 
 /// Requests that are being answered.
@@ -63,7 +64,8 @@ impl Limits {
     /// Counts a live query or a WebSocket.
     pub(super) fn stream(&self) -> Result<StreamPermit, ApiError> {
         let stream = Arc::clone(&self.streams).try_acquire_owned();
-        Ok(StreamPermit { _stream: stream.map_err(|_| too_much("too many live queries and sessions"))? })
+        let refused = |_| too_much("too many live queries and sessions").with_type(ProblemType::TooManyStreams);
+        Ok(StreamPermit { _stream: stream.map_err(refused)? })
     }
 }
 
