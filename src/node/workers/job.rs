@@ -79,7 +79,7 @@ pub(in crate::node) enum MachineEvent {
     SnapshotTaken(SnapshotMeta, u64),
     /// A snapshot could not be taken. The machine goes on.
     SnapshotFailed(String),
-    /// The machine of a service was not at the entry of a snapshot.
+    /// The machine of a service was not at the entry of a snapshot, or the state was replaced while the snapshot was made.
     SnapshotDeclined,
     /// The machine cannot be made without this component. Its jobs wait.
     MissingComponent(MissingComponent),

@@ -386,15 +386,17 @@ impl MachineHost {
     fn finish_snapshot(&mut self, snapshot: SnapshotResult) -> Vec<MachineEvent> {
         let SnapshotResult { meta, restore_count, result, has_failed_database } = snapshot;
         self.end_commit();
-        let result = match result {
-            Err(reason) if has_failed_database && restore_count == self.restore_count => {
+        vec![match result {
+            // The state was replaced meanwhile, as by a snapshot from the leader. Nothing is wrong, and the result is of no use.
+            _ if restore_count != self.restore_count => {
+                self.capturer.forbid();
+                self.not_committed();
+                MachineEvent::SnapshotDeclined
+            }
+            Err(reason) if has_failed_database => {
                 let failure = self.fail(format!("its state could not be written: {reason}"));
                 return vec![MachineEvent::SnapshotFailed(reason), failure];
             }
-            Ok(_) if restore_count != self.restore_count => Err("the state was replaced meanwhile".to_owned()),
-            result => result,
-        };
-        vec![match result {
             Ok(WrittenSnapshot { size_bytes, read_time, committed }) => {
                 committed.into_iter().for_each(|(checkpoint, frozen)| self.committed(checkpoint, frozen));
                 read_time.into_iter().for_each(|read_time| self.capturer.allow(read_time));

@@ -42,7 +42,7 @@ fn a_snapshot_of_a_state_that_was_replaced_does_not_count() {
     let mut host = peer.host(Isolation::Separate);
     let result = begin(&mut host, 3).run();
     assert!(matches!(host.run(MachineJob::Replica(Job::Restore(meta(3))))[..], [MachineEvent::Restored { .. }]));
-    assert!(failure(&host.run(MachineJob::SnapshotDone(result))).contains("replaced"));
+    assert!(matches!(host.run(MachineJob::SnapshotDone(result))[..], [MachineEvent::SnapshotDeclined]));
 }
 
 #[test]

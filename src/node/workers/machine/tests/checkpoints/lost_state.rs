@@ -145,7 +145,7 @@ fn a_commit_that_is_under_way_when_the_state_is_lost_becomes_no_snapshot() {
     let reason = "a test".to_owned();
     assert!(matches!(host.lose_state(reason), MachineEvent::StateLost(_)));
     let events = host.run(MachineJob::SnapshotDone(task.run()));
-    assert!(matches!(events[..], [MachineEvent::SnapshotFailed(_)]), "{events:?}");
+    assert!(matches!(events[..], [MachineEvent::SnapshotDeclined]), "{events:?}");
     leader.send(1, &peer, &mut host);
     assert_eq!((host.at(), contents(&mut host)), leader.last);
 }
