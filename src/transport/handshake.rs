@@ -43,6 +43,14 @@ struct Rejection {
     reason: String,
 }
 
+/// Why a handshake did not lead to a connection.
+enum Failure {
+    Refused(Rejection),
+    /// The other side closed the connection without a complaint. Nodes and clients do that when an answer is late, so after a
+    /// pause or a partition there are many such handshakes.
+    Abandoned(String),
+}
+
 impl Acceptor {
     pub(super) fn new(
         keyring: Arc<Keyring>,
@@ -96,7 +104,11 @@ impl Acceptor {
         let seen = CertificateCell::default();
         let refused = match tokio::time::timeout(self.timeout, self.perform_handshake(incoming, remote, &seen)).await {
             Ok(Ok(incoming)) => return Some(incoming),
-            Ok(Err(refused)) => refused,
+            Ok(Err(Failure::Refused(refused))) => refused,
+            Ok(Err(Failure::Abandoned(reason))) => {
+                tracing::debug!(%remote, %reason, "the other side gave up a handshake");
+                return None;
+            }
             Err(_) => {
                 Rejection { identity: proven_role(&seen), reason: "it did not finish the handshake in time".to_owned() }
             }
@@ -121,8 +133,8 @@ impl Acceptor {
         incoming: quinn::Incoming,
         remote: SocketAddr,
         seen: &CertificateCell,
-    ) -> Result<Incoming, Rejection> {
-        let broken = |error: String| Rejection { identity: None, reason: error };
+    ) -> Result<Incoming, Failure> {
+        let broken = |error: String| Failure::Refused(Rejection { identity: None, reason: error });
         let keys = self.keyring.keys();
         let mut config = config(&keys, Arc::clone(seen)).map_err(|error| broken(error.to_string()))?;
         config.transport_config(Arc::new(tuning::accepting(remote)));
@@ -136,7 +148,7 @@ impl Acceptor {
         };
         let refuse = |code: CloseCode, reason: String| {
             quic.close(code.var_int(), reason.as_bytes());
-            Rejection { identity: Some(identity.clone()), reason }
+            Failure::Refused(Rejection { identity: Some(identity.clone()), reason })
         };
         if !protocol.is_open_to(&identity) {
             return Err(refuse(
@@ -152,7 +164,7 @@ impl Acceptor {
         if identity.is_node() && protocol == Protocol::Client {
             quic.set_max_concurrent_bi_streams(tuning::MAX_BIDI_STREAMS_OF_NODE.into());
         }
-        welcome(&quic).await.map_err(|reason| Rejection { identity: Some(identity.clone()), reason })?;
+        welcome(&quic).await.map_err(Failure::Abandoned)?;
         let quic = Arc::new(quic);
         self.keyring.watch(&quic, &keys);
         let connection = Connection::new(quic, identity.clone(), protocol, Some(permit));
@@ -193,15 +205,24 @@ async fn welcome(quic: &quinn::Connection) -> Result<(), String> {
     stream.finish().map_err(|error| error.to_string())
 }
 
-fn explain(error: quinn::ConnectionError, seen: &CertificateCell) -> Rejection {
+fn explain(error: quinn::ConnectionError, seen: &CertificateCell) -> Failure {
     const CERTIFICATE_REQUIRED: u8 = 116;
     const NO_APPLICATION_PROTOCOL: u8 = 120;
     if let Some(presented) = seen.get()
         && let Some(refusal) = &presented.refusal
     {
-        return Rejection { identity: presented.identity.clone().ok(), reason: refusal.to_string() };
+        return Failure::Refused(Rejection { identity: presented.identity.clone().ok(), reason: refusal.to_string() });
     }
     let reason = match &error {
+        quinn::ConnectionError::ApplicationClosed(_) | quinn::ConnectionError::Reset => {
+            return Failure::Abandoned(ConnectionLost::from(error).to_string());
+        }
+        // This is how an application's close is sent before the handshake is complete (RFC 9000, section 10.2.3).
+        quinn::ConnectionError::ConnectionClosed(close)
+            if close.error_code == quinn::TransportErrorCode::APPLICATION_ERROR =>
+        {
+            return Failure::Abandoned(ConnectionLost::from(error).to_string());
+        }
         quinn::ConnectionError::TransportError(error) => match alert_of(error.code) {
             Some(CERTIFICATE_REQUIRED) => "it presented no certificate".to_owned(),
             Some(NO_APPLICATION_PROTOCOL) => "it speaks no protocol version that this node knows".to_owned(),
@@ -212,5 +233,5 @@ fn explain(error: quinn::ConnectionError, seen: &CertificateCell) -> Rejection {
             lost => lost.to_string(),
         },
     };
-    Rejection { identity: proven_role(seen), reason }
+    Failure::Refused(Rejection { identity: proven_role(seen), reason })
 }

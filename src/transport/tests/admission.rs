@@ -174,6 +174,32 @@ async fn an_unknown_protocol_version_is_reported_as_incompatible() {
 }
 
 #[tokio::test]
+async fn a_handshake_that_the_other_side_gives_up_is_no_refusal() {
+    let (log, ca) = (Log::capture_up_to(tracing::Level::DEBUG), authority());
+    let (server, addr) = node(&ca);
+    let issued = ca.issue_client("ann", 1).unwrap();
+    let tls = credentials(&ca, &issued).client_config(&addr, Protocol::Client, Default::default()).unwrap();
+    let config = quinn::ClientConfig::new(Arc::new(quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap()));
+    // The relay forwards nothing to the client, so the client closes in the middle of the handshake.
+    let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let quic = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+    let mut connecting = Some(quic.connect_with(config, relay.local_addr().unwrap(), "127.0.0.1").unwrap());
+    let forward = async {
+        let mut packet = vec![0; 65536];
+        loop {
+            let (size, from) = relay.recv_from(&mut packet).await.unwrap();
+            if from == socket_addr(&addr) {
+                drop(connecting.take());
+            } else {
+                relay.send_to(&packet[..size], socket_addr(&addr)).await.unwrap();
+            }
+        }
+    };
+    tokio::select! { () = forward => {}, () = log.has(&["DEBUG", "gave up a handshake"]) => {} }
+    assert_eq!((server.refused(), log.count(&["refused a connection"])), (0, 0));
+}
+
+#[tokio::test]
 async fn connections_of_one_identity_are_bounded_until_they_are_dropped() {
     let ca = authority();
     let (server, addr) = node_with(&ca, Limits { per_client: 2, ..Limits::default() });

@@ -111,9 +111,17 @@ impl Write for LogWriter {
 
 impl Log {
     pub(super) fn capture() -> Self {
+        Self::capture_up_to(tracing::Level::INFO)
+    }
+
+    fn capture_up_to(level: tracing::Level) -> Self {
         let text = Arc::new(Mutex::new(Vec::new()));
         let writer = LogWriter(Arc::clone(&text));
-        let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+        let subscriber = tracing_subscriber::fmt()
+            .with_max_level(level)
+            .with_ansi(false)
+            .with_writer(move || writer.clone())
+            .finish();
         Self { text, _guard: tracing::subscriber::set_default(subscriber) }
     }
 
