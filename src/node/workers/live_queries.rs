@@ -127,7 +127,7 @@ pub(in crate::node) struct Evaluated {
 enum QueryEnd {
     /// The client learns this reason, and need not ask again.
     Refused(String),
-    /// This node cannot answer. Another one may.
+    /// This node does not answer any more. The client asks again, best at another one.
     Unable,
 }
 
@@ -335,7 +335,8 @@ impl LiveRun {
         let Self { question, generation, caller, request, view } = self;
         let allowed = caller.client.as_ref().map(|client| view.access().list.check_client(client, Access::Read));
         let result = match allowed {
-            Some(Err(denied)) => Err(QueryEnd::Refused(denied.to_string())),
+            // The client asks again, and is then refused with a typed error, which an answer cannot carry.
+            Some(Err(_)) => Err(QueryEnd::Unable),
             _ => view.query(&caller, &request).or_else(|fault| match fault {
                 Fault::Guest { kind, message } => {
                     // What it has read is unknown, so any change may help.

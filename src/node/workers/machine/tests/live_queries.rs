@@ -156,7 +156,7 @@ fn a_live_query_outlives_its_machine() {
 }
 
 #[test]
-fn a_client_without_access_is_told_so() {
+fn the_query_of_a_client_that_loses_access_ends() {
     let (peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
     let mut host = peer.host(Isolation::Separate);
     let [mut ann, mut bob] = [(1, "ann"), (2, "bob")].map(|(id, name)| watch_as(&mut host, (id, Some(name)), "a"));
@@ -166,8 +166,7 @@ fn a_client_without_access_is_told_so() {
     let data = Command::SetAccess { by: None, expected: Index::ZERO, list }.encode();
     host.run(apply(vec![Entry { payload: Payload::Data(data), ..entry(4, "") }]));
     run_queries(&mut host);
-    let (_, reason) = news(&mut bob).unwrap();
-    assert!(reason.contains("bob") && bob.has_changed().is_err(), "{reason}");
+    assert!(bob.has_changed().is_err() && bob.borrow().is_none());
     host.run(apply(vec![entry(5, "a=2")]));
     assert_eq!((run_queries(&mut host), news(&mut ann)), (1, told(5, "2")));
 }
