@@ -12,14 +12,24 @@ use crate::client::node_connection::DrainState;
 use crate::protocol::RequestError;
 use crate::transport::Connection;
 
-/// Most clients with a stream to the same node. The streams of those that are idle are ended for others. The node admits
-/// some more, since it notices later that a stream has ended.
-const MAX_CLIENTS: usize = 512;
+/// Most clients with a stream to the same node. A client with a session uses its stream all the time. The node admits some more,
+/// since it notices later that a stream has ended.
+const MAX_CLIENTS: usize = 24_000;
+
+/// About this many idle streams are kept for their clients' next requests. The older half is then ended.
+const MAX_IDLE: usize = 512;
 
 /// The streams of one connection, by the identity of the client.
 #[derive(Default)]
 pub(super) struct ClientStreams {
-    streams: Mutex<BTreeMap<Arc<str>, ClientStream>>,
+    streams: Mutex<Streams>,
+}
+
+#[derive(Default)]
+struct Streams {
+    by_client: BTreeMap<Arc<str>, ClientStream>,
+    /// With this many streams, the idle ones are counted again. That takes a pass over all.
+    count_idle_at: usize,
 }
 
 struct ClientStream {
@@ -48,22 +58,35 @@ impl ClientStreams {
     fn reserve(&self, client: &Arc<str>) -> Option<Opening> {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         let used_at = Instant::now();
-        if let Some(known) = streams.get_mut(client)
+        if let Some(known) = streams.by_client.get_mut(client)
             && !known.stream.get().is_some_and(MultiplexedStream::has_ended)
         {
             known.used_at = used_at;
             return Some(Arc::clone(&known.stream));
         }
-        streams.remove(client);
-        if streams.len() >= MAX_CLIENTS {
-            // Nobody can begin to use it meanwhile: that needs this lock.
-            let idle = streams.iter().filter(|(_, known)| Arc::strong_count(&known.stream) == 1);
-            let longest_idle = idle.min_by_key(|(_, known)| known.used_at).map(|(client, _)| Arc::clone(client))?;
-            streams.remove(&longest_idle);
+        streams.by_client.remove(client);
+        if streams.by_client.len() >= streams.count_idle_at {
+            streams.end_idle();
+        }
+        if streams.by_client.len() >= MAX_CLIENTS {
+            return None;
         }
         let stream = Opening::default();
-        streams.insert(Arc::clone(client), ClientStream { used_at, stream: Arc::clone(&stream) });
+        streams.by_client.insert(Arc::clone(client), ClientStream { used_at, stream: Arc::clone(&stream) });
         Some(stream)
+    }
+}
+
+impl Streams {
+    /// Ends the least recently used idle streams, so that there is room for others.
+    fn end_idle(&mut self) {
+        // Nobody can begin to use one meanwhile: that needs the lock.
+        let idle = self.by_client.iter().filter(|(_, known)| Arc::strong_count(&known.stream) == 1);
+        let mut idle: Vec<_> = idle.map(|(client, known)| (known.used_at, Arc::clone(client))).collect();
+        idle.sort_unstable();
+        let kept = if self.by_client.len() >= MAX_CLIENTS { 0 } else { MAX_IDLE / 2 };
+        idle.iter().rev().skip(kept).for_each(|(_, client)| drop(self.by_client.remove(client)));
+        self.count_idle_at = MAX_CLIENTS.min(self.by_client.len() + MAX_IDLE / 2);
     }
 }
 
@@ -71,18 +94,27 @@ impl ClientStreams {
 mod tests {
     use super::*;
 
+    fn client(number: usize) -> Arc<str> {
+        format!("zraft://client/{number:05}").into()
+    }
+
     #[test]
-    fn the_stream_that_was_idle_for_longest_makes_room() {
+    fn the_streams_that_were_idle_for_longest_make_room() {
         let streams = ClientStreams::default();
-        let client = |number: usize| Arc::<str>::from(format!("zraft://client/{number}"));
-        let busy: Vec<_> = (0..MAX_CLIENTS).map(|number| streams.reserve(&client(number)).unwrap()).collect();
-        assert!(streams.reserve(&client(MAX_CLIENTS)).is_none(), "all are in use");
-        let first = Arc::clone(&busy[0]);
-        drop(busy);
-        let newest = streams.reserve(&client(MAX_CLIENTS)).unwrap();
+        let first = streams.reserve(&client(0)).unwrap();
+        (1..=2 * MAX_IDLE).for_each(|number| drop(streams.reserve(&client(number)).unwrap()));
         assert!(Arc::ptr_eq(&first, &streams.reserve(&client(0)).unwrap()), "it is in use");
-        let has = |number| streams.streams.lock().unwrap().contains_key(&client(number));
-        assert!(!has(1) && has(2) && has(MAX_CLIENTS));
-        assert!(Arc::ptr_eq(&newest, &streams.reserve(&client(MAX_CLIENTS)).unwrap()));
+        let kept = &streams.streams.lock().unwrap().by_client;
+        assert!(!kept.contains_key(&client(1)) && kept.contains_key(&client(2 * MAX_IDLE - 1)));
+        assert!(kept.len() <= 1 + MAX_IDLE);
+    }
+
+    #[test]
+    fn thousands_of_clients_use_their_streams_at_a_time() {
+        let streams = ClientStreams::default();
+        let mut busy: Vec<_> = (0..).map_while(|number| streams.reserve(&client(number))).collect();
+        assert!(busy.len() > 20_000);
+        busy.pop();
+        assert!(streams.reserve(&client(MAX_CLIENTS)).is_some());
     }
 }

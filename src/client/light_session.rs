@@ -68,6 +68,8 @@ pub struct LightSession {
     client: Client,
     options: SessionOptions,
     peers: Mutex<PeerSelector>,
+    /// Which peer is asked first.
+    first_choice: usize,
 }
 
 /// An applied write.
@@ -171,14 +173,14 @@ impl LightSession {
     /// Like [`new`](Self::new), with other timeouts.
     #[must_use]
     pub fn with_options(client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
-        let peers = Mutex::new(PeerSelector::new(peers, client.first_choice(), options));
-        Self { client, options, peers }
+        let first_choice = client.first_choice();
+        Self { client, options, peers: Mutex::new(PeerSelector::new(peers, first_choice, options)), first_choice }
     }
 
     /// Like [`with_options`](Self::with_options), but the first peer is asked first: a node's own one.
     #[cfg(feature = "server")]
     pub(crate) fn beginning_with_first(client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
-        Self { client, options, peers: Mutex::new(PeerSelector::new(peers, 0, options)) }
+        Self { client, options, peers: Mutex::new(PeerSelector::new(peers, 0, options)), first_choice: 0 }
     }
 
     /// Applies a command, at most once.
@@ -266,6 +268,10 @@ impl LightSession {
 
     pub(super) fn options(&self) -> SessionOptions {
         self.options
+    }
+
+    pub(super) fn first_choice(&self) -> usize {
+        self.first_choice
     }
 
     /// The peers that are known by now.

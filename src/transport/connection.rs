@@ -107,6 +107,12 @@ impl Connection {
         self.quic.stats().udp_rx.datagrams
     }
 
+    /// Lets the other side have this many bidirectional streams open, if that is more than a node may have at first. Each takes
+    /// some memory, also while it is not open.
+    pub fn allow_bi_streams(&self, count: u32) {
+        self.quic.set_max_concurrent_bi_streams(count.max(super::tuning::MAX_BIDI_STREAMS_OF_NODE).into());
+    }
+
     /// Opens a bidirectional stream. Waits while the other side's limit on streams is reached. The other side sees the
     /// stream once it receives the first bytes on it.
     ///

@@ -45,7 +45,8 @@ const SMALL_BUFFERS: &str = "the system grants small UDP buffers only, so packet
 /// requests.
 const MAX_BIDI_STREAMS: u32 = 1024;
 
-/// The same for a node that asks as a client does. Each live query of the clients whose requests it passes on has a stream.
+/// The same for a node that asks as a client does, at first: it gets more as it needs them. Each live query of the clients whose
+/// requests it passes on has a stream.
 pub(super) const MAX_BIDI_STREAMS_OF_NODE: u32 = 8192;
 
 /// The welcome and the two streams of a peer link need three; the rest is reserve.

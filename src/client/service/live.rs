@@ -7,6 +7,7 @@ mod follower;
 mod mailbox;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -32,6 +33,8 @@ pub struct Live {
     mailbox: Arc<Mailbox>,
     /// Asks the nodes. Empty before the first answer is wanted, and after a failure.
     follower: JoinSet<()>,
+    /// How long the query looks for another peer after it has lost one.
+    failover_timeout: Duration,
 }
 
 /// What is asked.
@@ -45,8 +48,15 @@ struct LiveQuery {
 
 impl Live {
     pub(super) fn new(service: Service, function: &str, arguments: Value, call: Prepared) -> Self {
+        let failover_timeout = service.session().options().request_timeout;
         let query = LiveQuery { service, function: function.to_owned(), arguments, call: Arc::new(call) };
-        Self { query: Arc::new(query), mailbox: Arc::default(), follower: JoinSet::new() }
+        Self { query: Arc::new(query), mailbox: Arc::default(), follower: JoinSet::new(), failover_timeout }
+    }
+
+    /// Sets how long the query looks for another peer after it has lost one. The first answer still has the session's timeout.
+    #[cfg(feature = "server")]
+    pub(crate) fn with_failover_timeout(self, failover_timeout: Duration) -> Self {
+        Self { failover_timeout, ..self }
     }
 
     /// Waits for the next answer, which differs from the one before. The query goes on at another node if one fails. If
@@ -68,7 +78,7 @@ impl Live {
                 }
                 None if self.follower.is_empty() => {
                     let follower = Follower::new(Arc::clone(&self.query), Arc::clone(&self.mailbox));
-                    self.follower.spawn(follower.run());
+                    self.follower.spawn(follower.run(self.failover_timeout));
                 }
                 None => self.mailbox.filled().await,
             }

@@ -239,3 +239,24 @@ async fn a_live_query_that_no_peer_answers_says_why_and_goes_on() {
     let (answer, ()) = tokio::join!(next(&mut live), async { stream().await.answer(5, Value::U32(1)).await });
     assert_eq!(answer, (5, json!(1)));
 }
+
+#[tokio::test]
+async fn a_nodes_live_query_begins_at_its_own_peer_and_gives_up_after_its_failover_timeout() {
+    let options =
+        SessionOptions { request_timeout: 100 * MAX_WAIT, attempt_timeout: MAX_WAIT, ..SessionOptions::default() };
+    let (mut nodes, service) = nodes_and_service_with(options).await;
+    let client = service.session().client().clone();
+    let peers: Vec<_> = nodes.iter().map(|node| node.peer.clone()).collect();
+    let service =
+        Service::with_interface(LightSession::beginning_with_first(client, peers, options), service.interface());
+    let mut live = service.live("echo", &json!([0])).await.unwrap().with_failover_timeout(Duration::ZERO);
+    let answer = async {
+        let mut stream = nodes[0].live_query().await;
+        stream.answer(5, Value::U32(1)).await;
+        stream
+    };
+    let (first, mut stream) = tokio::join!(next(&mut live), answer);
+    assert_eq!(first, (5, json!(1)));
+    stream.send(&Reply::Failed(RequestError::NoLeader)).await;
+    assert!(within(live.next()).await.unwrap_err().to_string().contains("no leader"));
+}

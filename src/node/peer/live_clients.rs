@@ -9,10 +9,16 @@ use crate::node::timing::ELECTION_TICKS;
 use crate::types::Index;
 
 /// Most live queries of a peer.
-pub(in crate::node) const MAX_LIVE_QUERIES: usize = 4096;
+pub(in crate::node) const MAX_LIVE_QUERIES: usize = 65_536;
 
 /// Most live queries that one client has at a peer. All administrators count as one.
 pub(in crate::node) const MAX_LIVE_QUERIES_OF_CLIENT: usize = 1024;
+
+/// How the reason begins when a live query is refused for a limit on their number.
+pub(in crate::node) const TOO_MANY_LIVE_QUERIES: &str = "too many live queries";
+
+/// Clients without live queries are removed whenever the number of clients reaches a multiple of this.
+const PRUNE_INTERVAL: usize = 256;
 
 /// Ticks without a leader after which live queries end, since the other peers may know more: three election timeouts.
 const MAX_LEADERLESS_TICKS: u32 = 3 * ELECTION_TICKS;
@@ -24,32 +30,45 @@ pub(in crate::node) struct LiveClients {
     shown: watch::Sender<Index>,
     /// Each live query has a copy of its client's.
     places: BTreeMap<Option<String>, Arc<()>>,
+    /// Each live query has a copy of this too.
+    all: Arc<()>,
     leaderless_ticks: u32,
+}
+
+/// A live query counts until this is dropped.
+#[derive(Debug)]
+pub(in crate::node) struct Place {
+    _of_client: Arc<()>,
+    _of_all: Arc<()>,
 }
 
 impl LiveClients {
     /// Takes a place for one more live query, until it is dropped.
-    pub(in crate::node) fn admit(&mut self, client: Option<String>) -> Result<Arc<()>, String> {
-        self.places.retain(|_, place| Arc::strong_count(place) > 1);
+    pub(in crate::node) fn admit(&mut self, client: Option<String>) -> Result<Place, String> {
+        if self.places.len().is_multiple_of(PRUNE_INTERVAL) {
+            self.places.retain(|_, place| Arc::strong_count(place) > 1);
+        }
         if self.count() >= MAX_LIVE_QUERIES {
-            return Err(format!("a peer answers {MAX_LIVE_QUERIES} live queries at a time: try another peer"));
+            return Err(format!(
+                "{TOO_MANY_LIVE_QUERIES}: a peer answers {MAX_LIVE_QUERIES} at a time: try another peer"
+            ));
         }
         let place = self.places.entry(client).or_default();
         if Arc::strong_count(place) > MAX_LIVE_QUERIES_OF_CLIENT {
             let most = MAX_LIVE_QUERIES_OF_CLIENT;
-            return Err(format!("a client has {most} live queries at a peer at a time: end one of them first"));
+            return Err(format!("{TOO_MANY_LIVE_QUERIES}: a client may have {most} at a peer: end one of them first"));
         }
-        Ok(Arc::clone(place))
+        Ok(Place { _of_client: Arc::clone(place), _of_all: Arc::clone(&self.all) })
     }
 
     /// How many live queries there are.
     pub(in crate::node) fn count(&self) -> usize {
-        self.places.values().map(|place| Arc::strong_count(place) - 1).sum()
+        Arc::strong_count(&self.all) - 1
     }
 
     /// Clients may now see what this entry has done.
     pub(in crate::node) fn show(&self, index: Index) {
-        if !self.places.is_empty() {
+        if self.count() > 0 {
             self.shown.send_if_modified(|shown| std::mem::replace(shown, index) != index);
         }
     }
@@ -61,9 +80,11 @@ impl LiveClients {
 
     /// Counts a tick. Returns whether the live queries are to end, since the other peers may know more than this one.
     pub(in crate::node) fn tick(&mut self, has_leader: bool, is_in_quarantine: bool) -> bool {
-        self.places.retain(|_, place| Arc::strong_count(place) > 1);
+        if self.count() == 0 {
+            self.places.clear();
+        }
         self.leaderless_ticks = if has_leader { 0 } else { self.leaderless_ticks.saturating_add(1) };
-        !self.places.is_empty() && (is_in_quarantine || self.leaderless_ticks >= MAX_LEADERLESS_TICKS)
+        self.count() > 0 && (is_in_quarantine || self.leaderless_ticks >= MAX_LEADERLESS_TICKS)
     }
 }
 
@@ -83,6 +104,7 @@ mod tests {
         assert_eq!(clients.count(), MAX_LIVE_QUERIES - 1);
         places.push(clients.admit(ann).unwrap());
         drop(places);
+        clients.tick(true, false);
         let last = clients.admit(None).unwrap();
         assert_eq!((clients.count(), clients.places.len()), (1, 1));
         drop(last);

@@ -4,31 +4,27 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::Semaphore;
 
 use crate::codec;
+use crate::node::peer::live_clients::TOO_MANY_LIVE_QUERIES;
 use crate::node::replies::over_budget;
 use crate::node::server::Listener;
 use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid};
 use crate::node::server::multiplexed::MultiplexedServer;
 use crate::node::server::quota::Quota;
 use crate::node::server::services::LiveRequest;
-use crate::protocol::{MAX_FRAME_BYTES, MAX_MULTIPLEXED_STREAMS, Reply, Request, RequestError};
+use crate::node::server::stream_slots::{StreamLimit, StreamSlots};
+use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, Role, SendStream};
 
 /// Streams of a connection that are accepted before other tasks get a turn: a client that opens hundreds at once must
 /// not delay the others.
 const STREAMS_PER_TURN: usize = 8;
 
-/// Most multiplexed streams of another node's connection. It opens one for each client whose requests it passes on.
-const MAX_MULTIPLEXED_STREAMS_OF_NODE: usize = 1024;
-
 impl Listener {
     pub(super) async fn serve_client(self, identity: &Role, connection: &Connection) {
         let (_drain_guard, quota) = (self.drain.client(), self.quotas.of(identity));
-        let max_multiplexed =
-            if identity.is_node() { MAX_MULTIPLEXED_STREAMS_OF_NODE } else { MAX_MULTIPLEXED_STREAMS };
-        let multiplexed_slots = Arc::new(Semaphore::new(max_multiplexed));
+        let mut stream_limit = StreamLimit::of(identity);
         let mut closing = pin!(self.drain.closing());
         let mut was_sent_away = false;
         let mut rounds = 0;
@@ -49,9 +45,9 @@ impl Listener {
             };
             let Ok(streams) = accepted else { return };
             let (listener, identity, quota) = (self.clone(), identity.clone(), Arc::clone(&quota));
-            let multiplexed_slots = Arc::clone(&multiplexed_slots);
+            let slots = stream_limit.accepted(connection);
             tokio::spawn(async move {
-                let served = listener.serve_stream((&identity, &quota), &multiplexed_slots, streams).await;
+                let served = listener.serve_stream((&identity, &quota), &slots, streams).await;
                 if let Err(error) = served {
                     tracing::debug!(client = %identity, %error, "a request ended early");
                 }
@@ -63,7 +59,7 @@ impl Listener {
     async fn serve_stream(
         &self,
         (identity, quota): (&Role, &Arc<Quota>),
-        multiplexed_slots: &Semaphore,
+        slots: &StreamSlots,
         (send, recv): (SendStream, RecvStream),
     ) -> Result<(), FrameError> {
         let mut reader = FrameReader::new(recv, MAX_REQUEST_FRAME_BYTES).charged_to(quota.bytes());
@@ -80,7 +76,7 @@ impl Listener {
         };
         let Request::OnBehalfOf { identity: client, request } = request else {
             drop(frame);
-            return self.serve_request((identity, quota), multiplexed_slots, request, (reader, writer)).await;
+            return self.serve_request((identity, quota), slots, request, (reader, writer)).await;
         };
         let client = match client_behind(identity, &client) {
             Ok(client) => client,
@@ -96,20 +92,20 @@ impl Listener {
         drop(frame);
         if *request == Request::Numbered {
             drop(charge);
-            return self.serve_multiplexed((&client, &quota), multiplexed_slots, true, (reader, writer)).await;
+            return self.serve_multiplexed((&client, &quota), slots, true, (reader, writer)).await;
         }
-        self.serve_request((&client, &quota), multiplexed_slots, *request, (reader, writer)).await
+        self.serve_request((&client, &quota), slots, *request, (reader, writer)).await
     }
 
     async fn serve_request(
         &self,
         (identity, quota): (&Role, &Arc<Quota>),
-        multiplexed_slots: &Semaphore,
+        slots: &StreamSlots,
         request: Request,
         (mut reader, mut writer): (FrameReader, FrameWriter),
     ) -> Result<(), FrameError> {
         if request == Request::Numbered {
-            return self.serve_multiplexed((identity, quota), multiplexed_slots, false, (reader, writer)).await;
+            return self.serve_multiplexed((identity, quota), slots, false, (reader, writer)).await;
         }
         let drain_guard = self.drain.request();
         let Some(_permit) = quota.permit() else {
@@ -118,15 +114,20 @@ impl Listener {
         let reply = match request {
             // These have long answers, which are sent piece by piece.
             Request::Backup { peer, timeout_ms } => {
-                return self.send_backup(identity, (peer, timeout_ms), &mut writer).await;
+                return Box::pin(self.send_backup(identity, (peer, timeout_ms), &mut writer)).await;
             }
             Request::Live { peer, request, timeout_ms } => {
+                let Ok(_slot) = slots.live.try_acquire() else {
+                    let reason = format!("{TOO_MANY_LIVE_QUERIES} come from this node: use another one");
+                    return refuse(writer, invalid(reason)).await;
+                };
                 let live = LiveRequest { peer, request, timeout_ms };
                 return self.serve_live((identity, quota), live, drain_guard, &mut writer).await;
             }
             request => {
                 let is_canary = matches!(request, Request::Canary { .. });
-                let answering = self.answer(identity, request, &mut reader);
+                // Boxed, so that the task of a live query or a multiplexed stream stays small.
+                let answering = Box::pin(self.answer(identity, request, &mut reader));
                 if is_canary {
                     // A canary runs for long. It ends if its client goes.
                     tokio::select! { reply = answering => reply?, () = writer.abandoned() => return Ok(()) }
@@ -151,11 +152,11 @@ impl Listener {
     async fn serve_multiplexed(
         &self,
         client: (&Role, &Arc<Quota>),
-        slots: &Semaphore,
+        slots: &StreamSlots,
         is_passed_on: bool,
         (reader, mut writer): (FrameReader, FrameWriter),
     ) -> Result<(), FrameError> {
-        let Ok(_slot) = slots.try_acquire() else {
+        let Ok(_slot) = slots.multiplexed.try_acquire() else {
             let reason = "the connection has too many multiplexed streams: end one of them first";
             return refuse(writer, invalid(reason.to_owned())).await;
         };

@@ -19,7 +19,8 @@ pub(super) mod peers;
 pub(super) mod quota;
 pub(super) mod requests;
 pub(super) mod services;
-pub(super) mod transfers;
+pub(super) mod stream_slots;
+mod transfers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -16,6 +16,9 @@ const MAX_REQUESTS: usize = 16_384;
 /// Bytes of requests and replies of one identity.
 const MAX_BYTES: usize = 128 << 20;
 
+/// Ended quotas are removed whenever the number of entries reaches a multiple of this.
+const PRUNE_INTERVAL: usize = 256;
+
 /// The quotas of all connected identities. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Quotas {
@@ -41,7 +44,10 @@ impl Quotas {
         if let Some(quota) = quotas.get(identity).and_then(Weak::upgrade) {
             return quota;
         }
-        quotas.retain(|_, quota| quota.strong_count() > 0);
+        // Only now and then, since this visits all identities, and a node that serves browsers has thousands.
+        if quotas.len().is_multiple_of(PRUNE_INTERVAL) {
+            quotas.retain(|_, quota| quota.strong_count() > 0);
+        }
         let quota = Arc::new(Quota { requests: AtomicUsize::new(0), bytes: MemoryBudget::new(MAX_BYTES) });
         quotas.insert(identity.clone(), Arc::downgrade(&quota));
         quota

@@ -62,19 +62,20 @@ impl Follower {
     pub(super) fn new(query: Arc<LiveQuery>, mailbox: Arc<Mailbox>) -> Self {
         let session = query.service.session();
         // Any peer answers. That of its own choice spreads the clients.
-        let peers = PeerSelector::new(session.known_peers(), session.client().first_choice(), session.options());
+        let peers = PeerSelector::new(session.known_peers(), session.first_choice(), session.options());
         let call = Arc::clone(&query.call);
         let (answering_since, failing_since, reasons) = (None, Instant::now(), Reasons::default());
         Self { query, mailbox, call, peers, attempts: 0, answering_since, failing_since, reasons }
     }
 
-    pub(super) async fn run(mut self) {
-        let error = self.follow().await;
+    pub(super) async fn run(mut self, failover_timeout: Duration) {
+        let error = self.follow(failover_timeout).await;
         self.mailbox.fail(error);
     }
 
     /// Returns why no peer answers.
-    async fn follow(&mut self) -> ServiceError {
+    async fn follow(&mut self, failover_timeout: Duration) -> ServiceError {
+        let mut timeout = self.session().options().request_timeout;
         loop {
             let client = self.session().client().clone();
             // Calls may have found peers that have joined.
@@ -85,7 +86,7 @@ impl Follower {
             let began = Instant::now();
             let Err(ended) = self.ask(&peer).await;
             if let Some(since) = self.answering_since.take() {
-                self.failing_since = Instant::now();
+                (self.failing_since, timeout) = (Instant::now(), failover_timeout);
                 self.attempts = if since.elapsed() > MAX_PAUSE { 0 } else { self.attempts };
             }
             match ended {
@@ -101,7 +102,7 @@ impl Follower {
                 }
             }
             let after = self.failing_since.elapsed();
-            if after >= self.session().options().request_timeout {
+            if after >= timeout {
                 return ServiceError::Session(SessionError::Timeout { after, last: self.reasons.to_string() });
             }
             self.attempts = self.attempts.saturating_add(1);

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::client::{ServiceError, SessionError, SessionFailure};
 use crate::node::http::problem::Problem;
 use crate::node::http::problem_type::ProblemType;
+use crate::node::peer::live_clients::TOO_MANY_LIVE_QUERIES;
 use crate::protocol::{
     INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, RequestError, STATE_FULL,
 };
@@ -149,6 +150,9 @@ impl From<RequestError> for ApiError {
                 Self::function_failed(error.to_string())
             }
             RequestError::Overloaded | RequestError::TooMuch => Self::too_much(error.to_string()),
+            RequestError::Invalid { reason } if reason.starts_with(TOO_MANY_LIVE_QUERIES) => {
+                Self::too_much(reason).with_type(ProblemType::TooManyStreams)
+            }
             RequestError::Unknown => Self::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).and_may_be_applied(),
             error => Problem::from(error).into(),
         }
@@ -203,6 +207,7 @@ mod tests {
         let fault = BackendFault { kind: GuestFault::Trap, message: "unreachable".to_owned() };
         let skipped = RequestError::Skipped { index: Index(7), fault };
         let full = format!("{STATE_FULL}: its keys and values may take 1 bytes");
+        let too_many = RequestError::Invalid { reason: format!("{TOO_MANY_LIVE_QUERIES}: end one") };
         let disk_full = RequestError::DiskFull { nodes: Vec::new() };
         for (error, status, kind, applied) in [
             (ApiError::from(SessionError::Unknown("lost".to_owned())), 504, "timeout", "maybe"),
@@ -222,6 +227,7 @@ mod tests {
             (SessionError::Failed(skipped).into(), 500, "function-failed", "no"),
             (SessionError::Failed(RequestError::Overloaded).into(), 429, "too-many-requests", "no"),
             (SessionError::Failed(disk_full).into(), 503, "disk-full", "no"),
+            (SessionError::Failed(too_many).into(), 429, "too-many-streams", "no"),
             (SessionError::NoPeers.into(), 503, "unavailable", "no"),
         ] {
             let body = error.to_json();

@@ -10,12 +10,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use serde_json::Value;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use crate::access::level_of_client;
-use crate::client::{Client, LightSession, Service, ServiceError, SessionOptions};
+use crate::client::{Client, LightSession, Live, Service, ServiceError, SessionOptions};
 use crate::feature_level::FeatureLevel;
+use crate::interface::Interface;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::limits::Limits;
 use crate::node::http::state::HttpState;
@@ -29,8 +31,15 @@ const CHECK_AFTER: Duration = Duration::from_secs(1);
 /// From this age on, requests wait for that.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
-/// Ways that are kept, over all clusters and callers. The one that was not used for longest makes room.
-const MAX_WAYS: usize = 1_024;
+/// Ways that are kept, over all clusters and callers. Open streams and sockets do not need theirs to be kept.
+const MAX_WAYS: usize = 16_384;
+
+/// How many of the least recently used ways are dropped at that limit. Finding them takes a pass over all.
+const EVICTED_WAYS: usize = MAX_WAYS / 16;
+
+/// How long a live query looks for another peer after it has lost one. This node may be the one that is cut off, so its client
+/// should soon try another node instead of showing an old answer.
+const LIVE_FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listener's access to clusters. Cheap to clone.
 #[derive(Clone)]
@@ -47,6 +56,8 @@ struct Known {
     client: Option<Client>,
     /// By the names of their peers on this node.
     clusters: HashMap<String, Cluster>,
+    /// The limits of each caller, over all clusters. They outlive its ways for as long as anything counts against them.
+    limits: BTreeMap<Arc<Role>, Limits>,
     /// Counts uses, to find the oldest.
     uses: u64,
 }
@@ -56,8 +67,13 @@ struct Cluster {
     level: FeatureLevel,
     checked_at: Instant,
     is_being_checked: bool,
+    interface: SharedInterface,
     ways: BTreeMap<Arc<Role>, (u64, Arc<Way>)>,
 }
+
+/// The functions of a cluster's service as last fetched, so that thousands of callers share one copy of them.
+#[derive(Clone, Default)]
+struct SharedInterface(Arc<Mutex<Arc<Interface>>>);
 
 /// What makes the kept ways useless when it changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +91,7 @@ pub(super) struct Way {
     peers: Vec<PeerId>,
     session: LightSession,
     service: OnceCell<Service>,
+    interface: SharedInterface,
     pub(super) limits: Limits,
 }
 
@@ -194,7 +211,8 @@ impl Known {
                 (cluster.level, cluster.checked_at, cluster.is_being_checked) = (level, now, false);
             }
             _ => {
-                let cluster = Cluster { facts, level, checked_at: now, is_being_checked: false, ways: BTreeMap::new() };
+                let (interface, ways) = Default::default();
+                let cluster = Cluster { facts, level, checked_at: now, is_being_checked: false, interface, ways };
                 self.clusters.insert(name.to_owned(), cluster);
             }
         }
@@ -209,36 +227,60 @@ impl Known {
 
     /// Adds a way for a caller, whose limits hold for all clusters.
     fn add(&mut self, name: &str, role: &Arc<Role>, client: Client) -> Option<Arc<Way>> {
-        let of_role = self.clusters.values().find_map(|cluster| cluster.ways.get(role));
-        let limits = of_role.map(|(_, way)| way.limits.clone()).unwrap_or_default();
         if self.clusters.values().map(|cluster| cluster.ways.len()).sum::<usize>() >= MAX_WAYS {
             self.forget_oldest();
         }
+        // Only now and then, since this visits all callers.
+        if self.limits.len().is_multiple_of(EVICTED_WAYS) {
+            self.limits.retain(|_, limits| !limits.are_unused());
+        }
         let cluster = self.clusters.get_mut(name)?;
-        let way = Arc::new(Way::new(client, cluster.facts.peers.clone(), limits));
+        let limits = self.limits.entry(Arc::clone(role)).or_default().clone();
+        let way = Arc::new(Way::new(client, cluster, limits));
         cluster.ways.insert(Arc::clone(role), (self.uses, Arc::clone(&way)));
         Some(way)
     }
 
     fn forget_oldest(&mut self) {
-        let ages = self.clusters.iter().flat_map(|(name, cluster)| {
-            cluster.ways.iter().map(move |(role, (used, _))| (*used, name.clone(), Arc::clone(role)))
-        });
-        if let Some((_, name, role)) = ages.min_by_key(|(used, ..)| *used) {
-            self.clusters.get_mut(&name).map(|cluster| cluster.ways.remove(&role));
+        let ways = self.clusters.values().flat_map(|cluster| cluster.ways.values());
+        let mut uses: Vec<u64> = ways.map(|(used, _)| *used).collect();
+        let (_, &mut oldest_kept, _) = uses.select_nth_unstable(EVICTED_WAYS);
+        self.clusters.values_mut().for_each(|cluster| cluster.ways.retain(|_, (used, _)| *used >= oldest_kept));
+    }
+}
+
+impl SharedInterface {
+    /// Returns the shared copy if it equals `fetched`. Otherwise `fetched` becomes the shared copy.
+    fn share(&self, fetched: Arc<Interface>) -> Arc<Interface> {
+        let mut shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if *shared != fetched {
+            *shared = fetched;
         }
+        Arc::clone(&shared)
     }
 }
 
 impl Way {
-    fn new(client: Client, peers: Vec<PeerId>, limits: Limits) -> Self {
+    fn new(client: Client, cluster: &Cluster, limits: Limits) -> Self {
+        let (peers, interface) = (cluster.facts.peers.clone(), cluster.interface.clone());
         let session = session(&client, &peers);
-        Self { client, peers, session, service: OnceCell::new(), limits }
+        Self { client, peers, session, service: OnceCell::new(), interface, limits }
     }
 
-    /// The service that the cluster runs. The first request asks for its functions.
+    /// The service that the cluster runs. Each caller's first request asks for its functions, which checks the caller's access.
     pub(super) async fn service(&self) -> Result<&Service, ServiceError> {
-        self.service.get_or_try_init(|| Service::new(session(&self.client, &self.peers))).await
+        let session = || session(&self.client, &self.peers);
+        let fetch = || async {
+            let fetched = Service::new(session()).await?.interface();
+            Ok(Service::with_interface(session(), self.interface.share(fetched)))
+        };
+        self.service.get_or_try_init(fetch).await
+    }
+
+    /// Begins a live query, which fails soon if this node loses the cluster.
+    pub(super) async fn live(&self, function: &str, arguments: &Value) -> Result<Live, ServiceError> {
+        let live = self.service().await?.live(function, arguments).await?;
+        Ok(live.with_failover_timeout(LIVE_FAILOVER_TIMEOUT))
     }
 
     /// The name of the cluster's peer on this node.
@@ -259,4 +301,34 @@ impl Way {
 
 fn session(client: &Client, peers: &[PeerId]) -> LightSession {
     LightSession::beginning_with_first(client.clone(), peers.to_vec(), SessionOptions::default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::Credentials;
+    use crate::transport::issue::CertificateAuthority;
+
+    #[tokio::test]
+    async fn a_callers_limits_outlive_its_way_while_it_has_streams() {
+        let authority = CertificateAuthority::create("test CA", 1).unwrap();
+        let (ca, issued) = (authority.pem().cert_pem.as_bytes(), authority.issue_client("ann", 1).unwrap());
+        let credentials = Credentials::from_pem(ca, issued.cert_pem.as_bytes(), issued.key_pem.as_bytes());
+        let client = Client::new(credentials.unwrap()).unwrap();
+        let peers = vec!["seats@127.0.0.1:7400".parse().unwrap()];
+        let mut known = Known::default();
+        let facts = Facts { cluster: ClusterId(1), component: Digest::of(b""), peers };
+        known.note("seats", Some((facts, FeatureLevel::NEWEST)), Instant::now());
+        let role = |number: usize| Arc::new(Role::Client(number.to_string()));
+        let mut way = |number| {
+            let role = role(number);
+            known.find("seats", &role).or_else(|| known.add("seats", &role, client.clone())).unwrap()
+        };
+        let _streams: Vec<_> = std::iter::from_fn(|| way(0).limits.stream().ok()).collect();
+        let evicted = Arc::downgrade(&way(0));
+        (1..=MAX_WAYS).for_each(|number| drop(way(number)));
+        assert!(evicted.upgrade().is_none());
+        assert!(way(0).limits.stream().is_err());
+        assert!(known.limits.len() < MAX_WAYS && known.clusters["seats"].ways.len() < MAX_WAYS);
+    }
 }

@@ -50,6 +50,12 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Whether nothing counts against these limits, and there is no other clone of them.
+    pub(super) fn are_unused(&self) -> bool {
+        // Each permit has a clone of its semaphore.
+        Arc::strong_count(&self.requests) == 1 && Arc::strong_count(&self.streams) == 1
+    }
+
     /// Counts a request with a body of up to this many bytes.
     pub(super) fn request(&self, bytes: usize) -> Result<RequestPermit, ApiError> {
         let request = Arc::clone(&self.requests).try_acquire_owned();
