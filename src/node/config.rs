@@ -195,6 +195,8 @@ pub struct Tuning {
     pub max_connections: usize,
     /// Connections of one client identity that the node accepts. Processes with the same certificate share them.
     pub max_connections_per_client: usize,
+    /// HTTP connections that the node keeps open, if the process may open so many files.
+    pub http_max_connections: usize,
     /// Address space of the child process that compiles a component, in bytes.
     pub compile_memory_bytes: u64,
     /// How long that process may take, in milliseconds.
@@ -204,6 +206,8 @@ pub struct Tuning {
 impl Tuning {
     const MIN_ELECTION_TIMEOUT_MS: u64 = 50;
     const MAX_ELECTION_TIMEOUT_MS: u64 = 60_000;
+    /// With fewer, no connections could be set aside for short requests and for probes.
+    const MIN_HTTP_CONNECTIONS: usize = 16;
 
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let election_timeouts = Self::MIN_ELECTION_TIMEOUT_MS..=Self::MAX_ELECTION_TIMEOUT_MS;
@@ -230,16 +234,17 @@ impl Tuning {
             let reason = format!("it must be at least {least} bytes");
             return Err(ConfigError::Invalid { setting: "compile_memory_bytes", value, reason });
         }
-        for (setting, value) in [
-            ("guest_threads", self.guest_threads),
-            ("max_segment_size", self.max_segment_size),
-            ("snapshot_backup_count", self.snapshot_backup_count),
-            ("max_connections", self.max_connections),
-            ("max_connections_per_client", self.max_connections_per_client),
+        for (setting, value, least) in [
+            ("guest_threads", self.guest_threads, 1),
+            ("max_segment_size", self.max_segment_size, 1),
+            ("snapshot_backup_count", self.snapshot_backup_count, 1),
+            ("max_connections", self.max_connections, 1),
+            ("max_connections_per_client", self.max_connections_per_client, 1),
+            ("http_max_connections", self.http_max_connections, Self::MIN_HTTP_CONNECTIONS),
         ] {
-            if value == 0 {
-                let reason = "it must be at least 1".to_owned();
-                return Err(ConfigError::Invalid { setting, value: "0".to_owned(), reason });
+            if value < least {
+                let reason = format!("it must be at least {least}");
+                return Err(ConfigError::Invalid { setting, value: value.to_string(), reason });
             }
         }
         Ok(())
@@ -265,6 +270,7 @@ impl fmt::Display for Tuning {
             snapshot_backup_count,
             max_connections,
             max_connections_per_client,
+            http_max_connections,
             compile_memory_bytes,
             compile_deadline_ms,
         } = self;
@@ -280,8 +286,8 @@ impl fmt::Display for Tuning {
              max_segment_size = {max_segment_size}\nmin_free_bytes = {min_free_bytes}\n\
              snapshot_bytes_per_second = {snapshot_bytes_per_second}\nsnapshot_backup = {snapshot_backup}\n\
              snapshot_backup_count = {snapshot_backup_count}\nmax_connections = {max_connections}\n\
-             max_connections_per_client = {max_connections_per_client}\ncompile_memory_bytes = {compile_memory_bytes}\n\
-             compile_deadline_ms = {compile_deadline_ms}"
+             max_connections_per_client = {max_connections_per_client}\nhttp_max_connections = {http_max_connections}\n\
+             compile_memory_bytes = {compile_memory_bytes}\ncompile_deadline_ms = {compile_deadline_ms}"
         )
     }
 }
@@ -307,6 +313,7 @@ impl Default for Tuning {
             snapshot_backup_count: 10,
             max_connections: connections.clients,
             max_connections_per_client: connections.per_client,
+            http_max_connections: 20_000,
             compile_memory_bytes,
             compile_deadline_ms,
         }

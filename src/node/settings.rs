@@ -89,6 +89,10 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_HTTP_ORIGINS", value_name = "ORIGINS", value_parser = written::parsed::<Origins>)]
     #[serde(deserialize_with = "written::in_file::parsed")]
     pub http_origins: Option<Origins>,
+    /// HTTP connections that the node keeps open, if the process may open so many files [default: 20000].
+    #[arg(long, env = "ZRAFT_HTTP_MAX_CONNECTIONS", value_name = "N", value_parser = written::number::<usize>)]
+    #[serde(deserialize_with = "written::in_file::number")]
+    pub http_max_connections: Option<usize>,
     /// How the log's lines are written, `text` or `json` [default: text].
     #[arg(long, env = "ZRAFT_LOG_FORMAT", value_name = "FORMAT", value_parser = written::parsed::<LogFormat>)]
     #[serde(deserialize_with = "written::in_file::parsed")]
@@ -252,6 +256,7 @@ impl Settings {
             http_token_audience: self.http_token_audience.or(fallback.http_token_audience),
             http_issuers: self.http_issuers.or(fallback.http_issuers),
             http_origins: self.http_origins.or(fallback.http_origins),
+            http_max_connections: self.http_max_connections.or(fallback.http_max_connections),
             log_format: self.log_format.or(fallback.log_format),
             ca: self.ca.or(fallback.ca),
             cert: self.cert.or(fallback.cert),
@@ -333,6 +338,7 @@ impl Settings {
             snapshot_backup_count: self.snapshot_backup_count.unwrap_or(default.snapshot_backup_count),
             max_connections: self.max_connections.unwrap_or(default.max_connections),
             max_connections_per_client: self.max_connections_per_client.unwrap_or(default.max_connections_per_client),
+            http_max_connections: self.http_max_connections.unwrap_or(default.http_max_connections),
             compile_memory_bytes: self.compile_memory_bytes.unwrap_or(default.compile_memory_bytes),
             compile_deadline_ms: self.compile_deadline_ms.unwrap_or(default.compile_deadline_ms),
         };
@@ -504,6 +510,7 @@ mod tests {
         assert_eq!(settings.snapshot_backup_count, Some(default.snapshot_backup_count));
         assert_eq!(settings.max_connections, Some(default.max_connections));
         assert_eq!(settings.max_connections_per_client, Some(default.max_connections_per_client));
+        assert_eq!(settings.http_max_connections, Some(default.http_max_connections));
         assert_eq!(settings.compile_memory_bytes, Some(default.compile_memory_bytes));
         assert_eq!(settings.compile_deadline_ms, Some(default.compile_deadline_ms));
     }

@@ -149,9 +149,8 @@ fn requests_that_no_well_behaved_client_sends_get_a_clear_answer() {
 
 #[test]
 fn connections_without_requests_make_room_for_others() {
-    // More than a node accepts at a time.
-    const IDLE: usize = 1_100;
-    let api = Api::start(1, "");
+    const IDLE: usize = 100;
+    let api = Api::start(1, "http_max_connections = 16");
     let idle: Vec<TcpStream> = (0..IDLE).map_while(|_| TcpStream::connect(api.address()).ok()).collect();
     let address = api.address();
     let answer = send(address, &format!("GET /livez HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n"));

@@ -46,9 +46,8 @@ fn bodies_without_end_and_too_many_headers_are_refused() {
 
 #[test]
 fn connections_that_are_idle_after_a_request_make_room_for_others() {
-    // More than a node accepts at a time.
-    const IDLE: usize = 1_100;
-    let api = Api::start(1, "");
+    const IDLE: usize = 100;
+    let api = Api::start(1, "http_max_connections = 16");
     let address = api.address();
     // Unlike `/livez`, this is answered at once.
     let request = format!("GET /none HTTP/1.1\r\nhost: {address}\r\n\r\n");
@@ -88,6 +87,9 @@ fn tokens_that_no_key_of_the_node_has_signed_and_old_ones_are_refused() {
     }
 }
 
+const GET: u8 = 2;
+const POST: u8 = 3;
+const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RESET: u8 = 3;
 const GO_AWAY: u8 = 7;
@@ -139,21 +141,19 @@ fn request(method: u8, path: &str, token: &str) -> Vec<u8> {
 }
 
 #[test]
-fn http2_has_few_streams_at_a_time_and_ends_with_a_client_that_resets_them() {
-    const GET: u8 = 2;
-    const POST: u8 = 3;
+fn http2_limits_its_streams_and_ends_with_a_client_that_resets_them() {
     const REFUSED: [u8; 4] = [0, 0, 0, 7];
     const CALM_DOWN: [u8; 4] = [0, 0, 0, 11];
     let api = Api::start(1, "");
     api.nodes.create("kv", "kv", &[]);
     let (address, token) = (api.address(), api.token("alice"));
 
-    // Requests whose bodies never come: a node takes 32 at a time.
+    // Requests whose bodies never come: a node takes 300 at a time.
     let mut endless = Http2::connect(address);
     let begun = request(POST, "/v1/kv/query", &token);
-    let frames = (0..40).flat_map(|number| frame(HEADERS, END_OF_HEADERS, 2 * number + 1, &begun));
+    let frames = (0..308).flat_map(|number| frame(HEADERS, END_OF_HEADERS, 2 * number + 1, &begun));
     endless.0.write_all(&frames.collect::<Vec<_>>()).unwrap();
-    for expected in 32..40 {
+    for expected in 300..308 {
         let refused = std::iter::from_fn(|| endless.receive())
             .find(|(kind, _, content)| *kind == RESET && content[..] == REFUSED);
         assert_eq!(refused.map(|(_, stream, _)| stream), Some(2 * expected + 1));
@@ -171,6 +171,31 @@ fn http2_has_few_streams_at_a_time_and_ends_with_a_client_that_resets_them() {
     let last = std::iter::from_fn(|| resetting.receive()).find(|(kind, ..)| *kind == GO_AWAY);
     assert_eq!(last.map(|(_, _, content)| content[4..8].to_vec()), Some(CALM_DOWN.to_vec()));
     assert!(is_alive(address));
+}
+
+#[test]
+fn live_queries_over_http2_leave_streams_for_calls() {
+    // The most that Chromium opens on a connection.
+    const STREAMS: u32 = 256;
+    let api = Api::with_seats(1, "");
+    let token = api.token("alice");
+    let mut browser = Http2::connect(api.address());
+    // `accept` is entry 19 of HPACK's static table.
+    let live =
+        [&request(GET, "/v1/seats/query/free?event=a", &token)[..], &[0x0f, 4, 17], b"text/event-stream"].concat();
+    let mut ask = |stream: u32, headers: &[u8]| {
+        browser.0.write_all(&frame(HEADERS, END_OF_HEADERS | END_OF_STREAM, stream, headers)).unwrap();
+        let mut frames = std::iter::from_fn(|| browser.receive());
+        let (kind, _, content) = frames.find(|(kind, of, _)| *of == stream && *kind != HEADERS).unwrap();
+        assert_eq!(kind, DATA, "stream {stream}");
+        String::from_utf8(content).unwrap()
+    };
+    for number in 0..STREAMS {
+        let body = ask(2 * number + 1, &live);
+        let expected = if number < 200 { "data: 100" } else { "urn:zraft:problem:too-many-streams" };
+        assert!(body.contains(expected), "{number}: {body}");
+    }
+    assert_eq!(ask(2 * STREAMS + 1, &request(GET, "/v1/seats/query/free?event=a", &token)), "100");
 }
 
 #[test]

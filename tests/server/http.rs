@@ -70,12 +70,12 @@ pub fn send_without_reading(mut stream: TcpStream, question: &[u8], meanwhile: i
     }
 }
 
-fn get(address: &str, path: &str) -> Answer {
+pub fn get(address: &str, path: &str) -> Answer {
     send(address, &format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n"))
 }
 
 /// The value of a metric's sample, without its name's prefix.
-fn metric(address: &str, sample: &str) -> Option<f64> {
+pub fn metric(address: &str, sample: &str) -> Option<f64> {
     let text = get(address, "/metrics").body;
     text.lines().find_map(|line| line.strip_prefix("zraft_")?.strip_prefix(sample)?.trim().parse().ok())
 }
@@ -123,6 +123,9 @@ fn a_node_answers_probes_and_scrapes_and_says_what_is_wrong_with_a_request() {
         ("commit_duration_seconds_count", 1.0),
         ("apply_duration_seconds_count", 1.0),
         ("connections{kind=\"http\"}", 1.0),
+        ("http_requests_total{code=\"200\"}", 3.0),
+        ("http_requests_total{code=\"404\"}", 1.0),
+        ("http_requests_total{code=\"401\"}", 0.0),
         ("certificate_expiry_timestamp_seconds", 1.0),
     ] {
         let value = metric(address, sample);
@@ -138,6 +141,16 @@ fn a_node_answers_probes_and_scrapes_and_says_what_is_wrong_with_a_request() {
     assert_eq!(request("GET /metrics", "host: evil.example\r\n").status, 421);
     assert_eq!(request("GET /metrics", &format!("{host}x: {}\r\n", "y".repeat(20 << 10))).status, 431);
     assert_eq!(send(address, "what is this\r\n\r\n").status, 400);
+}
+
+#[test]
+fn the_limit_of_open_files_is_raised_and_bounds_the_connections() {
+    let mut nodes = Nodes::prepare(1);
+    let address = nodes.address(0).to_string();
+    let limited = ["sh", "-c", r#"ulimit -Sn 200 && ulimit -Hn 800 && exec "$0" "$@""#];
+    nodes.start_node_under(&limited, 0, &format!("http_addr = \"{address}\""));
+    assert_eq!(metric(&address, "http_max_connections"), Some(600.0));
+    assert!(nodes.log(0).contains("the limit of open files allows fewer HTTP connections"), "{}", nodes.log(0));
 }
 
 #[test]

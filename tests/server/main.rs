@@ -21,6 +21,7 @@ mod creation;
 mod damage;
 mod demo;
 mod disaster;
+mod event_streams;
 mod faults;
 mod full_disk;
 mod gaps;

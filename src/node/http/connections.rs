@@ -1,8 +1,9 @@
 //! The open connections: how many there may be, and which of them are in use.
 //!
-//! Whoever opens connections and does nothing with them must not keep others away. So when there are too many, a new connection
-//! takes the place of one without a request: of the oldest that has never had one, or else of the one that is idle for longest.
-//! Live queries and WebSockets hold their connections for hours, so they may take only some of the places.
+//! When the limit is reached, a new connection replaces the one that has been idle for longest, so idle connections keep nobody
+//! out. Connections in use are never replaced. Instead, each kind of use may take only a share of the limit: live queries and
+//! WebSockets, which last for hours, leave room for calls, and calls, which may wait for a cluster, leave room for probes and
+//! metrics.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -18,11 +19,15 @@ use tokio::sync::{oneshot, watch};
 use crate::node::http::problem::Problem;
 use crate::node::http::problem_type::ProblemType;
 
-/// Connections at a time; more are refused.
-pub(super) const MAX_CONNECTIONS: usize = 1_024;
+/// Live queries and WebSockets leave one in this many connections to short requests.
+const SHORT_REQUEST_SHARE: usize = 8;
 
-/// Connections with live queries or WebSockets at a time. The other places are left for probes, metrics and short requests.
-const MAX_STREAMING_CONNECTIONS: usize = 768;
+/// Requests to clusters leave one in this many connections to probes, metrics and the console.
+const PROBE_SHARE: usize = 64;
+
+/// Live queries and WebSockets on one connection. Chromium sends at most 256 requests at a time over HTTP/2, whatever the
+/// server allows, and queues the others instead of opening a second connection. The difference is left for its calls.
+pub(super) const MAX_STREAMS_OF_CONNECTION: usize = 200;
 
 /// Counts the connections. Cheap to clone.
 #[derive(Clone)]
@@ -30,7 +35,10 @@ pub(super) struct Connections(Arc<Open>);
 
 struct Open {
     max: usize,
+    /// Connections with live queries or WebSockets.
     max_streaming: usize,
+    /// Connections in use, above which requests to clusters are refused.
+    max_busy: usize,
     count: watch::Sender<usize>,
     places: Mutex<Places>,
 }
@@ -40,19 +48,17 @@ struct Places {
     /// Counts connections, and when they became idle.
     last: u64,
     by_number: BTreeMap<u64, PlaceState>,
-    /// The numbers of the connections without a request, in the order in which they make room.
-    idle: BTreeMap<IdleRank, u64>,
+    /// The numbers of the connections without a request, by when they became idle.
+    idle: BTreeMap<u64, u64>,
     /// How many connections have an answer that lasts.
     streaming: usize,
 }
 
-/// Whether the connection has had a request, and since when it has none.
-type IdleRank = (bool, u64);
-
 struct PlaceState {
     /// Requests without a complete answer, and answers that last.
     requests: usize,
-    idle: IdleRank,
+    /// Its key in [`Places::idle`], while it has no request.
+    idle: u64,
     /// Tells the connection that it must make room. None once it was told.
     displace: Option<oneshot::Sender<()>>,
 }
@@ -61,9 +67,8 @@ impl Places {
     fn add(&mut self) -> (u64, oneshot::Receiver<()>) {
         self.last += 1;
         let (number, (displace, displaced)) = (self.last, oneshot::channel());
-        let idle = (false, number);
-        self.idle.insert(idle, number);
-        self.by_number.insert(number, PlaceState { requests: 0, idle, displace: Some(displace) });
+        self.idle.insert(number, number);
+        self.by_number.insert(number, PlaceState { requests: 0, idle: number, displace: Some(displace) });
         (number, displaced)
     }
 
@@ -87,7 +92,7 @@ impl Places {
         place.requests -= 1;
         if place.requests == 0 && place.displace.is_some() {
             self.last += 1;
-            place.idle = (true, self.last);
+            place.idle = self.last;
             self.idle.insert(place.idle, number);
         }
     }
@@ -99,15 +104,14 @@ impl Places {
     }
 }
 
-impl Default for Connections {
-    fn default() -> Self {
-        Self::with_max(MAX_CONNECTIONS, MAX_STREAMING_CONNECTIONS)
-    }
-}
-
 impl Connections {
-    fn with_max(max: usize, max_streaming: usize) -> Self {
-        Self(Arc::new(Open { max, max_streaming, count: watch::Sender::new(0), places: Mutex::default() }))
+    pub(super) fn new(max: usize) -> Self {
+        let (max_streaming, max_busy) = (max - max.div_ceil(SHORT_REQUEST_SHARE), max - max.div_ceil(PROBE_SHARE));
+        Self(Arc::new(Open { max, max_streaming, max_busy, count: watch::Sender::new(0), places: Mutex::default() }))
+    }
+
+    pub(super) fn max(&self) -> usize {
+        self.0.max
     }
 
     pub(super) fn count(&self) -> usize {
@@ -238,15 +242,33 @@ impl Connection {
         had_request || *self.0.streams.borrow() > 0
     }
 
-    /// Begins an answer that lasts, unless too many other connections have one.
+    /// Checks that the request that has begun may wait for a cluster without taking the room of probes.
+    pub(super) fn check_room(&self) -> Result<(), Problem> {
+        let Place { connections, number } = &self.0.place;
+        let places = connections.places();
+        let is_shared = places.by_number.get(number).is_some_and(|place| place.requests > 1);
+        if is_shared || places.by_number.len() - places.idle.len() <= connections.0.max_busy {
+            return Ok(());
+        }
+        Err(no_room())
+    }
+
+    /// Begins an answer that lasts, unless this connection has too many, or too many other connections have one.
     pub(super) fn open_stream(&self) -> Result<OpenStream, Problem> {
         let Shared { place, streams, .. } = &*self.0;
         let (mut places, max) = (place.connections.places(), place.connections.0.max_streaming);
-        let is_first = *streams.borrow() == 0;
+        let count = *streams.borrow();
+        if count >= MAX_STREAMS_OF_CONNECTION {
+            let detail = format!(
+                "this connection has {count} live queries, which is its limit; end some, or move them to a WebSocket"
+            );
+            return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).with_type(ProblemType::TooManyStreams));
+        }
+        let is_first = count == 0;
         if is_first && places.streaming >= max {
             let detail = format!(
                 "this node has {max} connections with live queries or WebSockets, which is its limit; use another node, \
-                 or share a connection by HTTP/2 or a WebSocket"
+                 share a connection by HTTP/2 or a WebSocket, or raise the setting `http_max_connections`"
             );
             return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).with_type(ProblemType::TooManyStreams));
         }
@@ -266,6 +288,13 @@ impl Connection {
     pub(super) fn end(&self) {
         self.0.is_ending.send_replace(true);
     }
+}
+
+/// The problem of a client for which no connection is left.
+pub(super) fn no_room() -> Problem {
+    let detail =
+        "this node's connections are all in use; use another node, or raise the setting `http_max_connections`";
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
 }
 
 impl OpenStream {
@@ -292,7 +321,7 @@ mod tests {
 
     #[test]
     fn connections_without_requests_make_room_for_new_ones_and_those_in_use_stay() {
-        let connections = Connections::with_max(2, 2);
+        let connections = Connections::new(2);
         let (first, mut first_displaced) = connections.admit().unwrap();
         let of_first = first.request_begins();
         let (second, mut second_displaced) = connections.admit().unwrap();
@@ -306,7 +335,7 @@ mod tests {
         let (fourth, mut fourth_displaced) = connections.admit().unwrap();
         drop(of_first);
         let (fifth, _fifth_displaced) = connections.admit().unwrap();
-        assert_eq!(fourth_displaced.try_recv(), Ok(()), "it has never had a request");
+        assert_eq!(fourth_displaced.try_recv(), Ok(()), "it has been idle for longer");
         let _stream = fifth.open_stream().unwrap();
         assert!(connections.admit().is_some());
         assert_eq!(first_displaced.try_recv(), Ok(()), "it is idle again");
@@ -316,7 +345,7 @@ mod tests {
 
     #[test]
     fn an_answer_keeps_its_connection_in_use_until_it_is_sent() {
-        let connections = Connections::with_max(1, 1);
+        let connections = Connections::new(1);
         let (connection, mut displaced) = connections.admit().unwrap();
         let answer = connection.request_begins().until_sent(Body::from("answer"));
         assert_eq!(answer.size_hint().exact(), Some(6));
@@ -327,7 +356,7 @@ mod tests {
 
     #[test]
     fn streams_leave_places_for_short_requests() {
-        let connections = Connections::with_max(2, 1);
+        let connections = Connections::new(2);
         let (first, _first_displaced) = connections.admit().unwrap();
         let streams = [first.open_stream().unwrap(), first.open_stream().unwrap()];
         let (second, _second_displaced) = connections.admit().unwrap();
@@ -342,8 +371,32 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_that_has_just_been_accepted_is_the_last_to_make_room() {
+        let connections = Connections::new(2);
+        let (kept_alive, mut displaced) = connections.admit().unwrap();
+        drop(kept_alive.request_begins());
+        let (_probe, mut probe_displaced) = connections.admit().unwrap();
+        assert!(connections.admit().is_some());
+        assert!(displaced.try_recv().is_ok() && probe_displaced.try_recv().is_err());
+    }
+
+    #[test]
+    fn calls_leave_places_for_probes() {
+        let connections = Connections::new(2);
+        let [(first, _), (second, _)] = [(); 2].map(|()| connections.admit().unwrap());
+        let waiting = first.request_begins();
+        assert!(first.check_room().is_ok());
+        let _refused = second.request_begins();
+        assert_eq!(second.check_room(), Err(no_room()));
+        let beside = first.request_begins();
+        assert!(first.check_room().is_ok(), "it takes no further connection");
+        drop((waiting, beside));
+        assert!(second.check_room().is_ok());
+    }
+
+    #[test]
     fn a_connection_is_in_use_while_an_answer_lasts() {
-        let (connection, _displaced) = Connections::default().admit().unwrap();
+        let (connection, _displaced) = Connections::new(2).admit().unwrap();
         drop(connection.request_begins());
         assert!(connection.was_used() && !connection.was_used());
         let stream = connection.open_stream().unwrap();

@@ -24,7 +24,7 @@ pub(super) fn routes() -> Router<HttpState> {
 
 async fn live(State(http): State<HttpState>) -> Result<Response, Problem> {
     if http.parts().is_ok() {
-        http.metrics().await?;
+        http.check_alive().await?;
     }
     Ok(problem::json(&json!({ "alive": true })))
 }

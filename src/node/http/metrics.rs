@@ -4,6 +4,7 @@
 //! make many samples of one metric: a node can have thousands of clusters, and each sample takes a place in the memory of
 //! whoever collects them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Router;
@@ -29,6 +30,9 @@ struct Scrape {
     warnings: usize,
     certificate_expires_ms: Option<u64>,
     http_connections: usize,
+    http_max_connections: usize,
+    /// Responses by status.
+    http_requests: BTreeMap<u16, u64>,
     refused_connections: u64,
     /// The disk of each folder.
     disks: [(&'static str, Option<DiskSize>); 2],
@@ -55,6 +59,10 @@ const STARTING: Family = gauge("zraft_starting_peers", "Peers whose state is sti
 const WARNINGS: Family = gauge("zraft_warnings", "Warnings that `zraft status` shows.");
 const CONNECTIONS: Family = gauge("zraft_connections", "Open connections, by kind: QUIC clients and HTTP.");
 const REFUSED: Family = counter("zraft_refused_connections_total", "QUIC connections that were refused.");
+const HTTP_MAX_CONNECTIONS: Family =
+    gauge("zraft_http_max_connections", "The most HTTP connections, by the setting and the limit of open files.");
+const HTTP_REQUESTS: Family =
+    counter("zraft_http_requests_total", "HTTP requests that were answered, by status: `code`.");
 const CLOCK: Family = gauge(
     "zraft_clock_offset_seconds",
     "How far the clock is ahead of the majority's; missing while too few nodes tell theirs.",
@@ -160,17 +168,21 @@ async fn metrics(State(http): State<HttpState>) -> Result<Response, Problem> {
 async fn scrape(http: &HttpState) -> Result<Scrape, Problem> {
     let parts = http.parts()?;
     let (node, report) = (http.metrics().await?, http.report().await?);
+    // Counting the open files takes milliseconds when there are thousands of connections.
+    let process = tokio::task::spawn_blocking(ProcessUse::read).await.unwrap_or_default();
     Ok(Scrape {
         node,
         latencies: parts.latencies.counts(),
         warnings: report.warnings.len(),
         certificate_expires_ms: report.certificate_expires_ms,
         http_connections: http.connections().count(),
+        http_max_connections: http.connections().max(),
+        http_requests: http.status_counts().read(),
         refused_connections: parts.listener.endpoint().refused(),
         disks: http.disks(),
         min_free_bytes: http.min_free_bytes(),
         started_ms: http.started_ms(),
-        process: ProcessUse::read(),
+        process,
     })
 }
 
@@ -202,6 +214,11 @@ fn write_node(text: &mut Exposition, scrape: &Scrape) {
     text.sample(CONNECTIONS.name, &[("kind", "client")], node.client_connections as f64);
     text.sample(CONNECTIONS.name, &[("kind", "http")], scrape.http_connections as f64);
     text.single(&REFUSED, scrape.refused_connections as f64);
+    text.single(&HTTP_MAX_CONNECTIONS, scrape.http_max_connections as f64);
+    text.begin(&HTTP_REQUESTS);
+    for (code, count) in &scrape.http_requests {
+        text.sample(HTTP_REQUESTS.name, &[("code", &code.to_string())], *count as f64);
+    }
     optional(text, &CLOCK, node.clock_ahead_ms.map(|ahead_ms| ahead_ms as f64 / 1000.0));
     optional(text, &CERTIFICATE, scrape.certificate_expires_ms.map(seconds));
 }
@@ -265,7 +282,7 @@ fn seconds(ms: u64) -> f64 {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeSet;
     use std::time::Instant;
 
     use super::*;
@@ -316,7 +333,8 @@ pub(super) mod tests {
             open_files: Some(100),
             max_files: Some(1_024),
         };
-        Scrape { node: Arc::new(node), certificate_expires_ms, disks, process, ..Scrape::default() }
+        let http_requests = [(200, 7)].into();
+        Scrape { node: Arc::new(node), certificate_expires_ms, disks, process, http_requests, ..Scrape::default() }
     }
 
     /// The kind and the help of each metric.

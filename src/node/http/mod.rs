@@ -37,12 +37,14 @@ mod exposition;
 mod guard;
 mod health;
 mod metrics;
+mod open_files;
 mod page;
 pub(super) mod problem;
 mod problem_type;
 mod process;
 pub(super) mod server;
 pub(super) mod state;
+mod status_counts;
 mod tokens;
 
 use std::time::Duration;

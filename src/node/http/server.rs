@@ -14,12 +14,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use axum::http::StatusCode;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
+use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -32,7 +34,7 @@ use tower_service::Service as _;
 use crate::log_rate_limit::LogRateLimit;
 use crate::node::error::NodeError;
 use crate::node::http::caller::Caller;
-use crate::node::http::connections::Connection;
+use crate::node::http::connections::{Connection, MAX_STREAMS_OF_CONNECTION, no_room};
 use crate::node::http::state::{HttpState, NodeParts};
 use crate::node::latencies::Latencies;
 use crate::node::server::Listener;
@@ -51,17 +53,22 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes of a request's line and headers.
 const MAX_HEADER_BYTES: usize = 16 << 10;
 
-/// The most requests at a time on a connection of HTTP/2.
-const MAX_STREAMS: u32 = 32;
+/// The most requests at a time on a connection of HTTP/2: its live queries, and calls beside them.
+const MAX_STREAMS: u32 = MAX_STREAMS_OF_CONNECTION as u32 + 100;
+
+/// How many unsent bytes a socket, or a stream of HTTP/2, buffers before it takes no more. A live query's answer that waits
+/// outside these buffers is replaced by a newer one, so a slow client does not have to read through megabytes of old answers.
+const MAX_UNSENT_BYTES: u32 = 16 << 10;
+
+/// Connections that wait to be accepted. When another node stops, all its clients arrive at once. The system may allow fewer
+/// (`net.core.somaxconn`).
+const ACCEPT_BACKLOG: i32 = 4_096;
 
 /// How long the listener waits for open requests when the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause after the system has refused a connection, mostly because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-const TOO_MANY: &str =
-    "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 5\r\ncontent-length: 0\r\n\r\n";
 
 /// The thread that serves HTTP. It ends when this is dropped.
 pub(in crate::node) struct HttpServer {
@@ -84,6 +91,13 @@ struct Mode {
     is_stopping: bool,
 }
 
+/// What a connection needs to answer requests.
+#[derive(Clone)]
+struct Routes {
+    router: Router,
+    state: HttpState,
+}
+
 impl HttpServer {
     /// Serves these routes. Without `credentials` it serves plain HTTP.
     pub(super) fn start(
@@ -95,7 +109,7 @@ impl HttpServer {
         let listener = bind(listen)?;
         let tls = credentials.map(tls_config).transpose()?;
         let address = listener.local_addr()?;
-        tracing::info!(%address, tls = tls.is_some(), "serving HTTP");
+        tracing::info!(%address, tls = tls.is_some(), max_connections = state.connections().max(), "serving HTTP");
         let mode = Arc::new(watch::Sender::new(Mode { tls, is_stopping: false }));
         let control = HttpControl { mode, state: state.clone() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -156,14 +170,22 @@ fn tls_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, TransportE
 
 /// Binds the address of the listener.
 pub(in crate::node) fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
-    let bound = TcpListener::bind(address).and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
-    bound.map_err(|source| NodeError::Http { address, source })
+    let listen = || {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.set_nonblocking(true)?;
+        socket.bind(&address.into())?;
+        socket.listen(ACCEPT_BACKLOG)?;
+        Ok(socket.into())
+    };
+    listen().map_err(|source| NodeError::Http { address, source })
 }
 
 async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: watch::Receiver<Mode>) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     tokio::spawn(state.clone().watch_disks());
     tokio::spawn(state.clone().watch_token_keys());
+    let routes = Routes { router, state: state.clone() };
     let (mut log_limit, epoch) = (LogRateLimit::default(), Instant::now());
     let mut stopping = mode.clone();
     let mut stopped = pin!(stopping.wait_for(|mode| mode.is_stopping));
@@ -175,13 +197,14 @@ async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: wa
         let refusal = match accepted {
             Ok((stream, _)) => match state.connections().admit() {
                 Some(admitted) => {
-                    tokio::spawn(serve_connection(stream, router.clone(), mode.clone(), admitted));
+                    tokio::spawn(serve_connection(stream, routes.clone(), mode.clone(), admitted));
                     continue;
                 }
                 None => {
+                    state.status_counts().count(StatusCode::SERVICE_UNAVAILABLE);
                     if mode.borrow().tls.is_none() {
                         // Whoever does not read this sees the connection end.
-                        let _ = stream.into_std().and_then(|mut stream| stream.write_all(TOO_MANY.as_bytes()));
+                        let _ = refuse(stream);
                     }
                     "there are too many connections".to_owned()
                 }
@@ -200,24 +223,37 @@ async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: wa
     Ok(())
 }
 
+/// Answers a plain connection for which there is no room, without waiting for its request.
+fn refuse(stream: TcpStream) -> io::Result<()> {
+    let body = no_room().into_json().to_string();
+    let response = format!(
+        "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 5\r\n\
+         content-type: application/problem+json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.into_std()?.write_all(response.as_bytes())
+}
+
 /// Serves a connection, unless it has to make room for another while it has no request.
 async fn serve_connection(
     stream: TcpStream,
-    router: Router,
+    routes: Routes,
     mut mode: watch::Receiver<Mode>,
     (connection, displaced): (Connection, oneshot::Receiver<()>),
 ) {
     // Without it, small answers may wait for an acknowledgement.
     let _ = stream.set_nodelay(true);
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
     let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.clone());
     let serving = async {
-        let Some(tls) = tls else { return serve_requests(stream, (Caller::default(), connection), router, mode).await };
+        let Some(tls) = tls else { return serve_requests(stream, (Caller::default(), connection), routes, mode).await };
         match timeout(FIRST_REQUEST_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await {
             Ok(Ok(stream)) => {
                 let caller = Caller::new(identity_of(stream.get_ref().1));
-                serve_requests(stream, (caller, connection), router, mode).await;
+                serve_requests(stream, (caller, connection), routes, mode).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake for HTTP failed"),
             Err(_) => tracing::debug!("a TLS handshake for HTTP took too long"),
@@ -232,7 +268,7 @@ async fn serve_connection(
 async fn serve_requests(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     (caller, this): (Caller, Connection),
-    router: Router,
+    routes: Routes,
     mut mode: watch::Receiver<Mode>,
 ) {
     let carrying = this.clone();
@@ -240,8 +276,13 @@ async fn serve_requests(
         let begun = carrying.request_begins();
         request.extensions_mut().insert(caller.clone());
         request.extensions_mut().insert(carrying.clone());
-        let answering = router.clone().call(request);
-        async move { Ok::<_, Infallible>(answering.await?.map(|answer| begun.until_sent(answer))) }
+        let Routes { mut router, state } = routes.clone();
+        let answering = router.call(request);
+        async move {
+            let response = answering.await?;
+            state.status_counts().count_response(&response);
+            Ok::<_, Infallible>(response.map(|answer| begun.until_sent(answer)))
+        }
     });
     let builder = connection_builder();
     let mut connection = Box::pin(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
@@ -299,6 +340,7 @@ fn connection_builder() -> auto::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .max_header_list_size(MAX_HEADER_BYTES as u32)
         .max_concurrent_streams(MAX_STREAMS)
+        .max_send_buf_size(MAX_UNSENT_BYTES as usize)
         .keep_alive_interval(IDLE_TIMEOUT)
         .keep_alive_timeout(WRITE_TIMEOUT);
     builder

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -14,8 +14,10 @@ use crate::node::event::Event;
 use crate::node::http::caller::Caller;
 use crate::node::http::coalesced::Coalesced;
 use crate::node::http::connections::Connections;
+use crate::node::http::open_files::allowed_connections;
 use crate::node::http::problem::Problem;
 use crate::node::http::process::{DiskSize, disk_size};
+use crate::node::http::status_counts::StatusCounts;
 use crate::node::http::tokens::Tokens;
 use crate::node::latencies::Latencies;
 use crate::node::metrics::NodeMetrics;
@@ -28,6 +30,9 @@ use crate::types::NodeAddr;
 
 /// How long the event loop may take to answer. It never blocks, so a longer silence is a defect.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long an answer of the event loop counts as a sign of life.
+const SIGN_OF_LIFE_TTL: Duration = Duration::from_secs(1);
 
 /// How often the disks are measured.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,6 +47,9 @@ struct Shared {
     min_free_bytes: u64,
     started_ms: u64,
     connections: Connections,
+    status_counts: StatusCounts,
+    /// When the event loop last answered a liveness probe.
+    alive_at: Mutex<Option<Instant>>,
     /// Who may call services without a certificate.
     tokens: Tokens,
     /// The origins whose pages may call services.
@@ -76,7 +84,9 @@ impl HttpState {
             is_plain_on_loopback,
             min_free_bytes: config.tuning.min_free_bytes,
             started_ms: wall_clock_ms(),
-            connections: Connections::default(),
+            connections: Connections::new(allowed_connections(config.tuning.http_max_connections)),
+            status_counts: StatusCounts::default(),
+            alive_at: Mutex::default(),
             tokens: Tokens::new(http.tokens.clone()),
             origins: http.origins.clone(),
             credentials: watch::Sender::new(config.credentials.clone()),
@@ -137,6 +147,18 @@ impl HttpState {
         self.0.metrics.get(asking).await.unwrap_or_else(|| Err(panicked()))
     }
 
+    /// Fails if the event loop does not answer. Probes in quick succession share one answer, so that they do not wait for the
+    /// pause between two rounds of [`Coalesced`].
+    pub(super) async fn check_alive(&self) -> Result<(), Problem> {
+        let alive_at = || self.0.alive_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_recent = alive_at().is_some_and(|at| at.elapsed() < SIGN_OF_LIFE_TTL);
+        if !is_recent {
+            self.metrics().await?;
+            *alive_at() = Some(Instant::now());
+        }
+        Ok(())
+    }
+
     /// The text of `/metrics`, which `make` makes unless it is being made.
     pub(super) async fn exposition(
         &self,
@@ -192,6 +214,11 @@ impl HttpState {
                 *self.0.disks.lock().unwrap_or_else(PoisonError::into_inner) = measured;
             }
         }
+    }
+
+    /// The responses of this listener, by status.
+    pub(super) fn status_counts(&self) -> &StatusCounts {
+        &self.0.status_counts
     }
 
     /// The open connections of this listener.

@@ -1,7 +1,6 @@
 //! Calls and queries, typed for services and as bytes for backends.
 
 use axum::extract::Request;
-use axum::http::header;
 use axum::response::Response;
 use serde_json::Value;
 
@@ -11,7 +10,7 @@ use crate::node::http::api::error::ApiError;
 use crate::node::http::api::limits::RequestPermit;
 use crate::node::http::api::live;
 use crate::node::http::api::request::{ClusterRequest, answer, json, request_id};
-use crate::node::http::api::{arguments, body};
+use crate::node::http::api::{accept, arguments, body};
 use crate::protocol::MAX_DATA_BYTES;
 
 const BYTES: &str = "application/octet-stream";
@@ -29,7 +28,14 @@ pub(super) async fn call(asked: ClusterRequest, request: Request) -> Result<Resp
 }
 
 /// Calls a function as a query, once or as often as the answer changes.
-pub(super) async fn get_query(asked: ClusterRequest, request: Request) -> Result<Response, ApiError> {
+pub(super) async fn get_query(asked: Result<ClusterRequest, ApiError>, request: Request) -> Result<Response, ApiError> {
+    let is_live = accept::prefers_events(request.headers());
+    let is_event_source = is_live && live::is_event_source(&request);
+    let answered = async { query_by_url(asked?, request, is_live).await }.await;
+    if is_event_source { answered.or_else(live::retry_by_event) } else { answered }
+}
+
+async fn query_by_url(asked: ClusterRequest, request: Request, is_live: bool) -> Result<Response, ApiError> {
     let service = asked.in_time(false, asked.way.service()).await?;
     let interface = service.interface();
     let unknown = || {
@@ -38,8 +44,7 @@ pub(super) async fn get_query(asked: ClusterRequest, request: Request) -> Result
     };
     let function = interface.functions.get(&asked.function).ok_or_else(unknown)?;
     let arguments = arguments::from_query(request.uri().query().unwrap_or_default(), function)?;
-    let accepts = |value: &header::HeaderValue| value.to_str().is_ok_and(|value| value.contains("text/event-stream"));
-    if request.headers().get_all(header::ACCEPT).iter().any(accepts) {
+    if is_live {
         return live::events(&asked, &arguments, request.extensions()).await;
     }
     let permit = asked.way.limits.request(0)?;

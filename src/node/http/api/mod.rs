@@ -6,10 +6,12 @@
 //! - `identity`: who asks, by a certificate or a token
 //! - `gateway`: the way to a cluster in a caller's name, which is kept for the next request
 //! - `request`: what all routes read from a request, and the answer
+//! - `accept`: whether a query is answered once, or by an event stream
 //! - `limits`: what a caller may have open at a time
 //! - `calls`, `live`, `socket`: the handlers
 //! - `error`: what went wrong, as a problem document that says whether anything may have been applied
 
+mod accept;
 mod arguments;
 mod body;
 mod calls;
@@ -43,6 +45,8 @@ const INDEX: HeaderName = HeaderName::from_static("zraft-index");
 const TIMEOUT: HeaderName = HeaderName::from_static("zraft-timeout-ms");
 /// The request header with the request ID.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The request header with which a browser resumes an event stream.
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// Smaller answers are not compressed: it would take longer than sending them.
 const MIN_COMPRESSED_BYTES: u16 = 4 << 10;
@@ -67,11 +71,10 @@ pub(super) fn routes(http: &HttpState) -> Router<HttpState> {
 
 /// Lets pages of these origins read the answers. Browsers add no certificates to such requests, so they need tokens.
 fn cors(origins: Vec<HeaderValue>) -> CorsLayer {
-    let last_event_id = HeaderName::from_static("last-event-id");
     CorsLayer::new()
         .allow_origin(origins)
         .allow_methods([Method::GET, Method::POST])
-        .allow_headers([header::AUTHORIZATION, header::CONTENT_TYPE, IDEMPOTENCY_KEY, TIMEOUT, last_event_id])
+        .allow_headers([header::AUTHORIZATION, header::CONTENT_TYPE, IDEMPOTENCY_KEY, TIMEOUT, LAST_EVENT_ID])
         .expose_headers([INDEX, header::RETRY_AFTER])
         .max_age(CORS_MAX_AGE)
 }

@@ -17,6 +17,7 @@ use crate::node::http::api::gateway::{Gateway, Way};
 use crate::node::http::api::identity::Identity;
 use crate::node::http::api::limits::RequestPermit;
 use crate::node::http::api::{IDEMPOTENCY_KEY, INDEX, TIMEOUT};
+use crate::node::http::connections::Connection;
 use crate::protocol::MAX_REQUEST_ID_BYTES;
 use crate::types::Index;
 
@@ -36,6 +37,7 @@ impl FromRequestParts<Gateway> for ClusterRequest {
     async fn from_request_parts(parts: &mut Parts, gateway: &Gateway) -> Result<Self, ApiError> {
         let identity = Identity::of(gateway.http(), parts).await?;
         let timeout = timeout(&parts.headers)?;
+        parts.extensions.get::<Connection>().map_or(Ok(()), Connection::check_room)?;
         let path = RawPathParams::from_request_parts(parts, gateway).await;
         let path = path.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         let param = |name: &str| path.iter().find(|(found, _)| *found == name).map_or("", |(_, value)| value);

@@ -1,0 +1,48 @@
+//! Chooses between a single answer and an event stream by the header `Accept` (RFC 9110, section 12.5.1).
+
+use axum::http::{HeaderMap, header};
+
+/// Whether the client names `text/event-stream`, and does not prefer JSON. A wildcard alone never selects a stream, since
+/// such a client would wait for the end of the response.
+pub(super) fn prefers_events(headers: &HeaderMap) -> bool {
+    let events = weight(headers, "text/event-stream").unwrap_or(0.0);
+    // The most specific range counts.
+    let json = ["application/json", "application/*", "*/*"].into_iter().find_map(|range| weight(headers, range));
+    events > 0.0 && events >= json.unwrap_or(0.0)
+}
+
+/// The weight of a media range, if the client names it.
+fn weight(headers: &HeaderMap, range: &str) -> Option<f32> {
+    let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).find_map(|item| {
+        let mut parts = item.split(';').map(str::trim);
+        parts.next().filter(|name| name.eq_ignore_ascii_case(range))?;
+        let weight = parts.filter_map(|part| part.split_once('=')).find(|(name, _)| name.eq_ignore_ascii_case("q"));
+        Some(weight.and_then(|(_, weight)| weight.parse().ok()).unwrap_or(1.0))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_is_sent_only_to_a_client_that_prefers_it() {
+        for (accept, is_stream) in [
+            ("text/event-stream", true),
+            ("Text/Event-Stream; charset=utf-8", true),
+            ("application/json, text/event-stream", true),
+            ("*/*;q=0.1, text/event-stream;q=0.5", true),
+            ("*/*, application/json;q=0, text/event-stream;q=0.5", true),
+            ("application/json, text/event-stream;q=0", false),
+            ("text/event-stream; Q=0.0", false),
+            ("text/event-stream;q=0.5, */*", false),
+            ("text/event-streams", false),
+            ("*/*", false),
+            ("", false),
+        ] {
+            let headers = HeaderMap::from_iter([(header::ACCEPT, accept.parse().unwrap())]);
+            assert_eq!(prefers_events(&headers), is_stream, "{accept}");
+        }
+    }
+}
