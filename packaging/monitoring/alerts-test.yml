@@ -137,3 +137,67 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: shop }
             exp_annotations: { summary: "2 timers of service shop are failing" }
+
+  - name: Prometheus has added its own label cluster, and renamed zraft's
+    interval: 15s
+    input_series:
+      - { series: 'zraft_cluster_has_leader{cluster="prod",exported_cluster="kv",instance="a"}', values: '0x60' }
+      - { series: 'zraft_cluster_has_leader{cluster="prod",exported_cluster="other",instance="a"}', values: '1x60' }
+      - { series: 'zraft_cluster_has_leader{cluster="staging",exported_cluster="kv",instance="a"}', values: '1x60' }
+      - { series: 'zraft_cluster_silent_members{cluster="prod",exported_cluster="kv",instance="a"}', values: '1x60' }
+      - { series: 'zraft_cluster_ready{cluster="prod",exported_cluster="kv",instance="a"}', values: '0x60' }
+      - { series: 'zraft_cluster_lag_entries{cluster="prod",exported_cluster="kv",instance="a"}', values: '200000x60' }
+      - { series: 'zraft_cluster_log_bytes{cluster="prod",exported_cluster="kv",instance="a"}', values: '3000000000x60' }
+      - { series: 'zraft_cluster_faults_total{cluster="prod",exported_cluster="kv",instance="a"}', values: '0+1x60' }
+      - { series: 'zraft_cluster_state_bytes{cluster="prod",exported_cluster="kv",instance="a"}', values: '900x60' }
+      - { series: 'zraft_cluster_quota_bytes{cluster="prod",exported_cluster="kv",instance="a"}', values: '1000x60' }
+      - { series: 'zraft_cluster_failing_timers{cluster="prod",exported_cluster="kv",instance="a"}', values: '2x60' }
+      - { series: 'zraft_disk_free_bytes{cluster="prod",folder="log_dir",instance="a"}', values: '100x60' }
+      - { series: 'zraft_disk_min_free_bytes{cluster="prod",instance="a"}', values: '50x60' }
+      - { series: 'zraft_disk_min_free_bytes{cluster="staging",instance="a"}', values: '50x60' }
+    alert_rule_test:
+      - alertname: ZraftNoLeader
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: prod, exported_cluster: kv }
+            exp_annotations: { summary: "Cluster kv has no leader: it answers nothing" }
+      - alertname: ZraftPeerLost
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
+            exp_annotations: { summary: "The leader of cluster kv does not hear 1 of its members" }
+      - alertname: ZraftNotReady
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv, instance: a }
+            exp_annotations: { summary: "Node a does not serve cluster kv" }
+      - alertname: ZraftFollowerBehind
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv, instance: a }
+            exp_annotations: { summary: "A member of cluster kv lacks 200000 entries" }
+      - alertname: ZraftNoSnapshots
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv, instance: a }
+            exp_annotations: { summary: "The log of cluster kv grows on a: no snapshot is made" }
+      - alertname: ZraftBackendDies
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
+            exp_annotations: { summary: "The component of cluster kv dies of requests" }
+      - alertname: ZraftStateNearlyFull
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
+            exp_annotations: { summary: "Service kv takes 90% of its quota" }
+      - alertname: ZraftTimersFail
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
+            exp_annotations: { summary: "2 timers of service kv are failing" }
+      - alertname: ZraftDiskNearlyFull
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, folder: log_dir, instance: a }
+            exp_annotations: { summary: "The disk of log_dir on a is nearly full" }

@@ -1,5 +1,6 @@
 # Alert rules for Prometheus. docs/monitoring.md says what each alert means and what to do.
 # The nodes are scraped as the job `zraft`.
+# Where Prometheus adds a label `cluster` of its own, it renames zraft's to `exported_cluster`. The rules work with either.
 groups:
   - name: zraft
     rules:
@@ -12,20 +13,20 @@ groups:
           summary: "Node {{ $labels.instance }} does not answer"
 
       - alert: ZraftNoLeader
-        expr: max by (cluster) (zraft_cluster_has_leader) == 0
+        expr: max by (cluster, exported_cluster) (zraft_cluster_has_leader) == 0
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has no leader: it answers nothing"
+          summary: "Cluster {{ or $labels.exported_cluster $labels.cluster }} has no leader: it answers nothing"
 
       - alert: ZraftPeerLost
-        expr: max by (cluster) (zraft_cluster_silent_members) > 0
+        expr: max by (cluster, exported_cluster) (zraft_cluster_silent_members) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "The leader of cluster {{ $labels.cluster }} does not hear {{ $value }} of its members"
+          summary: "The leader of cluster {{ or $labels.exported_cluster $labels.cluster }} does not hear {{ $value }} of its members"
 
       - alert: ZraftNotReady
         expr: zraft_cluster_ready == 0
@@ -33,7 +34,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Node {{ $labels.instance }} does not serve cluster {{ $labels.cluster }}"
+          summary: "Node {{ $labels.instance }} does not serve cluster {{ or $labels.exported_cluster $labels.cluster }}"
 
       - alert: ZraftFollowerBehind
         expr: zraft_cluster_lag_entries > 100000
@@ -41,7 +42,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A member of cluster {{ $labels.cluster }} lacks {{ $value }} entries"
+          summary: "A member of cluster {{ or $labels.exported_cluster $labels.cluster }} lacks {{ $value }} entries"
 
       - alert: ZraftNoSnapshots
         expr: zraft_cluster_log_bytes > 2 * 1024 * 1024 * 1024
@@ -49,33 +50,33 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The log of cluster {{ $labels.cluster }} grows on {{ $labels.instance }}: no snapshot is made"
+          summary: "The log of cluster {{ or $labels.exported_cluster $labels.cluster }} grows on {{ $labels.instance }}: no snapshot is made"
 
       - alert: ZraftBackendDies
-        expr: sum by (cluster) (increase(zraft_cluster_faults_total[10m])) > 0
+        expr: sum by (cluster, exported_cluster) (increase(zraft_cluster_faults_total[10m])) > 0
         labels:
           severity: warning
         annotations:
-          summary: "The component of cluster {{ $labels.cluster }} dies of requests"
+          summary: "The component of cluster {{ or $labels.exported_cluster $labels.cluster }} dies of requests"
 
       - alert: ZraftStateNearlyFull
-        expr: max by (cluster) (zraft_cluster_state_bytes / zraft_cluster_quota_bytes) >= 0.8
+        expr: max by (cluster, exported_cluster) (zraft_cluster_state_bytes / zraft_cluster_quota_bytes) >= 0.8
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "Service {{ $labels.cluster }} takes {{ $value | humanizePercentage }} of its quota"
+          summary: "Service {{ or $labels.exported_cluster $labels.cluster }} takes {{ $value | humanizePercentage }} of its quota"
 
       - alert: ZraftTimersFail
-        expr: max by (cluster) (zraft_cluster_failing_timers) > 0
+        expr: max by (cluster, exported_cluster) (zraft_cluster_failing_timers) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} timers of service {{ $labels.cluster }} are failing"
+          summary: "{{ $value }} timers of service {{ or $labels.exported_cluster $labels.cluster }} are failing"
 
       - alert: ZraftDiskNearlyFull
-        expr: zraft_disk_free_bytes / zraft_disk_size_bytes < 0.1 or zraft_disk_free_bytes < on (instance) group_left () 4 * zraft_disk_min_free_bytes
+        expr: zraft_disk_free_bytes / zraft_disk_size_bytes < 0.1 or zraft_disk_free_bytes < on (cluster, instance) group_left () 4 * zraft_disk_min_free_bytes
         for: 5m
         labels:
           severity: warning
@@ -90,7 +91,7 @@ groups:
           summary: "Node {{ $labels.instance }} refuses writes: its disk is full"
 
       - alert: ZraftSlowDisk
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(zraft_fsync_duration_seconds_bucket[5m]))) > 0.25
+        expr: histogram_quantile(0.99, sum by (cluster, instance, le) (rate(zraft_fsync_duration_seconds_bucket[5m]))) > 0.25
         for: 10m
         labels:
           severity: warning
