@@ -39,7 +39,9 @@ use crate::node::wire::PeerRecord;
 use crate::node::workers::capture::CaptureBudget;
 use crate::node::workers::pool::{WorkerPool, WorkerThreads};
 use crate::raft;
-use crate::store::{Completion, DurableSink, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer};
+use crate::store::{
+    COMPILED_FOLDER, Completion, DurableSink, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer,
+};
 use crate::transport;
 use crate::transport::{Endpoint, Limits, TransportError};
 use crate::types::NodeAddr;
@@ -103,7 +105,7 @@ fn start_parts(
     peers: &[RestoredPeer],
     events: mpsc::Sender<Event>,
 ) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
-    let wasm = open_wasm(&config, &config.log_dir.join("compiled"))?;
+    let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER))?;
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;

@@ -14,7 +14,7 @@ use super::snapshot_format::MAX_BLOCK_BYTES;
 use super::{SnapshotReader, StoreError, snapshots};
 use crate::types::{ClusterId, Incarnation, LogPosition};
 
-const FOLDER: &str = "archive";
+pub(super) const FOLDER: &str = "archive";
 
 /// The archive of a node.
 #[derive(Clone, Debug)]

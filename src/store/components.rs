@@ -10,7 +10,7 @@ use super::disk::{Disk, SystemDisk};
 use super::files::{self, AtomicFile};
 use crate::types::Digest;
 
-const FOLDER: &str = "components";
+pub(super) const FOLDER: &str = "components";
 const SUFFIX: &str = ".wasm";
 
 /// The components on this node. A handle: clones share the folder, and any thread may use them.

@@ -31,7 +31,7 @@ pub(super) const META_NODE: &str = "node";
 /// The version of the tables. Batches have a version of their own.
 const VERSION: u32 = 1;
 
-const FILE_NAME: &str = "log.redb";
+pub(super) const FILE_NAME: &str = "log.redb";
 /// The file's name until it is complete.
 const NEW_FILE_NAME: &str = "log.redb.tmp";
 

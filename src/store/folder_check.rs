@@ -8,8 +8,27 @@ use rustix::fs::{Access, access};
 
 use super::database::{self, has_snapshots};
 use super::disk::SystemDisk;
-use super::{ReadOnlyLog, StoreError, manifest};
+use super::{
+    ReadOnlyLog, StoreError, archive, components, files, high_water_mark, manifest, rollback_detection, snapshots, wal,
+};
 use crate::types::NodeAddr;
+
+/// The directory in `log_dir` where a node caches the machine code of components.
+pub(crate) const COMPILED_FOLDER: &str = "compiled";
+
+/// The fixed names of what a node keeps directly in its two directories, which may be the same one.
+const OWN_NAMES: [&str; 10] = [
+    COMPILED_FOLDER,
+    archive::FOLDER,
+    components::FOLDER,
+    database::FILE_NAME,
+    database::OWNER_FILE_NAME,
+    high_water_mark::FILE_NAME,
+    rollback_detection::ALONE_FILE,
+    rollback_detection::OWN_FILE,
+    rollback_detection::SEEN_FILE,
+    wal::FILE_NAME,
+];
 
 /// Checks that a node with this address could use these folders: that they are its own or new, complete, undamaged,
 /// and open to this process. Reads the whole log, as a start does. Returns whether a node has the folders open now;
@@ -34,7 +53,7 @@ pub fn check_folders(log_dir: &Path, snapshot_dir: &Path, node: &NodeAddr) -> Re
     }
 }
 
-/// Checks that this process may use a folder and all that is directly in it, or may create it.
+/// Checks that this process may use a directory and the node's files directly in it, or may create it.
 fn check_access(dir: &Path) -> Result<(), StoreError> {
     if !dir.try_exists().map_err(StoreError::io(dir, "open"))? {
         let here = Path::new(".");
@@ -44,11 +63,20 @@ fn check_access(dir: &Path) -> Result<(), StoreError> {
     }
     may_use(dir, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK).map_err(StoreError::io(dir, "write to"))?;
     for entry in fs::read_dir(dir).map_err(StoreError::io(dir, "read"))? {
-        let path = entry.map_err(StoreError::io(dir, "read"))?.path();
+        let entry = entry.map_err(StoreError::io(dir, "read"))?;
+        if !entry.file_name().to_str().is_some_and(is_own) {
+            continue;
+        }
+        let path = entry.path();
         let is_allowed = access(&path, Access::READ_OK | Access::WRITE_OK).map_err(io::Error::from);
         is_allowed.map_err(StoreError::io(&path, "write to"))?;
     }
     Ok(())
+}
+
+/// Whether a node uses a file of this name. It leaves others alone, such as the `lost+found` at the top of a volume.
+fn is_own(name: &str) -> bool {
+    OWN_NAMES.contains(&name) || files::is_temporary(name) || snapshots::parse_folder_name(name).is_some()
 }
 
 fn may_use(dir: &Path, rights: Access) -> io::Result<()> {
@@ -73,6 +101,19 @@ mod tests {
     }
 
     #[test]
+    fn only_the_files_of_the_node_must_be_accessible() {
+        let folder = tempfile::tempdir().unwrap();
+        // Unlike permissions, a dangling link also stops root.
+        let add_inaccessible = |name| std::os::unix::fs::symlink("nowhere", folder.path().join(name)).unwrap();
+        let check = || check_folders(folder.path(), folder.path(), &"h:1".parse().unwrap());
+        add_inaccessible("lost+found");
+        add_inaccessible(".snapshot");
+        assert!(!check().unwrap());
+        add_inaccessible(COMPILED_FOLDER);
+        assert!(matches!(check(), Err(StoreError::Io { .. })));
+    }
+
+    #[test]
     fn a_check_refuses_what_a_start_would_refuse_and_creates_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let (log_dir, snapshot_dir) = (folder.path().join("a/log"), folder.path().join("a/snapshots"));
@@ -94,6 +135,10 @@ mod tests {
         assert!(matches!(check(&other), Err(StoreError::OtherNode { .. })));
         store.close();
         assert!(!check(&node).unwrap());
+        for entry in [&log_dir, &snapshot_dir].into_iter().flat_map(|dir| fs::read_dir(dir).unwrap()) {
+            let name = entry.unwrap().file_name();
+            assert!(is_own(name.to_str().unwrap()), "{name:?} would not be checked");
+        }
         fs::remove_file(snapshot_dir.join(database::OWNER_FILE_NAME)).unwrap();
         assert!(matches!(check(&other), Err(StoreError::OtherNode { .. })), "the log names its node, too");
         fs::remove_file(database::path_in(&log_dir)).unwrap();

@@ -13,7 +13,7 @@ use redb::StorageBackend;
 use super::disk::Disk;
 use super::{StoreError, files};
 
-const FILE_NAME: &str = "head";
+pub(super) const FILE_NAME: &str = "head";
 /// The two numbers, little-endian, and their CRC-32.
 pub(super) const SIZE_BYTES: u64 = 20;
 

@@ -114,6 +114,8 @@ pub use components::Components;
 pub use disk::{Disk, DiskFile, SystemDisk};
 pub use engine::StorageEngine;
 pub use error::StoreError;
+#[cfg(feature = "server")]
+pub(crate) use folder_check::COMPILED_FOLDER;
 pub use folder_check::check_folders;
 pub use offline::{OfflineStore, PeerRecovery};
 pub use offline_changes::RecoveredPeer;

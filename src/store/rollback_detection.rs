@@ -42,9 +42,9 @@ use history::Opening;
 use known_histories::KnownHistories;
 use record::{read, write, write_if_room};
 
-const OWN_FILE: &str = "openings";
-const ALONE_FILE: &str = "openings-alone";
-const SEEN_FILE: &str = "openings-seen";
+pub(super) const OWN_FILE: &str = "openings";
+pub(super) const ALONE_FILE: &str = "openings-alone";
+pub(super) const SEEN_FILE: &str = "openings-seen";
 
 /// The paths of the files.
 pub(super) fn paths_in(log_dir: &Path) -> [PathBuf; 3] {

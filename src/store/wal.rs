@@ -30,7 +30,7 @@ use super::space_usage::PurgeLimits;
 use super::space_wait::{SpaceWait, SpaceWaitStorage};
 use super::{StoreError, files};
 
-const FILE_NAME: &str = "log.ahead";
+pub(super) const FILE_NAME: &str = "log.ahead";
 
 /// Larger batches go directly to the database: there they cost little more than here, and here they would be written
 /// twice.
