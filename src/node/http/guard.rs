@@ -5,6 +5,9 @@
 //! listener, or from no page. WebSockets too, whose messages the page could even read. Calls of services may also come from
 //! the origins in the setting `http_origins`.
 //!
+//! A WebSocket that brings its own token may come from any page, since the browser adds nothing that identifies the user. Its
+//! origin could not be checked behind a proxy either: browsers send no `Sec-Fetch-Site` with it, and proxies replace `Host`.
+//!
 //! On loopback without TLS a page could also read: its host name may suddenly stand for 127.0.0.1 (DNS rebinding), and then
 //! the browser takes the node for the page's own server. So the `Host` of a request must be a name that nobody else
 //! controls. With TLS the browser checks the name itself, and a proxy passes on its own.
@@ -54,7 +57,8 @@ fn check_host(request: &Request, own: &str) -> Result<(), Problem> {
     if is_local || host.parse::<IpAddr>().is_ok() {
         return Ok(());
     }
-    let detail = "this listener serves this machine only: use localhost or an IP address as the host";
+    let detail = "this listener serves this machine only: use localhost or an IP address as the host, or set \
+                  `http_tls = \"proxy\"` if the node is behind a proxy";
     Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, detail))
 }
 
@@ -65,7 +69,10 @@ fn check_origin(request: &Request, origins: &[String]) -> Result<(), Problem> {
     }
     let header = |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
     let is_listed = header(header::ORIGIN).is_some_and(|origin| origins.iter().any(|listed| listed == origin));
-    if is_listed && request.uri().path().starts_with(api::PREFIX) {
+    let has_token = is_socket
+        && request.method() == Method::GET
+        && api::has_token_of_page(request.headers(), request.uri().query());
+    if (is_listed || has_token) && request.uri().path().starts_with(api::PREFIX) {
         return Ok(());
     }
     let is_own = match (header(HeaderName::from_static("sec-fetch-site")), header(header::ORIGIN)) {
@@ -125,6 +132,30 @@ mod tests {
             let socket = ("upgrade", "websocket");
             assert!(!is_allowed("GET", &[host, own, socket, ("sec-fetch-site", site)]), "{site}");
         }
+    }
+
+    #[test]
+    fn a_refused_host_is_told_the_setting_for_proxies() {
+        let problem = check_host(&request("GET", &[("host", "upstream")]), "db1").unwrap_err();
+        assert!(problem.detail.contains(r#"http_tls = "proxy""#), "{}", problem.detail);
+    }
+
+    #[test]
+    fn a_socket_with_a_token_of_its_page_may_come_from_any_origin() {
+        let is_allowed = |method, uri: &str, more: &[(&str, &str)]| {
+            let proxied = [("host", "inner:2"), ("origin", "https://app.example"), ("upgrade", "websocket")];
+            let mut request = request(method, &[&proxied, more].concat());
+            *request.uri_mut() = uri.parse().unwrap();
+            check_origin(&request, &[]).is_ok()
+        };
+        let token = ("sec-websocket-protocol", "zraft, bearer.a.b.c");
+        assert!(is_allowed("GET", "/v1/seats/session", &[token]));
+        assert!(is_allowed("GET", "/v1/seats/session?access_token=a.b.c", &[]));
+        // A certificate, or a header that a proxy has added, would identify these.
+        assert!(!is_allowed("GET", "/v1/seats/session", &[("sec-websocket-protocol", "zraft")]));
+        assert!(!is_allowed("GET", "/v1/seats/session", &[token, ("authorization", "Bearer d.e.f")]));
+        assert!(!is_allowed("POST", "/v1/seats/call/hold?access_token=a.b.c", &[]));
+        assert!(!is_allowed("GET", "/console/delete", &[token]));
     }
 
     #[test]

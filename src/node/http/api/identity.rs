@@ -96,6 +96,13 @@ fn token(parts: &Parts) -> Result<Option<String>, ApiError> {
     Ok(in_protocols.or_else(in_address))
 }
 
+/// Whether a WebSocket will be identified by a token that its page has supplied. A page cannot set the header
+/// `Authorization` there: a proxy may have derived that from a cookie, which the browser sends for any page.
+pub(in crate::node::http) fn has_token_of_page(headers: &HeaderMap, query: Option<&str>) -> bool {
+    let in_url = || query_value(query?, ACCESS_TOKEN);
+    !headers.contains_key(header::AUTHORIZATION) && protocol_token(headers).or_else(in_url).is_some()
+}
+
 fn protocol_token(headers: &HeaderMap) -> Option<String> {
     let protocols = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let mut protocols = protocols.flat_map(|value| value.split(','));

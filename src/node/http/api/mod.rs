@@ -36,6 +36,8 @@ use tower_http::cors::CorsLayer;
 use crate::node::http::api::gateway::Gateway;
 use crate::node::http::state::HttpState;
 
+pub(super) use identity::has_token_of_page;
+
 /// Every path here begins with this.
 pub(super) const PREFIX: &str = "/v1/";
 
