@@ -1,15 +1,23 @@
-import type { ZraftError } from "./error.js";
-import { toJson } from "./json.js";
+import { Dialer } from "./dialer.js";
+import { ZraftError } from "./error.js";
+import { byteLength, MAX_ARGUMENTS_BYTES, toJson, tooLarge } from "./json.js";
+import { LIMITS, type Limits } from "./limits.js";
 import { follow } from "./live.js";
 import { Nodes } from "./nodes.js";
-import { request, type Token } from "./requests.js";
+import { request } from "./requests.js";
 import { Session, type SessionOptions } from "./session.js";
-import { Sockets } from "./socket.js";
+import type { Token } from "./token.js";
 
 const DEFAULT_TIMEOUT_MS = 10_000;
 
 /** A cluster that gets thousands of calls a second remembers request IDs for two minutes. No attempt comes later. */
 const MAX_CALL_TIMEOUT_MS = 100_000;
+
+/** No node reads a longer URL. It may drop the connection without an answer, which looks like a fault that passes. */
+const MAX_URL_BYTES = 60 << 10;
+
+/** HTTP drops spaces at the ends of a header. */
+const REQUEST_ID = /^[!-~]([ -~]{0,126}[!-~])?$/;
 
 /** Which nodes there are, and who asks. */
 export interface ZraftOptions {
@@ -24,6 +32,8 @@ export interface ZraftOptions {
     url: string,
     protocols: string[],
   ) => object;
+  /** @internal For tests. */
+  limits?: Limits;
 }
 
 /** Options of a query. */
@@ -36,7 +46,7 @@ export interface QueryOptions {
 
 /** Options of a command. */
 export interface CallOptions extends QueryOptions {
-  /** 1 to 128 ASCII characters. The same call with the same ID runs once. Each call has one of its own otherwise. */
+  /** 1 to 128 ASCII characters, with no space at either end. The same call with the same ID runs once. Each call has one of its own otherwise. */
   requestId?: string | undefined;
 }
 
@@ -52,7 +62,7 @@ export interface LiveOptions {
  * A client for all clusters on some nodes. `cluster` is the name that its peers have there.
  *
  * Arguments are an array of all, or an object with their names. Names are as in WIT. Integers above 2^53 - 1 are strings, and
- * as arguments `bigint` too. Failed calls throw a {@link ZraftError}.
+ * as arguments `bigint` too. Bytes are base64, and as arguments `Uint8Array` too. Failed calls throw a {@link ZraftError}.
  */
 export class Zraft {
   readonly #options: ZraftOptions;
@@ -69,20 +79,20 @@ export class Zraft {
    */
   async call<T = unknown>(cluster: string, name: string, args: object = [], options: CallOptions = {}): Promise<T> {
     const { requestId = randomId() } = options;
-    if (!/^[ -~]{1,128}$/.test(requestId)) throw new TypeError("a request ID has 1 to 128 ASCII characters");
+    if (!REQUEST_ID.test(requestId)) {
+      // Programs catch a `TypeError` for this. It has the members that say what became of the call.
+      const error = new TypeError("a request ID has 1 to 128 ASCII characters, with no space at either end");
+      throw Object.assign(error, { status: 400, detail: error.message, applied: "no" });
+    }
     if ((options.timeoutMs ?? this.#options.timeoutMs ?? 0) > MAX_CALL_TIMEOUT_MS) {
       throw new RangeError(`the timeout of a call is at most ${MAX_CALL_TIMEOUT_MS} ms`);
     }
-    const headers = { "content-type": "application/json", "idempotency-key": requestId };
-    const wanted = { method: "POST", path: path(cluster, "call", name), body: toJson(args), headers } as const;
-    return (await this.#request({ ...wanted, mayWrite: true }, options)) as T;
+    return (await this.#request({ ...post(path(cluster, "call", name), args), requestId }, options)) as T;
   }
 
   /** Calls a function as a query, which cannot write. It sees every command that was acknowledged before. */
   async query<T = unknown>(cluster: string, name: string, args: object = [], options: QueryOptions = {}): Promise<T> {
-    const headers = { "content-type": "application/json" };
-    const wanted = { method: "POST", path: path(cluster, "query", name), body: toJson(args), headers } as const;
-    return (await this.#request(wanted, options)) as T;
+    return (await this.#request(post(path(cluster, "query", name), args), options)) as T;
   }
 
   /**
@@ -108,26 +118,24 @@ export class Zraft {
       path: `${path(cluster, "query", name)}?${query}`,
       headers: { accept: "text/event-stream" },
     } as const;
+    if (wanted.path.length > MAX_URL_BYTES) {
+      throw new ZraftError(413, "the arguments are too large for a URL: use a live query of a session");
+    }
     const { signal, onError } = options;
-    yield* follow(this.#nodes, wanted, { token: this.#options.token, signal, onError }) as AsyncGenerator<T, void>;
+    const { token, limits = LIMITS } = this.#options;
+    yield* follow(this.#nodes, wanted, { token, limits, signal, onError }) as AsyncGenerator<T, void>;
   }
 
   /** Opens a session: calls that run in order, data that ends with it, and any number of live queries on one connection. */
   async session(cluster: string, options: SessionOptions = {}): Promise<Session> {
-    const { token } = this.#options;
+    const { token, limits = LIMITS } = this.#options;
     const WebSocket = this.#options.WebSocket ?? (globalThis as { WebSocket?: ZraftOptions["WebSocket"] }).WebSocket;
     if (WebSocket === undefined) {
       throw new TypeError("there is no WebSocket: use Node.js 22, or pass that of the package `ws` as an option");
     }
-    const timeoutMs = options.timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
-    // A browser does not tell why a socket was refused. This does.
-    const check = (timeoutMs: number) =>
-      this.#request(
-        { method: "GET", path: `/v1/${encodeURIComponent(cluster)}/openapi.json` },
-        { ...options, timeoutMs },
-      );
-    const sockets = new Sockets(this.#nodes, cluster, { token, WebSocket, check });
-    return new Session(sockets, await sockets.open(timeoutMs, options.signal, true), options.onEvent);
+    const dialer = new Dialer(this.#nodes, cluster, { token, limits, WebSocket });
+    dialer.allow(options.timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+    return new Session(dialer, await dialer.open(options.signal), limits, options);
   }
 
   #request(wanted: Parameters<typeof request>[1], { timeoutMs, signal }: QueryOptions): Promise<unknown> {
@@ -138,6 +146,13 @@ export class Zraft {
       signal,
     });
   }
+}
+
+function post(path: string, args: object) {
+  const body = toJson(args);
+  const bytes = byteLength(body);
+  if (bytes > MAX_ARGUMENTS_BYTES) throw tooLarge(bytes, MAX_ARGUMENTS_BYTES);
+  return { method: "POST", path, body, headers: { "content-type": "application/json" } } as const;
 }
 
 function path(cluster: string, way: "call" | "query", name: string): string {

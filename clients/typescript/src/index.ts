@@ -3,6 +3,7 @@
  *
  * - `client`: {@link Zraft}, with calls, queries and live queries over HTTP
  * - `session`: {@link Session}, over a WebSocket
+ * - `calls`, `socket`, `dialer`: the numbering of its calls, one of its sockets, and how it finds the next one
  * - `requests`, `nodes`: which node is asked, when, and how often
  *
  * @module

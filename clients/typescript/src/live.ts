@@ -1,110 +1,111 @@
-import { isOfFunction, readProblem, type ZraftError } from "./error.js";
+import { isOfFunction, toError, ZraftError } from "./error.js";
 import { EventParser, type ServerEvent } from "./events.js";
+import type { Limits } from "./limits.js";
+import { Mailbox } from "./mailbox.js";
 import type { Node, Nodes } from "./nodes.js";
-import { ask, headersOf, Refusal, type Request, type Token } from "./requests.js";
+import { ask, headersOf, Refusal, type Request } from "./requests.js";
+import type { Token } from "./token.js";
 
 /** How long a node may take to begin. It waits for the cluster for 10 s. */
 const MAX_BEGIN_MS = 12_000;
 
-/** How long a node may be silent. It sends a comment every 15 s. */
-const MAX_SILENCE_MS = 40_000;
+/** Problems in a stream that another stream would have too. */
+const FINAL = [400, 401, 403, 404, 413];
 
 export interface FollowOptions {
   token: Token | undefined;
+  limits: Limits;
   signal: AbortSignal | undefined;
   onError: ((error: ZraftError) => void) | undefined;
 }
 
-/**
- * The answers to a live query, from one node after the other. Each node begins with the present answer, so no change is
- * missed, and the answer that was told last is not told again.
- */
+/** The answers to a live query. Streams are read in the background, so a slow reader gets the newest answer. */
 export async function* follow(nodes: Nodes, query: Request, options: FollowOptions): AsyncGenerator<unknown, void> {
-  const lacking = new Set<Node>();
-  let last: string | undefined;
-  for (;;) {
-    const node = await nodes.next(Number.POSITIVE_INFINITY, lacking, options.signal);
-    if (node === undefined) throw new Error("all nodes lack the cluster");
-    const events = read(node, query, await headersOf(query, options.token), options.signal);
-    try {
-      for (;;) {
-        const event = await nextOf(events, node, nodes, lacking, options.signal);
-        if (event === undefined) break;
-        if (event.data === last) continue;
-        const problem = event.name === "problem" ? readProblem(JSON.parse(event.data)) : undefined;
-        if (problem !== undefined && !isOfFunction(problem)) continue;
-        last = event.data;
-        if (problem === undefined) yield JSON.parse(event.data);
-        else if (options.onError !== undefined) options.onError(problem);
-        else throw problem;
-      }
-    } finally {
-      await events.return();
-    }
-  }
-}
-
-/** The next event; none if the query has to go on at another node. */
-async function nextOf(
-  events: AsyncGenerator<ServerEvent, void>,
-  node: Node,
-  nodes: Nodes,
-  lacking: Set<Node>,
-  signal: AbortSignal | undefined,
-): Promise<ServerEvent | undefined> {
+  options.signal?.throwIfAborted();
+  const [mailbox, stopping] = [new Mailbox(), new AbortController()];
+  const stop = () => stopping.abort();
+  options.signal?.addEventListener("abort", stop);
+  fill(mailbox, nodes, query, options, stopping.signal).catch((error) => mailbox.end(error));
   try {
-    const { value } = await events.next();
-    if (!value) {
-      nodes.failed(node);
-      return undefined;
-    }
-    if (value.name !== "problem") nodes.worked(node);
-    lacking.clear();
-    return value;
-  } catch (error) {
-    signal?.throwIfAborted();
-    if (!(error instanceof Refusal)) {
-      if (error instanceof RangeError) throw error;
-      nodes.failed(node);
-    } else if (error.isPassing) {
-      nodes.failed(node, error.retryAfterMs);
-    } else if (error.problem.status === 404 && lacking.size < nodes.count - 1) {
-      lacking.add(node);
-    } else {
-      throw error.problem;
-    }
-    return undefined;
+    yield* mailbox.read(options.signal, options.onError);
+  } finally {
+    options.signal?.removeEventListener("abort", stop);
+    stop();
   }
 }
 
-/** The events that one node sends. */
-async function* read(
+/** Reads one node's stream after the other. Each begins with the present answer, so no change is missed. */
+async function fill(
+  mailbox: Mailbox,
+  nodes: Nodes,
+  query: Request,
+  { token, limits }: FollowOptions,
+  signal: AbortSignal,
+): Promise<never> {
+  const lacking = new Set<Node>();
+  for (;;) {
+    const node = await nodes.next(Number.POSITIVE_INFINITY, lacking, signal);
+    if (node === undefined) throw new Error("all nodes lack the cluster");
+    const headers = await headersOf(query, token);
+    let hasAnswered = false;
+    try {
+      await read(node, query, headers, limits, signal, ({ name, data }) => {
+        if (name === "problem") mailbox.put({ error: errorOfFunction(data, hasAnswered) });
+        else if (name === "") mailbox.put({ result: JSON.parse(data) });
+        hasAnswered = true;
+        nodes.worked(node);
+        lacking.clear();
+      });
+      nodes.failed(node);
+    } catch (error) {
+      signal.throwIfAborted();
+      if (error instanceof RangeError) throw error;
+      if (error instanceof SyntaxError) throw new ZraftError(0, `${node.url} has sent an event that is no JSON`);
+      if (!(error instanceof Refusal)) nodes.failed(node);
+      else if (error.isPassing) nodes.failed(node, error.retryAfterMs);
+      else if (error.problem.status === 404 && lacking.size < nodes.count - 1) lacking.add(node);
+      else throw error.problem;
+    }
+  }
+}
+
+/** Reads a `problem` event. Throws a {@link Refusal} unless the function has failed, which it need not do with other data. */
+function errorOfFunction(data: string, hasAnswered: boolean): ZraftError {
+  const problem = toError(JSON.parse(data));
+  if (isOfFunction(problem)) return problem;
+  // The next stream may have a newer token.
+  const hasExpired = problem.status === 401 && hasAnswered;
+  throw new Refusal(problem, hasExpired || !FINAL.includes(problem.status), 0);
+}
+
+/** Passes on the events that one node sends, until its stream ends. */
+async function read(
   node: Node,
   query: Request,
   headers: Headers,
-  signal: AbortSignal | undefined,
-): AsyncGenerator<ServerEvent, void> {
+  limits: Limits,
+  signal: AbortSignal,
+  onEvent: (event: ServerEvent) => void,
+): Promise<void> {
+  signal.throwIfAborted();
   const controller = new AbortController();
-  const abort = () => controller.abort(signal?.reason);
-  signal?.throwIfAborted();
-  signal?.addEventListener("abort", abort);
-  let timer = setTimeout(() => controller.abort(), MAX_BEGIN_MS);
+  const abort = () => controller.abort();
+  signal.addEventListener("abort", abort);
+  let timer = setTimeout(abort, MAX_BEGIN_MS);
   try {
     const response = await ask(node, query, headers, controller.signal);
     const reader = response.body?.getReader();
     const [decoder, parser] = [new TextDecoder(), new EventParser()];
     for (;;) {
       clearTimeout(timer);
-      timer = setTimeout(() => controller.abort(), MAX_SILENCE_MS);
+      timer = setTimeout(abort, limits.streamSilenceMs);
       const part = await reader?.read();
       if (part === undefined || part.done) return;
-      // The time in which the answer is used does not count.
-      clearTimeout(timer);
-      yield* parser.push(decoder.decode(part.value, { stream: true }));
+      parser.push(decoder.decode(part.value, { stream: true })).forEach(onEvent);
     }
   } finally {
     clearTimeout(timer);
-    signal?.removeEventListener("abort", abort);
-    controller.abort();
+    signal.removeEventListener("abort", abort);
+    abort();
   }
 }

@@ -1,16 +1,16 @@
 import type { ZraftError } from "./error.js";
 
 /** An answer to a live query, or how the function has failed. */
-export type News = { result: unknown } | { error: ZraftError };
+export type Update = { result: unknown } | { error: ZraftError };
 
-/** Keeps the newest answer until it is read. */
+/** Keeps the newest answer to a live query until it is read. */
 export class Mailbox {
-  #news: News | undefined;
+  #unread: Update | undefined;
   #end: { reason: unknown } | undefined;
   #wake: () => void = () => {};
 
-  put(news: News): void {
-    this.#news = news;
+  put(update: Update): void {
+    this.#unread = update;
     this.#wake();
   }
 
@@ -20,16 +20,38 @@ export class Mailbox {
     this.#wake();
   }
 
-  /** Waits for the next answer. Fails with the reason if none comes any more. */
-  async next(): Promise<News> {
-    while (this.#news === undefined) {
+  /** Yields the answers, never the same one twice in a row. Throws the reason when no answer comes any more. */
+  async *read(
+    signal: AbortSignal | undefined,
+    onError: ((error: ZraftError) => void) | undefined,
+  ): AsyncGenerator<unknown, void> {
+    const abort = () => this.#wake();
+    signal?.addEventListener("abort", abort);
+    try {
+      for (let last: string | undefined; ; ) {
+        const update = await this.#next(signal);
+        const text = JSON.stringify(update);
+        if (text === last) continue;
+        last = text;
+        if ("result" in update) yield update.result;
+        else if (onError !== undefined) onError(update.error);
+        else throw update.error;
+      }
+    } finally {
+      signal?.removeEventListener("abort", abort);
+    }
+  }
+
+  async #next(signal: AbortSignal | undefined): Promise<Update> {
+    for (;;) {
+      signal?.throwIfAborted();
+      const update = this.#unread;
+      this.#unread = undefined;
+      if (update !== undefined) return update;
       if (this.#end !== undefined) throw this.#end.reason;
       await new Promise<void>((resolve) => {
         this.#wake = resolve;
       });
     }
-    const news = this.#news;
-    this.#news = undefined;
-    return news;
   }
 }

@@ -40,7 +40,7 @@ export class Nodes {
     const now = performance.now();
     const waitMs = (node: Node) => Math.max(0, node.busyUntil - now);
     const best = this.#inOrder(now).sort((a, b) => waitMs(a) - waitMs(b))[0];
-    return after(best, waitMs, maxWaitMs, signal);
+    return afterPause(best, waitMs, maxWaitMs, signal);
   }
 
   /**
@@ -50,7 +50,18 @@ export class Nodes {
   next(maxWaitMs: number, except: ReadonlySet<Node>, signal?: AbortSignal): Promise<Node | undefined> {
     const now = performance.now();
     const best = this.#inOrder(now).find((node) => !except.has(node));
-    return after(best, (node) => node.notBefore - now, maxWaitMs, signal);
+    return afterPause(best, (node) => node.notBefore - now, maxWaitMs, signal);
+  }
+
+  /**
+   * The next node in turn after `last`, or the best one to begin with. Those that have asked for a pause come last. `except`
+   * never has all nodes.
+   */
+  after(last: Node | undefined, except: ReadonlySet<Node>): Node {
+    const now = performance.now();
+    const inTurn = last === undefined ? this.#inOrder(now) : this.#from(this.#nodes.indexOf(last) + 1);
+    const freeAt = (node: Node) => Math.max(now, node.busyUntil);
+    return inTurn.filter((node) => !except.has(node)).reduce((a, b) => (freeAt(b) < freeAt(a) ? b : a));
   }
 
   worked(node: Node): void {
@@ -62,23 +73,29 @@ export class Nodes {
 
   /** The node is left alone for longer each time, and for as long as it has asked for. */
   failed(node: Node, retryAfterMs = 0): void {
-    const longest = Math.min(MAX_BACKOFF_MS, FIRST_BACKOFF_MS * 2 ** node.failures);
-    node.failures += 1;
     const now = performance.now();
     node.busyUntil = Math.max(node.busyUntil, now + retryAfterMs);
-    // Random, so that many clients do not come back at once.
-    node.notBefore = Math.max(node.busyUntil, now + (longest * (1 + Math.random())) / 2);
+    node.notBefore = Math.max(node.busyUntil, now + backoffMs(FIRST_BACKOFF_MS, node.failures));
+    node.failures += 1;
   }
 
   /** The nodes by the end of their pauses, and in turn from the one that has answered last. */
   #inOrder(now: number): Node[] {
-    const inTurn = [...this.#nodes.slice(this.#current), ...this.#nodes.slice(0, this.#current)];
-    return inTurn.sort((a, b) => Math.max(now, a.notBefore) - Math.max(now, b.notBefore));
+    return this.#from(this.#current).sort((a, b) => Math.max(now, a.notBefore) - Math.max(now, b.notBefore));
+  }
+
+  #from(index: number): Node[] {
+    return [...this.#nodes.slice(index), ...this.#nodes.slice(0, index)];
   }
 }
 
+/** A pause that doubles with each earlier failure. It is random, so that many clients do not come back at once. */
+export function backoffMs(firstMs: number, earlierFailures: number): number {
+  return (Math.min(MAX_BACKOFF_MS, firstMs * 2 ** earlierFailures) * (1 + Math.random())) / 2;
+}
+
 /** Returns the node after its pause, or none at once if that is too long. */
-async function after(
+async function afterPause(
   node: Node | undefined,
   pauseMs: (node: Node) => number,
   maxWaitMs: number,

@@ -1,6 +1,8 @@
-import { type Applied, isOfFunction, readProblem, ZraftError } from "./error.js";
+import { type Applied, amended, describe, readProblem, ZraftError } from "./error.js";
+import { parsed } from "./json.js";
 import type { Node, Nodes } from "./nodes.js";
 import { within } from "./time.js";
+import { type Token, tokenOf } from "./token.js";
 
 /** The longest time that a node waits for the cluster. */
 const MAX_NODE_TIMEOUT_MS = 10_000;
@@ -11,16 +13,16 @@ const MIN_ATTEMPT_MS = 1_000;
 /** What may differ at another node, or a moment later. */
 const PASSING = [408, 429, 502, 503, 504];
 
-/** A token, or what returns one that is still valid. */
-export type Token = string | (() => string | Promise<string>);
+/** Nodes learn of an upgrade one after the other. Until then they refuse calls of functions that it has changed. */
+const MAX_CONFLICTS = 3;
 
 export interface Request {
   method: "GET" | "POST";
   path: string;
   body?: string;
   headers?: Record<string, string>;
-  /** Whether it may change something. Then it has a request ID, so that it can be repeated. */
-  mayWrite?: boolean;
+  /** Only calls have one, and only they write. */
+  requestId?: string;
 }
 
 /** How a node has refused a request. */
@@ -36,9 +38,10 @@ export class Refusal extends Error {
 }
 
 /** A request's headers. Fails if they cannot be sent, or if there is no token. */
-export async function headersOf({ headers }: Request, token: Token | undefined): Promise<Headers> {
+export async function headersOf({ headers, requestId }: Request, token: Token | undefined): Promise<Headers> {
   const all = new Headers(headers);
-  const value = typeof token === "function" ? await token() : token;
+  if (requestId !== undefined) all.set("idempotency-key", requestId);
+  const value = await tokenOf(token);
   if (value !== undefined) all.set("authorization", `Bearer ${value}`);
   return all;
 }
@@ -62,7 +65,7 @@ export async function ask(
   const text = await response.text();
   const problem = readProblem(parsed(text));
   const { status } = response;
-  const unknown = new ZraftError(status, `${node.url} answers with status ${status}`, "maybe");
+  const unknown = new ZraftError(status, `${node.url} answers with status ${status}`, status < 500 ? "no" : "maybe");
   const retryAfterMs = 1_000 * (Number(response.headers.get("retry-after")) || 0);
   // A node's own 502 is for an answer that cannot be read, which repeating does not change.
   const isPassing = PASSING.includes(status) && !(status === 502 && problem !== undefined);
@@ -77,20 +80,29 @@ export async function request(
 ): Promise<unknown> {
   const end = performance.now() + timeoutMs;
   const lacking = new Set<Node>();
+  const { requestId } = wanted;
   let applied: Applied = "no";
-  let status = 0;
+  let refusal: ZraftError | undefined;
   let reason = "";
+  let conflicts = 0;
+  // A node's refusal describes one attempt, and an earlier one may have been applied.
+  const failure = (error: ZraftError) => amended(error, { applied, requestId });
   const first = await nodes.first(timeoutMs, signal);
-  if (first === undefined) throw new ZraftError(429, `all nodes have asked for a longer pause than ${timeoutMs} ms`);
+  if (first === undefined) {
+    throw failure(new ZraftError(429, `all nodes have asked for a longer pause than ${timeoutMs} ms`));
+  }
   const next = () => nodes.next(end - performance.now(), lacking, signal);
   for (let node: Node | undefined = first; ; node = await next()) {
     const leftMs = Math.ceil(end - performance.now());
     if (node === undefined || leftMs <= 0) {
-      throw new ZraftError(status, `no node has answered within ${timeoutMs} ms${reason}`, applied);
+      const detail = `no node has answered within ${timeoutMs} ms${reason}`;
+      throw failure(refusal === undefined ? new ZraftError(0, detail) : amended(refusal, { detail }));
     }
     const attemptMs = nodes.count === 1 ? leftMs : Math.min(leftMs, Math.max(leftMs / 2, MIN_ATTEMPT_MS));
     const nodeTimeoutMs = Math.min(MAX_NODE_TIMEOUT_MS, Math.ceil(attemptMs));
-    const headers = await headersOf(wanted, token);
+    const headers = await headersOf(wanted, token).catch((error) => {
+      throw error instanceof ZraftError ? failure(error) : error;
+    });
     headers.set("zraft-timeout-ms", String(nodeTimeoutMs));
     try {
       const text = await within(attemptMs, signal, async (signal) => {
@@ -104,36 +116,24 @@ export async function request(
       reason = `; the last error: ${describe(error)}`;
       if (!(error instanceof Refusal)) {
         // The connection has failed, or the node was silent.
-        if (wanted.mayWrite) applied = "maybe";
+        if (requestId !== undefined) applied = "maybe";
         nodes.failed(node);
         continue;
       }
-      const { problem } = error;
-      if (wanted.mayWrite && problem.applied === "maybe") applied = "maybe";
-      if (error.isPassing) {
-        status = problem.status;
+      refusal = error.problem;
+      // With its request ID, a function's error is the answer to earlier attempts too.
+      if (refusal.status === 422) applied = "no";
+      else if (requestId !== undefined && refusal.applied === "maybe") applied = "maybe";
+      if (isOfUpgrade(refusal)) conflicts += 1;
+      if (error.isPassing || (isOfUpgrade(refusal) && conflicts < MAX_CONFLICTS))
         nodes.failed(node, error.retryAfterMs);
-      } else if (problem.status === 404 && lacking.size < nodes.count - 1) {
-        lacking.add(node);
-      } else {
-        // With its request ID, a function's error is the answer to earlier attempts too.
-        const isKnown = isOfFunction(problem) || applied === problem.applied;
-        throw isKnown ? problem : new ZraftError(problem.status, problem.detail, applied, problem.error);
-      }
+      else if (refusal.status === 404 && lacking.size < nodes.count - 1) lacking.add(node);
+      else throw failure(refusal);
     }
   }
 }
 
-function parsed(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}
-
-/** What an error says. `fetch` keeps the reason apart. */
-function describe(error: unknown): string {
-  const { message, cause } = error as Error;
-  return cause instanceof Error ? `${message}: ${cause.message}` : message;
+/** Whether an upgrade may be the cause of an error. A node that names no types has one status for that and for a reused ID. */
+function isOfUpgrade({ status, type }: ZraftError): boolean {
+  return status === 409 && (type === undefined || type === "urn:zraft:problem:interface-changed");
 }

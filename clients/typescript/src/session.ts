@@ -1,8 +1,10 @@
-import { readProblem, ZraftError } from "./error.js";
-import { toJson } from "./json.js";
+import { Calls, type Pending } from "./calls.js";
+import type { Dialer } from "./dialer.js";
+import { amended, describe, toError, ZraftError } from "./error.js";
+import { byteLength, MAX_ARGUMENTS_BYTES, toJson, tooLarge } from "./json.js";
+import type { Limits } from "./limits.js";
 import { Mailbox } from "./mailbox.js";
-import { begin, type OpenSocket, type Sockets } from "./socket.js";
-import { within } from "./time.js";
+import type { Loss, Message, Socket } from "./socket.js";
 
 /** Calls and queries without an answer. A node reads no more messages when there are 256. */
 const MAX_UNANSWERED = 255;
@@ -10,14 +12,20 @@ const MAX_UNANSWERED = 255;
 /** What may wait in the socket. */
 const MAX_UNSENT_BYTES = 16 << 20;
 
-/** After this time without a message, the node is asked for one. After another, it is given up. */
-const QUIET_MS = 3_000;
+/** The largest arguments for each version of the protocol. A node drops the socket for more. */
+const MAX_BYTES = { 1: 1 << 20, 2: MAX_ARGUMENTS_BYTES };
 
-/** For how long another node is looked for if there is no session yet. */
-const RECONNECT_MS = 10_000;
+/** A message may be 4 KiB larger than that. This much of it is for the function's name and options, the rest for numbers. */
+const ENVELOPE_BYTES = 4_000;
 
-/** What passes, here or at another node. */
-const PASSING = [429, 503, 504];
+/** A request fails when this many sockets have broken while it waited. The link may be too slow for it, or for its answer. */
+const MAX_LOSSES = 5;
+
+/** A cluster without a leader keeps its sessions, so only a node can say that one has ended. */
+const DEFAULT_RESUME_TIMEOUT_MS = 60_000;
+
+/** Refusals of a resume that every node would repeat. */
+const FINAL = [400, 403, 410];
 
 /**
  * `suspended`: no node is connected, or the node cannot reach the cluster. Then others may hold what the session held, until it is
@@ -34,6 +42,8 @@ export interface SessionOptions {
   timeoutMs?: number | undefined;
   /** Gives up opening it when it is aborted. */
   signal?: AbortSignal | undefined;
+  /** For how long it tries to resume after it has lost its connection: 60 s unless it says otherwise. */
+  resumeTimeoutMs?: number | undefined;
   /** Is told what becomes of the session. Once it has ended, open another one. */
   onEvent?: ((event: SessionEvent) => void) | undefined;
 }
@@ -44,65 +54,41 @@ export interface SessionCallOptions {
   ephemeral?: boolean | undefined;
 }
 
-/** A call or a query. */
-interface Asked {
-  readonly message: object;
-  resolve: (result: unknown) => void;
-  reject: (error: ZraftError) => void;
-  isAnswered: boolean;
-}
-
-interface LiveQuery {
-  readonly message: object;
+interface LiveQuery extends Pending {
   readonly mailbox: Mailbox;
-  last: unknown;
-  /** The last answer on an earlier socket, as JSON, until there is another one. */
-  lastBefore?: string | undefined;
-}
-
-interface Message {
-  id?: unknown;
-  result?: unknown;
-  error?: unknown;
-  ended?: boolean;
-  session?: "opened" | "suspended" | "resumed";
-  ticket?: string;
-  timeout_ms?: number;
+  /** Whether it has an answer on the present socket. */
+  isAnswered: boolean;
 }
 
 /**
  * A session with a cluster. Commands run once each, in the order of the calls. Data can end with the session. If its connection is
- * lost, it goes on at any node, unless that takes longer than the cluster waits. {@link Zraft.session} opens it.
+ * lost, it resumes at any node. {@link Zraft.session} opens it.
  */
 export class Session {
-  readonly #sockets: Sockets;
-  readonly #onEvent: SessionOptions["onEvent"];
-  /** None while the connection is lost. */
-  #open: OpenSocket | undefined;
-  /** The calls from the oldest without an answer on, by their IDs. */
-  readonly #calls = new Map<number, Asked>();
-  readonly #queries = new Map<number, Asked>();
-  readonly #live = new Map<number, LiveQuery>();
+  readonly #dialer: Dialer;
+  readonly #limits: Limits;
+  readonly #options: SessionOptions;
+  readonly #calls = new Calls();
+  readonly #queries = new Map<unknown, Pending>();
+  readonly #live = new Map<unknown, LiveQuery>();
+  readonly #ending = new AbortController();
+  /** The latest socket. */
+  #socket: Socket;
+  /** Whether its node serves the session. */
+  #isReady = false;
   #lastId = 0;
-  /** How to resume the session, once there is one. */
-  #ticket: { text: string; timeoutMs: number } | undefined;
-  /** How many calls of the session came before those in `#calls`. */
-  #answered = 0;
-  /** How many calls of the session were sent before the connection was lost. */
-  #sent = 0;
   #state: SessionState = "open";
   #end = "";
-  /** Whether a message has come since the last look. */
-  #wasHeard = true;
-  readonly #timer: ReturnType<typeof setInterval>;
-  readonly #ending = new AbortController();
 
   /** @internal */
-  constructor(sockets: Sockets, open: OpenSocket, onEvent: SessionOptions["onEvent"]) {
-    this.#sockets = sockets;
-    this.#onEvent = onEvent;
-    this.#use(open);
-    this.#timer = setInterval(() => this.#look(), QUIET_MS);
+  constructor(dialer: Dialer, socket: Socket, limits: Limits, options: SessionOptions) {
+    this.#dialer = dialer;
+    this.#socket = socket;
+    this.#limits = limits;
+    this.#options = options;
+    void this.#run()
+      .catch(describe)
+      .then((reason) => this.#ended(reason));
   }
 
   get state(): SessionState {
@@ -111,12 +97,23 @@ export class Session {
 
   /** Calls a function as a command. While the session is suspended, this waits. */
   call<T = unknown>(name: string, args: object = [], { ephemeral = false }: SessionCallOptions = {}): Promise<T> {
-    return this.#ask(this.#calls, { call: name, arguments: args, ephemeral }) as Promise<T>;
+    return new Promise<unknown>((resolve, reject) => {
+      this.#checkRoom();
+      const members = `${membersOf("call", name, args)},"ephemeral":${Boolean(ephemeral)}`;
+      const call = { ...this.#prepare(members), resolve, reject };
+      this.#calls.add(call);
+      this.#send(call, this.#calls.message(call));
+    }) as Promise<T>;
   }
 
   /** Calls a function as a query. While the session is suspended, this waits. */
   query<T = unknown>(name: string, args: object = []): Promise<T> {
-    return this.#ask(this.#queries, { query: name, arguments: args }) as Promise<T>;
+    return new Promise<unknown>((resolve, reject) => {
+      this.#checkRoom();
+      const query = { ...this.#prepare(membersOf("query", name, args)), resolve, reject };
+      this.#queries.set(query.id, query);
+      this.#send(query);
+    }) as Promise<T>;
   }
 
   /**
@@ -130,197 +127,191 @@ export class Session {
   ): AsyncGenerator<T, void> {
     signal?.throwIfAborted();
     const mailbox = new Mailbox();
-    const abort = () => mailbox.end(signal?.reason);
-    signal?.addEventListener("abort", abort);
-    const message = { live: name, arguments: args };
-    const id = this.#begin(message);
-    this.#live.set(id, { message, mailbox, last: undefined });
+    const live: LiveQuery = {
+      ...this.#prepare(membersOf("live", name, args)),
+      mailbox,
+      isAnswered: false,
+      resolve: (result) => mailbox.put({ result }),
+      reject: (error) => mailbox.end(error),
+    };
+    this.#live.set(live.id, live);
+    this.#send(live);
     try {
-      for (;;) {
-        const news = await mailbox.next();
-        if ("result" in news) yield news.result as T;
-        else if (onError !== undefined) onError(news.error);
-        else throw news.error;
-      }
+      yield* mailbox.read(signal, onError) as AsyncGenerator<T, void>;
     } finally {
-      signal?.removeEventListener("abort", abort);
-      if (this.#live.delete(id)) this.#send(id, { cancel: true });
+      if (this.#live.delete(live.id) && this.#isReady) this.#socket.send(`{"id":${live.id},"cancel":true}`);
     }
   }
 
   /** Ends the session, and all data that lives as long. */
   close(): void {
-    this.#open?.socket.close(1000);
     this.#ended("it was closed");
   }
 
-  #ask(asked: Map<number, Asked>, message: object): Promise<unknown> {
-    return new Promise((resolve, reject) => {
-      if (this.#calls.size + this.#queries.size >= MAX_UNANSWERED) {
-        throw new ZraftError(429, `${MAX_UNANSWERED} calls of this session have no answer yet: wait for one`);
-      }
-      asked.set(this.#begin(message), { message, resolve, reject, isAnswered: false });
-    });
+  #checkRoom(): void {
+    if (this.#calls.size + this.#queries.size >= MAX_UNANSWERED) {
+      throw new ZraftError(429, `${MAX_UNANSWERED} calls of this session have no answer yet: wait for one`);
+    }
   }
 
-  /** Sends a message with a new ID, which it returns. */
-  #begin(message: object): number {
+  /** Checks that a request can be sent, and gives it an ID. */
+  #prepare(members: string): Omit<Pending, "resolve" | "reject"> {
     if (this.#state === "ended") throw new ZraftError(0, `the session has ended: ${this.#end}`);
-    if ((this.#open?.socket.bufferedAmount ?? 0) > MAX_UNSENT_BYTES) {
+    const bytes = byteLength(members);
+    const maxBytes = MAX_BYTES[this.#isReady ? this.#socket.version : 2];
+    if (bytes > maxBytes + ENVELOPE_BYTES) throw tooLarge(bytes, maxBytes);
+    if (this.#isReady && this.#socket.unsentBytes > MAX_UNSENT_BYTES) {
       throw new ZraftError(429, "the connection is slow, and much is waiting: wait for answers");
     }
     this.#lastId += 1;
-    this.#send(this.#lastId, message);
-    return this.#lastId;
+    return { id: this.#lastId, members, bytes, sends: 0, losses: 0 };
   }
 
-  /** Sends a message, unless the connection is lost. Then the next one begins with all that has no answer. */
-  #send(id: number, message: object): void {
-    const answered = "call" in message ? { answered: this.#answered } : {};
-    this.#open?.socket.send(toJson({ id, ...message, ...answered }));
+  /** Sends a request, unless the connection is lost. Then the next one begins with all that has no answer. */
+  #send(request: Pending, message = `{"id":${request.id},${request.members}}`): void {
+    if (!this.#isReady) return;
+    request.sends += 1;
+    this.#socket.send(message);
   }
 
-  #use(open: OpenSocket): void {
-    this.#open = open;
-    this.#wasHeard = true;
-    const isUsed = () => this.#open === open;
-    const { socket, node } = open;
-    socket.addEventListener("message", ({ data }) => isUsed() && this.#receive(JSON.parse(String(data))));
-    socket.addEventListener("close", ({ reason }) => isUsed() && this.#lost(reason || `${node.url} has gone`));
-    for (const [id, { message }] of [...this.#calls, ...this.#queries]) this.#send(id, message);
-    for (const [id, live] of this.#live) {
-      live.lastBefore = JSON.stringify(live.last);
-      this.#send(id, live.message);
+  /** Uses one socket after the other. Returns why the session ends. */
+  async #run(): Promise<string> {
+    const { signal } = this.#ending;
+    while (!signal.aborted) {
+      this.#attach();
+      const loss = await this.#socket.lost;
+      if (loss.kind === "final") return loss.reason;
+      this.#dialer.lost(loss.reason, this.#isReady);
+      if (this.#isReady) this.#suspend(loss);
+      this.#socket = await this.#dialer.open(signal);
     }
+    this.#socket.close({ kind: "final", reason: this.#end });
+    return this.#end;
+  }
+
+  #attach(): void {
+    this.#socket.start({
+      receive: (message) => (this.#isReady ? this.#receive(message) : this.#receiveResumed(message)),
+      isReady: () => this.#isReady,
+      maxSilenceMs: () => this.#maxSilenceMs(),
+    });
+    if (this.#calls.isOpen) this.#socket.send(this.#calls.resumption(this.#socket.version === 2));
+    else this.#resume();
+  }
+
+  /** On a slow link, a large message holds back the answer to a ping. So each loss doubles the time for what still waits. */
+  #maxSilenceMs(): number {
+    const { silenceMs } = this.#limits;
+    if (!this.#isReady) return this.#dialer.isOverdue ? 0 : this.#dialer.limitMs(silenceMs);
+    return silenceMs * 2 ** Math.max(0, ...this.#waiting().map(({ losses }) => losses));
+  }
+
+  /** The requests that wait for an answer, in the order in which a new socket sends them. */
+  #waiting(): Pending[] {
+    const live = [...this.#live.values()].filter(({ isAnswered }) => !isAnswered);
+    return [...this.#calls.unanswered, ...this.#queries.values(), ...live];
+  }
+
+  #suspend({ kind, reason }: Loss): void {
+    this.#isReady = false;
+    this.#dialer.allow(this.#options.resumeTimeoutMs ?? DEFAULT_RESUME_TIMEOUT_MS);
+    if (!this.#calls.isOpen) {
+      // They may have opened a session that nobody can resume.
+      for (const call of this.#calls.unanswered)
+        this.#fail(call, new ZraftError(0, `the connection is lost: ${reason}`));
+    }
+    if (kind === "broken") {
+      const waiting = this.#waiting();
+      for (const request of waiting) request.losses = Math.min(MAX_LOSSES, request.losses + 1);
+      // The others may only have been stuck behind the first one.
+      const first = waiting.find(({ losses }) => losses === MAX_LOSSES);
+      const detail = `the connection was lost ${MAX_LOSSES} times before the answer; it may be too slow for this request: ${reason}`;
+      if (first !== undefined) this.#fail(first, new ZraftError(0, detail));
+    }
+    for (const live of this.#live.values()) live.isAnswered = false;
+    this.#report("suspended");
+  }
+
+  #receiveResumed({ id, error }: Message): void {
+    if (id !== 0) return;
+    if (error === undefined) {
+      this.#resume();
+      return;
+    }
+    const { status, detail } = toError(error);
+    this.#socket.close({ kind: FINAL.includes(status) ? "final" : "refused", reason: detail });
+  }
+
+  /** Sends all that has no answer. */
+  #resume(): void {
+    this.#isReady = true;
+    const maxBytes = MAX_BYTES[this.#socket.version];
+    for (const request of this.#waiting()) {
+      if (request.bytes > maxBytes + ENVELOPE_BYTES) this.#fail(request, tooLarge(request.bytes, maxBytes));
+    }
+    for (const call of this.#calls.replay()) {
+      if (typeof call === "string") this.#socket.send(call);
+      else this.#send(call, this.#calls.message(call));
+    }
+    for (const request of [...this.#queries.values(), ...this.#live.values()]) this.#send(request);
+    this.#report("resumed");
   }
 
   #receive(message: Message): void {
-    this.#wasHeard = true;
-    if (message.session === "opened") {
-      // The node has refused all earlier calls, so the oldest one here is the first of the session.
-      this.#ticket = { text: String(message.ticket), timeoutMs: Number(message.timeout_ms) };
-      return;
-    }
-    if (message.session !== undefined) {
-      this.#tell(message.session);
-      return;
-    }
-    const id = Number(message.id);
-    const live = this.#live.get(id);
-    if (live !== undefined) {
-      this.#receiveLive(id, live, message);
-      return;
-    }
-    const asked = this.#calls.get(id) ?? this.#queries.get(id);
-    this.#queries.delete(id);
-    if (asked === undefined) return;
-    asked.isAnswered = true;
-    if (message.error === undefined) asked.resolve(message.result);
-    else asked.reject(toError(message.error));
-    // Later calls are kept, because the number of a call is its place.
-    for (const [id, { isAnswered }] of this.#calls) {
-      if (!isAnswered) break;
-      this.#calls.delete(id);
-      if (this.#ticket !== undefined) this.#answered += 1;
+    if (message.session === "opened") this.#calls.opened(String(message.ticket));
+    else if (message.session === "suspended" || message.session === "resumed") this.#report(message.session);
+    const error = message.error === undefined ? undefined : toError(message.error);
+    const call = this.#calls.unanswered.find(({ id }) => id === message.id);
+    const query = this.#queries.get(message.id);
+    const live = this.#live.get(message.id);
+    if (call !== undefined) {
+      // With version 1, only the function's own answer is known to come from the log.
+      const isSettled = this.#socket.version === 2 || error === undefined || error.status === 422;
+      this.#calls.answer(call, isSettled);
+      if (error === undefined) call.resolve(message.result);
+      else call.reject(isSettled || call.sends === 1 ? error : amended(error, { applied: "maybe" }));
+    } else if (query !== undefined) {
+      this.#queries.delete(query.id);
+      if (error === undefined) query.resolve(message.result);
+      else query.reject(error);
+    } else if (live !== undefined) {
+      live.isAnswered = true;
+      live.losses = 0;
+      if (error === undefined) live.resolve(message.result);
+      else if (message.ended) this.#fail(live, error);
+      else live.mailbox.put({ error });
     }
   }
 
-  #receiveLive(id: number, live: LiveQuery, message: Message): void {
-    if (message.ended) this.#live.delete(id);
-    if (message.error === undefined) {
-      const isKnown = live.lastBefore !== undefined && live.lastBefore === JSON.stringify(message.result);
-      live.last = message.result;
-      if (!isKnown) live.mailbox.put({ result: message.result });
-    } else if (message.ended) {
-      live.mailbox.end(toError(message.error));
-    } else {
-      live.mailbox.put({ error: toError(message.error) });
-    }
-    live.lastBefore = undefined;
+  /** Ends a request with an error. A call that was sent may have been applied. */
+  #fail(request: Pending, error: ZraftError): void {
+    const isCall = !this.#queries.delete(request.id) && !this.#live.delete(request.id);
+    if (isCall) this.#calls.remove(request);
+    request.reject(isCall && request.sends > 0 ? amended(error, { applied: "maybe" }) : error);
   }
 
-  #tell(type: "suspended" | "resumed"): void {
+  #report(type: "suspended" | "resumed"): void {
     const state = type === "suspended" ? "suspended" : "open";
-    if (this.#state === state) return;
+    if (this.#state === state || this.#state === "ended") return;
     this.#state = state;
-    this.#onEvent?.({ type });
-  }
-
-  /** A node that has lost its power does not close the connection. */
-  #look(): void {
-    const open = this.#open;
-    if (open === undefined) return;
-    if (this.#wasHeard) {
-      this.#wasHeard = false;
-      // The node answers at once that this asks for nothing.
-      open.socket.send(toJson({ id: 0 }));
-      return;
-    }
-    this.#sockets.giveUp(open);
-    this.#lost(`${open.node.url} does not answer`);
-  }
-
-  /** Goes on at any node. */
-  #lost(reason: string): void {
-    this.#open = undefined;
-    this.#sent = this.#answered + this.#calls.size;
-    if (this.#ticket === undefined) {
-      // They may have opened a session that nobody can resume.
-      const error = new ZraftError(0, `the connection is lost: ${reason}`, "maybe");
-      for (const { reject } of this.#calls.values()) reject(error);
-      this.#calls.clear();
-    }
-    this.#tell("suspended");
-    this.#reconnect().then(
-      () => this.#tell("resumed"),
-      (error: Error) => this.#ended(`${reason}; ${error.message}`),
-    );
-  }
-
-  async #reconnect(): Promise<void> {
-    const { signal } = this.#ending;
-    const end = performance.now() + (this.#ticket?.timeoutMs ?? RECONNECT_MS);
-    for (;;) {
-      const open = await this.#sockets.open(end - performance.now(), signal);
-      const problem = await this.#resume(open.socket, end);
-      if (signal.aborted) {
-        // Whoever has closed the session meanwhile is done with it.
-        open.socket.close(1000);
-        return;
-      }
-      if (problem === undefined) {
-        this.#use(open);
-        return;
-      }
-      this.#sockets.giveUp(open);
-      if (!PASSING.includes(problem.status)) throw problem;
-    }
-  }
-
-  /** Returns why a node does not go on with the session. */
-  async #resume(socket: WebSocket, end: number): Promise<ZraftError | undefined> {
-    if (this.#ticket === undefined) return undefined;
-    const message = { id: 0, resume: this.#ticket.text, calls: this.#sent, answered: this.#answered };
-    const leftMs = Math.max(1, end - performance.now());
-    return within(leftMs, this.#ending.signal, (signal) => begin(socket, message, signal));
+    this.#options.onEvent?.({ type });
   }
 
   #ended(reason: string): void {
     if (this.#state === "ended") return;
     this.#state = "ended";
     this.#end = reason;
-    this.#open = undefined;
-    clearInterval(this.#timer);
+    this.#isReady = false;
+    this.#socket.close({ kind: "final", reason });
     this.#ending.abort(new Error(reason));
-    const error = (applied: "no" | "maybe") => new ZraftError(0, `the session has ended: ${reason}`, applied);
-    for (const { reject } of this.#calls.values()) reject(error("maybe"));
-    for (const { reject } of this.#queries.values()) reject(error("no"));
-    for (const { mailbox } of this.#live.values()) mailbox.end(error("no"));
-    for (const asked of [this.#calls, this.#queries, this.#live]) asked.clear();
-    this.#onEvent?.({ type: "ended", reason });
+    for (const request of [...this.#calls.unanswered, ...this.#queries.values(), ...this.#live.values()]) {
+      this.#fail(request, new ZraftError(0, `the session has ended: ${reason}`));
+    }
+    this.#options.onEvent?.({ type: "ended", reason });
   }
 }
 
-function toError(document: unknown): ZraftError {
-  return readProblem(document) ?? new ZraftError(0, "the node has sent an error that cannot be read", "maybe");
+/** The members of a message that name a function and its arguments, as JSON. */
+function membersOf(kind: "call" | "query" | "live", name: string, args: object): string {
+  return `"${kind}":${toJson(String(name))},"arguments":${toJson(args)}`;
 }

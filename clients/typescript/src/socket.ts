@@ -1,93 +1,160 @@
-import { readProblem, ZraftError } from "./error.js";
-import { toJson } from "./json.js";
-import type { Node, Nodes } from "./nodes.js";
-import type { Token } from "./requests.js";
-import { within } from "./time.js";
+import { parsed } from "./json.js";
+import type { Limits } from "./limits.js";
+import { expiryOf, type Token, tokenOf } from "./token.js";
+
+/** The subprotocols of the versions 2 and 1. */
+export const PROTOCOLS = ["zraft.2", "zraft"] as const;
 
 /**
- * Closes a socket whose session goes on at another one. A node ends the session only with the codes that browsers use, and the
- * message may arrive late.
+ * Closes a socket whose session continues on another one. A node ends the session only with the codes that browsers use, and
+ * the message may arrive late.
  */
-export const GIVEN_UP = 4000;
+const GIVEN_UP = 4000;
 
-/** A socket to a node. */
-export interface OpenSocket {
-  readonly socket: WebSocket;
-  readonly node: Node;
+/** Close codes: no close frame has arrived; a message was too large. */
+const [ABNORMAL, TOO_LARGE] = [1006, 1009];
+
+/** A node is pinged after this many ticks without a message. */
+const QUIET_TICKS = 2;
+
+/** The `id` of a message that renews the token. */
+const RENEWAL = "token";
+
+/** A message of a node. */
+export interface Message {
+  id?: unknown;
+  result?: unknown;
+  error?: unknown;
+  ended?: boolean;
+  session?: "opened" | "suspended" | "resumed";
+  ticket?: string;
 }
 
-/** What it takes to open sockets. */
-export interface Access {
-  token: Token | undefined;
-  WebSocket: new (url: string, protocols: string[]) => object;
-  /** Asks any node for the cluster, and fails for good if it refuses. */
-  check: (timeoutMs: number) => Promise<unknown>;
+/** Why a socket has ended. */
+export interface Loss {
+  /** `broken`: it broke or fell silent. `refused`: the node cannot serve the session now. `final`: the session ends too. */
+  kind: "broken" | "refused" | "final";
+  reason: string;
 }
 
-/** Opens sockets to a cluster. */
-export class Sockets {
-  readonly #nodes: Nodes;
-  readonly #cluster: string;
-  readonly #access: Access;
+/** The session that uses a socket. */
+export interface Owner {
+  receive(message: Message): void;
+  /** Whether the node serves the session. Until then, nothing but the resume is sent. */
+  isReady(): boolean;
+  maxSilenceMs(): number;
+}
 
-  constructor(nodes: Nodes, cluster: string, access: Access) {
-    this.#nodes = nodes;
-    this.#cluster = cluster;
-    this.#access = access;
+/** An open socket to a node. It pings the node, gives up a silent one, and renews the token. */
+export class Socket {
+  readonly version: 1 | 2;
+  readonly lost: Promise<Loss>;
+  readonly #socket: WebSocket;
+  readonly #url: string;
+  readonly #limits: Limits;
+  readonly #tokens: Token | undefined;
+  /** The token that the node has accepted, and the one that it has yet to accept. */
+  #token: string | undefined;
+  #offered: string | undefined;
+  #renewAt = Number.POSITIVE_INFINITY;
+  #quietTicks = 0;
+  #timer: ReturnType<typeof setInterval> | undefined;
+  /** None once the socket has ended. */
+  #resolveLost: ((loss: Loss) => void) | undefined;
+
+  /** `token` has opened the socket, and came from `tokens`. */
+  constructor(socket: WebSocket, url: string, limits: Limits, tokens: Token | undefined, token: string | undefined) {
+    this.version = socket.protocol === PROTOCOLS[0] ? 2 : 1;
+    this.#socket = socket;
+    this.#url = url;
+    this.#limits = limits;
+    this.#tokens = tokens;
+    this.#token = token;
+    this.#planRenewal();
+    this.lost = new Promise((resolve) => {
+      this.#resolveLost = resolve;
+    });
+    socket.addEventListener("close", ({ code, reason }) => {
+      if (code === TOO_LARGE) this.#end({ kind: "final", reason: `a message was too large for ${url}` });
+      else this.#end({ kind: code === ABNORMAL ? "broken" : "refused", reason: reason || `${url} has gone` });
+    });
   }
 
-  /** Opens one at the first node that lets it. `isFirst`: no socket of this session has failed before. */
-  async open(timeoutMs: number, signal: AbortSignal | undefined, isFirst = false): Promise<OpenSocket> {
-    const end = performance.now() + timeoutMs;
-    const next = () => this.#nodes.next(end - performance.now(), new Set(), signal);
-    for (let node = await (isFirst ? this.#nodes.first(timeoutMs, signal) : next()); ; node = await next()) {
-      const leftMs = end - performance.now();
-      if (node === undefined || leftMs <= 0) {
-        throw new ZraftError(0, `no node has let the session in within ${Math.ceil(timeoutMs)} ms`);
-      }
-      const { token, WebSocket, check } = this.#access;
-      const value = typeof token === "function" ? await token() : token;
-      const protocols = value === undefined ? ["zraft"] : ["zraft", `bearer.${value}`];
-      const url = `${node.url.replace(/^http/, "ws")}/v1/${encodeURIComponent(this.#cluster)}/session`;
-      const socket = new WebSocket(url, protocols) as WebSocket;
-      const isOpen = await within(leftMs, signal, (signal) => opened(socket, signal)).catch(() => false);
-      if (isOpen) {
-        this.#nodes.worked(node);
-        return { socket, node };
-      }
-      this.giveUp({ socket, node });
-      signal?.throwIfAborted();
-      await check(Math.max(1, end - performance.now()));
+  get unsentBytes(): number {
+    return this.#socket.bufferedAmount;
+  }
+
+  /** Passes messages to the owner from now on. */
+  start(owner: Owner): void {
+    if (this.#resolveLost === undefined) return;
+    this.#socket.addEventListener("message", ({ data }) => this.#receive(String(data), owner));
+    this.#timer = setInterval(() => this.#tick(owner), this.#limits.tickMs);
+  }
+
+  send(text: string): void {
+    if (this.#resolveLost !== undefined) this.#socket.send(text);
+  }
+
+  /** Ends the socket. A `final` loss ends the session at the node too. */
+  close(loss: Loss): void {
+    this.#end(loss);
+    if (loss.kind === "final") this.#socket.close(1000);
+    else abandon(this.#socket);
+  }
+
+  #end(loss: Loss): void {
+    clearInterval(this.#timer);
+    this.#resolveLost?.(loss);
+    this.#resolveLost = undefined;
+  }
+
+  #receive(text: string, owner: Owner): void {
+    if (this.#resolveLost === undefined) return;
+    this.#quietTicks = 0;
+    const message = parsed(text) as Message | null | undefined;
+    if (typeof message !== "object" || message === null) {
+      this.close({ kind: "broken", reason: `${this.#url} has sent a message that is no JSON object` });
+    } else if (message.id === null && this.version === 2) {
+      // Nobody knows whether that message has taken a number. With version 1, this is the answer to a ping.
+      this.close({ kind: "final", reason: `${this.#url} could not read a message: ${JSON.stringify(message.error)}` });
+    } else if (message.id === RENEWAL) {
+      if (message.error === undefined) this.#token = this.#offered;
+      this.#planRenewal();
+    } else {
+      owner.receive(message);
     }
   }
 
-  /** Leaves a socket whose node should not be the next one. */
-  giveUp({ socket, node }: OpenSocket): void {
-    socket.close(GIVEN_UP);
-    this.#nodes.failed(node);
+  /** Counts ticks and not time, since a program that was paused has not had the chance to hear the node. */
+  #tick(owner: Owner): void {
+    this.#quietTicks += 1;
+    if (this.#quietTicks * this.#limits.tickMs > owner.maxSilenceMs()) {
+      // A node that has lost its power does not close the connection.
+      this.close({ kind: "broken", reason: `${this.#url} does not answer` });
+    } else if (owner.isReady()) {
+      if (this.#quietTicks === QUIET_TICKS) this.send('{"id":0,"ping":true}');
+      if (Date.now() >= this.#renewAt) void this.#renew();
+    }
+  }
+
+  /** Asks for another token after half of the remaining time. A function with a cache is thus asked ever more often. */
+  #planRenewal(): void {
+    if (this.version === 2 && typeof this.#tokens === "function") {
+      this.#renewAt = (Date.now() + expiryOf(this.#token)) / 2;
+    }
+  }
+
+  async #renew(): Promise<void> {
+    this.#renewAt = Number.POSITIVE_INFINITY;
+    // The present token still holds if the function fails.
+    this.#offered = await tokenOf(this.#tokens).catch(() => undefined);
+    if (this.#offered === undefined || this.#offered === this.#token) this.#planRenewal();
+    else this.send(JSON.stringify({ id: RENEWAL, token: this.#offered }));
   }
 }
 
-/** Waits until a socket is open; false if it will never be. */
-function opened(socket: WebSocket, signal: AbortSignal): Promise<boolean> {
-  return new Promise((resolve) => {
-    socket.addEventListener("open", () => resolve(true));
-    // An error comes first, and without a listener it would end a program on Node.js.
-    socket.addEventListener("error", () => resolve(false));
-    socket.addEventListener("close", () => resolve(false));
-    signal.addEventListener("abort", () => resolve(false));
-  });
-}
-
-/** Sends the first message on a socket. Returns why the node refuses it, and `undefined` if it does not. */
-export function begin(socket: WebSocket, message: object, signal: AbortSignal): Promise<ZraftError | undefined> {
-  return new Promise((resolve) => {
-    const lost = () => resolve(new ZraftError(503, "the connection is lost"));
-    socket.addEventListener("message", ({ data }) => resolve(readProblem(JSON.parse(String(data)).error)), {
-      once: true,
-    });
-    socket.addEventListener("close", lost);
-    signal.addEventListener("abort", lost);
-    socket.send(toJson(message));
-  });
+/** Leaves a socket without ending its session. The package `ws` can do so without waiting for a dead node. */
+export function abandon(socket: WebSocket & { terminate?: () => void }): void {
+  if (socket.terminate !== undefined) socket.terminate();
+  else socket.close(GIVEN_UP);
 }

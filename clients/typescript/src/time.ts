@@ -30,3 +30,11 @@ export async function within<T>(
     signal?.removeEventListener("abort", abort);
   }
 }
+
+/** Waits for a promise. Fails with the signal's reason if it is aborted before. */
+export function untilAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  return new Promise((resolve, reject) => {
+    signal.addEventListener("abort", () => reject(signal.reason));
+    promise.then(resolve, reject);
+  });
+}

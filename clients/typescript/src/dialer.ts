@@ -1,0 +1,151 @@
+import { describe, ZraftError } from "./error.js";
+import type { Limits } from "./limits.js";
+import { backoffMs, type Node, type Nodes } from "./nodes.js";
+import { ask, headersOf, Refusal } from "./requests.js";
+import { abandon, PROTOCOLS, Socket } from "./socket.js";
+import { sleep, untilAborted, within } from "./time.js";
+import { type Token, tokenOf } from "./token.js";
+
+/** The time limits of an attempt double with each round of the nodes, up to this factor. */
+const MAX_STRETCH = 4;
+
+/** What a subprotocol may consist of (RFC 9110, 5.6.2). */
+const SUBPROTOCOL = /^[\w!#$%&'*+.^`|~-]+$/;
+
+/** What it takes to open sockets. */
+export interface Access {
+  token: Token | undefined;
+  limits: Limits;
+  WebSocket: new (url: string, protocols: string[]) => object;
+}
+
+/** Opens the sockets of one session: at one node after the other, with growing pauses. */
+export class Dialer {
+  readonly #nodes: Nodes;
+  readonly #path: string;
+  readonly #access: Access;
+  /** The node of the last attempt. */
+  #node: Node | undefined;
+  #failures = 0;
+  /** When the last socket was opened, if any was. */
+  #openedAt: number | undefined;
+  #timeoutMs = 0;
+  #deadline = 0;
+  #lastError = new ZraftError(0, "all nodes have asked for a longer pause");
+
+  constructor(nodes: Nodes, cluster: string, access: Access) {
+    this.#nodes = nodes;
+    this.#path = `/v1/${encodeURIComponent(cluster)}`;
+    this.#access = access;
+  }
+
+  /** Allows attempts for this long from now on. */
+  allow(timeoutMs: number): void {
+    this.#timeoutMs = timeoutMs;
+    this.#deadline = performance.now() + timeoutMs;
+  }
+
+  /** The time limit for a step of the present attempt, whose limit in the first round is `ms`. */
+  limitMs(ms: number): number {
+    return ms * Math.min(MAX_STRETCH, 2 ** Math.floor(this.#failures / this.#nodes.count));
+  }
+
+  get isOverdue(): boolean {
+    return this.#leftMs <= 0;
+  }
+
+  get #leftMs(): number {
+    return this.#deadline - performance.now();
+  }
+
+  /** The last socket has ended. `hasServed`: its node had accepted the session. */
+  lost(reason: string, hasServed: boolean): void {
+    this.#failed(new ZraftError(0, reason));
+    // A socket that ends soon counts as a failed attempt, so that the pauses grow.
+    const lastedMs = performance.now() - (this.#openedAt ?? 0);
+    if (hasServed && lastedMs > this.#access.limits.silenceMs) this.#failures = 0;
+  }
+
+  /** Opens the next socket. Throws if the time is over, or if a node refuses for good. */
+  async open(signal: AbortSignal | undefined): Promise<Socket> {
+    const lacking = new Set<Node>();
+    for (;;) {
+      const node = await this.#nextNode(lacking, signal);
+      let token: string | undefined;
+      try {
+        token = await within(this.#leftMs, signal, (signal) => untilAborted(this.#token(), signal));
+      } catch (error) {
+        // Whatever has cut a session off may have cut off the source of its tokens too.
+        if (signal?.aborted || error instanceof ZraftError || this.#openedAt === undefined) throw error;
+        this.#lastError = new ZraftError(0, `there is no token: ${describe(error)}`);
+        this.#failures += 1;
+        continue;
+      }
+      const limitMs = Math.min(this.limitMs(this.#access.limits.connectMs), this.#leftMs);
+      try {
+        return await within(limitMs, signal, (signal) => this.#attempt(node, token, signal));
+      } catch (error) {
+        signal?.throwIfAborted();
+        if (!(error instanceof Refusal)) this.#failed(new ZraftError(0, `${node.url}: ${describe(error)}`));
+        else if (error.isPassing) this.#failed(error.problem, error.retryAfterMs);
+        else if (error.problem.status === 404 && lacking.size < this.#nodes.count - 1) lacking.add(node);
+        else throw error.problem;
+      }
+    }
+  }
+
+  async #nextNode(lacking: ReadonlySet<Node>, signal: AbortSignal | undefined): Promise<Node> {
+    const node = this.#nodes.after(this.#node, lacking);
+    const now = performance.now();
+    const backoff = this.#failures === 0 ? 0 : backoffMs(this.#access.limits.firstPauseMs, this.#failures - 1);
+    const pauseMs = Math.max(backoff, node.busyUntil - now);
+    if (now + pauseMs >= this.#deadline) {
+      const { status, detail, type } = this.#lastError;
+      const text = `no node has accepted the session within ${this.#timeoutMs} ms; the last error: ${detail}`;
+      throw new ZraftError(status, text, "no", undefined, { type });
+    }
+    if (pauseMs > 0) await sleep(pauseMs, signal);
+    this.#node = node;
+    return node;
+  }
+
+  async #attempt(node: Node, token: string | undefined, signal: AbortSignal): Promise<Socket> {
+    const { token: tokens, limits, WebSocket } = this.#access;
+    const protocols = token === undefined ? [...PROTOCOLS] : [...PROTOCOLS, `bearer.${token}`];
+    const socket = new WebSocket(`${node.url.replace(/^http/, "ws")}${this.#path}/session`, protocols) as WebSocket;
+    if (await opened(socket, signal)) {
+      this.#nodes.worked(node);
+      this.#openedAt = performance.now();
+      return new Socket(socket, node.url, limits, tokens, token);
+    }
+    abandon(socket);
+    signal.throwIfAborted();
+    // A browser does not say why a socket was refused. The same node's answer to a request does.
+    const probe = { method: "GET", path: `${this.#path}/openapi.json` } as const;
+    await (await ask(node, probe, await headersOf(probe, token), signal)).body?.cancel();
+    throw new Error("it answers requests and refuses WebSockets: check its `http_origins`, its limits and any proxy");
+  }
+
+  async #token(): Promise<string | undefined> {
+    const token = await tokenOf(this.#access.token);
+    if (token === undefined || SUBPROTOCOL.test(token)) return token;
+    throw new ZraftError(401, "the token has characters that no JWT has");
+  }
+
+  #failed(error: ZraftError, retryAfterMs = 0): void {
+    this.#lastError = error;
+    this.#failures += 1;
+    if (this.#node !== undefined) this.#nodes.failed(this.#node, retryAfterMs);
+  }
+}
+
+/** Waits until a socket is open; false if it will never be. */
+function opened(socket: WebSocket, signal: AbortSignal): Promise<boolean> {
+  return new Promise((resolve) => {
+    socket.addEventListener("open", () => resolve(true));
+    // An error comes first, and without a listener it would end a program on Node.js.
+    socket.addEventListener("error", () => resolve(false));
+    socket.addEventListener("close", () => resolve(false));
+    signal.addEventListener("abort", () => resolve(false));
+  });
+}
