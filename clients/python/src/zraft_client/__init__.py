@@ -1,11 +1,12 @@
 """Calls services of zraft clusters: each call runs exactly once, also if nodes die meanwhile."""
 
-from zraft_client._core.requests import Arguments, Token
+from zraft_client._core.tokens import Token
+from zraft_client._core.values import Arguments
 from zraft_client.async_client import AsyncClient, AsyncCluster
 from zraft_client.async_live import AsyncLiveQuery
 from zraft_client.async_session import AsyncSession
 from zraft_client.client import Client, Cluster
-from zraft_client.errors import FunctionError, SessionEndedError, UnavailableError, ZraftError
+from zraft_client.errors import FunctionError, InvalidRequestError, SessionEndedError, UnavailableError, ZraftError
 from zraft_client.live import LiveQuery
 from zraft_client.session import Session
 
@@ -18,6 +19,7 @@ __all__ = [
     "Client",
     "Cluster",
     "FunctionError",
+    "InvalidRequestError",
     "LiveQuery",
     "Session",
     "SessionEndedError",

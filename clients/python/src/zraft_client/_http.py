@@ -1,12 +1,13 @@
 """What both clients need of httpx."""
 
+import socket
 import ssl
 import time
+from contextlib import suppress
 from typing import Any, TypedDict
 
 import httpx
 
-from zraft_client._core.following import MAX_SILENCE_S
 from zraft_client._core.requests import MAX_ANSWER_BYTES
 from zraft_client._core.steps import Answer, Lost, Outcome, Request
 
@@ -23,14 +24,24 @@ LIMITS = httpx.Limits(max_connections=1_000, max_keepalive_connections=50)
 class Options(TypedDict):
     """The options of both kinds of clients."""
 
-    verify: ssl.SSLContext | bool
+    verify: ssl.SSLContext
     limits: httpx.Limits
     trust_env: bool
 
 
-def options(tls: ssl.SSLContext | None) -> Options:
+def default_tls(*, is_used: bool) -> ssl.SSLContext:
+    """For requests and sockets alike. It trusts the CAs that come with httpx, the system's, and `SSL_CERT_FILE`."""
+    if not is_used:
+        # Loading the CAs takes longer than a call. This context trusts none.
+        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls = httpx.create_ssl_context(trust_env=False)
+    tls.load_default_certs()
+    return tls
+
+
+def options(tls: ssl.SSLContext) -> Options:
     """The options of a client. Proxies would hold events back, and a `.netrc` would replace the token."""
-    return {"verify": tls or True, "limits": LIMITS, "trust_env": False}
+    return {"verify": tls, "limits": LIMITS, "trust_env": False}
 
 
 def build(http: httpx.Client | httpx.AsyncClient, request: Request) -> httpx.Request:
@@ -51,10 +62,10 @@ def is_stream(response: httpx.Response) -> bool:
     return response.status_code == 200 and response.headers.get("content-type", "").startswith("text/event-stream")
 
 
-def begin_stream(response: httpx.Response) -> Answer:
+def begin_stream(response: httpx.Response, max_silence_s: float) -> Answer:
     """The head of an answer whose events follow. From now on, other pauses are normal."""
     timeouts: dict[str, Any] = response.request.extensions["timeout"]
-    timeouts["read"] = MAX_SILENCE_S
+    timeouts["read"] = max_silence_s
     return head(response)
 
 
@@ -74,6 +85,13 @@ def lost(error: httpx.HTTPError) -> Lost:
     """Why there was no answer."""
     was_sent = not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
     return Lost(str(error) or type(error).__name__, was_sent, is_final=isinstance(error, TooLargeError))
+
+
+def interrupt(connection: socket.socket) -> None:
+    """Ends a connection, and wakes the threads that are blocked on it, which closing it would not."""
+    with suppress(OSError):
+        # The method of an `SSLSocket` would first turn TLS off, under a thread that is sending.
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)
 
 
 class TooLargeError(httpx.ReadError):

@@ -2,21 +2,19 @@
 
 import asyncio
 import ssl
-from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from zraft_client._core.conversation import PING_INTERVAL_S, PING_TIMEOUT_S
+from zraft_client._core.link import PROTOCOLS, Loss
 from zraft_client._core.requests import MAX_ANSWER_BYTES
 from zraft_client._core.steps import Answer, Lost, Outcome, Request
-from zraft_client.errors import Applied
+
+if TYPE_CHECKING:
+    from websockets.exceptions import ConnectionClosed
 
 CLOSE_TIMEOUT_S = 3.0
 
-RETRY_PAUSE_S = 0.2
-"""The pause after a node could not go on with a session."""
-
-GIVEN_UP = 4000
-"""Closes a socket whose session goes on at another one. Other codes end the session."""
+TOO_LARGE = 1009
+"""The close code for a message that was too large. The node ends the session with it."""
 
 
 def check_installed() -> None:
@@ -32,15 +30,16 @@ def address(request: Request) -> str:
     return "ws" + request.url.removeprefix("http")
 
 
-def options(request: Request, tls: ssl.SSLContext | None) -> dict[str, Any]:
+def options(request: Request, tls: ssl.SSLContext) -> dict[str, Any]:
     """The options of a connection."""
     return {
         "ssl": tls if request.url.startswith("https:") else None,
         "additional_headers": dict(request.headers),
+        "subprotocols": PROTOCOLS,
         "open_timeout": request.timeout_s,
         "close_timeout": CLOSE_TIMEOUT_S,
-        "ping_interval": PING_INTERVAL_S,
-        "ping_timeout": PING_TIMEOUT_S,
+        # The session pings by itself, since the time for an answer depends on what else it waits for.
+        "ping_interval": None,
         "max_size": MAX_ANSWER_BYTES,
         "compression": None,
         "proxy": None,
@@ -49,36 +48,26 @@ def options(request: Request, tls: ssl.SSLContext | None) -> dict[str, Any]:
 
 def failures() -> tuple[type[Exception], ...]:
     """What may go wrong while a connection is opened."""
-    from websockets.exceptions import InvalidHandshake
+    from websockets.exceptions import WebSocketException
 
-    return (OSError, TimeoutError, EOFError, InvalidHandshake)
-
-
-def losses() -> tuple[type[Exception], ...]:
-    """What may go wrong on an open connection."""
-    from websockets.exceptions import ConnectionClosed
-
-    return (ConnectionClosed, TimeoutError, asyncio.TimeoutError, OSError)
+    return (OSError, asyncio.TimeoutError, EOFError, WebSocketException)
 
 
 def outcome(error: Exception) -> Outcome:
     """Why there is no connection."""
     from websockets.exceptions import InvalidStatus
 
-    if isinstance(error, InvalidStatus):
+    if isinstance(error, InvalidStatus) and error.response.status_code >= 300:
         response = error.response
         headers = {name.lower(): value for name, value in response.headers.raw_items()}
         return Answer(response.status_code, headers, bytes(response.body or b""))
     return Lost(str(error) or type(error).__name__, was_sent=False)
 
 
-def closing_is_no_error() -> suppress:
-    """For messages to a socket that may have been closed."""
-    from websockets.exceptions import ConnectionClosed
-
-    return suppress(ConnectionClosed)
-
-
-def applied_after_timeout(kind: str) -> Applied:
-    """Whether a message without an answer may have been applied."""
-    return "maybe" if kind == "call" else "no"
+def loss(closed: "ConnectionClosed") -> Loss:
+    """Why a connection has ended."""
+    if closed.rcvd is None:
+        return Loss("broken", "the connection has broken")
+    if closed.rcvd.code == TOO_LARGE:
+        return Loss("final", "a message was too large for the node")
+    return Loss("refused", closed.rcvd.reason or "the node has closed the connection")

@@ -9,9 +9,12 @@ from typing import Any
 import httpx
 
 from zraft_client import _http
+from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S, Conversation
 from zraft_client._core.following import Following
-from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Arguments, Core, Token, decode
+from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode
 from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
+from zraft_client._core.tokens import Token
+from zraft_client._core.values import Arguments
 from zraft_client.async_live import AsyncHttpLiveQuery, AsyncLiveQuery
 from zraft_client.async_session import AsyncSession, connected
 
@@ -32,8 +35,8 @@ class AsyncClient:
     ) -> None:
         """`nodes` are their HTTP addresses. `timeout` is in seconds, for a request with all its repetitions."""
         self._core = Core(nodes, token, timeout)
-        self._tls = tls
-        self._http = httpx.AsyncClient(**_http.options(tls))
+        self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
+        self._http = httpx.AsyncClient(**_http.options(self._tls))
 
     async def call(
         self,
@@ -75,15 +78,19 @@ class AsyncClient:
 
         `timeout` is how long it may be without a node; `math.inf` waits for ever.
         """
-        return AsyncHttpLiveQuery(Following(self._core, cluster, function, args, timeout), self._open)
+        return AsyncHttpLiveQuery(Following(self._core, cluster, function, args, timeout, new_future), self._open)
 
     @asynccontextmanager
-    async def session(self, cluster: str, *, timeout: float | None = None) -> AsyncIterator[AsyncSession]:
-        """Opens a session, for data that lives as long. It needs `pip install zraft-client[session]`."""
+    async def session(
+        self, cluster: str, *, timeout: float | None = None, resume_timeout: float = DEFAULT_RESUME_TIMEOUT_S
+    ) -> AsyncIterator[AsyncSession]:
+        """Opens a session, for data that lives as long. It needs `pip install zraft-client[session]`.
+
+        `resume_timeout` is for how long it tries to resume after it has lost its connection.
+        """
         timeout = self._core.timeout_s if timeout is None else timeout
-        async with connected(
-            lambda left, send: run(self._core.session(cluster, left), send), self._tls, timeout
-        ) as session:
+        conversation = Conversation(self._core, cluster, resume_timeout, new_future)
+        async with connected(conversation, run, self._tls, timeout) as session:
             yield session
 
     def cluster(self, name: str) -> "AsyncCluster":
@@ -122,7 +129,7 @@ class AsyncClient:
                 response = await self._http.send(_http.build(self._http, request), stream=True)
                 if _http.is_stream(response):
                     streams.append(response)
-                    return _http.begin_stream(response)
+                    return _http.begin_stream(response, self._core.limits.stream_silence_s)
                 async with aclosing(response):
                     return _http.no_stream(response, await response.aread())
             except httpx.HTTPError as error:
@@ -157,6 +164,11 @@ class AsyncCluster:
     def live(self, function: str, args: Arguments = (), *, timeout: float | None = None) -> AsyncLiveQuery[Any]:
         """See `AsyncClient.live`."""
         return self._client.live(self._name, function, args, timeout=timeout)
+
+
+def new_future() -> asyncio.Future[Any]:
+    """A future of the running loop."""
+    return asyncio.get_running_loop().create_future()
 
 
 async def run(steps: Steps[T], send: Callable[[Request], Awaitable[Outcome]]) -> T:

@@ -1,14 +1,16 @@
 """Live queries for programs with `asyncio`."""
 
+import asyncio
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Generic, TypeVar
+from contextlib import aclosing, suppress
+from typing import Any, Generic, TypeVar
 
 import httpx
 
 from zraft_client._core.following import Following
+from zraft_client._core.mailbox import Mailbox, Update
 from zraft_client._core.steps import Answer, Steps
-from zraft_client.live import told
 
 T = TypeVar("T")
 
@@ -32,37 +34,63 @@ class AsyncLiveQuery(AsyncIterator[T], Generic[T]):
 
 
 class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
-    """A live query that goes on at another node if one fails."""
+    """A live query that continues at another node if one fails."""
 
-    def __init__(self, following: Following, open_stream: Callable[[Steps[Answer]], Awaitable[httpx.Response]]) -> None:
+    def __init__(
+        self,
+        following: Following[asyncio.Future[Any]],
+        open_stream: Callable[[Steps[Answer]], Awaitable[httpx.Response]],
+    ) -> None:
         self._following = following
         self._open_stream = open_stream
         self._stream: httpx.Response | None = None
-        self._parts: AsyncIterator[bytes]
+        self._reader: asyncio.Task[None] | None = None
         self._is_closed = False
 
     async def __anext__(self) -> T:
-        while (news := self._following.next()) is None:
-            if self._is_closed:
-                raise StopAsyncIteration
-            if self._stream is None:
+        while not self._is_closed:
+            if self._reader is None:
                 self._stream = await self._open_stream(self._following.open())
-                self._parts = self._stream.aiter_raw()
-            try:
-                part = await anext(self._parts, None)
-            except httpx.TransportError:
-                part = None
-            if part is None or not self._following.read(part):
-                await self._end_stream()
-                self._following.has_ended()
-        answer: T = told(news)
-        return answer
+                self._reader = asyncio.create_task(read(self._following, self._stream), name="zraft live query")
+            elif (update := await take(self._following.mailbox)) is None:
+                self._reader = None
+            else:
+                answer: T = update.unwrap()
+                return answer
+        # Another task may have closed the query while a stream was being opened.
+        await self.close()
+        raise StopAsyncIteration
 
     async def close(self) -> None:
         self._is_closed = True
-        await self._end_stream()
+        if self._reader is not None and self._stream is not None:
+            self._reader.cancel()
+            await asyncio.wait([self._reader])
+            # A task that is cancelled before it begins cleans up nothing.
+            await self._stream.aclose()
+            self._following.mailbox.end()
 
-    async def _end_stream(self) -> None:
-        stream, self._stream = self._stream, None
-        if stream is not None:
-            await stream.aclose()
+    def __del__(self) -> None:
+        if self._reader is not None and not (loop := self._reader.get_loop()).is_closed():
+            loop.call_soon_threadsafe(self._reader.cancel)
+
+
+async def read(following: Following[asyncio.Future[Any]], stream: httpx.Response) -> None:
+    """Reads a stream in a task of its own, so that a slow program gets the newest answer."""
+    was_closed = True
+    try:
+        async with aclosing(stream):
+            with suppress(httpx.HTTPError):
+                async for part in stream.aiter_bytes():
+                    if not following.read(part):
+                        break
+        was_closed = False
+    finally:
+        following.has_ended(was_closed=was_closed)
+
+
+async def take(mailbox: Mailbox[asyncio.Future[Any]]) -> Update | None:
+    """Waits for the next update. None after the end."""
+    while isinstance(taken := mailbox.take(), asyncio.Future):
+        await taken
+    return taken

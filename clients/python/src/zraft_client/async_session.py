@@ -4,41 +4,48 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any, TypeAlias
+from functools import partial
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
 from zraft_client import _sockets
-from zraft_client._core.conversation import MAX_UNANSWERED, PASSING, Answers, Conversation, refusal
-from zraft_client._core.requests import Arguments, checked
-from zraft_client._core.steps import Answer, Outcome, Request
-from zraft_client.async_live import AsyncLiveQuery
-from zraft_client.errors import UnavailableError, ZraftError
-from zraft_client.live import told
+from zraft_client._core.calls import Pending
+from zraft_client._core.conversation import MAX_UNANSWERED, Conversation
+from zraft_client._core.link import Link, Loss
+from zraft_client._core.mailbox import Mailbox
+from zraft_client._core.requests import checked
+from zraft_client._core.steps import Answer, Outcome, Request, Steps
+from zraft_client._core.values import Arguments
+from zraft_client.async_live import AsyncLiveQuery, take
+from zraft_client.errors import UnavailableError
 
 if TYPE_CHECKING:
     from websockets.asyncio.client import ClientConnection
 
-Open: TypeAlias = "Callable[[float], Awaitable[ClientConnection]]"
-"""Opens a socket at any node within this many seconds."""
+Future: TypeAlias = asyncio.Future[Any]
+Run: TypeAlias = Callable[[Steps[Answer], Callable[[Request], Awaitable[Outcome]]], Awaitable[Answer]]
+"""Does what the core asks for, and sends its requests with the function."""
+Opened: TypeAlias = "tuple[ClientConnection, Link, asyncio.Queue[str | None]]"
+"""A socket, and the messages that it has yet to send."""
 
 
 class AsyncSession:
     """A session with a cluster. Its calls run exactly once and in order, and data can live as long as it does.
 
-    If its connection is lost, it goes on at any node. If none can be reached for 10 s, calls raise `SessionEndedError`.
+    If its connection is lost, it resumes at any node. Once it has ended, calls raise `SessionEndedError`.
     """
 
-    def __init__(self, open_socket: Open, socket: "ClientConnection", timeout_s: float) -> None:
+    def __init__(
+        self,
+        conversation: Conversation[Future],
+        open_socket: Callable[[Steps[Answer]], Awaitable[Opened]],
+        first: Opened,
+        timeout_s: float,
+    ) -> None:
+        self._conversation = conversation
         self._open = open_socket
         self._timeout_s = timeout_s
-        loop = asyncio.get_running_loop()
-        self._conversation: Conversation[asyncio.Future[Any]] = Conversation(loop.create_future)
         self._places = asyncio.Semaphore(MAX_UNANSWERED)
-        self._sending = asyncio.Lock()
-        """Messages are sent in the order in which they are made."""
-        self._socket: ClientConnection | None = socket
-        """None while the connection is lost."""
-        self._is_closed = False
-        self._reader = loop.create_task(self._run(socket), name="zraft session")
+        self._task = asyncio.create_task(self._serve_all(first), name="zraft session")
 
     @property
     def is_suspended(self) -> bool:
@@ -57,161 +64,129 @@ class AsyncSession:
 
     def live(self, function: str, args: Arguments = ()) -> AsyncLiveQuery[Any]:
         """Returns the present answer to a query, and then each other one, until the session ends."""
-        return AsyncSessionLiveQuery(self._conversation, self._conversation.new_live(function, args), self._send_made)
+        return AsyncSessionLiveQuery(self._conversation, self._conversation.new_live(function, args))
 
     async def close(self) -> None:
-        """Ends the session, and with it all data that lives as long."""
-        self._is_closed = True
-        if self._socket is None:
-            # It expires: no node is connected.
-            self._reader.cancel()
-        else:
-            await self._socket.close()
-        with suppress(asyncio.CancelledError):
-            await self._reader
-        self._conversation.end("it was closed")
+        """Ends the session, and with it all data that lives as long. Without a connection, that data expires."""
+        if not self._conversation.end("it was closed"):
+            self._task.cancel()
+        await asyncio.wait([self._task])
 
-    async def _ask(self, kind: str, function: str, args: Arguments, timeout: float | None, **options: bool) -> Any:
+    async def _ask(
+        self, kind: Literal["call", "query"], function: str, args: Arguments, timeout: float | None, **options: bool
+    ) -> Any:
         timeout = self._timeout_s if timeout is None else checked(timeout)
         async with self._places:
-            async with self._sending:
-                number, text, future = self._conversation.ask(kind, function, args, **options)
-                await self._send(text)
+            request = self._conversation.ask(kind, function, args, **options)
             try:
-                return (await asyncio.wait_for(future, timeout))["result"]
+                return await asyncio.wait_for(request.target, timeout)
             except asyncio.TimeoutError:
-                applied = _sockets.applied_after_timeout(kind)
-                raise UnavailableError(f"there was no answer within {timeout:g} s", applied=applied) from None
+                pass
             finally:
-                self._conversation.forget(number)
+                applied = self._conversation.forget(request)
+        raise UnavailableError(f"there was no answer within {timeout:g} s", applied=applied)
 
-    async def _send_made(self, make: Callable[[], str | None]) -> None:
-        async with self._sending:
-            text = make()
-            if text is not None:
-                await self._send(text)
-
-    async def _send(self, text: str) -> None:
-        """Without a connection, the next one begins with all that has no answer."""
-        if self._socket is not None:
-            with _sockets.closing_is_no_error():
-                await self._socket.send(text)
-
-    async def _run(self, socket: "ClientConnection") -> None:
-        """Reads one socket after the other."""
-        while True:
-            reason = await self._read(socket)
-            self._socket = None
-            if self._is_closed:
-                break
-            self._conversation.lost(reason)
-            try:
-                socket = await self._reconnect()
-            except Exception as error:
-                reason = f"{reason}; {error}"
-                break
-        self._conversation.end(reason)
-
-    async def _read(self, socket: "ClientConnection") -> str:
-        """Returns why the socket has ended."""
-        reason = "it was closed"
+    async def _serve_all(self, opened: Opened) -> None:
+        """Serves one socket after the other, until the session ends."""
         try:
-            async for message in socket:
-                self._conversation.receive(message)
+            while True:
+                self._conversation.detach(await self._serve(*opened))
+                if self._conversation.ended is not None:
+                    return
+                opened = await self._open(self._conversation.dialer.reopen())
         except Exception as error:
-            reason = str(error) or type(error).__name__
-        return socket.close_reason or reason
+            self._conversation.end(str(error))
 
-    async def _reconnect(self) -> "ClientConnection":
-        """Goes on at any node."""
-        now = asyncio.get_running_loop().time
-        end = now() + self._conversation.resume_s
-        while True:
-            socket = await self._open(max(end - now(), 0.001))
-            try:
-                error = await self._resume(socket, end - now())
-            except asyncio.CancelledError:
-                # Whoever has closed the session meanwhile is done with it.
-                await socket.close()
-                raise
-            if error is None:
-                break
-            await socket.close(_sockets.GIVEN_UP)
-            if error.status not in PASSING or now() >= end:
-                raise error
-            await asyncio.sleep(_sockets.RETRY_PAUSE_S)
-        async with self._sending:
-            self._socket = socket
-            for text in self._conversation.unanswered():
-                await self._send(text)
-        return socket
-
-    async def _resume(self, socket: "ClientConnection", left_s: float) -> ZraftError | None:
-        """Returns why a node does not go on with the session."""
-        resumption = self._conversation.resumption()
-        if resumption is None:
-            return None
+    async def _serve(self, socket: "ClientConnection", link: Link, outbox: asyncio.Queue[str | None]) -> Loss:
+        writer = asyncio.create_task(write(socket, outbox))
+        watchers = [asyncio.create_task(self._read(socket, link)), asyncio.create_task(self._tick(link))]
         try:
-            await socket.send(resumption)
-            return refusal(await asyncio.wait_for(socket.recv(), max(left_s, 0.001)))
-        except _sockets.losses() as lost:
-            return UnavailableError(str(lost) or type(lost).__name__, status=503)
+            await asyncio.wait(watchers, return_when=asyncio.FIRST_COMPLETED)
+            return next(task for task in watchers if task.done()).result()
+        finally:
+            # Without a close frame, the node keeps the session.
+            socket.transport.abort()
+            for task in [writer, *watchers]:
+                task.cancel()
+
+    async def _read(self, socket: "ClientConnection", link: Link) -> Loss:
+        from websockets.exceptions import ConnectionClosed
+
+        try:
+            while (loss := self._conversation.receive(link, await socket.recv())) is None:
+                pass
+        except ConnectionClosed as closed:
+            return _sockets.loss(closed)
+        return loss
+
+    async def _tick(self, link: Link) -> Loss:
+        while True:
+            await asyncio.sleep(self._conversation.limits.tick_s)
+            if (loss := self._conversation.tick(link)) is not None:
+                return loss
+
+
+async def write(socket: "ClientConnection", outbox: asyncio.Queue[str | None]) -> None:
+    """Sends messages in a task of its own, so that a caller who gives up cannot leave a numbered call unsent."""
+    from websockets.exceptions import ConnectionClosed
+
+    with suppress(ConnectionClosed):
+        while (text := await outbox.get()) is not None:
+            await socket.send(text)
+    await socket.close()
 
 
 class AsyncSessionLiveQuery(AsyncLiveQuery[Any]):
     """A live query of a session."""
 
-    def __init__(
-        self,
-        conversation: Conversation[asyncio.Future[Any]],
-        answers: Answers[asyncio.Future[Any]],
-        send: Callable[[Callable[[], str | None]], Awaitable[None]],
-    ) -> None:
+    def __init__(self, conversation: Conversation[Future], live: Pending[Mailbox[Future]]) -> None:
         self._conversation = conversation
-        self._answers = answers
-        self._send = send
+        self._live = live
         self._has_begun = False
 
     async def __anext__(self) -> Any:
         if not self._has_begun:
+            self._conversation.begin_live(self._live)
             self._has_begun = True
-            await self._send(lambda: self._conversation.begin_live(self._answers))
-        while True:
-            news, filled = self._conversation.take(self._answers)
-            if news is not None:
-                return told(news)
-            if filled is None:
-                raise StopAsyncIteration
-            await filled
+        if (update := await take(self._live.target)) is None:
+            raise StopAsyncIteration
+        return update.unwrap()
 
     async def close(self) -> None:
         self._has_begun = True
-        await self._send(lambda: self._conversation.end_live(self._answers))
+        self._conversation.end_live(self._live)
+
+
+async def open_socket(
+    conversation: Conversation[Future], run: Run, tls: ssl.SSLContext, steps: Steps[Answer]
+) -> Opened:
+    """Opens a socket at any node, and attaches the session to it."""
+    from websockets.asyncio.client import connect
+
+    sockets: list[ClientConnection] = []
+
+    async def send(request: Request) -> Outcome:
+        try:
+            sockets.append(await connect(_sockets.address(request), **_sockets.options(request, tls)))
+        except _sockets.failures() as error:
+            return _sockets.outcome(error)
+        return Answer(101, {})
+
+    token = (await run(steps, send)).token
+    outbox: asyncio.Queue[str | None] = asyncio.Queue()
+    link = Link(sockets[-1].subprotocol, token, outbox.put_nowait)
+    conversation.attach(link)
+    return sockets[-1], link, outbox
 
 
 @asynccontextmanager
 async def connected(
-    open_socket: Callable[[float, Callable[[Request], Awaitable[Outcome]]], Awaitable[Answer]],
-    tls: ssl.SSLContext | None,
-    timeout_s: float,
+    conversation: Conversation[Future], run: Run, tls: ssl.SSLContext, timeout_s: float
 ) -> AsyncIterator[AsyncSession]:
-    """Opens a session. `open_socket` sends requests until a node accepts one."""
+    """Opens a session, and closes it in the end."""
     _sockets.check_installed()
-    from websockets.asyncio.client import connect
-
-    async def open_one(left_s: float) -> "ClientConnection":
-        async def send(request: Request) -> Outcome:
-            try:
-                sockets.append(await connect(_sockets.address(request), **_sockets.options(request, tls)))
-            except _sockets.failures() as error:
-                return _sockets.outcome(error)
-            return Answer(101, {})
-
-        sockets: list[ClientConnection] = []
-        await open_socket(left_s, send)
-        return sockets[-1]
-
-    session = AsyncSession(open_one, await open_one(timeout_s), timeout_s)
+    open_one = partial(open_socket, conversation, run, tls)
+    session = AsyncSession(conversation, open_one, await open_one(conversation.dialer.open(timeout_s)), timeout_s)
     try:
         yield session
     finally:

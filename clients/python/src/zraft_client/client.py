@@ -3,15 +3,19 @@
 import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
 from contextlib import closing, contextmanager
 from typing import Any
 
 import httpx
 
 from zraft_client import _http
+from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S, Conversation
 from zraft_client._core.following import Following
-from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Arguments, Core, Token, decode
+from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode
 from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
+from zraft_client._core.tokens import Token
+from zraft_client._core.values import Arguments
 from zraft_client.live import HttpLiveQuery, LiveQuery
 from zraft_client.session import Session, connected
 
@@ -32,8 +36,8 @@ class Client:
     ) -> None:
         """`nodes` are their HTTP addresses. `timeout` is in seconds, for a request with all its repetitions."""
         self._core = Core(nodes, token, timeout)
-        self._tls = tls
-        self._http = httpx.Client(**_http.options(tls))
+        self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
+        self._http = httpx.Client(**_http.options(self._tls))
 
     def call(
         self,
@@ -75,13 +79,19 @@ class Client:
 
         `timeout` is how long it may be without a node; `math.inf` waits for ever.
         """
-        return HttpLiveQuery(Following(self._core, cluster, function, args, timeout), self._open)
+        return HttpLiveQuery(Following(self._core, cluster, function, args, timeout, Future), self._open)
 
     @contextmanager
-    def session(self, cluster: str, *, timeout: float | None = None) -> Iterator[Session]:
-        """Opens a session, for data that lives as long. It needs `pip install zraft-client[session]`."""
+    def session(
+        self, cluster: str, *, timeout: float | None = None, resume_timeout: float = DEFAULT_RESUME_TIMEOUT_S
+    ) -> Iterator[Session]:
+        """Opens a session, for data that lives as long. It needs `pip install zraft-client[session]`.
+
+        `resume_timeout` is for how long it tries to resume after it has lost its connection.
+        """
         timeout = self._core.timeout_s if timeout is None else timeout
-        with connected(lambda left, send: run(self._core.session(cluster, left), send), self._tls, timeout) as session:
+        conversation: Conversation[Future[Any]] = Conversation(self._core, cluster, resume_timeout, Future)
+        with connected(conversation, run, self._tls, timeout) as session:
             yield session
 
     def cluster(self, name: str) -> "Cluster":
@@ -120,7 +130,7 @@ class Client:
                 response = self._http.send(_http.build(self._http, request), stream=True)
                 if _http.is_stream(response):
                     streams.append(response)
-                    return _http.begin_stream(response)
+                    return _http.begin_stream(response, self._core.limits.stream_silence_s)
                 with closing(response):
                     return _http.no_stream(response, response.read())
             except httpx.HTTPError as error:

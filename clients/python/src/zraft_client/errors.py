@@ -16,6 +16,7 @@ class ZraftError(Exception):
         applied: Applied = "no",
         error: Any = None,
         request_id: str | None = None,
+        type: str | None = None,  # noqa: A002
     ) -> None:
         super().__init__(detail)
         self.detail = detail
@@ -28,6 +29,12 @@ class ZraftError(Exception):
         """What the function has returned as its error."""
         self.request_id = request_id
         """The request ID of the call."""
+        self.type = type
+        """The kind of the problem, as `urn:zraft:problem:NAME`, if a node has named it."""
+
+
+class InvalidRequestError(ZraftError, TypeError, ValueError):
+    """An argument, the token or the request ID cannot be sent."""
 
 
 class FunctionError(ZraftError):

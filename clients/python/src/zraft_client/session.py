@@ -5,41 +5,44 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent import futures
-from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Any, TypeAlias
+from contextlib import ExitStack, contextmanager, suppress
+from queue import SimpleQueue
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
-from zraft_client import _sockets
-from zraft_client._core.conversation import MAX_UNANSWERED, PASSING, Answers, Conversation, refusal
-from zraft_client._core.requests import Arguments, checked
-from zraft_client._core.steps import Answer, Outcome, Request
-from zraft_client.errors import UnavailableError, ZraftError
-from zraft_client.live import LiveQuery, told
+from zraft_client import _http, _sockets
+from zraft_client._core.calls import Pending
+from zraft_client._core.conversation import MAX_UNANSWERED, Conversation
+from zraft_client._core.link import Link, Loss
+from zraft_client._core.mailbox import Mailbox
+from zraft_client._core.requests import checked
+from zraft_client._core.steps import Answer, Outcome, Request, Steps
+from zraft_client._core.values import Arguments
+from zraft_client.errors import SessionEndedError, UnavailableError
+from zraft_client.live import LiveQuery, take
 
 if TYPE_CHECKING:
     from websockets.sync.client import ClientConnection
 
-Open: TypeAlias = "Callable[[float], ClientConnection]"
-"""Opens a socket at any node within this many seconds."""
+Future: TypeAlias = futures.Future[Any]
+Run: TypeAlias = Callable[[Steps[Answer], Callable[[Request], Outcome]], Answer]
+"""Does what the core asks for, and sends its requests with the function."""
 
 
 class Session:
     """A session with a cluster. Its calls run exactly once and in order, and data can live as long as it does.
 
-    If its connection is lost, it goes on at any node. If none can be reached for 10 s, calls raise `SessionEndedError`.
-    Threads may share it.
+    If its connection is lost, it resumes at any node. Once it has ended, calls raise `SessionEndedError`. Threads may
+    share it.
     """
 
-    def __init__(self, open_socket: Open, timeout_s: float) -> None:
-        self._open = open_socket
+    def __init__(self, conversation: Conversation[Future], run: Run, tls: ssl.SSLContext, timeout_s: float) -> None:
+        self._conversation = conversation
+        self._run = run
+        self._tls = tls
         self._timeout_s = timeout_s
-        self._conversation: Conversation[futures.Future[Any]] = Conversation(futures.Future)
         self._places = threading.BoundedSemaphore(MAX_UNANSWERED)
-        self._sending = threading.Lock()
-        """Messages are sent in the order in which they are made."""
-        self._socket: ClientConnection | None = open_socket(timeout_s)
-        """None while the connection is lost."""
-        self._is_closed = False
-        self._reader = threading.Thread(target=self._run, args=[self._socket], name="zraft session", daemon=True)
+        first = self._open(conversation.dialer.open(timeout_s))
+        self._reader = threading.Thread(target=self._read_all, args=first, name="zraft session", daemon=True)
         self._reader.start()
 
     @property
@@ -59,158 +62,119 @@ class Session:
 
     def live(self, function: str, args: Arguments = ()) -> LiveQuery[Any]:
         """Returns the present answer to a query, and then each other one, until the session ends."""
-        answers = self._conversation.new_live(function, args)
-        with self._sending:
-            self._send(self._conversation.begin_live(answers))
-        return SessionLiveQuery(self._conversation, answers, self._cancel)
+        live = self._conversation.new_live(function, args)
+        self._conversation.begin_live(live)
+        return SessionLiveQuery(self._conversation, live)
 
     def close(self) -> None:
-        """Ends the session, and with it all data that lives as long."""
-        with self._sending:
-            self._is_closed = True
-            socket = self._socket
-        if socket is None:
-            # Whoever looks for another node closes the session there.
-            self._conversation.end("it was closed")
-            return
-        socket.close()
-        self._reader.join()
+        """Ends the session, and with it all data that lives as long. Without a connection, that data expires."""
+        if self._conversation.end("it was closed"):
+            self._reader.join()
 
-    def _ask(self, kind: str, function: str, args: Arguments, timeout: float | None, **options: bool) -> Any:
+    def _ask(
+        self, kind: Literal["call", "query"], function: str, args: Arguments, timeout: float | None, **options: bool
+    ) -> Any:
         timeout = self._timeout_s if timeout is None else checked(timeout)
         with self._places:
-            with self._sending:
-                number, text, future = self._conversation.ask(kind, function, args, **options)
-                self._send(text)
+            request = self._conversation.ask(kind, function, args, **options)
             try:
-                return future.result(timeout)["result"]
+                return request.target.result(min(timeout, threading.TIMEOUT_MAX))
             except futures.TimeoutError:
-                applied = _sockets.applied_after_timeout(kind)
-                raise UnavailableError(f"there was no answer within {timeout:g} s", applied=applied) from None
+                pass
             finally:
-                self._conversation.forget(number)
+                applied = self._conversation.forget(request)
+        raise UnavailableError(f"there was no answer within {timeout:g} s", applied=applied)
 
-    def _cancel(self, text: str) -> None:
-        with self._sending:
-            self._send(text)
+    def _open(self, steps: Steps[Answer]) -> "tuple[ClientConnection, Link]":
+        """Opens a socket at any node, and attaches the session to it."""
+        from websockets.sync.client import connect
 
-    def _send(self, text: str) -> None:
-        """Without a connection, the next one begins with all that has no answer."""
-        if self._socket is not None:
-            with _sockets.closing_is_no_error():
-                self._socket.send(text)
+        sockets: list[ClientConnection] = []
 
-    def _run(self, socket: "ClientConnection") -> None:
-        """Reads one socket after the other."""
-        while True:
-            reason = self._read(socket)
-            with self._sending:
-                self._socket = None
-                if self._is_closed:
-                    break
-                self._conversation.lost(reason)
-            try:
-                socket = self._reconnect()
-            except Exception as error:
-                reason = f"{reason}; {error}"
-                break
-        self._conversation.end(reason)
-
-    def _read(self, socket: "ClientConnection") -> str:
-        """Returns why the socket has ended."""
-        reason = "it was closed"
-        try:
-            for message in socket:
-                self._conversation.receive(message)
-        except Exception as error:
-            reason = str(error) or type(error).__name__
-        return socket.close_reason or reason
-
-    def _reconnect(self) -> "ClientConnection":
-        """Goes on at any node."""
-        end = time.monotonic() + self._conversation.resume_s
-        while True:
-            socket = self._open(max(end - time.monotonic(), 0.001))
-            error = self._resume(socket, end)
-            if error is None:
-                break
-            socket.close(_sockets.GIVEN_UP)
-            if error.status not in PASSING or time.monotonic() >= end:
-                raise error
-            time.sleep(_sockets.RETRY_PAUSE_S)
-        with self._sending:
-            if self._is_closed:
-                # Whoever has closed the session meanwhile is done with it.
-                socket.close()
-            else:
-                self._socket = socket
-                for text in self._conversation.unanswered():
-                    self._send(text)
-        return socket
-
-    def _resume(self, socket: "ClientConnection", end: float) -> ZraftError | None:
-        """Returns why a node does not go on with the session."""
-        resumption = self._conversation.resumption()
-        if resumption is None:
-            return None
-        try:
-            socket.send(resumption)
-            return refusal(socket.recv(timeout=max(end - time.monotonic(), 0.001)))
-        except _sockets.losses() as lost:
-            return UnavailableError(str(lost) or type(lost).__name__, status=503)
-
-
-class SessionLiveQuery(LiveQuery[Any]):
-    """A live query of a session."""
-
-    def __init__(
-        self,
-        conversation: Conversation[futures.Future[Any]],
-        answers: Answers[futures.Future[Any]],
-        send: Callable[[str], None],
-    ) -> None:
-        self._conversation = conversation
-        self._answers = answers
-        self._send = send
-
-    def __next__(self) -> Any:
-        while True:
-            news, filled = self._conversation.take(self._answers)
-            if news is not None:
-                return told(news)
-            if filled is None:
-                raise StopIteration
-            filled.result()
-
-    def close(self) -> None:
-        text = self._conversation.end_live(self._answers)
-        if text is not None:
-            self._send(text)
-
-
-@contextmanager
-def connected(
-    open_socket: Callable[[float, Callable[[Request], Outcome]], Answer], tls: ssl.SSLContext | None, timeout_s: float
-) -> Iterator[Session]:
-    """Opens a session. `open_socket` sends requests until a node accepts one."""
-    _sockets.check_installed()
-    from websockets.sync.client import connect
-
-    def open_one(left_s: float) -> "ClientConnection":
         def send(request: Request) -> Outcome:
+            if self._conversation.ended is not None:
+                raise SessionEndedError(self._conversation.ended)
             try:
                 # The session closes it, which may be long after this.
-                connecting = connect(_sockets.address(request), **_sockets.options(request, tls))
+                connecting = connect(_sockets.address(request), **_sockets.options(request, self._tls))
                 sockets.append(ExitStack().enter_context(connecting))
             except _sockets.failures() as error:
                 return _sockets.outcome(error)
             return Answer(101, {})
 
-        sockets: list[ClientConnection] = []
-        open_socket(left_s, send)
-        return sockets[-1]
+        token = self._run(steps, send).token
+        socket = sockets[-1]
+        outbox: SimpleQueue[str | None] = SimpleQueue()
+        threading.Thread(target=write, args=[socket, outbox], name="zraft session writer", daemon=True).start()
+        link = Link(socket.subprotocol, token, outbox.put)
+        self._conversation.attach(link)
+        return socket, link
 
-    session = Session(open_one, timeout_s)
+    def _read_all(self, socket: "ClientConnection", link: Link) -> None:
+        """Reads one socket after the other, until the session ends."""
+        try:
+            while True:
+                try:
+                    loss = self._read(socket, link)
+                finally:
+                    # Without a close frame, the node keeps the session. The writer then finds nothing to close.
+                    _http.interrupt(socket.socket)
+                    link.send(None)
+                self._conversation.detach(loss)
+                if self._conversation.ended is not None:
+                    return
+                socket, link = self._open(self._conversation.dialer.reopen())
+        except Exception as error:
+            self._conversation.end(str(error))
+
+    def _read(self, socket: "ClientConnection", link: Link) -> Loss:
+        from websockets.exceptions import ConnectionClosed
+
+        while True:
+            tick_at = time.monotonic() + self._conversation.limits.tick_s
+            try:
+                while (left_s := tick_at - time.monotonic()) > 0:
+                    if (loss := self._conversation.receive(link, socket.recv(left_s))) is not None:
+                        return loss
+            except TimeoutError:
+                pass
+            except ConnectionClosed as closed:
+                return _sockets.loss(closed)
+            if (loss := self._conversation.tick(link)) is not None:
+                return loss
+
+
+def write(socket: "ClientConnection", outbox: SimpleQueue[str | None]) -> None:
+    """Sends messages in a thread of its own, so that a slow link blocks neither callers nor the reader."""
+    from websockets.exceptions import ConnectionClosed
+
+    with suppress(ConnectionClosed):
+        while (text := outbox.get()) is not None:
+            socket.send(text)
+    socket.close()
+
+
+class SessionLiveQuery(LiveQuery[Any]):
+    """A live query of a session."""
+
+    def __init__(self, conversation: Conversation[Future], live: Pending[Mailbox[Future]]) -> None:
+        self._conversation = conversation
+        self._live = live
+
+    def __next__(self) -> Any:
+        if (update := take(self._live.target)) is None:
+            raise StopIteration
+        return update.unwrap()
+
+    def close(self) -> None:
+        self._conversation.end_live(self._live)
+
+
+@contextmanager
+def connected(conversation: Conversation[Future], run: Run, tls: ssl.SSLContext, timeout_s: float) -> Iterator[Session]:
+    """Opens a session, and closes it in the end."""
+    _sockets.check_installed()
+    session = Session(conversation, run, tls, timeout_s)
     try:
         yield session
     finally:

@@ -1,15 +1,21 @@
-"""The messages of a session over a WebSocket."""
+"""The messages of a session, on one socket after the other."""
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from threading import Lock
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 
 from zraft_client._core.attempts import error_of_problem
-from zraft_client._core.following import News
-from zraft_client._core.requests import Arguments, check_arguments, encode_value
-from zraft_client.errors import SessionEndedError, UnavailableError, ZraftError
+from zraft_client._core.calls import Calls, Pending
+from zraft_client._core.dialer import Dialer
+from zraft_client._core.link import RENEWAL, Link, Loss
+from zraft_client._core.mailbox import F, Mailbox, Update
+from zraft_client._core.requests import Core, checked
+from zraft_client._core.values import MAX_ARGUMENTS_BYTES, Arguments, check_arguments, encode_value, too_large
+from zraft_client.errors import Applied, SessionEndedError, UnavailableError, ZraftError
+
+DEFAULT_RESUME_TIMEOUT_S = 60.0
+"""A cluster without a leader keeps its sessions, so only a node can say that one has ended."""
 
 MAX_UNANSWERED = 200
 """A node stops reading the socket when it has 256 calls and queries to answer."""
@@ -17,260 +23,285 @@ MAX_UNANSWERED = 200
 MAX_CALLS = 250
 """Calls from the oldest without an answer on, also if nobody waits for it any more. The cluster keeps 256 answers."""
 
-PING_INTERVAL_S = 2.0
-PING_TIMEOUT_S = 4.0
-"""The client notices that its node is dead before the session expires, which takes 10 s."""
+MAX_BYTES = {1: 1 << 20, 2: MAX_ARGUMENTS_BYTES}
+"""The largest arguments for each version of the protocol. A node drops the socket for more."""
 
-RECONNECT_S = 10.0
-"""For how long another node is looked for if there is no session yet."""
+ENVELOPE_BYTES = 4_000
+"""A message may be 4 KiB larger. This much of it is for the function's name and options, the rest for numbers."""
 
-PASSING = (429, 503, 504)
-"""What passes, here or at another node."""
+MAX_LOSSES = 5
+"""A request fails when this many sockets have broken while it waited. The link may be too slow for it or its answer."""
 
+FINAL = 400, 403, 410
+"""Refusals of a resume that every node would repeat."""
 
-class Future(Protocol):
-    """A future of `concurrent.futures` or of `asyncio`."""
-
-    def done(self) -> bool:
-        """Whether it has a result, or nobody waits any more."""
-
-    def set_result(self, result: Any, /) -> None:
-        """Wakes whoever waits."""
-
-    def set_exception(self, exception: BaseException, /) -> None:
-        """Wakes whoever waits with an error."""
-
-
-F = TypeVar("F", bound=Future)
-
-
-class Answers(Generic[F]):
-    """The answers to a live query of a session. The newest one replaces those that nobody has read."""
-
-    def __init__(self, number: int, message: Mapping[str, Any], new_future: Callable[[], F]) -> None:
-        self.number = number
-        self.message = message
-        self._new_future = new_future
-        self._unread: News | None = None
-        self._told: News | None = None
-        self._has_ended = False
-        self._filled: F | None = None
-
-    def take(self) -> News | None:
-        """The newest answer, if it is another one."""
-        news, self._unread = self._unread, None
-        if news is None or news.says_the_same(self._told):
-            return None
-        self._told = news
-        return news
-
-    def has_ended(self) -> bool:
-        """Whether no other answer will come."""
-        return self._has_ended and self._unread is None
-
-    def filled(self) -> F:
-        """Done as soon as there may be something to take."""
-        self._filled = self._new_future()
-        if self._unread is not None or self._has_ended:
-            self._filled.set_result(None)
-        return self._filled
-
-    def put(self, news: News | None, *, ended: bool) -> None:
-        """Notes an answer, or the end."""
-        self._unread = news or self._unread
-        self._has_ended = self._has_ended or ended
-        if self._filled is not None and not self._filled.done():
-            self._filled.set_result(None)
-
-
-@dataclass
-class Asked(Generic[F]):
-    """A call or a query."""
-
-    message: Mapping[str, Any]
-    future: F
-    is_answered: bool = False
+T = TypeVar("T")
 
 
 class Conversation(Generic[F]):
     """What a session has asked and not been answered.
 
-    One thread may read the socket while others ask. Messages must be sent in the order in which they are made here: the
-    cluster knows a call by its place among those of the session, so it runs once, on however many sockets it is sent.
+    One thread reads the sockets while others ask. Messages are queued under the lock, so calls are sent in the order of
+    their numbers.
     """
 
-    def __init__(self, new_future: Callable[[], F]) -> None:
-        self._new_future = new_future
-        self._lock = Lock()
-        self._last = 0
-        self._calls: dict[int, Asked[F]] = {}
-        """From the oldest without an answer on."""
-        self._queries: dict[int, Asked[F]] = {}
-        self._live: dict[int, Answers[F]] = {}
-        self._ended: str | None = None
-        self._ticket: str | None = None
-        self._answered = 0
-        """How many calls of the session came before those in `_calls`."""
-        self._sent = 0
-        """How many calls of the session were sent before the connection was lost."""
-        self.resume_s = RECONNECT_S
-        """For how long the session can be resumed."""
+    def __init__(self, core: Core, cluster: str, resume_timeout_s: float, new_future: Callable[[], F]) -> None:
+        self.dialer = Dialer(core, cluster, checked(resume_timeout_s))
+        self.limits = core.limits
         self.is_suspended = False
         """Whether the cluster cannot be reached, so that others may hold what this session held."""
+        self.ended: str | None = None
+        """Why the session has ended."""
+        self._core = core
+        self._new_future = new_future
+        self._lock = Lock()
+        self._last_id = 0
+        self._calls: Calls[F] = Calls()
+        self._queries: dict[int, Pending[F]] = {}
+        self._live: dict[int, Pending[Mailbox[F]]] = {}
+        self._link: Link | None = None
+        self._is_ready = False
+        """Whether the node of the link serves the session. Until then, nothing but the resume is sent."""
 
-    def ask(self, kind: str, function: str, args: Arguments, **options: bool) -> tuple[int, str, F]:
-        """Returns the number and text of a message, and what its answer will complete."""
-        check_arguments(args)
+    def ask(self, kind: Literal["call", "query"], function: str, args: Arguments, **options: bool) -> Pending[F]:
+        """Sends a call or a query, now or on the next socket."""
+        members = members_of(kind, function, args, options)
         with self._lock:
-            number = self._next_number()
-            asked = self._calls if kind == "call" else self._queries
-            if len(asked) >= MAX_CALLS:
+            request = self._prepare(kind, members, self._new_future())
+            if len(self._calls if kind == "call" else self._queries) >= MAX_CALLS:
                 raise ZraftError(f"{MAX_CALLS} calls of this session have no answer yet", status=429)
-            message = {kind: function, "arguments": args, **options}
-            text = self._text(number, message)
-            asked[number] = Asked(message, self._new_future())
-            return number, text, asked[number].future
+            if kind == "call":
+                self._calls.add(request)
+            else:
+                self._queries[request.id] = request
+            self._send(request)
+            return request
 
-    def forget(self, number: int) -> None:
-        """Nobody waits for this answer any more. A call keeps its place."""
+    def forget(self, request: Pending[F]) -> Applied:
+        """Nobody waits for this answer any more. A call that was sent keeps its place, and any other one never runs."""
         with self._lock:
-            self._queries.pop(number, None)
+            if request.may_be_applied:
+                return "maybe"
+            self._queries.pop(request.id, None)
+            if request in self._calls.unanswered():
+                self._calls.remove(request)
+            return "no"
 
-    def new_live(self, function: str, args: Arguments) -> Answers[F]:
-        """Returns where the answers to a live query will be, once it begins."""
-        check_arguments(args)
+    def new_live(self, function: str, args: Arguments) -> Pending[Mailbox[F]]:
+        """Returns a live query that has not begun."""
+        members = members_of("live", function, args, {})
         with self._lock:
-            return Answers(self._next_number(), {"live": function, "arguments": args}, self._new_future)
+            return self._prepare("live", members, Mailbox(self._new_future))
 
-    def begin_live(self, answers: Answers[F]) -> str:
-        """Returns the message that begins a live query."""
+    def begin_live(self, live: Pending[Mailbox[F]]) -> None:
         with self._lock:
-            text = self._text(answers.number, answers.message)
-            if self._ended is not None:
-                raise self._error(may_be_applied=False)
-            self._live[answers.number] = answers
-        return text
+            self._check(live.size)
+            self._live[live.id] = live
+            self._send(live)
 
-    def end_live(self, answers: Answers[F]) -> str | None:
-        """Returns the message that ends a live query, if it has not ended."""
+    def end_live(self, live: Pending[Mailbox[F]]) -> None:
         with self._lock:
-            is_open = self._live.pop(answers.number, None) is not None
-            answers.put(None, ended=True)
-            return encode_value({"id": answers.number, "cancel": True}) if is_open and self._ended is None else None
+            live.target.end()
+            if self._live.pop(live.id, None) is not None and self._link is not None and self._is_ready:
+                self._link.send(f'{{"id":{live.id},"cancel":true}}')
 
-    def take(self, answers: Answers[F]) -> tuple[News | None, F | None]:
-        """Returns what is new, or what to wait for before the next look. Neither after the end."""
+    def attach(self, link: Link) -> None:
+        """Continues on a new socket."""
         with self._lock:
-            if (news := answers.take()) is not None:
-                return news, None
-            return None, None if answers.has_ended() else answers.filled()
+            self._link = link
+            if self._calls.ticket is not None:
+                link.send(self._calls.resumption(has_epoch=link.version == 2))
+            if self.ended is not None:
+                link.send(None)
+            elif self._calls.ticket is None:
+                self._resume(link)
 
-    def receive(self, text: str | bytes) -> None:
-        """Passes a message of the node on."""
-        message = json.loads(text)
+    def receive(self, link: Link, text: str | bytes) -> Loss | None:
+        """Passes a message of the node on. Returns why the socket must be abandoned, if it must."""
+        link.quiet_ticks = 0
+        try:
+            message = json.loads(text)
+        except ValueError:
+            message = None
+        if not isinstance(message, dict):
+            return Loss("broken", "the node has sent a message that is no JSON object")
+        error = error_of_problem(message["error"]) if "error" in message else None
         with self._lock:
-            number = message.get("id")
-            if message.get("session") == "opened":
-                # The node has refused all earlier calls, so the oldest one here is the first of the session.
-                self._ticket, self.resume_s = message["ticket"], message["timeout_ms"] / 1000
-            elif "session" in message:
-                self.is_suspended = message["session"] == "suspended"
-            elif (answers := self._live.get(number)) is not None:
-                self._answer_live(answers, message)
-            elif (asked := self._queries.pop(number, None) or self._calls.get(number)) is not None:
-                asked.is_answered = True
-                answer(asked.future, message)
-                self._pop_answered()
-
-    def lost(self, reason: str) -> None:
-        """The connection is lost. The next one begins with `resumption`, and goes on with `unanswered`."""
-        with self._lock:
-            self.is_suspended = True
-            self._sent = self._answered + len(self._calls)
-            if self._ticket is None:
-                # They may have opened a session that nobody can resume.
-                calls, self._calls = self._calls, {}
-                error = f"the connection is lost: {reason}"
-                fail(calls, lambda: UnavailableError(error, applied="maybe"))
-
-    def resumption(self) -> str | None:
-        """The first message on another connection. None if there is no session to resume."""
-        with self._lock:
-            if self._ticket is None:
+            if self.ended is not None:
                 return None
-            return encode_value({"id": 0, "resume": self._ticket, "calls": self._sent, "answered": self._answered})
+            if message.get("id", 0) is None and link.version == 2:
+                # Nobody knows whether that message has taken a number. With version 1, this is the answer to a ping.
+                self._end(f"the node could not read a message: {error}")
+            elif message.get("id") == RENEWAL:
+                link.renewed(is_accepted=error is None)
+            elif self._is_ready:
+                self._receive(link, message, error)
+            elif message.get("id") == 0:
+                return self._receive_resumed(link, error)
+            return None
 
-    def unanswered(self) -> list[str]:
-        """The messages that have to be sent again."""
+    def tick(self, link: Link) -> Loss | None:
+        """Is called every `limits.tick_s`. Returns why the socket must be abandoned, if it must."""
+        link.quiet_ticks += 1
         with self._lock:
-            self.is_suspended = False
-            asked = [(number, one.message) for number, one in [*self._queries.items(), *self._calls.items()]]
-            live = [(number, answers.message) for number, answers in self._live.items()]
-            return [self._text(number, message) for number, message in asked + live]
+            is_ready = self._is_ready
+            if link.quiet_ticks * self.limits.tick_s > self._max_silence_s():
+                # A node that has lost its power does not close the connection.
+                return Loss("broken", "the node does not answer")
+        if is_ready:
+            link.keep_alive(self._core.token, self._core.unix_time())
+        return None
 
-    def end(self, reason: str) -> None:
-        """The session has ended. Nothing else will be answered."""
+    def detach(self, loss: Loss) -> None:
+        """The socket has ended. Unless the session has ended too, the dialer opens the next one."""
         with self._lock:
-            self._ended = self._ended or reason
-            calls, self._calls = self._calls, {}
-            queries, self._queries = self._queries, {}
-            live, self._live = self._live, {}
-            fail(calls, lambda: self._error(may_be_applied=True))
-            fail(queries, lambda: self._error(may_be_applied=False))
-            for answers in live.values():
-                answers.put(News(error=self._error(may_be_applied=False)), ended=True)
+            self._link = None
+            if loss.kind == "final":
+                self._end(loss.reason)
+            if self.ended is None:
+                self.dialer.lost(loss.reason, has_served=self._is_ready)
+                if self._is_ready:
+                    self._suspend(loss)
 
-    def _text(self, number: int, message: Mapping[str, Any]) -> str:
-        answered = {"answered": self._answered} if "call" in message else {}
-        return encode_value({"id": number, **message, **answered})
+    def end(self, reason: str) -> bool:
+        """Ends the session. Returns whether it has a socket, which is being closed."""
+        with self._lock:
+            self._end(reason)
+            return self._link is not None
 
-    def _pop_answered(self) -> None:
-        """Later calls are kept, because the number of a call is its place."""
-        while self._calls and (first := next(iter(self._calls.items())))[1].is_answered:
-            del self._calls[first[0]]
-            if self._ticket is not None:
-                self._answered += 1
+    def _prepare(self, kind: Literal["call", "query", "live"], members: str, target: T) -> Pending[T]:
+        size = len(members.encode())
+        self._check(size)
+        self._last_id += 1
+        return Pending(self._last_id, kind, members, size, target)
 
-    def _answer_live(self, answers: Answers[F], message: Mapping[str, Any]) -> None:
-        has_ended = bool(message.get("ended") or message.get("cancelled"))
-        if has_ended:
-            del self._live[answers.number]
-        if "error" in message:
-            answers.put(News(error=error_of_problem(message["error"])), ended=has_ended)
-        elif "result" in message:
-            answers.put(News(result=message["result"]), ended=has_ended)
+    def _check(self, size: int) -> None:
+        """Raises an error if a request of this size cannot be sent."""
+        if self.ended is not None:
+            raise SessionEndedError(f"the session has ended: {self.ended}")
+        max_size = MAX_BYTES[self._link.version if self._link is not None and self._is_ready else 2]
+        if size > max_size + ENVELOPE_BYTES:
+            raise too_large(size, max_size)
+
+    def _send(self, request: Pending[Any]) -> None:
+        """Without a connection, the next one begins with all that has no answer."""
+        if self._link is not None and self._is_ready:
+            request.sends += 1
+            is_call = request.kind == "call"
+            self._link.send(self._calls.message(request) if is_call else f'{{"id":{request.id},{request.members}}}')
+
+    def _waiting(self) -> list[Pending[Any]]:
+        """The requests that wait for an answer, in the order in which a new socket sends them."""
+        live = [live for live in self._live.values() if not live.is_answered]
+        return [*self._calls.unanswered(), *self._queries.values(), *live]
+
+    def _max_silence_s(self) -> float:
+        """On a slow link, a large message holds back the answer to a ping. So each loss doubles the time."""
+        if not self._is_ready and self.ended is None:
+            return self.dialer.max_silence_s()
+        return self.limits.silence_s * (1 << max((request.losses for request in self._waiting()), default=0))
+
+    def _suspend(self, loss: Loss) -> None:
+        self._is_ready, self.is_suspended = False, True
+        if self._calls.ticket is None:
+            # They may have opened a session that nobody can resume.
+            for call in self._calls.unanswered():
+                self._fail(call, UnavailableError(f"the connection is lost: {loss.reason}"))
+        if loss.kind == "broken":
+            waiting = self._waiting()
+            for request in waiting:
+                request.losses = min(request.losses + 1, MAX_LOSSES)
+            # The others may only have been stuck behind the first one.
+            first = next((request for request in waiting if request.losses == MAX_LOSSES), None)
+            if first is not None:
+                detail = f"the connection was lost {MAX_LOSSES} times before the answer; it may be too slow"
+                self._fail(first, UnavailableError(f"{detail} for this request: {loss.reason}"))
+        for live in self._live.values():
+            live.is_answered = False
+
+    def _receive_resumed(self, link: Link, error: ZraftError | None) -> Loss | None:
+        if error is None:
+            self._resume(link)
+        elif error.status in FINAL:
+            self._end(error.detail)
         else:
-            answers.put(None, ended=has_ended)
+            return Loss("refused", error.detail)
+        return None
 
-    def _next_number(self) -> int:
-        if self._ended is not None:
-            raise self._error(may_be_applied=False)
-        self._last += 1
-        return self._last
+    def _resume(self, link: Link) -> None:
+        """Sends all that has no answer."""
+        self._is_ready, self.is_suspended = True, False
+        max_size = MAX_BYTES[link.version]
+        for request in self._waiting():
+            if request.size > max_size + ENVELOPE_BYTES:
+                self._fail(request, too_large(request.size, max_size))
+        for call in self._calls.replay():
+            if isinstance(call, str):
+                link.send(call)
+            else:
+                self._send(call)
+        for request in self._waiting():
+            if request.kind != "call":
+                self._send(request)
 
-    def _error(self, *, may_be_applied: bool) -> ZraftError:
-        detail = f"the session has ended: {self._ended}"
-        return SessionEndedError(detail, applied="maybe" if may_be_applied else "no")
+    def _receive(self, link: Link, message: Mapping[str, Any], error: ZraftError | None) -> None:
+        request_id = message.get("id", 0)
+        if message.get("session") == "opened":
+            self._calls.ticket = message["ticket"]
+        elif message.get("session") in ("suspended", "resumed"):
+            self.is_suspended = message["session"] == "suspended"
+        elif (live := self._live.get(request_id)) is not None:
+            live.is_answered, live.losses = True, 0
+            if error is not None and message.get("ended"):
+                self._fail(live, error)
+            else:
+                live.target.put(Update(message.get("result"), error))
+        elif (query := self._queries.pop(request_id, None)) is not None:
+            complete(query, message.get("result"), error)
+        elif (call := next((call for call in self._calls.unanswered() if call.id == request_id), None)) is not None:
+            # With version 1, only the function's own answer is known to come from the log.
+            is_settled = link.version == 2 or error is None or error.status == 422
+            self._calls.answer(call, is_settled=is_settled)
+            if error is not None and not is_settled and call.sends > 1:
+                error.applied = "maybe"
+            complete(call, message.get("result"), error)
+
+    def _fail(self, request: Pending[Any], error: ZraftError) -> None:
+        """Ends a request with an error. A call that was sent may have been applied."""
+        if request.may_be_applied:
+            error.applied = "maybe"
+        if request.kind == "live":
+            self._live.pop(request.id).target.end(error)
+            return
+        if request.kind == "call":
+            self._calls.remove(request)
+        else:
+            del self._queries[request.id]
+        complete(request, None, error)
+
+    def _end(self, reason: str) -> None:
+        if self.ended is not None:
+            return
+        self.ended, self._is_ready = reason, False
+        if self._link is not None:
+            self._link.send(None)
+        requests: list[Pending[Any]] = [*self._calls.unanswered(), *self._queries.values(), *self._live.values()]
+        for request in requests:
+            self._fail(request, SessionEndedError(f"the session has ended: {reason}"))
 
 
-def refusal(text: str | bytes) -> ZraftError | None:
-    """Why a node does not go on with a session, by its answer. None if it does."""
-    problem = json.loads(text).get("error")
-    return None if problem is None else error_of_problem(problem)
+def members_of(kind: str, function: str, args: Arguments, options: Mapping[str, bool]) -> str:
+    """The members of a message as JSON."""
+    check_arguments(args)
+    flags = "".join(f',"{name}":{json.dumps(bool(value))}' for name, value in options.items())
+    return f'"{kind}":{encode_value(str(function))},"arguments":{encode_value(args)}{flags}'
 
 
-def fail(asked: Mapping[int, Asked[F]], error: Callable[[], ZraftError]) -> None:
-    """Fails whatever has no answer."""
-    for one in asked.values():
-        if not one.future.done():
-            one.future.set_exception(error())
-
-
-def answer(future: Future, message: Mapping[str, Any]) -> None:
-    """Completes what waits for an answer."""
-    if future.done():
+def complete(request: Pending[F], result: Any, error: ZraftError | None) -> None:
+    """Wakes whoever still waits for an answer."""
+    if request.target.done():
         return
-    if "error" in message:
-        future.set_exception(error_of_problem(message["error"]))
+    if error is None:
+        request.target.set_result(result)
     else:
-        future.set_result(message)
+        request.target.set_exception(error)

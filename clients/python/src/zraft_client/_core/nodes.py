@@ -20,6 +20,7 @@ class Nodes:
             parts = urlsplit(address)
             if parts.scheme not in ("http", "https") or not parts.hostname:
                 raise ValueError(f"the address of a node begins with http:// or https://, but this is {address!r}")
+        self.uses_tls = any(urlsplit(address).scheme == "https" for address in self._addresses)
         # Clients with the same list spread over the nodes.
         self._first = random.randrange(len(self._addresses))
         self._busy_until: dict[str, float] = {}

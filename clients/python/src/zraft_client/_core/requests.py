@@ -1,25 +1,21 @@
 """Calls, queries, live queries and sessions as HTTP requests."""
 
-import base64
 import json
-import math
+import re
 import secrets
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from zraft_client._core.attempts import Ask, Attempts, Surroundings
+from zraft_client._core.limits import Limits
 from zraft_client._core.nodes import Nodes
 from zraft_client._core.steps import Answer, Steps
-from zraft_client.errors import ZraftError
-
-Arguments: TypeAlias = Sequence[Any] | Mapping[str, Any]
-"""All arguments in order, or by their names in WIT. `bytes` become base64."""
-
-Token: TypeAlias = str | Callable[[], str] | None
-"""A bearer token, or what returns the present one for each request."""
+from zraft_client._core.tokens import Token
+from zraft_client._core.values import Arguments, check_arguments, encode, encode_value
+from zraft_client.errors import InvalidRequestError, ZraftError
 
 DEFAULT_TIMEOUT_S = 30.0
 MAX_CALL_TIMEOUT_S = 100.0
@@ -27,6 +23,12 @@ MAX_CALL_TIMEOUT_S = 100.0
 
 MAX_ANSWER_BYTES = 128 << 20
 """A node has no larger answers."""
+
+MAX_URL_BYTES = 60 << 10
+"""No node reads a longer URL. It may drop the connection without an answer, which looks like a fault that passes."""
+
+REQUEST_ID = re.compile("[!-~]([ -~]{0,126}[!-~])?")
+"""HTTP has no spaces at the ends of a header."""
 
 
 class Core:
@@ -43,8 +45,11 @@ class Core:
     ) -> None:
         random = random or Random()
         self.timeout_s = checked(timeout_s)
-        get_token = token if callable(token) else lambda: token
-        self._around = Surroundings(Nodes(nodes, random), get_token, random, now)
+        self.token = token
+        self.limits = Limits()
+        self.unix_time = time.time
+        self.nodes = Nodes(nodes, random)
+        self._around = Surroundings(self.nodes, token, self.limits, random, now)
 
     def call(
         self, cluster: str, function: str, args: Arguments, request_id: str | None, timeout_s: float | None
@@ -53,6 +58,9 @@ class Core:
         timeout_s = self.timeout_s if timeout_s is None else checked(timeout_s)
         if timeout_s > MAX_CALL_TIMEOUT_S:
             raise ValueError(f"the timeout of a call is at most {MAX_CALL_TIMEOUT_S:g} s: {timeout_s}")
+        if request_id and not REQUEST_ID.fullmatch(request_id):
+            detail = "a request ID has 1 to 128 ASCII characters, with no space at either end"
+            raise InvalidRequestError(detail, status=400)
         ask = Ask("POST", path(cluster, "call", function), JSON, encode(args), request_id or new_request_id())
         return self.attempts(ask, timeout_s)
 
@@ -77,21 +85,21 @@ class Core:
         # Each argument is JSON, since a text may look like something else.
         arguments = {name: encode_value(value) for name, value in dict(args).items()}
         address = f"{where}?{urlencode(arguments)}" if arguments else where
-        ask = Ask("GET", address, {"accept": "text/event-stream", "cache-control": "no-store"})
+        if len(address) > MAX_URL_BYTES:
+            raise ZraftError("the arguments are too large for a URL: use a live query of a session", status=413)
+        # A proxy that compresses may hold events back.
+        headers = {"accept": "text/event-stream", "accept-encoding": "identity", "cache-control": "no-store"}
+        ask = Ask("GET", address, headers)
         return (yield from self.attempts(ask, timeout_s, failures))
 
-    def session(self, cluster: str, timeout_s: float | None) -> Steps[Answer]:
+    def session(self, cluster: str, timeout_s: float, failures: int) -> Steps[Answer]:
         """Opens the WebSocket of a session."""
-        return self.attempts(Ask("GET", path(cluster, "session")), timeout_s)
+        return self.attempts(Ask("GET", path(cluster, "session"), is_socket=True), timeout_s, failures)
 
     def attempts(self, ask: Ask, timeout_s: float | None, failures: int = 0) -> Steps[Answer]:
         """Sends a request until a node answers it."""
         timeout_s = self.timeout_s if timeout_s is None else checked(timeout_s)
         return Attempts(self._around, ask, timeout_s, failures).steps()
-
-    def node_has_failed(self, address: str) -> None:
-        """Has further requests begin with another node."""
-        self._around.nodes.has_failed(address)
 
     def now(self) -> float:
         """The time in seconds, from any beginning."""
@@ -126,51 +134,6 @@ def checked(timeout_s: float) -> float:
 def new_request_id() -> str:
     """96 random bits, as short as possible: the cluster remembers each ID for minutes."""
     return secrets.token_urlsafe(12)
-
-
-def encode(args: Arguments) -> bytes:
-    """Arguments as JSON."""
-    check_arguments(args)
-    return encode_value(args).encode()
-
-
-def check_arguments(args: Arguments) -> None:
-    """A text is a sequence too, for Python."""
-    if isinstance(args, str | bytes | bytearray) or not isinstance(args, Sequence | Mapping):
-        raise TypeError(f"arguments are a list, or a dictionary with their names: {args!r}")
-
-
-def encode_value(value: Any) -> str:
-    """A value as JSON."""
-    try:
-        return dump(value)
-    except ValueError:
-        # JSON has neither infinity nor NaN.
-        return dump(with_named_floats(value))
-
-
-def dump(value: Any) -> str:
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":"), allow_nan=False, default=base64_of)
-
-
-def base64_of(value: object) -> str:
-    if isinstance(value, bytes | bytearray | memoryview):
-        return base64.b64encode(value).decode()
-    raise TypeError(f"{type(value).__name__} has no form in JSON: {value!r}")
-
-
-def with_named_floats(value: Any) -> Any:
-    match value:
-        case float() if math.isnan(value):
-            return "NaN"
-        case float() if math.isinf(value):
-            return "Infinity" if value > 0 else "-Infinity"
-        case dict():
-            return {key: with_named_floats(item) for key, item in value.items()}
-        case list() | tuple():
-            return [with_named_floats(item) for item in value]
-        case _:
-            return value
 
 
 def decode(answer: Answer) -> Any:

@@ -1,7 +1,7 @@
 """What a client does for the core: it sends requests and waits, with or without `await`."""
 
 from collections.abc import Generator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias, TypeVar
 
 
@@ -25,6 +25,8 @@ class Answer:
     body: bytes = b""
     node: str = ""
     """The address of the node, once the answer was accepted."""
+    token: str | None = field(default=None, repr=False)
+    """The token of the request, once the answer was accepted."""
 
 
 @dataclass(frozen=True)

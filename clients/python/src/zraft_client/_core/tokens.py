@@ -1,0 +1,30 @@
+"""Bearer tokens."""
+
+import base64
+import json
+import math
+import re
+from collections.abc import Callable
+from typing import TypeAlias
+
+from zraft_client.errors import InvalidRequestError
+
+Token: TypeAlias = str | Callable[[], str] | None
+"""A bearer token, or what returns the present one for each request."""
+
+
+def token_of(token: Token) -> str | None:
+    """The present token. Raises `InvalidRequestError` if no header could carry it; the error never shows the token."""
+    value = token() if callable(token) else token
+    if value is None or (isinstance(value, str) and re.fullmatch("[!-~]+", value)):
+        return value
+    detail = "the token is empty, or has whitespace or characters that are not ASCII: strip the newline of its file"
+    raise InvalidRequestError(detail, status=401)
+
+
+def expiry_of(token: str) -> float:
+    """When a JWT expires, in seconds since 1970. Never, if the token does not say so."""
+    try:
+        return float(json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))["exp"])
+    except (LookupError, OverflowError, TypeError, ValueError):
+        return math.inf
