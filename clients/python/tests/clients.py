@@ -1,11 +1,13 @@
-"""Both clients, as tests use them: the async one within a loop that runs whenever a test asks for something."""
+"""Both clients, as tests use them: the async one within a loop that has a thread of its own."""
 
 import asyncio
+import threading
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar, cast
 
 from zraft_client import AsyncClient, AsyncLiveQuery, AsyncSession, Client, LiveQuery
+from zraft_client._core.requests import Core
 
 T = TypeVar("T")
 
@@ -13,15 +15,19 @@ T = TypeVar("T")
 class Loop:
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
+        self._thread.start()
 
     def run(self, work: Awaitable[T]) -> T:
         async def wait() -> T:
             return await work
 
-        return self._loop.run_until_complete(wait())
+        return asyncio.run_coroutine_threadsafe(wait(), self._loop).result()
 
     def close(self) -> None:
-        self._loop.run_until_complete(self._loop.shutdown_asyncgens())
+        self.run(self._loop.shutdown_asyncgens())
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
         self._loop.close()
 
 
@@ -56,6 +62,9 @@ class WaitingSession:
     def live(self, *args: Any, **options: Any) -> LiveQuery[Any]:
         return WaitingLive(self.loop, self.session.live(*args, **options))
 
+    def close(self) -> None:
+        self.loop.run(self.session.close())
+
 
 class WaitingClient:
     def __init__(self, loop: Loop, client: AsyncClient) -> None:
@@ -81,6 +90,11 @@ class WaitingClient:
             yield WaitingSession(self.loop, opened)
         finally:
             self.loop.run(session.__aexit__(None, None, None))
+
+
+def core_of(client: Client | AsyncClient | WaitingClient) -> Core:
+    """The part of a client that has its nodes and its time limits."""
+    return (client.client if isinstance(client, WaitingClient) else client)._core
 
 
 @contextmanager

@@ -1,12 +1,16 @@
 """A small node on loopback, whose answers each test chooses."""
 
 import json
+import ssl
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
+
+from websockets.exceptions import ConnectionClosed
+from websockets.sync.server import ServerConnection, serve
 
 
 @dataclass
@@ -14,12 +18,6 @@ class Received:
     """A request."""
 
     path: str
-    headers: Mapping[str, str]
-    body: bytes
-
-    @property
-    def arguments(self) -> Any:
-        return json.loads(self.body)
 
 
 @dataclass
@@ -30,23 +28,24 @@ class Reply:
     body: Any = None
     headers: dict[str, str] = field(default_factory=dict)
     parts: Iterable[bytes] | None = None
+    stays_open: bool = False
+    """Whether a stream waits for the client to close it."""
 
 
-Answering = Callable[[Received], Reply | None]
-"""None closes the connection without an answer."""
+Answering = Callable[[Received], Reply]
 
 
 class MockNode(ThreadingHTTPServer):
     daemon_threads = True
 
-    def __init__(self, answering: Answering) -> None:
+    def __init__(self, answering: Answering, tls: ssl.SSLContext | None) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+        self.url = url_of(self.server_port, tls)
         self.answering = answering
         self.received: list[Received] = []
-
-    @property
-    def url(self) -> str:
-        return f"http://127.0.0.1:{self.server_port}"
+        self.stream_closed = threading.Event()
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -54,14 +53,10 @@ class Handler(BaseHTTPRequestHandler):
     server: MockNode
 
     def do_POST(self) -> None:
-        size = int(self.headers.get("content-length", 0))
-        headers = {name.lower(): value for name, value in self.headers.items()}
-        received = Received(self.path, headers, self.rfile.read(size))
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        received = Received(self.path)
         self.server.received.append(received)
         reply = self.server.answering(received)
-        if reply is None:
-            self.close_connection = True
-            return
         self.send_response(reply.status)
         if reply.parts is not None:
             self.send_header("content-type", "text/event-stream")
@@ -70,6 +65,9 @@ class Handler(BaseHTTPRequestHandler):
             for part in reply.parts:
                 self.wfile.write(part)
                 self.wfile.flush()
+            if reply.stays_open:
+                self.rfile.read()
+                self.server.stream_closed.set()
             return
         body = json.dumps(reply.body).encode()
         headers = {"content-type": "application/json", "content-length": str(len(body)), **reply.headers}
@@ -85,8 +83,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def serving(answering: Answering) -> Iterator[MockNode]:
-    with MockNode(answering) as node:
+def serving(answering: Answering, tls: ssl.SSLContext | None = None) -> Iterator[MockNode]:
+    with MockNode(answering, tls) as node:
         thread = threading.Thread(target=node.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True)
         thread.start()
         try:
@@ -95,11 +93,28 @@ def serving(answering: Answering) -> Iterator[MockNode]:
             node.shutdown()
 
 
-def problem(status: int, detail: str, applied: str = "no", headers: Mapping[str, str] = {}, **members: Any) -> Reply:
-    body = {"status": status, "detail": detail, "applied": applied, **members}
-    return Reply(status, body, {"content-type": "application/problem+json", **headers})
+@contextmanager
+def sockets(tls: ssl.SSLContext | None = None) -> Iterator[str]:
+    """A node whose sessions get no answer to calls and resumes, and 1 to queries. The query `stop` ends the socket."""
+
+    def handle(socket: ServerConnection) -> None:
+        with suppress(ConnectionClosed):
+            for message in map(json.loads, socket):
+                if "call" in message:
+                    socket.send(json.dumps({"session": "opened", "ticket": "7.a", "timeout_ms": 10_000}))
+                elif message.get("query") == "stop":
+                    socket.close(1013)
+                elif "query" in message:
+                    socket.send(json.dumps({"id": message["id"], "result": 1}))
+
+    with serve(handle, "127.0.0.1", 0, ssl=tls) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield url_of(server.socket.getsockname()[1], tls)
 
 
-def event(data: Any, kind: str | None = None) -> bytes:
-    name = f"event: {kind}\n" if kind else ""
-    return f"{name}id: 7\ndata: {json.dumps(data)}\n\n".encode()
+def url_of(port: int, tls: ssl.SSLContext | None) -> str:
+    return f"{'http' if tls is None else 'https'}://127.0.0.1:{port}"
+
+
+def event(data: Any) -> bytes:
+    return f"id: 7\ndata: {json.dumps(data)}\n\n".encode()

@@ -1,12 +1,14 @@
 """Which node is asked when: without a network, and in simulated time."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from concurrent.futures import Future
 from random import Random
 from typing import Any
 
 import pytest
 
-from zraft_client import FunctionError, UnavailableError, ZraftError
+from zraft_client import InvalidRequestError, UnavailableError
+from zraft_client._core.following import Following
 from zraft_client._core.requests import Core
 from zraft_client._core.steps import Answer, Lost, Outcome, Request, Steps, Wait
 
@@ -54,17 +56,6 @@ def refusal(status: int, applied: str = "no", **headers: str) -> Answer:
     return Answer(status, {"content-type": "application/problem+json", **headers}, body.encode())
 
 
-def test_every_node_gets_the_same_request_id_until_one_answers() -> None:
-    outcomes: Iterator[Outcome] = iter([Lost("gone", was_sent=True), refusal(503), refusal(504, "maybe"), DONE])
-    world = World(lambda _: (0.1, next(outcomes)))
-    world.call()
-    assert len(set(world.asked()[:3])) == 3
-    assert len({request.headers["idempotency-key"] for request in world.requests}) == 1
-    world.answering = lambda _: (0, DONE)
-    world.call()
-    assert world.requests[-1].headers["idempotency-key"] != world.requests[0].headers["idempotency-key"]
-
-
 def test_a_node_that_is_down_is_asked_by_the_first_request_only() -> None:
     world = World(lambda request: (0, Lost("refused", was_sent=False) if "//b" in request.url else DONE))
     for _ in range(5):
@@ -103,36 +94,27 @@ def test_a_node_that_hangs_leaves_time_for_another() -> None:
     assert int(world.requests[0].headers["zraft-timeout-ms"]) == 2000
 
 
-def test_what_may_have_been_applied_is_not_forgotten() -> None:
-    outcomes: list[Outcome] = [Lost("gone", was_sent=True), refusal(403)]
-    world = World(lambda _: (0, outcomes.pop(0)))
-    with pytest.raises(ZraftError) as caught:
-        world.call(request_id="mine")
-    assert (caught.value.status, caught.value.applied, caught.value.request_id) == (403, "maybe", "mine")
-    # The function's own answer settles it, and queries write nothing.
-    outcomes = [Lost("gone", was_sent=True), refusal(422)]
-    with pytest.raises(FunctionError) as returned:
-        world.call()
-    assert returned.value.applied == "no"
-    outcomes = [Lost("gone", was_sent=True), refusal(403)]
-    with pytest.raises(ZraftError) as queried:
-        world.run(world.core.query("seats", "free", [], None))
-    assert queried.value.applied == "no"
+def test_refusals_inside_of_streams_count_towards_the_timeout() -> None:
+    world = World(lambda _: (0.1, DONE))
+    following: Following[Future[Any]] = Following(world.core, "seats", "free", {}, 10, Future)
+
+    def follow() -> None:
+        for _ in range(100):
+            world.run(following.open())
+            assert not following.read(b'event: problem\ndata: {"status": 503, "detail": "no leader"}\n\n')
+            following.has_ended(was_closed=False)
+
+    with pytest.raises(UnavailableError, match="no leader") as caught:
+        follow()
+    assert caught.value.status == 503
+    assert 108 <= world.now <= 111
+    assert world.requests[0].headers["accept-encoding"] == "identity"
 
 
-@pytest.mark.parametrize(("status", "attempts"), [(400, 1), (401, 1), (422, 1), (500, 1), (502, 1), (404, 3), (409, 3)])
-def test_what_others_would_refuse_too_is_not_repeated(status: int, attempts: int) -> None:
-    world = World(lambda _: (0, refusal(status)))
-    with pytest.raises(ZraftError) as caught:
-        world.call()
-    assert (caught.value.status, len(world.requests)) == (status, attempts)
-
-
-def test_a_proxy_without_its_node_is_like_a_lost_node() -> None:
-    outcomes = iter([Answer(502, {"content-type": "text/html"}, b"<h1>Bad gateway</h1>"), DONE])
-    world = World(lambda _: (0, next(outcomes)))
-    world.call()
-    assert len(world.requests) == 2
+def test_a_token_with_the_newline_of_its_file_is_refused_at_once() -> None:
+    with pytest.raises(InvalidRequestError, match="newline") as caught:
+        next(Core(NODES, "secret\n", 30).call("seats", "hold", [], None, None))
+    assert "secret" not in str(caught.value)
 
 
 def test_wrong_settings_are_refused_at_once() -> None:

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clients import opened
+from clients import core_of, opened
 from real_cluster import Cluster, running, until
 
-from zraft_client import AsyncClient, Client, FunctionError, SessionEndedError
+from zraft_client import AsyncClient, Client, FunctionError, SessionEndedError, ZraftError
 
 pytestmark = pytest.mark.skipif("ZRAFT" not in os.environ, reason="ZRAFT is not set")
 
@@ -130,16 +130,21 @@ def test_every_call_runs_once_and_no_change_is_missed_when_the_leader_dies(clust
 
 def begin_with(client: Client | AsyncClient, node: str) -> None:
     """Lets the next requests come to this node, which is otherwise left to chance."""
-    nodes = client._core._around.nodes
+    nodes = core_of(client).nodes
     nodes._first = nodes._addresses.index(f"http://{node}")
 
 
 def test_a_session_goes_on_when_its_node_dies(cluster: Cluster, kind: str) -> None:
     event = f"move-{kind}"
     with opened(kind, cluster.urls, token=cluster.token) as client:
-        begin_with(client if kind == "sync" else client.client, cluster.nodes[0])  # type: ignore[attr-defined]
+        begin_with(client, cluster.nodes[0])
         with client.session("seats") as session:
             session.call("here", [event])
+            # The client refuses the first two. The node refuses the last one, which takes a number.
+            for args in [os.fsdecode(b"\xff"), 1], ["x" * (3 << 20), 1], [event, "two"]:
+                with pytest.raises(ZraftError) as refused:
+                    session.call("hold", args)
+                assert (refused.value.status in (400, 413), refused.value.applied) == (True, "no")
             cluster.kill(cluster.nodes[0])
             session.call("hold", [event, 1])
             assert session.query("present", [event]) == 1
@@ -150,7 +155,7 @@ def test_a_session_goes_on_when_its_node_dies(cluster: Cluster, kind: str) -> No
 def test_a_session_ends_with_its_only_node(cluster: Cluster, kind: str) -> None:
     event = f"end-{kind}"
     node, *others = cluster.urls
-    with opened(kind, node, token=cluster.token) as client, client.session("seats") as session:
+    with opened(kind, node, token=cluster.token) as client, client.session("seats", resume_timeout=1) as session:
         session.call("here", [event])
         cluster.kill(cluster.nodes[0])
         with pytest.raises(SessionEndedError):

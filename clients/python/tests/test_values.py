@@ -8,14 +8,15 @@ import pytest
 
 from zraft_client import FunctionError, ZraftError
 from zraft_client._core.events import Event, EventReader
-from zraft_client._core.requests import encode, path
+from zraft_client._core.requests import path
+from zraft_client._core.values import encode
 
 
 def test_arguments_are_json_as_services_read_it() -> None:
     args = {"a": 2**64 - 1, "b": b"\x00\xff", "c": [float("nan"), float("-inf"), (1.5, None)], "d": "é"}
     read = json.loads(encode(args))
     assert read == {"a": 2**64 - 1, "b": "AP8=", "c": ["NaN", "-Infinity", [1.5, None]], "d": "é"}
-    wrong: list[Any] = ["rustconf", b"x", {1, 2}, [object()]]
+    wrong: list[Any] = ["rustconf", b"x", {1, 2}, [object()], [10**400]]
     for value in wrong:
         with pytest.raises(TypeError):
             encode(value)

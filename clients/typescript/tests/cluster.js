@@ -31,6 +31,10 @@ try {
   const session = await zraft.session("seats", { onEvent: ({ type }) => events.push(type) });
   await session.call("here", ["rustconf"]);
   assert.equal(await zraft.query("seats", "present", ["rustconf"]), 1);
+  await assert.rejects(session.call("hold", ["hi 😀".slice(0, 4), 1]), { status: 400, applied: "no" });
+  await assert.rejects(session.call("hold", ["x".repeat(3 << 20), 1]), { status: 413, applied: "no" });
+  // The node refuses this one, and it takes a number.
+  await assert.rejects(session.call("hold", ["rustconf", "two"]), { status: 400, applied: "no" });
   assert.equal((await session.live("present", ["rustconf"]).next()).value, 1);
 
   let killing;
@@ -49,7 +53,7 @@ try {
     "no answer comes twice or too late",
   );
 
-  await session.query("present", ["rustconf"]);
+  await session.call("hold", ["other", 1]);
   assert.deepEqual([events, session.state], [["suspended", "resumed"], "open"]);
   assert.equal(await zraft.query("seats", "present", ["rustconf"]), 1, "the session has gone on at another node");
   session.close();

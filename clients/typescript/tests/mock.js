@@ -8,7 +8,7 @@ import { WebSocketServer } from "ws";
  * Starts a node on the loopback interface.
  *
  * @param {(request: import("node:http").IncomingMessage & { text: string }, response: import("node:http").ServerResponse) => void} answer
- * @param {(socket: import("ws").WebSocket, protocols: string) => void} [onSocket]
+ * @param {(socket: import("ws").WebSocket) => void} [onSocket]
  */
 export async function startNode(answer, onSocket) {
   const server = createServer(async (request, response) => {
@@ -18,7 +18,7 @@ export async function startNode(answer, onSocket) {
   });
   if (onSocket) {
     const sockets = new WebSocketServer({ server, handleProtocols: () => "zraft" });
-    sockets.on("connection", (socket, { headers }) => onSocket(socket, headers["sec-websocket-protocol"] ?? ""));
+    sockets.on("connection", onSocket);
   }
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
