@@ -18,6 +18,7 @@
 //!
 //! Names are those in WIT.
 
+mod query_style;
 mod read;
 mod write;
 
@@ -25,8 +26,13 @@ use serde_json::Value as Json;
 
 use super::{Function, Type, Value, ValueError};
 
+pub(crate) use query_style::QueryStyle;
+
 /// Largest integer that every reader of JSON keeps exactly.
 pub(super) const MAX_EXACT_INTEGER: u64 = (1 << 53) - 1;
+
+/// Largest number that is rounded to a finite `f32`. It is above `f32::MAX`, and so is the shortest decimal form of that.
+pub(super) const MAX_F32: f64 = (f32::MAX as f64 + (1_u128 << 103) as f64).next_down();
 
 impl Function {
     /// Reads the arguments of a call: an array of them, or an object by the names of the parameters. Those that are

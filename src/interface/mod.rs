@@ -32,6 +32,8 @@ pub use call::{Call, MAX_FUNCTION_NAME_BYTES};
 pub use describe::{openapi, openapi_of_cluster, python, typescript};
 pub use encoding::{MAX_VALUES, encode_arguments};
 pub use error::ValueError;
+#[cfg(feature = "client")]
+pub(crate) use json::QueryStyle;
 pub use matching::MAX_TYPE_DEPTH;
 
 /// The functions of a service that can be called from outside.

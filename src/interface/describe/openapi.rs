@@ -4,13 +4,21 @@ use serde_json::{Map, Value as Json, json};
 
 use super::names::{NamedTypes, Names, camel_case, own_name};
 use super::{Interface, comment_lines, schema};
-use crate::interface::{Function, Type};
+use crate::interface::{Function, QueryStyle, Type};
 
 const DESCRIPTION: &str = "Any node that has a peer of the cluster answers. Integers of 64 bits are strings in answers \
      if they are above 2^53 - 1 in size, since many readers of JSON would lose digits. Bytes are in base64.";
 
 /// Up to 128 characters of ASCII, with or without quotes around them.
 const IDEMPOTENCY_KEY: &str = r#"^(?:[!#-~](?:[ -~]{0,126}[!-~])?|"[ -~]{1,128}")$"#;
+
+/// What a schema cannot say about a string in a query string, where a node also accepts JSON.
+const STRING_IN_QUERY: &str = "A value in double quotes is read as a JSON string, and null leaves an optional argument \
+     out. To pass arbitrary strings, encode them as JSON, or use POST.";
+
+/// The same for a list of strings.
+const STRINGS_IN_QUERY: &str = "A single value that is a JSON array is read as the whole list. To pass arbitrary strings, \
+     send such an array, or use POST.";
 
 const PROBLEM: &str = "application/problem+json";
 
@@ -103,9 +111,14 @@ fn problem() -> Json {
         "type": "object",
         "description": "An error, after RFC 9457.",
         "properties": {
+            "type": {
+                "type": "string",
+                "format": "uri",
+                "description": "The kind of the problem: urn:zraft:problem:NAME. Older nodes leave it out.",
+            },
             "title": { "type": "string" },
             "status": { "type": "integer", "minimum": 400, "maximum": 599 },
-            "detail": { "type": "string", "description": "Cause and cure." },
+            "detail": { "type": "string", "description": "What is wrong, and what to do about it." },
             "applied": {
                 "type": "string",
                 "enum": ["no", "maybe"],
@@ -191,25 +204,41 @@ impl Operation<'_> {
         operation
     }
 
-    /// Single values are written as they are, and others as JSON, which few tools can do in an address.
     fn query_parameter(&self, name: &str, ty: &Type) -> Json {
-        let (ty, is_required) = match ty {
-            Type::Option(inner) if !matches!(**inner, Type::Option(_)) => (&**inner, false),
-            ty => (ty, !matches!(ty, Type::Option(_))),
+        let schema = schema::schema(ty.without_option(), self.types);
+        let mut parameter = json!({ "name": name, "in": "query", "required": ty.query_default().is_none() });
+        parameter["schema"] = match ty.query_style() {
+            QueryStyle::Scalar if *ty.without_option() == Type::String => {
+                parameter["description"] = STRING_IN_QUERY.into();
+                schema
+            }
+            QueryStyle::Repeated(_) if *ty.without_option() == Type::List(Box::new(Type::String)) => {
+                parameter["description"] = STRINGS_IN_QUERY.into();
+                schema
+            }
+            QueryStyle::Scalar | QueryStyle::Repeated(_) => schema,
+            QueryStyle::Fields(fields) if fields.iter().all(|(field, _)| self.is_unique_in_query(field)) => {
+                parameter["style"] = "deepObject".into();
+                parameter["explode"] = true.into();
+                schema
+            }
+            // OpenAPI has `content` for this, but generators drop such a parameter or write it in another form.
+            QueryStyle::Fields(_) | QueryStyle::Json => {
+                parameter["description"] = "The value, encoded as JSON.".into();
+                json!({ "type": "string", "contentMediaType": "application/json", "contentSchema": schema })
+            }
         };
-        let is_single = match ty {
-            Type::List(element) => **element == Type::U8,
-            Type::Option(_) | Type::Result { .. } | Type::Tuple(_) | Type::Record { .. } => false,
-            Type::Variant { .. } | Type::Flags { .. } => false,
-            _ => true,
-        };
-        let schema = schema::schema(ty, self.types);
-        let mut parameter = json!({ "name": name, "in": "query", "required": is_required });
-        match is_single {
-            true => parameter["schema"] = schema,
-            false => parameter["content"] = json!({ "application/json": { "schema": schema } }),
-        }
         parameter
+    }
+
+    /// Whether no parameter and no other record has the name of this field. openapi-python-client writes fields without the
+    /// name of their record, whatever the style.
+    fn is_unique_in_query(&self, field: &str) -> bool {
+        let uses = self.function.params.iter().map(|(name, ty)| {
+            let fields = if let QueryStyle::Fields(fields) = ty.query_style() { fields } else { &[] };
+            usize::from(name == field) + fields.iter().filter(|(name, _)| name == field).count()
+        });
+        uses.sum::<usize>() == 1
     }
 
     fn with_body(&self) -> Json {

@@ -51,15 +51,28 @@ struct Way {
     /// How its class is called.
     class: &'static str,
     purpose: &'static str,
+    /// The keyword arguments of the method, in a cluster or in a session.
+    options: &'static [&'static str],
 }
 
 const WAYS: [Way; 3] = [
-    Way { method: "call", class: "Calls", purpose: "Calls functions as commands, which can write." },
-    Way { method: "query", class: "Queries", purpose: "Calls functions as queries, which cannot write." },
+    Way {
+        method: "call",
+        class: "Calls",
+        purpose: "Calls functions as commands, which can write.",
+        options: &["ephemeral", "request_id", "timeout"],
+    },
+    Way {
+        method: "query",
+        class: "Queries",
+        purpose: "Calls functions as queries, which cannot write.",
+        options: &["timeout"],
+    },
     Way {
         method: "live",
         class: "LiveQueries",
         purpose: "Calls functions as queries, now and whenever the answer has changed.",
+        options: &["timeout"],
     },
 ];
 
@@ -117,11 +130,13 @@ fn function_method(
 ) -> String {
     let mut names = Names::new(&RESERVED_NAMES);
     let (mut params, mut arguments) = (String::new(), Vec::new());
+    let mut hidden_options: Vec<&str> = Vec::new();
     for (at, (name, ty)) in function.params.iter().enumerate() {
         let param = names.take(snake_case(name));
         let default = if at < function.required_params() { "" } else { " = None" };
         params += &format!("{param}: {}{default}, ", reference(ty, types));
         arguments.push(format!("{}: {param}", quoted(name)));
+        hidden_options.extend(way.options.iter().filter(|option| **option == param));
     }
     let answer = function.answer();
     let value = answer.value.map_or_else(|| "None".to_owned(), |ty| reference(ty, types));
@@ -135,8 +150,15 @@ fn function_method(
         let error = error.map_or_else(|| "None".to_owned(), |ty| reference(ty, types));
         docs += &format!("\n\nRaises `FunctionError` if the function returns an error: `error` has it, as `{error}`.");
     }
+    // The parameter keeps its name, and the option gets an underscore.
+    let mut renaming = String::new();
+    for option in hidden_options {
+        docs += &format!("\n\n`{option}` is an argument of the function. Pass the client's option as `{option}_`.");
+        renaming += &format!("        if \"{option}_\" in options:\n");
+        renaming += &format!("            options[\"{option}\"] = options.pop(\"{option}_\")\n");
+    }
     format!(
-        "\n    {define} {method}(self, {params}**options: Any) -> {value}:\n{}        return cast({value}, \
+        "\n    {define} {method}(self, {params}**options: Any) -> {value}:\n{}{renaming}        return cast({value}, \
          {wait}self._cluster.{}({}, {{{}}}, **options))\n",
         docstring(&docs, "        "),
         way.method,
@@ -156,11 +178,7 @@ fn definition(ty: &Type, types: &NamedTypes<'_>, names: &mut Names) -> String {
         case
     };
     let alias = match ty {
-        Type::Record { fields, .. } => {
-            let fields = fields.iter().map(|(name, ty)| format!("    {}: {},\n", quoted(name), reference(ty, types)));
-            let fields: String = fields.collect();
-            return format!("\n{name} = TypedDict({}, {{\n{fields}}})\n", quoted(name));
-        }
+        Type::Record { fields, .. } => return record(name, fields, types),
         Type::Variant { cases, .. } => {
             let bare = literal(cases.iter().filter(|(_, ty)| ty.is_none()).map(|(name, _)| name));
             let with_value = cases.iter().filter_map(|(name, ty)| Some((name, ty.as_ref()?)));
@@ -176,6 +194,22 @@ fn definition(ty: &Type, types: &NamedTypes<'_>, names: &mut Names) -> String {
         ty => structure(ty, types),
     };
     out + &format!("{name}: TypeAlias = {alias}\n")
+}
+
+/// Defines a dictionary whose optional fields may be left out. Python 3.10 lacks `NotRequired`, so that takes two bases.
+fn record(name: &str, fields: &[(String, Type)], types: &NamedTypes<'_>) -> String {
+    let dictionary = |name: &str, fields: Vec<&(String, Type)>, options: &str| {
+        let fields = fields.iter().map(|(name, ty)| format!("    {}: {},\n", quoted(name), reference(ty, types)));
+        format!("{name} = TypedDict({}, {{\n{}}}{options})\n", quoted(name), fields.collect::<String>())
+    };
+    let (optional, required): (Vec<_>, Vec<_>) = fields.iter().partition(|(_, ty)| matches!(ty, Type::Option(_)));
+    if optional.is_empty() {
+        return format!("\n{}", dictionary(name, required, ""));
+    }
+    // No other name begins with an underscore.
+    let required = dictionary(&format!("_{name}Required"), required, "");
+    let optional = dictionary(&format!("_{name}Optional"), optional, ", total=False");
+    format!("\n{required}{optional}\n\nclass {name}(_{name}Required, _{name}Optional):\n    pass\n\n")
 }
 
 /// The type as others refer to it.

@@ -4,6 +4,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::names::NamedTypes;
 use crate::interface::Type;
+use crate::interface::json::MAX_F32;
 
 /// What base64 is, with its padding and without bits that stand for nothing.
 const BASE64: &str = "^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
@@ -36,7 +37,7 @@ pub(super) fn definition(ty: &Type, types: &NamedTypes<'_>) -> Json {
             wide_integer(integer(i64::MIN, i64::MAX), format!("^(?:0|-?(?:{positive})|{})$", i64::MIN))
         }
         Type::U64 => wide_integer(integer(u64::MIN, u64::MAX), format!("^(?:0|{})$", up_to(&u64::MAX.to_string()))),
-        Type::F32 => float(f64::from(f32::MAX)),
+        Type::F32 => float(MAX_F32),
         Type::F64 => float(f64::MAX),
         Type::Char => json!({ "type": "string", "minLength": 1, "maxLength": 1 }),
         Type::String => json!({ "type": "string" }),
@@ -77,10 +78,11 @@ pub(super) fn record(fields: &[(String, Type)], types: &NamedTypes<'_>) -> Json 
 /// The schema of an array with a type for each position, of which the first `required` must be there.
 pub(super) fn tuple<'a>(items: impl Iterator<Item = &'a Type>, required: usize, types: &NamedTypes<'_>) -> Json {
     let items: Vec<_> = items.map(|item| schema(item, types)).collect();
+    // openapi-python-client needs either `items` or `prefixItems`, and rejects `"items": false`.
     if items.is_empty() {
-        return json!({ "type": "array", "maxItems": 0 });
+        return json!({ "type": "array", "maxItems": 0, "items": {} });
     }
-    json!({ "type": "array", "maxItems": items.len(), "prefixItems": items, "items": false, "minItems": required })
+    json!({ "type": "array", "maxItems": items.len(), "prefixItems": items, "minItems": required })
 }
 
 /// An object with these properties and no others, each with whether it is required.

@@ -76,6 +76,7 @@ fn shop() -> Interface {
                 function("Reserved.", &[("in", Type::Bool), ("class", Type::Char), ("self", option(state))], None),
             ),
             ("constructor", function("", &[], Some(Type::Result { ok: None, err: None }))),
+            ("lease", function("", &[("timeout", Type::U32), ("request-id", option(Type::String))], None)),
             ("list", function("", &[("limit", option(Type::U32)), ("after", Type::U64)], Some(list(order)))),
             ("lines-1", function("", &[("lines", other_line)], Some(option(option(line))))),
             ("lines1", function("", &[("data", list(Type::U8)), ("rights", rights)], Some(list(Type::U8)))),
@@ -122,6 +123,19 @@ fn a_service_is_described_in_openapi() {
 fn a_document_for_one_cluster_names_it() {
     let document = openapi_of_cluster(&shop(), "main");
     assert_eq!(document["components"]["parameters"]["Cluster"]["schema"]["enum"], serde_json::json!(["main"]));
+}
+
+#[test]
+fn a_record_whose_fields_would_collide_in_a_query_string_is_json() {
+    let point = Type::Record { name: None, fields: named(&[("x", Type::U8)]) };
+    let styles = |params: &[(&str, Type)]| {
+        let document = openapi(&interface("demo:map", vec![("find", function("", params, None))]));
+        let first = &document["paths"]["/v1/{cluster}/query/find"]["get"]["parameters"][0];
+        (first["style"] == "deepObject", first["schema"]["contentMediaType"] == "application/json")
+    };
+    assert_eq!(styles(&[("from", point.clone()), ("y", Type::U8)]), (true, false));
+    assert_eq!(styles(&[("from", point.clone()), ("x", Type::U8)]), (false, true));
+    assert_eq!(styles(&[("from", point.clone()), ("to", point)]), (false, true));
 }
 
 #[test]

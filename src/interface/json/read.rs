@@ -3,7 +3,7 @@
 use data_encoding::BASE64;
 use serde_json::Value as Json;
 
-use super::MAX_EXACT_INTEGER;
+use super::{MAX_EXACT_INTEGER, MAX_F32};
 use crate::interface::{Type, Value, ValueError};
 
 /// Errors quote this much of what came.
@@ -34,7 +34,7 @@ impl Type {
             (Self::S64, _) => integer(json, true).map(Value::S64),
             (Self::U64, _) => integer(json, true).map(Value::U64),
             (Self::F32, _) => float(json)
-                .filter(|value| !value.is_finite() || value.abs() <= f64::from(f32::MAX))
+                .filter(|value| !value.is_finite() || value.abs() <= MAX_F32)
                 .map(|value| Value::F32(value as f32)),
             (Self::F64, _) => float(json).map(Value::F64),
             (Self::Char, Json::String(text)) => {

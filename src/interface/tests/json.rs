@@ -85,6 +85,17 @@ fn integers_have_several_forms_if_none_was_rounded() {
 }
 
 #[test]
+fn every_number_that_rounds_to_a_finite_f32_is_read() {
+    for value in [f32::MAX, f32::MIN].map(Value::F32) {
+        assert_eq!(Type::F32.from_json(&Type::F32.to_json(&value).unwrap()), Ok(value));
+    }
+    let largest = crate::interface::json::MAX_F32;
+    assert_eq!(Type::F32.from_json(&json!(largest)), Ok(Value::F32(f32::MAX)));
+    assert!((largest.next_up() as f32).is_infinite());
+    assert!(Type::F32.from_json(&json!(largest.next_up())).is_err());
+}
+
+#[test]
 fn errors_name_the_place_and_what_was_expected() {
     let line = record("line", &[("count", Type::U8)]);
     let color = Type::Enum { name: None, cases: names(&["red", "green"]) };

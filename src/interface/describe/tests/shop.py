@@ -15,11 +15,18 @@ Float: TypeAlias = float | Literal["NaN", "Infinity", "-Infinity"]
 # Bytes in base64.
 Base64: TypeAlias = str
 
-Line = TypedDict("Line", {
+_LineRequired = TypedDict("_LineRequired", {
     "product-id": Int64,
     "count": int,
-    "note": str | None,
 })
+_LineOptional = TypedDict("_LineOptional", {
+    "note": str | None,
+}, total=False)
+
+
+class Line(_LineRequired, _LineOptional):
+    pass
+
 
 PaymentCard = TypedDict("PaymentCard", {"card": str})
 PaymentGiftCard = TypedDict("PaymentGiftCard", {"gift-card": Sequence[Int64 | str]})
@@ -27,11 +34,18 @@ Payment: TypeAlias = PaymentCard | PaymentGiftCard | Literal["cash"]
 
 State: TypeAlias = Literal["in-stock", "sold-out"]
 
-Order = TypedDict("Order", {
+_OrderRequired = TypedDict("_OrderRequired", {
     "lines": Sequence[Line],
     "payment": Payment,
-    "state": State | None,
 })
+_OrderOptional = TypedDict("_OrderOptional", {
+    "state": State | None,
+}, total=False)
+
+
+class Order(_OrderRequired, _OrderOptional):
+    pass
+
 
 PromiseMissing = TypedDict("PromiseMissing", {"missing": Sequence[Int64]})
 Promise: TypeAlias = PromiseMissing | Literal["closed"]
@@ -79,6 +93,17 @@ class ShopCalls:
         """Raises `FunctionError` if the function returns an error: `error` has it, as `None`."""
         return cast(None, self._cluster.call("constructor", {}, **options))
 
+    def lease(self, timeout: int, request_id: str | None = None, **options: Any) -> None:
+        """`timeout` is an argument of the function. Pass the client's option as `timeout_`.
+
+        `request_id` is an argument of the function. Pass the client's option as `request_id_`.
+        """
+        if "timeout_" in options:
+            options["timeout"] = options.pop("timeout_")
+        if "request_id_" in options:
+            options["request_id"] = options.pop("request_id_")
+        return cast(None, self._cluster.call("lease", {"timeout": timeout, "request-id": request_id}, **options))
+
     def lines_1(self, lines: Line2, **options: Any) -> Sequence[Line] | None:
         return cast(Sequence[Line] | None, self._cluster.call("lines-1", {"lines": lines}, **options))
 
@@ -115,6 +140,12 @@ class ShopQueries:
         """Raises `FunctionError` if the function returns an error: `error` has it, as `None`."""
         return cast(None, self._cluster.query("constructor", {}, **options))
 
+    def lease(self, timeout: int, request_id: str | None = None, **options: Any) -> None:
+        """`timeout` is an argument of the function. Pass the client's option as `timeout_`."""
+        if "timeout_" in options:
+            options["timeout"] = options.pop("timeout_")
+        return cast(None, self._cluster.query("lease", {"timeout": timeout, "request-id": request_id}, **options))
+
     def lines_1(self, lines: Line2, **options: Any) -> Sequence[Line] | None:
         return cast(Sequence[Line] | None, self._cluster.query("lines-1", {"lines": lines}, **options))
 
@@ -150,6 +181,12 @@ class ShopLiveQueries:
     def constructor(self, **options: Any) -> LiveQuery[None]:
         """Raises `FunctionError` if the function returns an error: `error` has it, as `None`."""
         return cast(LiveQuery[None], self._cluster.live("constructor", {}, **options))
+
+    def lease(self, timeout: int, request_id: str | None = None, **options: Any) -> LiveQuery[None]:
+        """`timeout` is an argument of the function. Pass the client's option as `timeout_`."""
+        if "timeout_" in options:
+            options["timeout"] = options.pop("timeout_")
+        return cast(LiveQuery[None], self._cluster.live("lease", {"timeout": timeout, "request-id": request_id}, **options))
 
     def lines_1(self, lines: Line2, **options: Any) -> LiveQuery[Sequence[Line] | None]:
         return cast(LiveQuery[Sequence[Line] | None], self._cluster.live("lines-1", {"lines": lines}, **options))
@@ -196,6 +233,17 @@ class AsyncShopCalls:
         """Raises `FunctionError` if the function returns an error: `error` has it, as `None`."""
         return cast(None, await self._cluster.call("constructor", {}, **options))
 
+    async def lease(self, timeout: int, request_id: str | None = None, **options: Any) -> None:
+        """`timeout` is an argument of the function. Pass the client's option as `timeout_`.
+
+        `request_id` is an argument of the function. Pass the client's option as `request_id_`.
+        """
+        if "timeout_" in options:
+            options["timeout"] = options.pop("timeout_")
+        if "request_id_" in options:
+            options["request_id"] = options.pop("request_id_")
+        return cast(None, await self._cluster.call("lease", {"timeout": timeout, "request-id": request_id}, **options))
+
     async def lines_1(self, lines: Line2, **options: Any) -> Sequence[Line] | None:
         return cast(Sequence[Line] | None, await self._cluster.call("lines-1", {"lines": lines}, **options))
 
@@ -232,6 +280,12 @@ class AsyncShopQueries:
         """Raises `FunctionError` if the function returns an error: `error` has it, as `None`."""
         return cast(None, await self._cluster.query("constructor", {}, **options))
 
+    async def lease(self, timeout: int, request_id: str | None = None, **options: Any) -> None:
+        """`timeout` is an argument of the function. Pass the client's option as `timeout_`."""
+        if "timeout_" in options:
+            options["timeout"] = options.pop("timeout_")
+        return cast(None, await self._cluster.query("lease", {"timeout": timeout, "request-id": request_id}, **options))
+
     async def lines_1(self, lines: Line2, **options: Any) -> Sequence[Line] | None:
         return cast(Sequence[Line] | None, await self._cluster.query("lines-1", {"lines": lines}, **options))
 
@@ -267,6 +321,12 @@ class AsyncShopLiveQueries:
     def constructor(self, **options: Any) -> AsyncLiveQuery[None]:
         """Raises `FunctionError` if the function returns an error: `error` has it, as `None`."""
         return cast(AsyncLiveQuery[None], self._cluster.live("constructor", {}, **options))
+
+    def lease(self, timeout: int, request_id: str | None = None, **options: Any) -> AsyncLiveQuery[None]:
+        """`timeout` is an argument of the function. Pass the client's option as `timeout_`."""
+        if "timeout_" in options:
+            options["timeout"] = options.pop("timeout_")
+        return cast(AsyncLiveQuery[None], self._cluster.live("lease", {"timeout": timeout, "request-id": request_id}, **options))
 
     def lines_1(self, lines: Line2, **options: Any) -> AsyncLiveQuery[Sequence[Line] | None]:
         return cast(AsyncLiveQuery[Sequence[Line] | None], self._cluster.live("lines-1", {"lines": lines}, **options))

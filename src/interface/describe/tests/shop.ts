@@ -80,6 +80,10 @@ export class ShopCalls {
     return this.#zraft.call(this.#cluster, "constructor", {}, options) as Promise<void>;
   }
 
+  lease(timeout: number, requestId?: string | null, options?: Options<"call">): Promise<void> {
+    return this.#zraft.call(this.#cluster, "lease", { timeout: timeout, "request-id": requestId }, options) as Promise<void>;
+  }
+
   lines1(lines: Line2, options?: Options<"call">): Promise<[] | [Line] | null> {
     return this.#zraft.call(this.#cluster, "lines-1", { lines: lines }, options) as Promise<[] | [Line] | null>;
   }
@@ -128,6 +132,10 @@ export class ShopQueries {
     return this.#zraft.query(this.#cluster, "constructor", {}, options) as Promise<void>;
   }
 
+  lease(timeout: number, requestId?: string | null, options?: Options<"query">): Promise<void> {
+    return this.#zraft.query(this.#cluster, "lease", { timeout: timeout, "request-id": requestId }, options) as Promise<void>;
+  }
+
   lines1(lines: Line2, options?: Options<"query">): Promise<[] | [Line] | null> {
     return this.#zraft.query(this.#cluster, "lines-1", { lines: lines }, options) as Promise<[] | [Line] | null>;
   }
@@ -174,6 +182,10 @@ export class ShopLiveQueries {
   /** @throws if the function returns an error, which is `null` */
   constructor_(options?: Options<"live">): AsyncIterable<void> {
     return this.#zraft.live(this.#cluster, "constructor", {}, options) as AsyncIterable<void>;
+  }
+
+  lease(timeout: number, requestId?: string | null, options?: Options<"live">): AsyncIterable<void> {
+    return this.#zraft.live(this.#cluster, "lease", { timeout: timeout, "request-id": requestId }, options) as AsyncIterable<void>;
   }
 
   lines1(lines: Line2, options?: Options<"live">): AsyncIterable<[] | [Line] | null> {
