@@ -45,10 +45,11 @@ impl Journal {
         nodes.leader(CLUSTER);
     }
 
-    /// Opens a session whose first call appends 1. Returns its ticket too.
-    async fn session(&self, node: usize) -> (Socket, Value) {
+    /// Opens a session whose first call appends 1 to an empty list. Returns its ticket too.
+    async fn session(&self, node: usize, list: u32) -> (Socket, Value) {
         let mut socket = self.at(node).socket().await.unwrap();
-        let opened = ask(&mut socket, &append(1, 0)).await;
+        let opened =
+            ask(&mut socket, &json!({ "id": 1, "call": "append", "arguments": [list, 1], "answered": 0 })).await;
         assert_eq!(socket.receive().await.unwrap()["result"], 1, "{opened}");
         (socket, opened["ticket"].clone())
     }
@@ -96,7 +97,7 @@ fn refusal(answer: &Value) -> (u64, &str) {
 fn every_answer_to_a_call_is_the_one_in_the_log() {
     runtime().block_on(async {
         let journal = Journal::start(1).await;
-        let (mut socket, ticket) = journal.session(0).await;
+        let (mut socket, ticket) = journal.session(0, 0).await;
         let half_an_emoji = r#"{"id": 4, "call": "append", "arguments": ["\ud83d"], "answered": 1}"#.to_owned();
         for message in [append(2, 1).to_string(), spoiled(3, 1).to_string(), half_an_emoji, append(5, 1).to_string()] {
             socket.send(message).await.unwrap();
@@ -122,7 +123,7 @@ fn every_answer_to_a_call_is_the_one_in_the_log() {
 fn a_node_without_a_majority_refuses_no_call_and_sends_its_client_on() {
     runtime().block_on(async {
         let journal = Journal::start(3).await;
-        let (mut socket, ticket) = journal.session(0).await;
+        let (mut socket, ticket) = journal.session(0, 0).await;
         [1, 2].into_iter().for_each(|node| journal.api.nodes.pause(node));
         socket.send(spoiled(2, 1).to_string()).await.unwrap();
         let closed = socket.receive().await;
@@ -138,7 +139,7 @@ fn a_node_without_a_majority_refuses_no_call_and_sends_its_client_on() {
 fn the_latest_attempt_to_resume_keeps_the_session() {
     runtime().block_on(async {
         let journal = Journal::start(1).await;
-        let (mut first, ticket) = journal.session(0).await;
+        let (mut first, ticket) = journal.session(0, 0).await;
         let (mut latest, _) = journal.resume(0, &ticket, [1, 1, 2]).await;
         assert!(first.receive().await.is_err());
         let (_, late) = journal.resume(0, &ticket, [1, 1, 1]).await;
@@ -150,10 +151,42 @@ fn the_latest_attempt_to_resume_keeps_the_session() {
 }
 
 #[test]
+fn a_socket_with_a_new_token_outlives_the_key_of_its_old_one() {
+    runtime().block_on(async {
+        let journal = Journal::start(1).await;
+        let [(mut renewed, _), (mut other, _)] = [journal.session(0, 0).await, journal.session(0, 1).await];
+        let (nodes, keys) = (&journal.api.nodes, journal.api.nodes.certs().join("token.pem"));
+        let next = nodes.folder().join("next");
+        std::fs::create_dir(&next).unwrap();
+        let with_next = |arguments: &[&str]| nodes.run_ok(&[arguments, &["--certs", next.to_str().unwrap()]].concat());
+        with_next(&["cert", "token-key"]);
+        let [old_key, next_key] = [&keys, &next.join("token.pem")].map(|file| std::fs::read_to_string(file).unwrap());
+        let renewal = |client: &str| json!({ "id": 9, "token": with_next(&["token", client]) });
+        assert_eq!(refusal(&ask(&mut renewed, &renewal("alice")).await), (401, "no"));
+
+        let publish = |text: String| {
+            std::fs::write(next.join("keys"), text).unwrap();
+            std::fs::rename(next.join("keys"), &keys).unwrap();
+        };
+        publish(old_key + &next_key);
+        let stranger = format!("authorization: Bearer {}\r\n", with_next(&["token", "bob"]));
+        until("the node has both keys", || {
+            journal.api.send_as(&stranger, "GET /v1/none/session", "", b"").status != 401
+        });
+        assert_eq!(refusal(&ask(&mut renewed, &renewal("bob")).await), (403, "no"));
+        assert_eq!(ask(&mut renewed, &renewal("alice")).await, json!({ "id": 9, "result": null }));
+        publish(next_key);
+        let closed = other.receive().await;
+        assert!(matches!(&closed, Err(reason) if reason.starts_with("1008")), "{closed:?}");
+        assert_eq!(ask(&mut renewed, &append(2, 1)).await["result"], 2);
+    });
+}
+
+#[test]
 fn a_session_that_cannot_go_on_ends() {
     runtime().block_on(async {
         let journal = Journal::start(1).await;
-        let (mut socket, ticket) = journal.session(0).await;
+        let (mut socket, ticket) = journal.session(0, 0).await;
         // Its head alone tells the node that it is too large.
         socket.send_head(3 << 20).await;
         let closed = socket.receive().await;
@@ -174,7 +207,7 @@ fn a_session_that_cannot_go_on_ends() {
 fn a_repeated_call_gets_its_first_answer_after_an_upgrade_and_a_restart() {
     runtime().block_on(async {
         let mut journal = Journal::start(1).await;
-        let (_, ticket) = journal.session(0).await;
+        let (_, ticket) = journal.session(0, 0).await;
         // Only the first build takes the second value.
         let calls = [(json!([1, 7]), 70), (json!([1, u64::MAX.to_string()]), 71)];
         for ((arguments, key), length) in calls.iter().zip(1..) {

@@ -35,6 +35,9 @@ pub(super) enum Wish {
     },
     Cancel,
     Resume(Resumption),
+    Renew {
+        token: String,
+    },
     Ping,
     /// The message is no call, and wrong for this reason.
     Invalid(String),
@@ -79,6 +82,7 @@ struct Fields {
     #[serde(default)]
     ephemeral: bool,
     resume: Option<String>,
+    token: Option<String>,
     // Small enough for all that is computed with them.
     calls: Option<u32>,
     answered: Option<u32>,
@@ -137,15 +141,17 @@ fn id_text(id: &Value) -> Result<String, String> {
 
 impl Fields {
     fn wish(self) -> Result<Wish, String> {
-        let Self { call, query, live, cancel, ping, resume, arguments, ephemeral, calls, answered, epoch, .. } = self;
+        let Self {
+            call, query, live, cancel, ping, resume, token, arguments, ephemeral, calls, answered, epoch, ..
+        } = self;
         let answered = answered.map(u64::from);
-        let kinds = [call.is_some(), query.is_some(), live.is_some(), resume.is_some(), cancel, ping];
+        let kinds = [call.is_some(), query.is_some(), live.is_some(), resume.is_some(), token.is_some(), cancel, ping];
         let is_reading = query.is_some() || live.is_some();
         if kinds.into_iter().filter(|is_named| *is_named).count() != 1
             || is_reading && (ephemeral || answered.is_some())
         {
-            let expected = "expected one of 'call', 'query', 'live', 'cancel', 'resume' and 'ping'; 'ephemeral' and \
-                            'answered' are for calls";
+            let expected = "expected one of 'call', 'query', 'live', 'cancel', 'resume', 'token' and 'ping'; \
+                            'ephemeral' and 'answered' are for calls";
             return Err(expected.to_owned());
         }
         Ok(if let Some(function) = call {
@@ -161,6 +167,8 @@ impl Fields {
             // Neither number ever falls, so they order the attempts of a client that counts none, though not all of them.
             let epoch = epoch.map_or(1 + calls + answered, u64::from);
             Wish::Resume(Resumption { ticket, calls, answered, epoch })
+        } else if let Some(token) = token {
+            Wish::Renew { token }
         } else if cancel {
             Wish::Cancel
         } else {

@@ -9,18 +9,22 @@
 //! | `work` | passes requests on, and runs queries and live queries |
 //! | `calls` | opens or resumes the session, and numbers and answers calls in order |
 //! | `outcome` | what the client is told about a call |
+//! | `renewal` | the token, which the client can replace |
 //! | `session` | the session, and its ticket |
 
 mod calls;
 mod messages;
 mod outcome;
+mod renewal;
 mod session;
 mod work;
 
 use std::error::Error as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
+use axum::extract::State;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
 use axum::http::StatusCode;
@@ -30,8 +34,10 @@ use tokio_tungstenite::tungstenite;
 
 use crate::node::http::api::body::MAX_JSON_BYTES;
 use crate::node::http::api::error::ApiError;
+use crate::node::http::api::gateway::{Gateway, Way};
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::connections::{Connection, OpenStream};
+use renewal::RenewableIdentity;
 use work::Work;
 
 /// The names of the protocol's versions, the preferred one first. A client that names none gets the first version.
@@ -107,6 +113,7 @@ impl End {
 }
 
 pub(super) async fn open(
+    State(gateway): State<Gateway>,
     asked: ClusterRequest,
     Extension(connection): Extension<Connection>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
@@ -118,22 +125,22 @@ pub(super) async fn open(
     let stream = connection.open_stream()?;
     let upgrade = upgrade.protocols(PROTOCOLS).read_buffer_size(READ_BUFFER_BYTES);
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
+    let identity = RenewableIdentity::new(gateway.http().clone(), asked.identity);
     Ok(upgrade.on_upgrade(|socket| async move {
-        serve(socket, asked, stream).await;
+        serve(socket, asked.way, identity, stream).await;
         drop(permit);
     }))
 }
 
 /// Serves a socket until either side ends it. The session ends if the client wants that.
-async fn serve(mut socket: WebSocket, asked: ClusterRequest, stream: OpenStream) {
-    let expiry = asked.identity.expiry();
+async fn serve(mut socket: WebSocket, way: Arc<Way>, identity: RenewableIdentity, stream: OpenStream) {
     let version =
         if socket.protocol().is_some_and(|name| name == PROTOCOLS[0]) { Version::Second } else { Version::First };
-    let mut work = Work::new(asked.way, version);
+    let mut work = Work::new(way, identity.clone(), version);
     let end = tokio::select! {
         end = exchange(&mut socket, &mut work) => end,
         () = stream.ending() => End::ByNode(close_code::RESTART, "the node is stopping, or has a new certificate".to_owned()),
-        reason = expiry => End::ByNode(close_code::POLICY, reason),
+        reason = identity.expiry() => End::ByNode(close_code::POLICY, reason),
     };
     match end {
         End::Closed => drop(tokio::join!(hang_up(socket, stream, &end), work.close())),

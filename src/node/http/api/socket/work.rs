@@ -17,6 +17,7 @@ use crate::node::http::api::gateway::Way;
 use crate::node::http::api::live::may_go_on;
 use crate::node::http::api::socket::calls::{self, Calls, Output, Request};
 use crate::node::http::api::socket::messages::{self, Call, ClientMessage, Wish};
+use crate::node::http::api::socket::renewal::RenewableIdentity;
 use crate::node::http::api::socket::{End, MAX_OPEN, Version};
 
 /// Live queries on one socket.
@@ -27,12 +28,13 @@ type Task = Pin<Box<dyn Future<Output = Done> + Send>>;
 /// The work of one socket.
 pub(super) struct Work {
     way: Arc<Way>,
+    identity: RenewableIdentity,
     version: Version,
     /// Started by the first request that needs a session. Queries need none.
     calls: Option<Calls>,
-    /// Queries and live queries.
+    /// Queries, live queries and renewals.
     tasks: FuturesUnordered<Task>,
-    /// Requests in `calls`, and queries in `tasks`.
+    /// Requests in `calls`, and those in `tasks` that have one answer.
     open: usize,
     /// The live queries in `tasks`, by their IDs. Each has the way to cancel it, until that was used.
     live: BTreeMap<String, Option<oneshot::Sender<()>>>,
@@ -57,8 +59,8 @@ enum Done {
 }
 
 impl Work {
-    pub(super) fn new(way: Arc<Way>, version: Version) -> Self {
-        Self { way, version, calls: None, tasks: FuturesUnordered::new(), open: 0, live: BTreeMap::new() }
+    pub(super) fn new(way: Arc<Way>, identity: RenewableIdentity, version: Version) -> Self {
+        Self { way, identity, version, calls: None, tasks: FuturesUnordered::new(), open: 0, live: BTreeMap::new() }
     }
 
     /// Whether the client may send more.
@@ -81,6 +83,7 @@ impl Work {
             }
             Wish::Live { function, arguments } => self.begin_live(&id, function, arguments),
             Wish::Query { function, arguments } => self.begin_query(&id, text.len(), function, arguments),
+            Wish::Renew { token } => self.begin_renewal(&id, token),
             Wish::Call(Call { function, arguments, is_ephemeral, answered }) => {
                 let admit = |arguments| Ok((arguments, self.way.limits.request(text.len())?));
                 let admitted = arguments.map_err(invalid).and_then(admit);
@@ -125,13 +128,28 @@ impl Work {
     }
 
     fn begin_query(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
-        let permit = self.way.limits.request(bytes)?;
-        let (id, way) = (id.to_owned(), Arc::clone(&self.way));
+        let way = Arc::clone(&self.way);
+        self.answer_once(id, bytes, async move { Ok(way.service().await?.query(&function, &arguments).await?) })
+    }
+
+    fn begin_renewal(&mut self, id: &str, token: String) -> Result<(), ApiError> {
+        let identity = self.identity.clone();
+        self.answer_once(id, token.len(), async move { identity.renew(&token).await.map(|()| Value::Null) })
+    }
+
+    /// Begins a request of this size that has one answer.
+    fn answer_once(
+        &mut self,
+        id: &str,
+        bytes: usize,
+        work: impl Future<Output = Result<Value, ApiError>> + Send + 'static,
+    ) -> Result<(), ApiError> {
+        let (id, permit) = (id.to_owned(), self.way.limits.request(bytes)?);
         self.open += 1;
         self.tasks.push(Box::pin(async move {
-            let answer = match async { way.service().await?.query(&function, &arguments).await }.await {
+            let answer = match work.await {
                 Ok(result) => messages::result(&id, None, &result),
-                Err(error) => messages::error(&id, &error.into()),
+                Err(error) => messages::error(&id, &error),
             };
             drop(permit);
             Done::Answered { answer }
