@@ -124,10 +124,16 @@ fn a_node_without_a_majority_refuses_no_call_and_sends_its_client_on() {
     runtime().block_on(async {
         let journal = Journal::start(3).await;
         let (mut socket, ticket) = journal.session(0, 0).await;
+        let mut watcher = journal.at(0).socket().await.unwrap();
+        assert_eq!(
+            ask(&mut watcher, &json!({ "id": 1, "live": "read", "arguments": [0] })).await["result"],
+            json!([1])
+        );
         [1, 2].into_iter().for_each(|node| journal.api.nodes.pause(node));
         socket.send(spoiled(2, 1).to_string()).await.unwrap();
-        let closed = socket.receive().await;
-        assert!(matches!(&closed, Err(reason) if reason.starts_with("1013")), "{closed:?}");
+        for closed in <[_; 2]>::from(tokio::join!(socket.receive(), watcher.receive())) {
+            assert!(matches!(&closed, Err(reason) if reason.starts_with("1013")), "{closed:?}");
+        }
         [1, 2].into_iter().for_each(|node| journal.api.nodes.resume(node));
         let (mut socket, _) = journal.resume(1, &ticket, [1, 2, 1]).await;
         assert_eq!(refusal(&ask(&mut socket, &spoiled(2, 1)).await), (400, "no"));

@@ -52,9 +52,10 @@ enum Done {
         live: Box<Live>,
         cancelled: oneshot::Receiver<()>,
     },
+    /// The live query was cancelled, or has failed.
     LiveEnded {
         id: String,
-        answer: String,
+        error: Option<ApiError>,
     },
 }
 
@@ -112,9 +113,15 @@ impl Work {
         }
         let (cancel, mut cancelled) = oneshot::channel();
         self.live.insert(id.to_owned(), Some(cancel));
-        let (id, way) = (id.to_owned(), Arc::clone(&self.way));
+        let (id, way, version) = (id.to_owned(), Arc::clone(&self.way), self.version);
         self.tasks.push(Box::pin(async move {
-            let beginning = async { way.service().await?.live(&function, &arguments).await };
+            let beginning = async {
+                match version {
+                    // Its client would not go to another node, so the query waits for the cluster longer.
+                    Version::First => way.service().await?.live(&function, &arguments).await,
+                    Version::Second => way.live(&function, &arguments).await,
+                }
+            };
             let begun = tokio::select! {
                 begun = beginning => begun,
                 Ok(()) = &mut cancelled => return Done::live_cancelled(id),
@@ -168,22 +175,27 @@ impl Work {
             },
             else => std::future::pending().await,
         };
-        Ok(self.message(done))
+        self.message(done)
     }
 
-    fn message(&mut self, done: Done) -> String {
+    fn message(&mut self, done: Done) -> Result<String, End> {
         match done {
             Done::Answered { answer } => {
                 self.open -= 1;
-                answer
+                Ok(answer)
             }
             Done::Live { id, answer, live, cancelled } => {
                 self.tasks.push(Box::pin(next_live(id, live, cancelled)));
-                answer
+                Ok(answer)
             }
-            Done::LiveEnded { id, answer } => {
+            Done::LiveEnded { id, error } => {
                 self.live.remove(&id);
-                answer
+                let is_unavailable = |error: &ApiError| error.status() == StatusCode::SERVICE_UNAVAILABLE;
+                match error {
+                    None => Ok(messages::cancelled(&id)),
+                    Some(error) if self.version >= Version::Second && is_unavailable(&error) => Err(End::Unreachable),
+                    Some(error) => Ok(messages::ended(&id, &error)),
+                }
             }
         }
     }
@@ -199,11 +211,11 @@ impl Work {
 
 impl Done {
     fn live_cancelled(id: String) -> Self {
-        Self::LiveEnded { answer: messages::cancelled(&id), id }
+        Self::LiveEnded { id, error: None }
     }
 
     fn live_failed(id: String, error: ServiceError) -> Self {
-        Self::LiveEnded { answer: messages::ended(&id, &error.into()), id }
+        Self::LiveEnded { id, error: Some(error.into()) }
     }
 }
 
