@@ -44,6 +44,8 @@ problem_types! {
     BodyTimeout = "body-timeout",
     InterfaceChanged = "interface-changed",
     RequestIdReused = "request-id-reused",
+    RefusedBefore = "refused-before",
+    SessionMoved = "session-moved",
     SessionEnded = "session-ended",
     TooLarge = "too-large",
     FunctionError = "function-error",

@@ -24,6 +24,7 @@ use crate::node::http::api::socket::messages::{self, Resumption};
 use crate::node::http::api::socket::outcome::{NumberedCall, Unanswered};
 use crate::node::http::api::socket::session::SocketSession;
 use crate::node::http::api::socket::{End, MAX_OPEN, Version};
+use crate::node::http::problem_type::ProblemType;
 use crate::protocol::{MAX_DATA_BYTES, RequestError};
 
 /// How long the functions are taken for unchanged. A call that comes too early after an upgrade is refused, and changes
@@ -259,7 +260,9 @@ fn not_resumed(failure: SessionFailure) -> ApiError {
         SessionFailure::Ended(Ending::Closed | Ending::Expired) => ApiError::new(StatusCode::GONE, failure.to_string()),
         SessionFailure::Failed(error) | SessionFailure::Ended(Ending::Refused(error)) => match error {
             RequestError::NotYourSession => ApiError::new(StatusCode::FORBIDDEN, error.to_string()),
-            RequestError::Superseded => ApiError::new(StatusCode::CONFLICT, error.to_string()),
+            RequestError::Superseded => {
+                ApiError::new(StatusCode::CONFLICT, error.to_string()).with_type(ProblemType::SessionMoved)
+            }
             error => error.into(),
         },
         failure => failure.into(),

@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::client::{Ending, PendingWrite, Prepared, ServiceError, SessionFailure, Written};
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::Way;
+use crate::node::http::problem_type::ProblemType;
 use crate::protocol::NOT_A_CALL;
 use crate::types::Index;
 
@@ -66,9 +67,9 @@ impl NumberedCall {
 /// The error for a call without a result. `refusal` is why this node has submitted a placeholder, if it has.
 fn error_of(failure: SessionFailure, refusal: Option<ApiError>, is_repeated: bool) -> Result<ApiError, Unanswered> {
     match failure {
-        SessionFailure::Refused(reason) if reason.starts_with(NOT_A_CALL) => {
-            Ok(refusal.unwrap_or_else(|| ApiError::new(StatusCode::CONFLICT, REFUSED_BEFORE)))
-        }
+        SessionFailure::Refused(reason) if reason.starts_with(NOT_A_CALL) => Ok(refusal.unwrap_or_else(|| {
+            ApiError::new(StatusCode::CONFLICT, REFUSED_BEFORE).with_type(ProblemType::RefusedBefore)
+        })),
         SessionFailure::Refused(_) | SessionFailure::Denied(_) | SessionFailure::Skipped { .. } => Ok(failure.into()),
         SessionFailure::Ended(Ending::Closed | Ending::Expired) if !is_repeated => Ok(failure.into()),
         // Resuming would not bring the reply back.
