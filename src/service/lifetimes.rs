@@ -24,6 +24,12 @@ impl Overlay {
         self.set(layout::named(DATA, key), None)
     }
 
+    /// The same for a key that a scan has just found, with a value of this size. That saves looking it up again.
+    pub(super) fn delete_visited(&mut self, key: &[u8], value_bytes: usize) -> Result<(), StoreError> {
+        self.set_lifetime(key, None)?;
+        self.delete_existing(layout::named(DATA, key), value_bytes)
+    }
+
     /// Whether keys can end with this session.
     pub(super) fn is_open(&self, session: u64) -> Result<bool, StoreError> {
         self.get(&layout::numbered(SESSION, session)).map(|count| count.is_some())

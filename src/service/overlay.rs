@@ -24,8 +24,8 @@ pub(super) struct Overlay {
     ranges: Option<Ranges>,
     unmerged: Vec<Key>,
     pub(super) counters: Counters,
-    /// The key that was last read from the state, with its value. Most calls write what they have just read.
-    last_read: Option<(Key, Option<Bytes>)>,
+    /// The key that was last read from the state, with the size of its value. Most calls write what they have just read.
+    last_read: Option<(Key, Option<usize>)>,
     /// False only if no key has a lifetime.
     pub(super) may_have_lifetimes: bool,
     pub(super) work: Work,
@@ -81,8 +81,16 @@ impl Overlay {
     /// The value that a key has in the state, whatever has changed since.
     pub(super) fn get_original(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
         let value = self.state.get(&key)?;
-        self.last_read = Some((key, value.clone()));
+        self.last_read = Some((key, value.as_ref().map(Bytes::len)));
         Ok(value)
+    }
+
+    /// Deletes an entry whose present value has this size.
+    pub(super) fn delete_existing(&mut self, key: Key, value_bytes: usize) -> Result<(), StoreError> {
+        if !self.values.contains_key(&key) {
+            self.last_read = Some((key.clone(), Some(value_bytes)));
+        }
+        self.set(key, None)
     }
 
     /// Changes an entry. A key that the state lacks and that is deleted again leaves no trace.
@@ -106,9 +114,13 @@ impl Overlay {
             (Entry::Vacant(write), value) => {
                 let stored = match self.last_read.take_if(|(read, _)| read == write.key()) {
                     Some((_, stored)) => stored,
-                    None => self.state.get(write.key())?.inspect(|stored| self.work.replaced_bytes += size(stored)),
+                    None => {
+                        let stored = self.state.get(write.key())?;
+                        self.work.replaced_bytes += stored.as_ref().map_or(0, size);
+                        stored.as_ref().map(Bytes::len)
+                    }
                 };
-                let old = stored.as_ref().map_or(0, size);
+                let old = stored.map_or(0, |value_bytes| (key_bytes + value_bytes) as u64);
                 match value {
                     Some(value) => {
                         write.insert((value, stored.is_some()));

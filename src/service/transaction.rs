@@ -10,7 +10,7 @@ use crate::protocol::{QUERY_WRITES, STATE_FULL};
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{
     EXTRA_ENTRY_FUEL, MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, MAX_TIMER_DATA_BYTES,
-    MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST,
+    MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, SCAN_FUEL, WRITE_COST,
 };
 use crate::service::overlay::{Overlay, Writes};
 use crate::service::{KeyRange, Order, State, reads};
@@ -292,14 +292,14 @@ impl Transaction {
                 if written_bytes > MAX_WRITTEN_BYTES {
                     return Err(writes_too_much());
                 }
-                keys.push(key);
+                keys.push((key, value.len()));
                 Ok((value.len() as u64, keys.len() as u64 <= max_entries))
             })?;
             call.pass(range)?;
             call.writing.iter_mut().for_each(|writing| writing.written_bytes = written_bytes);
             let before = call.overlay.work.entries;
-            for key in keys {
-                call.overlay.delete_data(&key)?;
+            for (key, value_bytes) in keys {
+                call.overlay.delete_visited(&key, value_bytes)?;
                 if call.overlay.work.entries - before > max_entries {
                     break;
                 }
@@ -332,6 +332,7 @@ impl Transaction {
                 }
                 Ok((value.len() as u64, false))
             })?;
+            call.use_fuel(SCAN_FUEL)?;
             call.pass(&read)?;
             if call.is_read_only() {
                 let read = layout::inside(DATA, &read);

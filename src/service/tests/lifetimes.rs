@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::at;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Key;
-use crate::service::limits::{EXTRA_ENTRY_FUEL, MAX_EXPIRED_KEYS};
+use crate::service::limits::{EXTRA_ENTRY_FUEL, MAX_EXPIRED_KEYS, SCAN_FUEL};
 use crate::service::overlay::Overlay;
 use crate::service::{CallContext, KeyRange, Lifetime, Order, State, StoreError, Transaction};
 
@@ -103,7 +103,7 @@ fn keys_that_an_operation_passes_over_cost_fuel() {
     let state = call.into_state().unwrap();
     let mut scanning = Transaction::query(state.clone(), context(100));
     assert!(keys(&mut scanning, Order::Ascending).is_empty());
-    assert_eq!(scanning.take_fuel(), COUNT * EXTRA_ENTRY_FUEL);
+    assert_eq!(scanning.take_fuel(), SCAN_FUEL + COUNT * EXTRA_ENTRY_FUEL);
 
     let mut deleting = command(&state, 0, None);
     deleting.delete_range(&KeyRange::default()).unwrap();
