@@ -17,8 +17,9 @@ use crate::store::Checkpoint;
 
 /// With so many bytes of changes a snapshot is due, however small the log is.
 pub(in crate::node) const MAX_CHANGES_BYTES: u64 = 64 << 20;
-/// If the changes take so much memory, with those that are being committed, entries wait for a commit.
-const MAX_MEMORY_BYTES: u64 = 256 << 20;
+/// If the changes take so much memory, with those that are being committed, entries wait for a commit. That also
+/// bounds the size of a commit, and so how long they wait.
+const MAX_MEMORY_BYTES: u64 = 144 << 20;
 
 /// What a host knows of the commits of its service.
 pub(super) struct Commits {
