@@ -11,8 +11,14 @@ export const PROTOCOLS = ["zraft.2", "zraft"] as const;
  */
 const GIVEN_UP = 4000;
 
-/** Close codes: no close frame has arrived; a message was too large. */
-const [ABNORMAL, TOO_LARGE] = [1006, 1009];
+/** The close code of a socket that has ended without a close frame. */
+const ABNORMAL = 1006;
+
+/** The close codes with which a node ends the session too. */
+const FINAL = new Map([
+  [1002, "the node counts the calls differently"],
+  [1009, "a message was too large for the node"],
+]);
 
 /** A node is pinged after this many ticks without a message. */
 const QUIET_TICKS = 2;
@@ -75,7 +81,8 @@ export class Socket {
       this.#resolveLost = resolve;
     });
     socket.addEventListener("close", ({ code, reason }) => {
-      if (code === TOO_LARGE) this.#end({ kind: "final", reason: `a message was too large for ${url}` });
+      const final = FINAL.get(code);
+      if (final !== undefined) this.#end({ kind: "final", reason: final });
       else this.#end({ kind: code === ABNORMAL ? "broken" : "refused", reason: reason || `${url} has gone` });
     });
   }

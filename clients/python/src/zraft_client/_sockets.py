@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 CLOSE_TIMEOUT_S = 3.0
 
-TOO_LARGE = 1009
-"""The close code for a message that was too large. The node ends the session with it."""
+FINAL = {1002: "the node counts the calls differently", 1009: "a message was too large for the node"}
+"""The close codes with which a node ends the session too."""
 
 
 def check_installed() -> None:
@@ -68,6 +68,6 @@ def loss(closed: "ConnectionClosed") -> Loss:
     """Why a connection has ended."""
     if closed.rcvd is None:
         return Loss("broken", "the connection has broken")
-    if closed.rcvd.code == TOO_LARGE:
-        return Loss("final", "a message was too large for the node")
+    if closed.rcvd.code in FINAL:
+        return Loss("final", FINAL[closed.rcvd.code])
     return Loss("refused", closed.rcvd.reason or "the node has closed the connection")
