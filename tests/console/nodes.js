@@ -11,7 +11,7 @@ const ZRAFT = process.env.ZRAFT ?? "zraft";
 const run = promisify(execFile);
 
 /** A TCP port that is free now. The UDP port of this number is free too, or the node does not start. */
-async function freePort() {
+export async function freePort() {
   const server = createServer();
   await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
   const { port } = server.address();
@@ -24,11 +24,11 @@ export class Nodes {
 
   /**
    * The last node serves HTTPS, where administrators can act; the others plain HTTP. With `hasTokens` all serve plain HTTP and take
-   * tokens, also from pages of `origin`.
+   * tokens, also from pages of `origin`. With `httpsName` all serve HTTPS, and their certificates have that name too.
    */
-  static async start(count, { hasTokens = false, origin = "" } = {}) {
+  static async start(count, { hasTokens = false, origin = "", httpsName } = {}) {
     const nodes = new Nodes();
-    Object.assign(nodes, { hasTokens, origin });
+    Object.assign(nodes, { hasTokens, origin, httpsName });
     // Also if the browser does not start.
     process.once("exit", () => nodes.processes.forEach((node) => node?.kill("SIGKILL")));
     nodes.folder = await mkdtemp(join(tmpdir(), "zraft-console-"));
@@ -38,7 +38,8 @@ export class Nodes {
     if (hasTokens) await nodes.zraft("cert", "token-key");
     nodes.addresses = [];
     for (let number = 0; number < count; number += 1) nodes.addresses.push(`127.0.0.1:${await freePort()}`);
-    for (const address of nodes.addresses) await nodes.zraft("cert", "node", address);
+    const names = httpsName ? ["--host", httpsName] : [];
+    for (const address of nodes.addresses) await nodes.zraft("cert", "node", address, ...names);
     await Promise.all(nodes.addresses.map((_, number) => nodes.startNode(number)));
     return nodes;
   }
@@ -49,7 +50,7 @@ export class Nodes {
   }
 
   isSecure(number) {
-    return !this.hasTokens && number === this.addresses.length - 1;
+    return Boolean(this.httpsName) || (!this.hasTokens && number === this.addresses.length - 1);
   }
 
   url(number) {
@@ -58,7 +59,13 @@ export class Nodes {
 
   /** Where services are called. */
   get urls() {
-    return this.addresses.map((address) => `http://${address}`);
+    return this.addresses.map((address, number) => `${this.isSecure(number) ? "https" : "http"}://${address}`);
+  }
+
+  /** The paths of the CA's certificate, and of a node's certificate and key. */
+  credentials(number) {
+    const stem = join(this.certs, this.addresses[number].replace(":", "-"));
+    return { ca: join(this.certs, "ca.pem"), cert: `${stem}.pem`, key: `${stem}-key.pem` };
   }
 
   /** A token for this client. */
@@ -73,14 +80,11 @@ export class Nodes {
   /** Starts a node, and returns once it answers. */
   async startNode(number) {
     const address = this.addresses[number];
-    const stem = join(this.certs, address.replace(":", "-"));
     const config = join(this.folder, `node-${number}.toml`);
     const settings = {
       node: address,
       log_dir: join(this.folder, `data-${number}`),
-      ca: join(this.certs, "ca.pem"),
-      cert: `${stem}.pem`,
-      key: `${stem}-key.pem`,
+      ...this.credentials(number),
       http_addr: address,
       http_tls: this.isSecure(number) ? "on" : "auto",
       ...(this.hasTokens && { http_token_keys: join(this.certs, "token.pem"), http_origins: this.origin }),
@@ -108,6 +112,13 @@ export class Nodes {
     const ended = new Promise((resolve) => process.once("exit", resolve));
     process.kill("SIGKILL");
     await ended;
+  }
+
+  /** Waits until every node serves a cluster. */
+  async untilReady(name) {
+    for (const peer of this.peers(name)) {
+      await until(`${peer} is ready`, () => this.zraft("health", peer).catch(() => false));
+    }
   }
 
   /** The number of the node that leads a cluster. */

@@ -1,0 +1,23 @@
+# shellcheck shell=bash
+# unpack DIR PROGRAM…
+#
+# Puts programs on the PATH that have a Debian package of their name. Those that are missing are unpacked into DIR, with the
+# libraries that they need. Installing them would start their services, on public ports.
+unpack() {
+    local dir=$1 program missing=()
+    PATH=$PATH:/usr/sbin:$dir/usr/sbin
+    for program in "${@:2}"; do command -v "$program" >/dev/null || missing+=("$program"); done
+    [[ ${#missing[@]} -gt 0 ]] || return 0
+    mkdir -p "$dir"
+    (
+        cd "$dir"
+        download() {
+            apt-get install --simulate --no-install-recommends "${missing[@]}" | awk '$1 == "Inst" { print $2 }' |
+                xargs apt-get download -qq -o APT::Sandbox::User="$(id -un)"
+        }
+        download || { apt-get update -qq && download; }
+        for package in *.deb; do dpkg --extract "$package" .; done
+    )
+    LD_LIBRARY_PATH=$dir/usr/lib/$(uname -m)-linux-gnu:$dir/usr/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}
+    export LD_LIBRARY_PATH
+}
