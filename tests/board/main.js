@@ -1,4 +1,4 @@
-// What several people see and do on the board: three tabs, each on a node of its own.
+// What several people see and do on the board: three tabs, each on a node of its own. Then the same page behind nginx.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -10,11 +10,14 @@ import { extname, join } from "node:path";
 import { chromium } from "playwright-core";
 
 import { Nodes, until } from "./nodes.js";
+import { NODE_NAME, Proxy } from "./proxy.js";
 
 const { BOARD_SCREENSHOTS: SCREENSHOTS, BOARD_COMPONENT: COMPONENT, BOARD_PAGE: PAGE } = process.env;
 const PEOPLE = ["ann", "bob", "eve"];
 /** Much more than it should take, since the machine may be busy. */
 const MAX_MS = 2_000;
+/** In one tab, as event streams and again in a session. */
+const LIVE_QUERIES = 100;
 const TYPES = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml" };
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
@@ -40,11 +43,17 @@ let isCalm = true;
 
 /** Opens the page for somebody, who talks to this node. */
 async function open(name, number) {
-  const context = await browser.newContext({ viewport: { width: 1280, height: 900 } });
-  const page = await context.newPage();
-  watch(page, [origin, ...nodes.urls]);
   const urls = [...nodes.urls.slice(number), ...nodes.urls.slice(0, number)];
-  await page.goto(`${origin}/#token=${await nodes.token(name)}&nodes=${urls.join(",")}`);
+  return visit(`${origin}/#token=${await nodes.token(name)}&nodes=${urls.join(",")}`, urls);
+}
+
+/** Opens a page that may talk to its own server and to `urls`. */
+async function visit(url, urls = []) {
+  // The browser does not know the CA of the test.
+  const context = await browser.newContext({ viewport: { width: 1280, height: 900 }, ignoreHTTPSErrors: true });
+  const page = await context.newPage();
+  watch(page, [url, ...urls]);
+  await page.goto(url);
   await page.locator("#connection").waitFor({ state: "hidden" });
   return page;
 }
@@ -105,6 +114,38 @@ async function checkAccessibility(page, what) {
   );
   const found = violations.map(({ help, nodes: [{ html }] }) => `${help}: ${html}`);
   assert.deepEqual(found, [], what);
+}
+
+/** Follows the notes many times in a tab. `live` then has the texts that each query has last shown. */
+function followManyTimes(page, token) {
+  return page.evaluate(
+    async ([token, count]) => {
+      const { Zraft } = await import("./zraft/index.js");
+      const zraft = new Zraft({ nodes: [location.origin], token, timeoutMs: 60_000 });
+      globalThis.live = Array(2 * count).fill("no answer yet");
+      const show = async (number, answers, answered) => {
+        for await (const notes of answers) {
+          globalThis.live[number] = notes.map(({ text }) => text).join();
+          answered?.();
+        }
+      };
+      // One after the other, since each takes a TLS handshake with a node.
+      for (let number = 0; number < count; number += 1) {
+        await new Promise((answered, failed) => show(number, zraft.live("board", "notes"), answered).catch(failed));
+      }
+      // Like the board, this opens another session if one ends: on a busy machine it may not be resumed in time.
+      const inSessions = async () => {
+        for (;;) {
+          const session = await zraft.session("board");
+          const queries = Array.from({ length: count }, (_, number) => show(count + number, session.live("notes")));
+          await Promise.all(queries).catch((error) => globalThis.live.fill(String(error), count));
+          session.close();
+        }
+      };
+      inSessions();
+    },
+    [token, LIVE_QUERIES],
+  );
 }
 
 let pages = [];
@@ -228,6 +269,44 @@ const tests = {
       "eve is gone",
       async () => (await pages[0].locator("#people li").allTextContents()).join() === "ann,bob",
     );
+  },
+
+  async "behind nginx with TLS, a tab with many live queries goes on while each node restarts"() {
+    await Promise.all(pages.map((page) => page.context().close()));
+    const inner = await Nodes.start(3, { hasTokens: true, httpsName: NODE_NAME });
+    let nginx;
+    try {
+      await inner.zraft("create", "--service", COMPONENT, ...inner.peers("board"));
+      await inner.untilReady("board");
+      nginx = await Proxy.start("nginx", inner, { page: PAGE });
+      const token = await inner.token("ann");
+      const page = await visit(`${nginx.url}/#token=${token}`);
+      assert.equal(await page.evaluate(() => performance.getEntriesByType("navigation")[0].nextHopProtocol), "h2");
+      await followManyTimes(page, token);
+      const texts = [];
+      const addEverywhere = async (text) => {
+        await add(page, text);
+        texts.push(text);
+        await agree([page], texts);
+        const shown = () => page.evaluate(() => [...new Set(globalThis.live)]);
+        await until("all live queries agree", async () => (await shown()).join("|") === texts.join()).catch(() => {});
+        assert.deepEqual(await shown(), [texts.join()]);
+      };
+      await addEverywhere("tea");
+      isCalm = false;
+      // Only nginx knows which node has the tab's sessions.
+      for (const number of inner.addresses.keys()) {
+        await inner.kill(number);
+        await Promise.all([addEverywhere(`note ${number}`), inner.startNode(number)]);
+        await inner.untilReady("board");
+      }
+      await until("ann is there once", async () => (await page.locator("#people").textContent()) === "ann");
+      await page.context().close();
+    } finally {
+      isCalm = true;
+      await nginx?.stop();
+      await inner.stop();
+    }
   },
 
   async "one command serves the component and the page"() {

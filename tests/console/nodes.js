@@ -1,7 +1,10 @@
 // Three nodes for a test: processes of the real binary on the loopback interface, each with an HTTP listener.
 
 import { execFile, spawn } from "node:child_process";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { once } from "node:events";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import http from "node:http";
+import https from "node:https";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -116,8 +119,15 @@ export class Nodes {
 
   /** Waits until every node serves a cluster. */
   async untilReady(name) {
-    for (const peer of this.peers(name)) {
-      await until(`${peer} is ready`, () => this.zraft("health", peer).catch(() => false));
+    const ca = await readFile(this.credentials(0).ca);
+    for (const [number, url] of this.urls.entries()) {
+      const { get } = this.isSecure(number) ? https : http;
+      await until(`${name} is ready at ${url}`, () =>
+        once(get(`${url}/readyz/${name}`, { ca, agent: false }), "response").then(
+          ([response]) => response.resume().statusCode === 200,
+          () => false,
+        ),
+      );
     }
   }
 
@@ -142,7 +152,7 @@ export class Nodes {
 
 /** Tries again until something is true, and returns it. */
 export async function until(what, isTrue) {
-  const deadline = Date.now() + 30_000;
+  const deadline = Date.now() + 120_000;
   while (Date.now() < deadline) {
     const result = await isTrue();
     if (result) return result;

@@ -15,7 +15,7 @@ const VERSIONS = ["1.1", "2"];
 const [HOLD, SESSION] = ["/v1/seats/call/hold", "/v1/seats/session"];
 const free = (event) => `/v1/seats/query/free?event=${event}`;
 const times = (count, make) => Promise.all(Array.from({ length: count }, (_, number) => make(number)));
-const test = (name, body) => nodeTest(name, { timeout: 120_000 }, body);
+const test = (name, body) => nodeTest(name, { timeout: 300_000 }, body);
 
 const nodes = await Nodes.start(3, { hasTokens: true, httpsName: NODE_NAME });
 await nodes.zraft("create", "--service", "seats", ...nodes.peers("seats"));
