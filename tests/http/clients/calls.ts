@@ -31,8 +31,9 @@ async function result<T>(request: Promise<{ data?: T; error?: unknown }>): Promi
   assert.equal(free, 98);
   const soldOut = await seats.POST("/v1/{cluster}/call/hold", { params: { path }, body: ["fetch", 99] });
   assert.deepEqual([soldOut.error?.status, soldOut.error?.applied], [422, "no"]);
+  const body = { event: "fetch", seats: "2" };
   // @ts-expect-error: the number of seats is no string.
-  const wrong = await seats.POST("/v1/{cluster}/call/hold", { params: { path }, body: ["fetch", "2"] });
+  const wrong = await seats.POST("/v1/{cluster}/call/hold", { params: { path }, body });
   const type: string | undefined = wrong.error?.type;
   assert.equal(wrong.error?.status, 400);
   if (type !== undefined) assert.match(type, /^urn:zraft:problem:/);
