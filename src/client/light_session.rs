@@ -68,8 +68,8 @@ pub struct LightSession {
     client: Client,
     options: SessionOptions,
     peers: Mutex<PeerSelector>,
-    /// Which peer is asked first.
-    first_choice: usize,
+    /// Whether this is a node's session whose first peer runs in the same process.
+    begins_with_own: bool,
 }
 
 /// An applied write.
@@ -173,14 +173,14 @@ impl LightSession {
     /// Like [`new`](Self::new), with other timeouts.
     #[must_use]
     pub fn with_options(client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
-        let first_choice = client.first_choice();
-        Self { client, options, peers: Mutex::new(PeerSelector::new(peers, first_choice, options)), first_choice }
+        let peers = Mutex::new(PeerSelector::new(peers, client.first_choice(), options));
+        Self { client, options, peers, begins_with_own: false }
     }
 
     /// Like [`with_options`](Self::with_options), but the first peer is asked first: a node's own one.
     #[cfg(feature = "server")]
     pub(crate) fn beginning_with_first(client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
-        Self { client, options, peers: Mutex::new(PeerSelector::new(peers, 0, options)), first_choice: 0 }
+        Self { client, options, peers: Mutex::new(PeerSelector::new(peers, 0, options)), begins_with_own: true }
     }
 
     /// Applies a command, at most once.
@@ -270,8 +270,14 @@ impl LightSession {
         self.options
     }
 
+    /// Which of the [known peers](Self::known_peers) to ask first.
     pub(super) fn first_choice(&self) -> usize {
-        self.first_choice
+        if self.begins_with_own { 0 } else { self.client.first_choice() }
+    }
+
+    /// Whether this peer runs in this process.
+    pub(super) fn is_own(&self, peer: &PeerId) -> bool {
+        self.begins_with_own && self.peers().ids().next() == Some(peer)
     }
 
     /// The peers that are known by now.

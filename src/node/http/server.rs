@@ -250,7 +250,9 @@ async fn serve_connection(
     let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.clone());
     let serving = async {
         let Some(tls) = tls else { return serve_requests(stream, (Caller::default(), connection), routes, mode).await };
-        match timeout(FIRST_REQUEST_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await {
+        // Boxed, since this task would otherwise keep several copies of the state of TLS.
+        let handshake = Box::pin(async { TlsAcceptor::from(tls).accept(stream).await.map(Box::new) });
+        match timeout(FIRST_REQUEST_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => {
                 let caller = Caller::new(identity_of(stream.get_ref().1));
                 serve_requests(stream, (caller, connection), routes, mode).await;

@@ -126,7 +126,7 @@ impl Listener {
             }
             request => {
                 let is_canary = matches!(request, Request::Canary { .. });
-                // Boxed, so that the task of a live query or a multiplexed stream stays small.
+                // Boxed like the others, so that the task of a live query stays small.
                 let answering = Box::pin(self.answer(identity, request, &mut reader));
                 if is_canary {
                     // A canary runs for long. It ends if its client goes.
@@ -163,7 +163,7 @@ impl Listener {
         if is_passed_on {
             writer.write(&[]).await?;
         }
-        MultiplexedServer::new(self, client, writer).serve(reader).await
+        Box::pin(MultiplexedServer::new(self, client, writer).serve(reader)).await
     }
 }
 

@@ -1,6 +1,7 @@
 //! Asks one peer after another for the answers to a live query.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest pause between attempts. A peer that has answered for longer has served the query, and the pauses begin anew.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
+/// The time over which a node's live queries at its own peer leave a connection that is being drained.
+const MOVE_WITHIN_MS: u32 = 30_000;
+
 /// Follows a live query for as long as any peer answers.
 pub(super) struct Follower {
     query: Arc<LiveQuery>,
@@ -44,6 +48,8 @@ pub(super) struct Follower {
 enum Ended {
     /// The peer has failed. `is_lost`: its node may be down.
     Failed { is_lost: bool, reason: String },
+    /// The peer still answers, but on a connection that is being drained.
+    Moved,
     /// An upgrade has changed the function.
     InterfaceChanged,
     /// Other peers would refuse too.
@@ -91,8 +97,9 @@ impl Follower {
             }
             match ended {
                 Ended::Refused(error) => return error,
+                Ended::Moved => continue,
                 Ended::InterfaceChanged => {
-                    if let Err(error) = self.prepare_anew(&peer).await {
+                    if let Err(error) = Box::pin(self.prepare_anew(&peer)).await {
                         return error;
                     }
                 }
@@ -120,10 +127,14 @@ impl Follower {
         let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
         let request = Request::Live { peer: peer.name().to_owned(), request: self.call.data.clone(), timeout_ms };
         let client = self.session().client().clone();
-        let (mut exchange, first) = Exchange::ask(&client, peer.node(), &request, timeout).await?;
+        // Boxed, so that the task stays small for the hours in which it only waits for answers.
+        let (mut exchange, first) = Box::pin(Exchange::ask(&client, peer.node(), &request, timeout)).await?;
         self.receive(peer, first)?;
         self.peers.succeeded(peer, false);
         let node = Arc::clone(&exchange.connection);
+        if self.session().is_own(peer) {
+            return self.follow_own(peer, exchange).await;
+        }
         let mut received = node.connection.received_datagrams();
         let mut probes = interval(PROBE_INTERVAL);
         probes.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -141,6 +152,22 @@ impl Follower {
                         node.multiplexed.probe();
                     }
                 }
+            }
+        }
+    }
+
+    /// Receives the answers of a peer in this process. Its silence is only a busy moment, which thousands of queries that fail
+    /// over at once would prolong. So it is not probed, and the queries leave a drained connection one by one.
+    async fn follow_own(&mut self, peer: &PeerId, mut exchange: Exchange) -> Result<Infallible, Ended> {
+        let node = Arc::clone(&exchange.connection);
+        let mut is_due = pin!(async {
+            node.drain.started().await;
+            sleep(Duration::from_millis((getrandom::u32().unwrap_or(0) % MOVE_WITHIN_MS).into())).await;
+        });
+        loop {
+            tokio::select! {
+                reply = exchange.reply() => self.receive(peer, reply?)?,
+                () = &mut is_due => return Err(Ended::Moved),
             }
         }
     }
