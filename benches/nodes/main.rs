@@ -19,6 +19,8 @@
 //! cargo bench --bench nodes -- backup 100    # of 100 MB
 //! cargo bench --bench nodes -- full          # requests to a full kv, and its restart; two minutes
 //! cargo bench --bench nodes -- scrape        # /metrics of a node with 1,000 clusters; three minutes
+//! cargo bench --bench nodes -- streams       # 10,000 event streams on one node; three minutes; needs `ulimit -Hn` of 16,000
+//! cargo bench --bench nodes -- streams tls   # one scenario: plain, tls or broadcast
 //! cargo bench --bench nodes -- service       # a service with 20 GB of state: memory and restarts; five minutes
 //! cargo bench --bench nodes -- service 2     # with 2 GB
 //! ```
@@ -50,6 +52,7 @@ mod scrape;
 mod service_state;
 mod start;
 mod state;
+mod streams;
 mod transfer;
 #[path = "../common/usage.rs"]
 mod usage;
@@ -63,7 +66,7 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape | service [GB]";
+const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB]";
 
 fn main() -> ExitCode {
     // Cargo adds `--bench`.
@@ -87,6 +90,8 @@ fn main() -> ExitCode {
         ["backup", megabytes] => backup::measure(folder().path(), megabytes.parse().expect(USAGE)),
         ["full"] => full::measure(folder().path()),
         ["scrape"] => scrape::measure(folder().path()),
+        ["streams"] => streams::measure(folder().path(), ""),
+        ["streams", scenario] => streams::measure(folder().path(), scenario),
         ["service"] => service_state::measure(folder().path(), service_state::GIGABYTES),
         ["service", gigabytes] => service_state::measure(folder().path(), gigabytes.parse().expect(USAGE)),
         ["native"] => in_place::measure(folder().path()),
