@@ -95,7 +95,8 @@ mod tests {
     #[test]
     fn the_documented_types_are_those_that_exist() {
         let (_, errors) = include_str!("../../../docs/http.md").split_once("\n## Errors\n").unwrap();
-        let rows = errors.lines().take_while(|line| !line.starts_with("## "));
+        let rows =
+            errors.lines().take_while(|line| !line.starts_with("## ")).skip_while(|line| !line.starts_with("|-"));
         let documented: Vec<_> = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0)).collect();
         assert_eq!(documented, ProblemType::ALL.iter().map(|kind| kind.name()).collect::<Vec<_>>());
     }
