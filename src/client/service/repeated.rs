@@ -17,8 +17,9 @@ use crate::protocol::NO_SUCH_FUNCTION;
 const MAX_ATTEMPTS: usize = 16;
 
 impl Service {
-    /// Looks for the first answer to a call that was made by a former signature of its function. A call in such a form cannot
-    /// run any more: either its request ID is known, or it is refused.
+    /// Looks for the first answer to a call that was made by another signature of its function. By a former one it cannot run
+    /// any more: either its request ID is known, or it is refused. The present one is tried too, since this client may have
+    /// missed an upgrade.
     pub(super) async fn repeat_former(
         &self,
         function: &str,
@@ -27,7 +28,7 @@ impl Service {
     ) -> Result<Option<Called>, ServiceError> {
         let signatures = self.session().signatures(function).await?;
         let mut former = Vec::new();
-        for signature in signatures.into_iter().rev().filter(|signature| signature.until.is_some()) {
+        for signature in signatures.into_iter().rev() {
             if former.len() < MAX_ATTEMPTS && !former.contains(&signature.bytes) {
                 former.push(signature.bytes);
             }
