@@ -67,6 +67,12 @@ impl Limits {
         Ok(permit)
     }
 
+    /// Counts bytes that are kept without a request, such as the arguments of a socket's live query.
+    pub(super) fn bytes(&self, bytes: usize) -> Result<Charge, ApiError> {
+        let mut charge = self.bytes.charge();
+        if charge.add(bytes) { Ok(charge) } else { Err(too_much("too many bytes in requests and live queries")) }
+    }
+
     /// Counts a live query or a WebSocket.
     pub(super) fn stream(&self) -> Result<StreamPermit, ApiError> {
         let stream = Arc::clone(&self.streams).try_acquire_owned();

@@ -7,12 +7,16 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use crate::client::SessionTicket;
+use crate::interface::MAX_FUNCTION_NAME_BYTES;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::socket::session::parse_ticket;
 use crate::types::Index;
 
 /// Longest ID of a message, in bytes of JSON.
 const MAX_ID_BYTES: usize = 128;
+
+/// Longest reason for a refusal. It may quote the message, and is kept until the log has settled the call.
+const MAX_REASON_BYTES: usize = 1 << 10;
 
 /// What a client wants.
 #[derive(Debug, PartialEq)]
@@ -97,7 +101,9 @@ impl ClientMessage {
     pub(super) fn parse(text: &str) -> Self {
         let fields = serde_json::from_str::<Fields>(text).map_err(|error| error.to_string());
         let parsed = fields.and_then(|fields| Ok(Self { id: id_text(&fields.id)?, wish: fields.wish()? }));
-        parsed.unwrap_or_else(|reason| Self::salvage(text, reason))
+        parsed.unwrap_or_else(|reason| {
+            Self::salvage(text, reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].to_owned())
+        })
     }
 
     /// Reads of a wrong message what the answer and the numbering of calls need. Each member is read alone, since the others
@@ -122,7 +128,10 @@ impl ClientMessage {
         let id = read(text).and_then(|Id { id }| id_text(&id).ok()).unwrap_or_else(|| "null".to_owned());
         let wish = match read(text) {
             Some(Called { call: Some(IgnoredAny) }) => Wish::Call(Call {
-                function: read(text).and_then(|Called { call }| call).unwrap_or_default(),
+                function: read(text)
+                    .and_then(|Called { call }| call)
+                    .filter(|name: &String| name.len() <= MAX_FUNCTION_NAME_BYTES)
+                    .unwrap_or_default(),
                 arguments: Err(reason),
                 is_ephemeral: false,
                 answered: read(text).map(|Answered { answered }| answered.into()),
@@ -153,6 +162,9 @@ impl Fields {
             let expected = "expected one of 'call', 'query', 'live', 'cancel', 'resume', 'token' and 'ping'; \
                             'ephemeral' and 'answered' are for calls";
             return Err(expected.to_owned());
+        }
+        if [&call, &query, &live].into_iter().flatten().any(|name| name.len() > MAX_FUNCTION_NAME_BYTES) {
+            return Err(format!("the name of a function may have {MAX_FUNCTION_NAME_BYTES} bytes"));
         }
         Ok(if let Some(function) = call {
             Wish::Call(Call { function, arguments: Ok(arguments), is_ephemeral: ephemeral, answered })
@@ -240,6 +252,15 @@ mod tests {
         assert_eq!(parse(r#"{"id":"a\"b","live":"free"}"#), (r#""a\"b""#.to_owned(), live));
         assert_eq!(parse(r#"{"id":1,"cancel":true}"#).1, Wish::Cancel);
         assert_eq!(parse(r#"{"id":0,"ping":true}"#).1, Wish::Ping);
+    }
+
+    #[test]
+    fn little_is_kept_of_a_large_wrong_call() {
+        let long = "é".repeat(100_000);
+        for text in [json!({ "id": 1, "call": long }), json!({ "id": 1, "call": "free", "ephemeral": long })] {
+            let Wish::Call(call) = parse(&text.to_string()).1 else { panic!("it is no call") };
+            assert!(call.function.len() + call.arguments.unwrap_err().len() < 2 * MAX_REASON_BYTES);
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use crate::node::http::api::socket::calls::{self, Calls, Output, Request};
 use crate::node::http::api::socket::messages::{self, Call, ClientMessage, Wish};
 use crate::node::http::api::socket::renewal::RenewableIdentity;
 use crate::node::http::api::socket::{End, MAX_OPEN, Version};
+use crate::transport::Charge;
 
 /// Live queries on one socket.
 const MAX_LIVE: usize = 256;
@@ -36,8 +37,14 @@ pub(super) struct Work {
     tasks: FuturesUnordered<Task>,
     /// Requests in `calls`, and those in `tasks` that have one answer.
     open: usize,
-    /// The live queries in `tasks`, by their IDs. Each has the way to cancel it, until that was used.
-    live: BTreeMap<String, Option<oneshot::Sender<()>>>,
+    /// The live queries in `tasks`, by their IDs.
+    live: BTreeMap<String, LiveQuery>,
+}
+
+struct LiveQuery {
+    /// `None` once it was used.
+    cancel: Option<oneshot::Sender<()>>,
+    _arguments: Charge,
 }
 
 /// What a task has come to.
@@ -78,11 +85,11 @@ impl Work {
             Wish::Invalid(reason) => Err(invalid(reason)),
             Wish::Cancel => {
                 // If the query has just ended, its last answer is on its way.
-                let cancel = self.live.get_mut(&id).and_then(Option::take);
+                let cancel = self.live.get_mut(&id).and_then(|live| live.cancel.take());
                 cancel.map(|cancel| cancel.send(()));
                 Ok(())
             }
-            Wish::Live { function, arguments } => self.begin_live(&id, function, arguments),
+            Wish::Live { function, arguments } => self.begin_live(&id, text.len(), function, arguments),
             Wish::Query { function, arguments } => self.begin_query(&id, text.len(), function, arguments),
             Wish::Renew { token } => self.begin_renewal(&id, token),
             Wish::Call(Call { function, arguments, is_ephemeral, answered }) => {
@@ -104,7 +111,7 @@ impl Work {
         self.calls.get_or_insert_with(|| Calls::start(Arc::clone(&self.way), self.version)).add(id.to_owned(), request);
     }
 
-    fn begin_live(&mut self, id: &str, function: String, arguments: Value) -> Result<(), ApiError> {
+    fn begin_live(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
         if self.live.contains_key(id) {
             return Err(ApiError::new(StatusCode::BAD_REQUEST, "another live query on this socket has this id"));
         }
@@ -112,7 +119,7 @@ impl Work {
             return Err(ApiError::too_much(format!("a socket has at most {MAX_LIVE} live queries")));
         }
         let (cancel, mut cancelled) = oneshot::channel();
-        self.live.insert(id.to_owned(), Some(cancel));
+        self.live.insert(id.to_owned(), LiveQuery { cancel: Some(cancel), _arguments: self.way.limits.bytes(bytes)? });
         let (id, way, version) = (id.to_owned(), Arc::clone(&self.way), self.version);
         self.tasks.push(Box::pin(async move {
             let beginning = async {
