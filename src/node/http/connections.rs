@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
@@ -131,6 +131,7 @@ impl Connections {
         let shared = Shared {
             place: Place { connections: self.clone(), number },
             has_new_request: AtomicBool::new(false),
+            received_bytes: AtomicUsize::new(0),
             streams: watch::Sender::new(0),
             is_ending: watch::Sender::new(false),
         };
@@ -156,6 +157,8 @@ pub(in crate::node) struct Connection(Arc<Shared>);
 struct Shared {
     place: Place,
     has_new_request: AtomicBool,
+    /// Wraps around.
+    received_bytes: AtomicUsize,
     /// Answers that last, such as live queries, and WebSockets.
     streams: watch::Sender<usize>,
     is_ending: watch::Sender<bool>,
@@ -234,6 +237,15 @@ impl Connection {
         let place = &self.0.place;
         place.connections.places().request_begins(place.number);
         OpenRequest(self.clone())
+    }
+
+    pub(super) fn add_received(&self, bytes: usize) {
+        self.0.received_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// A number that changes whenever bytes arrive.
+    pub(super) fn received_bytes(&self) -> usize {
+        self.0.received_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether there was a request since the last call, or an answer lasts.

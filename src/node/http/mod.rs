@@ -33,6 +33,7 @@ pub(super) mod caller;
 mod coalesced;
 mod connections;
 mod console;
+mod counted;
 mod exposition;
 mod guard;
 mod health;

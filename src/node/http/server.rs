@@ -35,6 +35,7 @@ use crate::log_rate_limit::LogRateLimit;
 use crate::node::error::NodeError;
 use crate::node::http::caller::Caller;
 use crate::node::http::connections::{Connection, MAX_STREAMS_OF_CONNECTION, no_room};
+use crate::node::http::counted::Counted;
 use crate::node::http::state::{HttpState, NodeParts};
 use crate::node::latencies::Latencies;
 use crate::node::server::Listener;
@@ -245,7 +246,7 @@ async fn serve_connection(
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
-    let mut stream = TimeoutStream::new(stream);
+    let mut stream = TimeoutStream::new(Counted { stream, connection: connection.clone() });
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
     let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.clone());
     let serving = async {

@@ -127,18 +127,24 @@ pub(super) async fn open(
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     let identity = RenewableIdentity::new(gateway.http().clone(), asked.identity);
     Ok(upgrade.on_upgrade(|socket| async move {
-        serve(socket, asked.way, identity, stream).await;
+        serve(socket, asked.way, identity, &connection, stream).await;
         drop(permit);
     }))
 }
 
 /// Serves a socket until either side ends it. The session ends if the client wants that.
-async fn serve(mut socket: WebSocket, way: Arc<Way>, identity: RenewableIdentity, stream: OpenStream) {
+async fn serve(
+    mut socket: WebSocket,
+    way: Arc<Way>,
+    identity: RenewableIdentity,
+    connection: &Connection,
+    stream: OpenStream,
+) {
     let version =
         if socket.protocol().is_some_and(|name| name == PROTOCOLS[0]) { Version::Second } else { Version::First };
     let mut work = Work::new(way, identity.clone(), version);
     let end = tokio::select! {
-        end = exchange(&mut socket, &mut work) => end,
+        end = exchange(&mut socket, &mut work, connection) => end,
         () = stream.ending() => End::ByNode(close_code::RESTART, "the node is stopping, or has a new certificate".to_owned()),
         reason = identity.expiry() => End::ByNode(close_code::POLICY, reason),
     };
@@ -184,14 +190,15 @@ fn is_done(frame: Option<&CloseFrame>) -> bool {
 }
 
 /// Passes messages on in both directions. Returns why the socket ends.
-async fn exchange(socket: &mut WebSocket, work: &mut Work) -> End {
+async fn exchange(socket: &mut WebSocket, work: &mut Work, connection: &Connection) -> End {
     let mut pings = tokio::time::interval(PING_INTERVAL);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut heard_at = Instant::now();
+    let hear = || (Instant::now(), connection.received_bytes());
+    let (mut heard_at, mut heard_bytes) = hear();
     loop {
         let sent = tokio::select! {
             received = socket.recv(), if work.has_room() => {
-                heard_at = Instant::now();
+                (heard_at, heard_bytes) = hear();
                 match received {
                     Some(Ok(Message::Text(text))) => match work.begin(&text) {
                         Some(answer) => socket.send(Message::text(answer)).await,
@@ -211,6 +218,10 @@ async fn exchange(socket: &mut WebSocket, work: &mut Work) -> End {
                 Err(end) => return end,
             },
             _ = pings.tick() => {
+                // On a slow link, the answer to a ping waits behind a large message.
+                if connection.received_bytes() != heard_bytes {
+                    (heard_at, heard_bytes) = hear();
+                }
                 if heard_at.elapsed() > MAX_SILENCE && work.has_room() {
                     return End::Lost;
                 }
