@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use zraft::client::NewCluster;
+use zraft::client::{LightSession, NewCluster, Service};
 
 use crate::api::Api;
 use crate::chaos::work::http::{Endpoint, Socket};
@@ -120,6 +120,27 @@ fn every_answer_to_a_call_is_the_one_in_the_log() {
 }
 
 #[test]
+fn a_client_whose_calls_wait_for_its_acknowledgement_is_made_to_resume() {
+    runtime().block_on(async {
+        let journal = Journal::start(1).await;
+        let peer = journal.api.nodes.peers(CLUSTER)[0].to_string();
+        journal.api.nodes.run_ok(&["settings", &peer, "--max-unacknowledged", "2"]);
+        let (mut socket, ticket) = journal.session(0, 0).await;
+        for value in 2..=4 {
+            socket.send(append(value, 0).to_string()).await.unwrap();
+        }
+        assert_eq!(socket.receive().await.unwrap()["result"], 2);
+        let end = socket.receive().await.unwrap_err();
+        assert!(end.contains("keeps no more answers"), "{end}");
+
+        let (mut socket, _) = journal.resume(0, &ticket, [2, 4, 1]).await;
+        for value in 3..=4 {
+            assert_eq!(ask(&mut socket, &append(value, 2)).await["result"], value);
+        }
+    });
+}
+
+#[test]
 fn a_node_without_a_majority_refuses_no_call_and_sends_its_client_on() {
     runtime().block_on(async {
         let journal = Journal::start(3).await;
@@ -206,6 +227,20 @@ fn a_session_that_cannot_go_on_ends() {
         let closed = socket.receive().await;
         assert!(matches!(&closed, Err(reason) if reason.starts_with("1002")), "{closed:?}");
         assert_eq!(refusal(&journal.resume(0, &ticket, [5, 6, 2]).await.1), (410, "no"));
+    });
+}
+
+#[test]
+fn a_client_that_has_missed_an_upgrade_gets_the_first_answer_of_a_repeated_call() {
+    runtime().block_on(async {
+        let journal = Journal::start(1).await;
+        let nodes = &journal.api.nodes;
+        let service = || Service::new(LightSession::new(nodes.client().clone(), nodes.peers(CLUSTER)));
+        let stale = service().await.unwrap();
+        journal.upgrade(journal.other_build.clone()).await;
+        let first = service().await.unwrap().call("append", &json!([0, 7]), Some("a")).await.unwrap();
+        let again = stale.call("append", &json!([0, 7]), Some("a")).await.unwrap();
+        assert_eq!((again.index, again.result), (first.index, first.result));
     });
 }
 

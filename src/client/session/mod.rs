@@ -286,6 +286,12 @@ impl Session {
         self.shared.keep_replies_after(answered);
     }
 
+    /// Whether no write can run until [`keep_replies_after`](Self::keep_replies_after) names a later one.
+    #[cfg(feature = "server")]
+    pub(crate) fn is_held_back(&self) -> bool {
+        self.shared.lock().state.is_held_back()
+    }
+
     /// Returns whether the session may have expired: see [`Notice::Suspended`].
     #[must_use]
     pub fn is_suspended(&self) -> bool {

@@ -100,6 +100,12 @@ impl SessionState {
         self.writes.keep_replies_after(number);
     }
 
+    /// Whether no write can run until fewer replies must be kept.
+    #[cfg(feature = "server")]
+    pub(super) fn is_held_back(&self) -> bool {
+        self.writes.is_held_back()
+    }
+
     /// The session's ID. `None` before it is open.
     pub(super) fn session(&self) -> Option<SessionId> {
         self.session

@@ -88,6 +88,12 @@ impl Writes {
         self.unsent().filter(may_send)
     }
 
+    /// Whether no write can run until the other program [needs](Self::keep_replies_after) fewer replies.
+    #[cfg(feature = "server")]
+    pub(super) fn is_held_back(&self) -> bool {
+        self.unsent().is_some_and(|seq| seq == self.unanswered.first() && seq > self.acked_up_to() + self.window)
+    }
+
     /// When the back-off ends, if a write waits for that.
     pub(super) fn deadline_ms(&self, now_ms: u64) -> Option<u64> {
         (now_ms < self.backoff_until_ms && self.unsent().is_some()).then_some(self.backoff_until_ms)

@@ -141,11 +141,12 @@ impl Task {
 
     /// Handles what comes next.
     async fn step(&mut self, requests: &mut mpsc::Receiver<(String, Request)>) -> Result<(), End> {
-        let notice = OptionFuture::from(self.session.as_mut().map(SocketSession::notice));
+        let has_calls = !self.answers.is_empty();
+        let notice = OptionFuture::from(self.session.as_mut().map(|session| session.notice(has_calls)));
         tokio::select! {
             biased;
             Some(answer) = self.answers.next() => self.answer(answer).await,
-            Some(notice) = notice => self.notice(notice).await,
+            Some(notice) = notice => self.notice(notice.map_err(End::failed)?).await,
             request = requests.recv() => match request.ok_or(End::Closed)? {
                 (id, Request::Call(call)) => self.call(id, call).await,
                 (id, Request::Resume(resumption)) => {

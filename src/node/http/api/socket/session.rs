@@ -25,6 +25,9 @@ const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// about half of the session's timeout is left for that.
 const MAX_UNREACHABLE: Duration = Duration::from_secs(2);
 
+/// How long a client has to acknowledge answers that hold its later calls back.
+const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_millis(500);
+
 /// A session whose calls have numbers.
 pub(super) struct SocketSession {
     session: Session,
@@ -87,11 +90,23 @@ impl SocketSession {
     }
 
     /// Waits for the next notice. Cancel safe.
-    pub(super) async fn notice(&mut self) -> Notice {
-        match self.notices.next().await {
-            Some(notice) => notice,
+    ///
+    /// Fails if calls wait because the cluster keeps as many answers as it may. The socket must then end: a client that has
+    /// sent all its calls acknowledges answers only when it resumes.
+    pub(super) async fn notice(&mut self, has_calls: bool) -> Result<Notice, &'static str> {
+        let held_back = async {
+            loop {
+                tokio::time::sleep(ACKNOWLEDGEMENT_WAIT).await;
+                if self.session.is_held_back() {
+                    return "the cluster keeps no more answers for this session: resume it, and say by 'answered' which you have";
+                }
+            }
+        };
+        tokio::select! {
+            Some(notice) = self.notices.next() => Ok(notice),
+            reason = held_back, if has_calls => Err(reason),
             // The last one was told.
-            None => std::future::pending().await,
+            else => std::future::pending().await,
         }
     }
 
