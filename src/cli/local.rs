@@ -13,7 +13,7 @@ use crate::cli::cluster::BUNDLED_KV;
 use crate::cli::compile;
 use crate::cli::output::Failure;
 use crate::client::{Client, NewCluster};
-use crate::node::{Config, HttpConfig, HttpTls, Listen, Node, Tuning};
+use crate::node::{Config, HttpConfig, HttpTls, Listen, Node, Tuning, possible_connections};
 use crate::settings::Settings;
 use crate::transport::issue::CertificateAuthority;
 use crate::transport::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
@@ -88,6 +88,8 @@ impl LocalCluster {
                 guest_threads: 1,
                 // All nodes compile a component at the same time on the same processors.
                 compile_deadline_ms: 3 * Tuning::default().compile_deadline_ms,
+                // Nobody has asked for more, so a low limit of open files is no cause for a warning.
+                http_max_connections: possible_connections(Tuning::default().http_max_connections),
                 ..Tuning::default()
             },
             compiler: compile::compiler()?,

@@ -115,6 +115,7 @@ use tokio::sync::mpsc;
 
 pub use config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 pub use error::NodeError;
+pub(crate) use http::possible_connections;
 pub use inspect::{NodeCheck, NodeLog, default_snapshot_dir};
 pub use offline::{LostPeers, Readdressed, Recovery, StoppedNode, WrongAddresses};
 pub use settings::{Issuers, Origins, Settings};

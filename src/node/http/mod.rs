@@ -63,6 +63,7 @@ use crate::node::error::NodeError;
 use crate::node::http::problem::Problem;
 use crate::node::http::server::HttpServer;
 use crate::node::http::state::HttpState;
+pub(crate) use open_files::possible_connections;
 
 /// Largest body of a request that no service gets.
 const MAX_BODY_BYTES: usize = 4 << 10;

@@ -24,6 +24,11 @@ pub(super) fn allowed_connections(wanted: usize) -> usize {
     allowed.min(wanted)
 }
 
+/// Like [`allowed_connections`], without a warning.
+pub(crate) fn possible_connections(wanted: usize) -> usize {
+    raise_limit().map_or(wanted, connections_within).min(wanted)
+}
+
 /// Returns the soft limit afterwards, if there is one.
 fn raise_limit() -> Option<u64> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
