@@ -117,6 +117,14 @@ def test_a_token_with_the_newline_of_its_file_is_refused_at_once() -> None:
     assert "secret" not in str(caught.value)
 
 
+def test_an_async_token_function_is_refused_by_name() -> None:
+    async def token():
+        return "secret"
+
+    with pytest.raises(InvalidRequestError, match="async"):
+        next(Core(NODES, token, 30).call("seats", "hold", [], None, None))
+
+
 def test_wrong_settings_are_refused_at_once() -> None:
     for nodes in [[], "10.0.0.1:7480", ["http://a", "ftp://b"]]:
         with pytest.raises(ValueError, match="http://"):

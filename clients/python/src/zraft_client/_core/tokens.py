@@ -2,6 +2,7 @@
 
 import base64
 import json
+import inspect
 import math
 import re
 from collections.abc import Callable
@@ -15,7 +16,11 @@ Token: TypeAlias = str | Callable[[], str] | None
 
 def token_of(token: Token) -> str | None:
     """The present token. Raises `InvalidRequestError` if no header could carry it; the error never shows the token."""
-    value = token() if callable(token) else token
+    value: object = token() if callable(token) else token
+    if inspect.iscoroutine(value):
+        value.close()
+        detail = "the token function is async: pass a plain one that returns a token which a task of yours keeps fresh"
+        raise InvalidRequestError(detail, status=401)
     if value is None or (isinstance(value, str) and re.fullmatch("[!-~]+", value)):
         return value
     detail = "the token is empty, or has whitespace or characters that are not ASCII: strip the newline of its file"
