@@ -10,11 +10,13 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep};
 
 use crate::node::http::problem::Problem;
 use crate::node::http::problem_type::ProblemType;
@@ -28,6 +30,12 @@ const PROBE_SHARE: usize = 64;
 /// Live queries and WebSockets on one connection. Chromium sends at most 256 requests at a time over HTTP/2, whatever the
 /// server allows, and queues the others instead of opening a second connection. The difference is left for its calls.
 pub(super) const MAX_STREAMS_OF_CONNECTION: usize = 200;
+
+/// How long a new connection has for its first request before another one may replace it.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
+
+/// How often a connection that waits for that looks for a place.
+const GRACE_PAUSE: Duration = Duration::from_millis(1);
 
 /// Counts the connections. Cheap to clone.
 #[derive(Clone)]
@@ -59,6 +67,8 @@ struct PlaceState {
     requests: usize,
     /// Its key in [`Places::idle`], while it has no request.
     idle: u64,
+    /// Until then it should not be replaced. `None` once it has had a request.
+    grace_until: Option<Instant>,
     /// Tells the connection that it must make room. None once it was told.
     displace: Option<oneshot::Sender<()>>,
 }
@@ -68,8 +78,15 @@ impl Places {
         self.last += 1;
         let (number, (displace, displaced)) = (self.last, oneshot::channel());
         self.idle.insert(number, number);
-        self.by_number.insert(number, PlaceState { requests: 0, idle: number, displace: Some(displace) });
+        let grace_until = Some(Instant::now() + FIRST_REQUEST_GRACE);
+        self.by_number.insert(number, PlaceState { requests: 0, idle: number, grace_until, displace: Some(displace) });
         (number, displaced)
+    }
+
+    /// Whether the connection that would make room next is so new that its request may just not have been read.
+    fn is_next_in_grace(&self) -> bool {
+        let next = self.idle.first_key_value().and_then(|(_, number)| self.by_number.get(number));
+        next.and_then(|place| place.grace_until).is_some_and(|until| Instant::now() < until)
     }
 
     /// Tells a connection to make room. Returns none if all others are in use.
@@ -84,6 +101,7 @@ impl Places {
     fn request_begins(&mut self, number: u64) {
         let Some(place) = self.by_number.get_mut(&number) else { return };
         place.requests += 1;
+        place.grace_until = None;
         self.idle.remove(&place.idle);
     }
 
@@ -116,6 +134,14 @@ impl Connections {
 
     pub(super) fn count(&self) -> usize {
         *self.0.count.borrow()
+    }
+
+    /// Waits while [`admit`](Self::admit) would replace a connection that has just come. In a burst, connections would
+    /// otherwise replace each other without an answer, those of probes too.
+    pub(super) async fn after_grace(&self) {
+        while self.count() >= self.0.max && self.places().is_next_in_grace() {
+            sleep(GRACE_PAUSE).await;
+        }
     }
 
     /// Admits a new connection, and tells it when it must make room. None if all others are in use.
@@ -390,6 +416,19 @@ mod tests {
         let (_probe, mut probe_displaced) = connections.admit().unwrap();
         assert!(connections.admit().is_some());
         assert!(displaced.try_recv().is_ok() && probe_displaced.try_recv().is_err());
+    }
+
+    #[tokio::test]
+    async fn a_new_connection_has_time_for_its_first_request() {
+        let (connections, began) = (Connections::new(1), Instant::now());
+        let (_silent, _) = connections.admit().unwrap();
+        connections.after_grace().await;
+        assert!(began.elapsed() >= FIRST_REQUEST_GRACE);
+
+        let connections = Connections::new(1);
+        let (answered, _) = connections.admit().unwrap();
+        drop(answered.request_begins());
+        assert!(futures_util::FutureExt::now_or_never(connections.after_grace()).is_some());
     }
 
     #[test]

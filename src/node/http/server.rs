@@ -195,6 +195,7 @@ async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: wa
             _ = &mut stopped => break,
             accepted = listener.accept() => accepted,
         };
+        state.connections().after_grace().await;
         let refusal = match accepted {
             Ok((stream, _)) => match state.connections().admit() {
                 Some(admitted) => {
