@@ -132,7 +132,7 @@ fn from_pem(bytes: &[u8]) -> Result<Vec<Option<PublicKey>>, String> {
     }
     let mut keys = Vec::new();
     for der in SubjectPublicKeyInfoDer::pem_slice_iter(pem.as_bytes()) {
-        let der = der.map_err(|error| format!("it is no PEM: {error}"))?;
+        let der = der.map_err(|_| "it is no complete PEM: copy the file again".to_owned())?;
         keys.push(from_der(&der).map(|(algorithm, key)| PublicKey::new(None, algorithm, key)));
     }
     if keys.is_empty() {

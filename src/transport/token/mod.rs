@@ -292,6 +292,10 @@ fn read_keys(path: &Path) -> Result<KeySet, TokenKeysError> {
 
 /// Reads a key file; of one that is too large, only enough to tell.
 pub(crate) fn read_key_file(path: &Path) -> io::Result<Vec<u8>> {
+    // Opening a pipe would wait for a writer.
+    if path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
+    }
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(keys::MAX_KEY_SET_BYTES as u64 + 1).read_to_end(&mut bytes));
     read.map_err(|error| permission::explain(path, error))?;

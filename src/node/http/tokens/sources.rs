@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::io::Errno;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -76,12 +77,9 @@ impl KeyFile {
 
     /// Acts on one read of the file.
     pub(super) fn note(&mut self, read: std::io::Result<Vec<u8>>) {
-        use ErrorKind::{IsADirectory, NotADirectory, NotFound, PermissionDenied};
         let parsed = match read {
             Ok(bytes) => KeySet::from_file(&bytes),
-            Err(error) if matches!(error.kind(), NotFound | PermissionDenied | IsADirectory | NotADirectory) => {
-                Err(error.to_string())
-            }
+            Err(error) if is_about_file(&error) => Err(error.to_string()),
             // This says nothing about the file: the process may be out of file descriptors.
             Err(error) => return self.warn(error.to_string(), "the node keeps the keys of tokens that it has"),
         };
@@ -104,6 +102,12 @@ impl KeyFile {
             tracing::warn!(issuer = self.keys.name, %error, "{consequence}");
         }
     }
+}
+
+fn is_about_file(error: &std::io::Error) -> bool {
+    use ErrorKind::{InvalidInput, IsADirectory, NotADirectory, NotFound, PermissionDenied};
+    matches!(error.kind(), NotFound | PermissionDenied | IsADirectory | NotADirectory | InvalidInput)
+        || Errno::from_io_error(error) == Some(Errno::LOOP)
 }
 
 /// Fetches the keys that an issuer publishes: regularly, and when a token needs it.
@@ -162,7 +166,7 @@ impl Fetcher {
             match &failure {
                 _ if failure == last_failure => {}
                 Some(error) => {
-                    tracing::warn!(issuer, %error, "cannot fetch the keys of tokens; the known ones stay in use")
+                    tracing::warn!(issuer, %error, "cannot fetch the keys of tokens; known ones stay in use, other tokens get 503")
                 }
                 None => tracing::info!(issuer, "fetching the keys of tokens works again"),
             }

@@ -89,7 +89,12 @@ async fn a_key_file_that_stays_unusable_stops_tokens_until_it_is_fixed() {
     let key = TestKey::new("one");
     let (tokens, mut file) = with_file(&[&key]);
     (0..=MAX_BAD_READS).for_each(|_| file.note(Err(io::Error::other("too many open files"))));
-    let bad_reads: [fn() -> io::Result<Vec<u8>>; 2] = [|| Ok("<html>".into()), || Err(io::ErrorKind::NotFound.into())];
+    let bad_reads: [fn() -> io::Result<Vec<u8>>; 4] = [
+        || Ok("<html>".into()),
+        || Err(io::ErrorKind::NotFound.into()),
+        || Err(rustix::io::Errno::LOOP.into()),
+        || crate::transport::token::read_key_file("/dev/null".as_ref()),
+    ];
     for bad_read in bad_reads {
         (1..MAX_BAD_READS).for_each(|_| file.note(bad_read()));
         let valid = tokens.check(&token(&key)).await.expect("the file may be being written");
