@@ -40,17 +40,16 @@ fn until_same_snapshots(nodes: &Nodes) {
     let peers = &nodes.peers(NAME)[..2];
     let first = peers[0].to_string();
     let write = || drop(nodes.run_ok(&["write", &first, "x"]));
-    let snapshot_every = |entries: &str| drop(nodes.run_ok(&["settings", &first, "--max-log-count", entries]));
     (0..MISSED).for_each(|_| write());
-    // With longer intervals, a slow snapshot would shift all later ones of its peer.
-    snapshot_every("1");
+    // With longer intervals, a slow snapshot would shift all later ones of its peer. No entry follows those written here
+    // until the last peer has its snapshot, since a new leader needs that peer for a majority.
+    nodes.run_ok(&["settings", &first, "--max-log-count", "1"]);
     until("the entries are dropped", || {
         write();
         peers.iter().all(|peer| number_of(nodes, peer, "first") >= MISSED)
     });
     let last = number_of(nodes, &peers[nodes.leader(NAME)], "applied");
     until("both have a snapshot of the last entry", || peers.iter().all(|peer| snapshot_of(nodes, peer) >= last));
-    snapshot_every("1000");
 }
 
 fn number_of(nodes: &Nodes, peer: &PeerId, key: &str) -> u64 {
