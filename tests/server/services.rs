@@ -135,7 +135,8 @@ fn calls_go_on_during_an_upgrade() {
         };
         let upgrade = async {
             let (client, peer) = (nodes.client(), &nodes.peers("seats")[0]);
-            client.upgrade(peer, SEATS_2.into(), None, MAX_WAIT).await.unwrap();
+            // Compiling has a low priority, and the calls keep the processors busy.
+            client.upgrade(peer, SEATS_2.into(), None, 4 * MAX_WAIT).await.unwrap();
             // The function is new, and this client knows the old interface.
             let is_there = service.query("held", &json!(["concert"])).await;
             is_over.store(true, Ordering::Relaxed);
