@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use zraft::types::PeerId;
 
-use crate::harness::{MAX_WAIT, Nodes, bulky, runtime, until, until_some};
+use crate::harness::{MAX_WAIT, Nodes, bulky, runtime, until, until_idle_work, until_some};
 use crate::load::Load;
 
 const NAME: &str = "bulky";
@@ -44,12 +44,14 @@ fn until_same_snapshots(nodes: &Nodes) {
     // With longer intervals, a slow snapshot would shift all later ones of its peer. No entry follows those written here
     // until the last peer has its snapshot, since a new leader needs that peer for a majority.
     nodes.run_ok(&["settings", &first, "--max-log-count", "1"]);
-    until("the entries are dropped", || {
+    until_idle_work("the entries are dropped", || {
         write();
         peers.iter().all(|peer| number_of(nodes, peer, "first") >= MISSED)
     });
     let last = number_of(nodes, &peers[nodes.leader(NAME)], "applied");
-    until("both have a snapshot of the last entry", || peers.iter().all(|peer| snapshot_of(nodes, peer) >= last));
+    until_idle_work("both have a snapshot of the last entry", || {
+        peers.iter().all(|peer| snapshot_of(nodes, peer) >= last)
+    });
 }
 
 fn number_of(nodes: &Nodes, peer: &PeerId, key: &str) -> u64 {

@@ -330,7 +330,16 @@ pub fn until(what: &str, holds: impl Fn() -> bool) {
 
 /// Waits until `find` returns something.
 pub fn until_some<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + MAX_WAIT;
+    poll(MAX_WAIT, what, find)
+}
+
+/// Like [`until`], for large work of low priority, which gets about a hundredth of a processor while other tests keep it busy.
+pub fn until_idle_work(what: &str, holds: impl Fn() -> bool) {
+    poll(10 * MAX_WAIT, what, || holds().then_some(()));
+}
+
+fn poll<T>(patience: Duration, what: &str, find: impl Fn() -> Option<T>) -> T {
+    let deadline = Instant::now() + patience;
     loop {
         if let Some(found) = find() {
             return found;
