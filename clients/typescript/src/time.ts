@@ -21,7 +21,10 @@ export async function within<T>(
   const controller = new AbortController();
   const abort = () => controller.abort(signal?.reason);
   signal?.addEventListener("abort", abort);
-  const late = () => controller.abort(new Error(ms > 0 ? `there was no answer within ${Math.ceil(ms)} ms` : "the time was up before it could be sent"));
+  const late = () =>
+    controller.abort(
+      new Error(ms > 0 ? `there was no answer within ${Math.ceil(ms)} ms` : "the time was up before it could be sent"),
+    );
   const timer = Number.isFinite(ms) ? setTimeout(late, ms) : undefined;
   try {
     return await work(controller.signal);

@@ -1,8 +1,8 @@
 """Bearer tokens."""
 
 import base64
-import json
 import inspect
+import json
 import math
 import re
 from collections.abc import Callable
