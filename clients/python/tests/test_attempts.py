@@ -118,11 +118,11 @@ def test_a_token_with_the_newline_of_its_file_is_refused_at_once() -> None:
 
 
 def test_an_async_token_function_is_refused_by_name() -> None:
-    async def token():
+    async def token() -> str:
         return "secret"
 
     with pytest.raises(InvalidRequestError, match="async"):
-        next(Core(NODES, token, 30).call("seats", "hold", [], None, None))
+        next(Core(NODES, token, 30).call("seats", "hold", [], None, None))  # type: ignore[arg-type]
 
 
 def test_wrong_settings_are_refused_at_once() -> None:
