@@ -7,7 +7,7 @@ use std::fmt;
 
 use axum::http::StatusCode;
 
-/// Defines the enum from one table, so that no type lacks its name or is missing from [`ProblemType::ALL`].
+/// Defines the enum from one table, so that no type lacks its name or is missing from `ALL`.
 macro_rules! problem_types {
     ($($variant:ident = $name:literal,)*) => {
         /// The cause of a problem. `docs/http.md` explains each.
