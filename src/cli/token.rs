@@ -27,7 +27,7 @@ pub(super) struct Token {
     /// The private key that signs [default: token-key.pem in the folder of certificates].
     #[arg(long, value_name = "FILE", value_parser = path_parser())]
     key: Option<PathBuf>,
-    /// Who issues it, for nodes with the setting `http_token_issuer` or `http_issuers`.
+    /// The issuer, for nodes with the setting `http_token_issuer` or `http_issuers`.
     #[arg(long, value_name = "TEXT")]
     issuer: Option<String>,
     /// For whom it is, for nodes with the setting `http_token_audience` or `http_issuers`.

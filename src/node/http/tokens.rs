@@ -50,7 +50,7 @@ pub(super) struct ValidToken {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error(
-        "this node accepts no tokens: set `http_token_keys` to the public key of whoever signs them, or name an identity \
+        "this node accepts no tokens: set `http_token_keys` to the public key of their issuer, or name an identity \
          provider in `http_issuers`; `zraft cert token-key` makes a key"
     )]
     NoIssuers,

@@ -1,6 +1,6 @@
 //! Fetches an issuer's keys over HTTPS, from the URL of its key set or by OpenID Connect Discovery.
 //!
-//! Whoever can change the answer can speak for all the issuer's clients. So plain HTTP is for loopback only, and nothing that
+//! Anyone who can change the answer can speak for all the issuer's clients. So plain HTTP is for loopback only, and nothing that
 //! came by HTTPS can lead to it. Each fetch is bounded in time, size and redirects.
 
 use std::fmt;

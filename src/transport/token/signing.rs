@@ -32,7 +32,7 @@ pub struct TokenClaims {
     /// When it expires, in seconds since 1970.
     #[serde(rename = "exp")]
     pub expires_s: u64,
-    /// Who has issued it.
+    /// The issuer.
     #[serde(rename = "iss", skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
     /// For whom it is.
@@ -51,7 +51,7 @@ impl TokenClaims {
 }
 
 impl SigningKey {
-    /// Makes a key pair. Nodes need the first part, and whoever signs tokens the second.
+    /// Makes a key pair. Nodes need the first part, and the issuer of tokens the second.
     ///
     /// # Errors
     /// The reason, if the system gives no randomness.

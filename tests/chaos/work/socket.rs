@@ -46,7 +46,7 @@ struct Session<'a> {
     left: Option<Socket>,
 }
 
-/// Why a session does not go on.
+/// Why a session does not continue.
 enum End {
     /// The cluster has ended it, or its ticket has not arrived.
     Lost(String),

@@ -298,7 +298,7 @@ def members_of(kind: str, function: str, args: Arguments, options: Mapping[str, 
 
 
 def complete(request: Pending[F], result: Any, error: ZraftError | None) -> None:
-    """Wakes whoever still waits for an answer."""
+    """Wakes each caller that still waits for an answer."""
     if request.target.done():
         return
     if error is None:

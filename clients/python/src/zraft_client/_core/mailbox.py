@@ -16,10 +16,10 @@ class Future(Protocol):
         """Whether it has a result, or nobody waits any more."""
 
     def set_result(self, result: Any, /) -> None:
-        """Wakes whoever waits."""
+        """Wakes the waiting reader."""
 
     def set_exception(self, exception: BaseException, /) -> None:
-        """Wakes whoever waits with an error."""
+        """Wakes the waiting reader with an error."""
 
 
 F = TypeVar("F", bound=Future)

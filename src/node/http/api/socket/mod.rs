@@ -1,7 +1,7 @@
 //! A session over a WebSocket: calls that run exactly once and in order, ephemeral data, and live queries.
 //!
 //! `docs/sessions.md` has the protocol. A client that closes the socket ends the session, and all data that lives as long. If
-//! the socket is lost, or the node ends it, the client can go on with the session on another one.
+//! the socket is lost, or the node ends it, the client can resume the session on another one.
 //!
 //! | file | content |
 //! |---|---|
@@ -92,7 +92,7 @@ impl End {
         Self::ByNode(close_code::ERROR, reason.into())
     }
 
-    /// Whether the session ends too. One that cannot go on must not keep its locks.
+    /// Whether the session ends too. One that cannot continue must not keep its locks.
     fn closes_session(&self) -> bool {
         matches!(self, Self::Closed | Self::TooLarge | Self::Gap(_))
     }
@@ -166,7 +166,7 @@ async fn serve(
 async fn hang_up(mut socket: WebSocket, _stream: OpenStream, end: &End) {
     let closing = async {
         if let Some(frame) = end.frame() {
-            // Whoever is gone needs no reason.
+            // A client that is gone needs no reason.
             let _ = socket.send(Message::Close(Some(frame))).await;
         }
         // Reading also sends the answer to a close frame. It ends with the handshake.

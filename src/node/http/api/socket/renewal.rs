@@ -6,7 +6,7 @@ use crate::node::http::api::error::ApiError;
 use crate::node::http::api::identity::Identity;
 use crate::node::http::state::HttpState;
 
-/// Who uses a socket. Cheap to clone.
+/// The identity of a socket's client. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct RenewableIdentity {
     http: HttpState,
