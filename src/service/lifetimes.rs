@@ -9,7 +9,7 @@ use crate::machine::Key;
 use crate::service::layout::{self, DATA, LIFETIME, SESSION};
 use crate::service::limits::{MAX_EXPIRED_KEYS, MAX_SESSION_KEYS};
 use crate::service::overlay::Overlay;
-use crate::service::{Lifetime, Order, StoreError};
+use crate::service::{KeyRange, Lifetime, Order, StoreError, reads};
 
 impl Overlay {
     /// Sets a key of the component, with this lifetime or none.
@@ -24,10 +24,27 @@ impl Overlay {
         self.set(layout::named(DATA, key), None)
     }
 
-    /// The same for a key that a scan has just found, with a value of this size. That saves looking it up again.
-    pub(super) fn delete_visited(&mut self, key: &[u8], value_bytes: usize) -> Result<(), StoreError> {
-        self.set_lifetime(key, None)?;
-        self.delete_existing(layout::named(DATA, key), value_bytes)
+    /// Deletes the keys that an ascending scan has just found, each with the size of its value, and stops once more than
+    /// `max_entries` entries have changed. It looks up neither the values nor the lifetimes one by one.
+    pub(super) fn delete_visited(&mut self, keys: &[(Key, usize)], max_entries: u64) -> Result<(), StoreError> {
+        let (Some((first, _)), Some((last, _))) = (keys.first(), keys.last()) else { return Ok(()) };
+        let mut with_lifetime = Vec::new();
+        if self.may_have_lifetimes {
+            let range = layout::inside(LIFETIME, &KeyRange { start: first.clone(), end: Some(reads::after(last)) });
+            let entries = self.entries(&range, Order::Ascending);
+            with_lifetime = entries.map(|entry| Ok(entry?.0.slice(1..))).collect::<Result<_, StoreError>>()?;
+        }
+        let before = self.work.entries;
+        for (key, value_bytes) in keys {
+            if with_lifetime.binary_search(key).is_ok() {
+                self.set_lifetime(key, None)?;
+            }
+            self.delete_existing(layout::named(DATA, key), *value_bytes)?;
+            if self.work.entries - before > max_entries {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Whether keys can end with this session.

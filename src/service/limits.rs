@@ -28,6 +28,9 @@ pub const EXTRA_ENTRY_FUEL: u64 = 3_000;
 /// Fuel for a scan to find its first key, which it looks for in each layer of the state.
 pub const SCAN_FUEL: u64 = 6_000;
 
+/// Fuel for the first scan after a deletion, which looks for the end of the deleted run and then seeks past it.
+pub const SCAN_AFTER_DELETE_FUEL: u64 = 12_000;
+
 /// How many keys that a call has deleted its scans may pass over, below feature level 6.
 pub const MAX_PASSED_KEYS: usize = 4_000_000;
 

@@ -146,15 +146,17 @@ impl Overlay {
         Merge::new(range, order, has_changes.then_some(self as &dyn Source).into_iter().chain(self.state.layers()))
     }
 
-    /// Lets later scans skip runs of the keys that were deleted so far, instead of visiting each.
-    pub(super) fn merge_deletions(&mut self) -> Result<(), StoreError> {
+    /// Lets later scans skip runs of the keys that were deleted so far, instead of visiting each. Returns false if
+    /// none was deleted since the last time.
+    pub(super) fn merge_deletions(&mut self) -> Result<bool, StoreError> {
         if self.unmerged.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
         let mut keys = std::mem::take(&mut self.unmerged);
         keys.sort_unstable();
         keys.dedup();
-        self.ranges.get_or_insert_default().add_keys(&keys, |range| self.state.entries(range, Order::Ascending))
+        self.ranges.get_or_insert_default().add_keys(&keys, |range| self.state.entries(range, Order::Ascending))?;
+        Ok(true)
     }
 
     /// How many keys of a range were deleted from the state.

@@ -10,7 +10,7 @@ use crate::protocol::{QUERY_WRITES, STATE_FULL};
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{
     EXTRA_ENTRY_FUEL, MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, MAX_TIMER_DATA_BYTES,
-    MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, SCAN_FUEL, WRITE_COST,
+    MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, SCAN_AFTER_DELETE_FUEL, SCAN_FUEL, WRITE_COST,
 };
 use crate::service::overlay::{Overlay, Writes};
 use crate::service::{KeyRange, Order, State, reads};
@@ -297,14 +297,7 @@ impl Transaction {
             })?;
             call.pass(range)?;
             call.writing.iter_mut().for_each(|writing| writing.written_bytes = written_bytes);
-            let before = call.overlay.work.entries;
-            for (key, value_bytes) in keys {
-                call.overlay.delete_visited(&key, value_bytes)?;
-                if call.overlay.work.entries - before > max_entries {
-                    break;
-                }
-            }
-            Ok(())
+            call.overlay.delete_visited(&keys, max_entries)
         })
     }
 
@@ -377,8 +370,7 @@ impl Transaction {
         (order, expected): (Order, usize),
         mut each: impl FnMut(Key, Bytes) -> Result<(u64, bool), StoreError>,
     ) -> Result<(), StoreError> {
-        self.overlay.merge_deletions()?;
-        let mut fuel = 0;
+        let mut fuel = if self.overlay.merge_deletions()? { SCAN_AFTER_DELETE_FUEL } else { 0 };
         for entry in self.overlay.entries(&layout::inside(DATA, range), order).expecting(expected) {
             let (key, value) = entry?;
             let (used, continues) = match self.is_expired(&key[1..])? {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::at;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Key;
-use crate::service::limits::{EXTRA_ENTRY_FUEL, MAX_EXPIRED_KEYS, SCAN_FUEL};
+use crate::service::limits::{EXTRA_ENTRY_FUEL, MAX_EXPIRED_KEYS, SCAN_AFTER_DELETE_FUEL, SCAN_FUEL};
 use crate::service::overlay::Overlay;
 use crate::service::{CallContext, KeyRange, Lifetime, Order, State, StoreError, Transaction};
 
@@ -91,6 +91,36 @@ fn a_migration_keeps_lifetimes_and_a_command_ends_them() {
     let kept = [None, Some(Lifetime::Session(ANN)), Some(Lifetime::Until(100)), None];
     assert_eq!(after_putting(command(&state(), 0, None).for_migration(), names), kept);
     assert_eq!(after_putting(command(&state(), 0, None), names), [None; 4]);
+}
+
+#[test]
+fn only_the_first_scan_after_a_deletion_pays_for_it() {
+    let mut call = command(&State::default(), 0, None);
+    call.put(key("row"), Bytes::new()).unwrap();
+    let mut call = command(&call.into_state().unwrap(), 0, None);
+    call.delete(&key("row")).unwrap();
+    call.take_fuel();
+    for fuel in [SCAN_FUEL + SCAN_AFTER_DELETE_FUEL, SCAN_FUEL] {
+        assert!(keys(&mut call, Order::Ascending).is_empty());
+        assert_eq!(call.take_fuel(), fuel);
+    }
+}
+
+#[test]
+fn deleting_a_range_deletes_the_lifetimes_within_it_and_no_others() {
+    let mut call = command(&State::default(), 0, None);
+    call.put_for(key("e"), VALUE, Lifetime::Until(100)).unwrap();
+    let kept = call.into_state().unwrap();
+    let mut call = command(&kept, 0, None);
+    for name in ["a", "d"] {
+        call.put_for(key(name), VALUE, Lifetime::Until(100)).unwrap();
+    }
+    call.put(key("b"), VALUE).unwrap();
+    let mut call = command(&call.into_state().unwrap(), 0, None);
+    call.put_for(key("c"), VALUE, Lifetime::Until(100)).unwrap();
+    call.delete_range(&KeyRange { start: key("a"), end: Some(key("e")) }).unwrap();
+    assert_eq!(call.lifetime_of(&key("e")), Ok(Some(Lifetime::Until(100))));
+    assert_eq!(call.into_state().unwrap().size_bytes(), kept.size_bytes());
 }
 
 #[test]
