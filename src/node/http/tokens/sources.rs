@@ -44,7 +44,13 @@ impl IssuerKeys {
     /// Open streams wake only if the keys have changed.
     fn replace(&self, keys: KeySet) {
         let count = keys.count();
-        if self.all.send_if_modified(|all| all.replace_keys(self.position, keys)) {
+        if !self.all.send_if_modified(|all| all.replace_keys(self.position, keys)) {
+            return;
+        }
+        if count == 0 {
+            let reason = "the issuer has no valid Ed25519, P-256 or RSA signing key left, so its tokens are refused";
+            tracing::warn!(issuer = self.name, "{reason}");
+        } else {
             tracing::info!(issuer = self.name, count, "the keys of tokens were replaced");
         }
     }
