@@ -1,20 +1,18 @@
 //! The open connections: how many there may be, and which of them are in use.
 //!
 //! When the limit is reached, a new connection replaces the one that has been idle for longest, so idle connections keep nobody
-//! out. Connections in use are never replaced. Instead, each kind of use may take only a share of the limit: live queries and
+//! out. A connection counts as idle too while its requests wait for the client to send their bodies.
+//!
+//! Connections in use are never replaced. Instead, each kind of use may take only a share of the limit: live queries and
 //! WebSockets, which last for hours, leave room for calls, and calls, which may wait for a cluster, leave room for probes and
 //! metrics.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, HttpBody};
 use axum::http::StatusCode;
-use hyper::body::{Frame, SizeHint};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +29,7 @@ const PROBE_SHARE: usize = 64;
 /// server allows, and queues the others instead of opening a second connection. The difference is left for its calls.
 pub(super) const MAX_STREAMS_OF_CONNECTION: usize = 200;
 
-/// How long a new connection has for its first request before another one may replace it.
+/// How long a new connection has for its first request, and a request for its body, before another connection may replace it.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
 
 /// How often a connection that waits for that looks for a place.
@@ -56,7 +54,7 @@ struct Places {
     /// Counts connections, and when they became idle.
     last: u64,
     by_number: BTreeMap<u64, PlaceState>,
-    /// The numbers of the connections without a request, by when they became idle.
+    /// The numbers of the idle connections, by when they became idle.
     idle: BTreeMap<u64, u64>,
     /// How many connections have an answer that lasts.
     streaming: usize,
@@ -65,9 +63,11 @@ struct Places {
 struct PlaceState {
     /// Requests without a complete answer, and answers that last.
     requests: usize,
-    /// Its key in [`Places::idle`], while it has no request.
+    /// Those of the requests that wait for the next part of their body.
+    stalled: usize,
+    /// Its key in [`Places::idle`], while it is idle.
     idle: u64,
-    /// Until then it should not be replaced. `None` once it has had a request.
+    /// Until then it should not be replaced, because its first request or a body may just not have been read.
     grace_until: Option<Instant>,
     /// Tells the connection that it must make room. None once it was told.
     displace: Option<oneshot::Sender<()>>,
@@ -79,7 +79,8 @@ impl Places {
         let (number, (displace, displaced)) = (self.last, oneshot::channel());
         self.idle.insert(number, number);
         let grace_until = Some(Instant::now() + FIRST_REQUEST_GRACE);
-        self.by_number.insert(number, PlaceState { requests: 0, idle: number, grace_until, displace: Some(displace) });
+        let place = PlaceState { requests: 0, stalled: 0, idle: number, grace_until, displace: Some(displace) };
+        self.by_number.insert(number, place);
         (number, displaced)
     }
 
@@ -98,17 +99,12 @@ impl Places {
         Some(())
     }
 
-    fn request_begins(&mut self, number: u64) {
+    /// Changes the requests of a connection, which may make it idle or busy.
+    fn change(&mut self, number: u64, change: impl FnOnce(&mut PlaceState)) {
         let Some(place) = self.by_number.get_mut(&number) else { return };
-        place.requests += 1;
-        place.grace_until = None;
+        change(place);
         self.idle.remove(&place.idle);
-    }
-
-    fn request_ends(&mut self, number: u64) {
-        let Some(place) = self.by_number.get_mut(&number) else { return };
-        place.requests -= 1;
-        if place.requests == 0 && place.displace.is_some() {
+        if place.requests <= place.stalled && place.displace.is_some() {
             self.last += 1;
             place.idle = self.last;
             self.idle.insert(place.idle, number);
@@ -196,6 +192,12 @@ struct Place {
     number: u64,
 }
 
+impl Place {
+    fn change(&self, change: impl FnOnce(&mut PlaceState)) {
+        self.connections.places().change(self.number, change);
+    }
+}
+
 impl Drop for Place {
     fn drop(&mut self) {
         self.connections.places().remove(self.number);
@@ -214,45 +216,32 @@ pub(super) struct OpenRequest(Connection);
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        let place = &self.0.0.place;
-        place.connections.places().request_ends(place.number);
+        self.0.0.place.change(|state| state.requests -= 1);
     }
 }
 
-impl OpenRequest {
-    /// Has the request last until its answer is sent.
-    pub(super) fn until_sent(self, answer: Body) -> Body {
-        Body::new(OpenAnswer { answer, _request: self })
-    }
-}
+/// A request that waits for the client. Until this is dropped, it does not keep the connection's place.
+pub(super) struct StalledRequest(Connection);
 
-/// The body of an answer that keeps its request open.
-struct OpenAnswer {
-    answer: Body,
-    _request: OpenRequest,
-}
-
-impl HttpBody for OpenAnswer {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        Pin::new(&mut self.answer).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.answer.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.answer.size_hint()
+impl Drop for StalledRequest {
+    fn drop(&mut self) {
+        self.0.0.place.change(|state| state.stalled -= 1);
     }
 }
 
 impl Connection {
+    /// Notes that a request waits for the next part of its body. Only its first wait has a grace period, or a client that
+    /// sends a byte at a time could hold up all new connections.
+    pub(super) fn request_stalls(&self, is_first_wait: bool) -> StalledRequest {
+        self.0.place.change(|state| {
+            state.stalled += 1;
+            if is_first_wait {
+                state.grace_until = Some(Instant::now() + FIRST_REQUEST_GRACE);
+            }
+        });
+        StalledRequest(self.clone())
+    }
+
     /// Notes a request.
     pub(super) fn request_begins(&self) -> OpenRequest {
         self.0.has_new_request.store(true, Ordering::Relaxed);
@@ -260,8 +249,10 @@ impl Connection {
     }
 
     fn keep_place(&self) -> OpenRequest {
-        let place = &self.0.place;
-        place.connections.places().request_begins(place.number);
+        self.0.place.change(|state| {
+            state.requests += 1;
+            state.grace_until = None;
+        });
         OpenRequest(self.clone())
     }
 
@@ -379,17 +370,6 @@ mod tests {
         assert_eq!(first_displaced.try_recv(), Ok(()), "it is idle again");
         assert!(connections.admit().is_none(), "the others are ending or in use");
         drop((first, fourth));
-    }
-
-    #[test]
-    fn an_answer_keeps_its_connection_in_use_until_it_is_sent() {
-        let connections = Connections::new(1);
-        let (connection, mut displaced) = connections.admit().unwrap();
-        let answer = connection.request_begins().until_sent(Body::from("answer"));
-        assert_eq!(answer.size_hint().exact(), Some(6));
-        assert!(connections.admit().is_none());
-        drop(answer);
-        assert!(connections.admit().is_some() && displaced.try_recv() == Ok(()));
     }
 
     #[test]

@@ -29,7 +29,8 @@
 //! [`OpenStream`](connections::OpenStream) meanwhile.
 
 mod api;
-pub(super) mod caller;
+pub(super) mod bodies;
+mod caller;
 mod coalesced;
 mod connections;
 mod console;

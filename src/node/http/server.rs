@@ -33,6 +33,7 @@ use tower_service::Service as _;
 
 use crate::log_rate_limit::LogRateLimit;
 use crate::node::error::NodeError;
+use crate::node::http::bodies::{RequestBody, ResponseBody};
 use crate::node::http::caller::Caller;
 use crate::node::http::connections::{Connection, MAX_STREAMS_OF_CONNECTION, no_room};
 use crate::node::http::counted::Counted;
@@ -236,7 +237,7 @@ fn refuse(stream: TcpStream) -> io::Result<()> {
     stream.into_std()?.write_all(response.as_bytes())
 }
 
-/// Serves a connection, unless it has to make room for another while it has no request.
+/// Serves a connection, unless it has to make room for another while it is idle.
 async fn serve_connection(
     stream: TcpStream,
     routes: Routes,
@@ -265,7 +266,7 @@ async fn serve_connection(
     };
     tokio::select! {
         () = serving => {}
-        Ok(()) = displaced => tracing::debug!("an HTTP connection without requests made room for another"),
+        Ok(()) = displaced => tracing::debug!("an idle HTTP connection made room for another"),
     }
 }
 
@@ -281,11 +282,11 @@ async fn serve_requests(
         request.extensions_mut().insert(caller.clone());
         request.extensions_mut().insert(carrying.clone());
         let Routes { mut router, state } = routes.clone();
-        let answering = router.call(request);
+        let answering = router.call(request.map(|body| RequestBody::new(body, carrying.clone())));
         async move {
             let response = answering.await?;
             state.status_counts().count_response(&response);
-            Ok::<_, Infallible>(response.map(|answer| begun.until_sent(answer)))
+            Ok::<_, Infallible>(response.map(|answer| ResponseBody::new(answer, begun)))
         }
     });
     let builder = connection_builder();
