@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::StoreError;
-use super::disk::{Disk, SystemDisk};
-use super::files::{self, AtomicFile};
+use crate::store::disk::file_system::{Disk, SystemDisk};
+use crate::store::disk::files::{self, AtomicFile};
 use crate::types::Digest;
 
 pub(super) const FOLDER: &str = "components";

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::space_wait::is_disk_full;
-use crate::permission;
+use crate::store::disk::space_wait::is_disk_full;
 use crate::types::{Digest, Incarnation, Index, LogPosition, NodeAddr};
+use crate::util::permission;
 
 /// Why an operation of the store failed.
 ///

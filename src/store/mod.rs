@@ -48,56 +48,17 @@
 //! [`StoreCheck`] and [`ReadOnlyLog`] read the files of a stopped node without writing to them (`copy_on_write`).
 //! [`OfflineStore`] changes them after a disaster.
 
-mod archive;
 mod backup;
-mod check;
-mod checkpointer;
-mod chunked_delete;
 mod components;
-mod copied_log;
-mod copy_on_write;
-mod database;
-mod direct_io;
-mod direct_writer;
 mod disk;
-mod engine;
-mod entry_locations;
 mod error;
-mod files;
-mod folder_check;
-mod format;
-mod forward;
-mod high_water_mark;
-mod lock;
-mod manifest;
+mod log;
 mod offline;
-mod offline_changes;
-mod open_states;
-mod page_cache;
-mod page_format;
-mod preallocation;
-mod queue;
-mod read_only;
-mod receiver;
-mod recovery;
 mod rollback_detection;
-mod scrub;
-mod snapshot_format;
-mod snapshot_reader;
-mod snapshots;
-mod space_usage;
-mod space_wait;
-mod state_damage;
-mod state_database;
-mod state_request_ids;
-mod state_scratch;
-mod state_space;
+mod snapshot;
+mod state;
 #[cfg(test)]
 mod tests;
-mod verified_storage;
-mod view;
-mod wal;
-mod writer;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -109,29 +70,29 @@ use bytes::Bytes;
 pub use backup::{
     BackupError, BackupFile, BackupHeader, BackupLog, BackupPart, BackupReader, BackupSource, BackupWriteError, HeldLog,
 };
-pub use check::{CheckedLog, CheckedPeer, CheckedSnapshot, DamagedFile, SnapshotRole, StoreCheck};
 pub use components::Components;
-pub use disk::{Disk, DiskFile, SystemDisk};
-pub use engine::StorageEngine;
+pub use disk::file_system::{Disk, DiskFile, SystemDisk};
+pub use disk::preallocation::Preallocated;
+pub use disk::space_wait::DiskSpace;
 pub use error::StoreError;
+pub use log::engine::StorageEngine;
+pub use log::offline_changes::RecoveredPeer;
+pub use log::queue::{MAX_QUEUED_BYTES, Operation};
+pub use log::read_only::ReadOnlyLog;
+pub use log::space_usage::PurgeLimits;
+pub use offline::check::{CheckedLog, CheckedPeer, CheckedSnapshot, DamagedFile, SnapshotRole, StoreCheck};
 #[cfg(feature = "server")]
-pub(crate) use folder_check::COMPILED_FOLDER;
-pub use folder_check::check_folders;
-pub use offline::{OfflineStore, PeerRecovery};
-pub use offline_changes::RecoveredPeer;
-pub use open_states::StateLoader;
-pub use preallocation::Preallocated;
-pub use queue::{MAX_QUEUED_BYTES, Operation};
-pub use read_only::ReadOnlyLog;
-pub use receiver::SnapshotReceiver;
+pub(crate) use offline::directory_check::COMPILED_FOLDER;
+pub use offline::directory_check::check_folders;
+pub use offline::editing::{OfflineStore, PeerRecovery};
 pub use rollback_detection::{History, HistoryCheck, RollbackDetector, Seeds, SeenOpening, StoreId};
-pub use scrub::Scrub;
-pub use snapshot_format::{MAX_BLOCK_BYTES, SnapshotHeader, SnapshotIdentity};
-pub use snapshot_reader::SnapshotReader;
-pub use snapshots::{SnapshotFile, SnapshotWriter, Snapshots};
-pub use space_usage::PurgeLimits;
-pub use space_wait::DiskSpace;
-pub use state_database::Checkpoint;
+pub use snapshot::format::{MAX_BLOCK_BYTES, SnapshotHeader, SnapshotIdentity};
+pub use snapshot::reader::SnapshotReader;
+pub use snapshot::receiver::SnapshotReceiver;
+pub use snapshot::snapshots::{SnapshotFile, SnapshotWriter, Snapshots};
+pub use state::database::Checkpoint;
+pub use state::open::StateLoader;
+pub use state::scrub::Scrub;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Preallocated`")]
@@ -143,13 +104,13 @@ pub type Journal = StorageEngine;
 #[deprecated(note = "renamed to `ReadOnlyLog`")]
 pub type StoredLog = ReadOnlyLog;
 
-use crate::histogram::Histogram;
 use crate::raft::{Entry, LogRead, PersistentState, Write, WriteToken};
 use crate::types::{Incarnation, NodeAddr};
-use lock::FolderLocks;
-use queue::WriteQueue;
-use space_wait::SpaceMonitor;
-use view::View;
+use crate::util::histogram::Histogram;
+use disk::lock::FolderLocks;
+use disk::space_wait::SpaceMonitor;
+use log::queue::WriteQueue;
+use log::view::View;
 
 /// Where a store is and how large its parts may get.
 #[derive(Clone, Debug)]
@@ -246,7 +207,7 @@ impl Store {
         purge_limits: PurgeLimits,
     ) -> Result<(Self, Vec<StoredPeer>), StoreError> {
         let dirs = [options.log_dir.as_path(), options.snapshot_dir.as_path()];
-        dirs.iter().try_for_each(|dir| files::create_dir(disk.as_ref(), dir))?;
+        dirs.iter().try_for_each(|dir| disk::files::create_dir(disk.as_ref(), dir))?;
         let locks = FolderLocks::exclusive(&dirs)?;
         let (mut engine, peers) = StorageEngine::open(disk, &options, purge_limits)?;
         let queue = Arc::new(WriteQueue::default());
@@ -261,7 +222,7 @@ impl Store {
         let thread = thread::Builder::new()
             .name("store-writer".to_owned())
             .spawn(move || {
-                writer::run(engine, max_segment_bytes, &writer_queue, sink);
+                log::writer::run(engine, max_segment_bytes, &writer_queue, sink);
                 drop(locks);
             })
             .map_err(StoreError::io(&options.log_dir, "start the writer thread of"))?;

@@ -33,10 +33,10 @@ use serde::{Deserialize, Serialize};
 pub use history::{History, SeenOpening, StoreId};
 pub use known_histories::HistoryCheck;
 
-use super::disk::Disk;
-use super::files;
 use super::{StoreError, SystemDisk};
 use crate::codec;
+use crate::store::disk::file_system::Disk;
+use crate::store::disk::files;
 use crate::types::{Digest, Incarnation, NodeAddr};
 use history::Opening;
 use known_histories::KnownHistories;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::store::StoreError;
-use crate::store::direct_writer::DirectWriter;
-use crate::store::disk::{Disk, SystemDisk};
-use crate::store::files::{self, AtomicFile};
+use crate::store::disk::direct_writer::DirectWriter;
+use crate::store::disk::file_system::{Disk, SystemDisk};
+use crate::store::disk::files::{self, AtomicFile};
 
 /// A backup that is being written. Dropping it removes the unfinished file.
 #[derive(Debug)]

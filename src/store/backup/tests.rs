@@ -7,7 +7,7 @@ use super::*;
 use crate::protocol::{BackendFault, GuestFault};
 use crate::raft::{Configuration, LogRead, Payload, SnapshotMeta, Upgrade};
 use crate::settings::Settings;
-use crate::store::snapshot_format::SnapshotEncoder;
+use crate::store::snapshot::format::SnapshotEncoder;
 use crate::store::{MAX_BLOCK_BYTES, SnapshotReader};
 use crate::types::{ClusterId, Incarnation, Term};
 

@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 
 use crate::codec;
 use crate::store::StoreError;
-use crate::store::disk::Disk;
-use crate::store::files::{self, AtomicFile};
+use crate::store::disk::file_system::Disk;
+use crate::store::disk::files::{self, AtomicFile};
 
 const FORMAT_VERSION: u32 = 1;
 

@@ -15,7 +15,7 @@ use super::states::{change, load};
 use super::*;
 use crate::machine::Key;
 use crate::service::{Base, KeyRange, Order, State, read_entries};
-use crate::store::page_format::{self, HEADER_BYTES, Page};
+use crate::store::disk::page_format::{self, HEADER_BYTES, Page};
 
 const ROWS: u32 = 1_500;
 

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use redb::ReadableTable;
 
-use super::super::database::BATCHES;
 use super::damage::{edit, log_path};
 use super::*;
+use crate::store::log::database::BATCHES;
 
 const PEER: Incarnation = Incarnation(0xab);
 const OTHER: Incarnation = Incarnation(0xcd);

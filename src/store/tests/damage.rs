@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use redb::{Database, ReadableTable, TableDefinition};
 
-use super::super::database::BATCHES;
 use super::*;
+use crate::store::log::database::BATCHES;
 
 pub(super) fn log_path(dir: &TempDir) -> PathBuf {
     options(dir).log_dir.join("log.redb")

@@ -1,7 +1,7 @@
 //! Only one node can use a folder.
 
-use super::super::lock::FolderLocks;
 use super::*;
+use crate::store::disk::lock::FolderLocks;
 
 fn is_refused(options: StoreOptions, dir: &std::path::Path) {
     let error = try_open(options).err().expect("it is refused");

@@ -71,7 +71,7 @@ fn votes_alone_do_not_grow_the_log() {
     let database = redb::Database::open(options(&dir).log_dir.join("log.redb")).unwrap();
     let rows = {
         use redb::{ReadableDatabase, ReadableTableMetadata};
-        database.begin_read().unwrap().open_table(super::super::database::BATCHES).unwrap().len().unwrap()
+        database.begin_read().unwrap().open_table(crate::store::log::database::BATCHES).unwrap().len().unwrap()
     };
     drop(database);
     assert!(rows <= 32, "{rows} batches are left of 600");

@@ -6,7 +6,7 @@ mod deadlines;
 mod disks;
 mod files;
 mod network;
-#[path = "../../../src/store/page_format.rs"]
+#[path = "../../../src/store/disk/page_format.rs"]
 #[allow(dead_code, reason = "the harness only walks the pages")]
 mod page_format;
 mod processes;

@@ -1,0 +1,314 @@
+//! The interface between the store and the file system.
+//!
+//! The store accesses files only through [`Disk`]. So its assumptions about the disk are in one place, and a simulated
+//! disk can lose power at any point.
+
+use std::ffi::OsString;
+use std::fmt::Debug;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek as _, SeekFrom, Write};
+use std::path::Path;
+
+use redb::StorageBackend;
+use redb::backends::FileBackend;
+
+use super::chunked_delete;
+use super::direct_io::{self, DirectIoFile};
+use super::preallocation::Preallocated;
+
+/// Smaller files are not read ahead.
+const READ_AHEAD_FROM_BYTES: u64 = 16 << 20;
+const READ_AHEAD_STEP_BYTES: usize = 1 << 20;
+
+/// A file system.
+///
+/// After a power cut a file has its content as of its last [`sync`](DiskFile::sync), and a folder its names as of its
+/// last [`sync_dir`](Self::sync_dir). Of later changes any part may survive. A rename happens or not; it never leaves
+/// the new name without one of the two files.
+///
+/// Errors are those of [`std::fs`]. `NotFound`, `AlreadyExists` and `DirectoryNotEmpty` must be reported as such.
+pub trait Disk: Debug + Send + Sync {
+    /// Creates a file for writing, or truncates an existing one.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
+
+    /// Opens a file for reading.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
+
+    /// Opens a file for reading. Its content stays until it is closed, even if
+    /// [`remove_in_chunks`](Self::remove_in_chunks) removes it.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn open_pinned(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        self.open(path)
+    }
+
+    /// Opens an existing file for appending after its first `size_bytes`, and truncates the rest.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn resume(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn DiskFile>>;
+
+    /// Renames a file, replacing a file of the new name.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    /// Gives a file a second name, which must be free.
+    ///
+    /// # Errors
+    /// Those of the system, also if it has no such names.
+    fn link(&self, _path: &Path, _second: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Removes a file.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn remove_file(&self, path: &Path) -> io::Result<()>;
+
+    /// Removes a file that may be large, slowly enough that the disk can serve others meanwhile.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn remove_in_chunks(&self, path: &Path) -> io::Result<()> {
+        self.remove_file(path)
+    }
+
+    /// Whether a folder exists.
+    fn is_dir(&self, path: &Path) -> bool;
+
+    /// Creates a folder; its parent must exist.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn create_dir(&self, dir: &Path) -> io::Result<()>;
+
+    /// Removes an empty folder.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn remove_dir(&self, dir: &Path) -> io::Result<()>;
+
+    /// The names in a folder, in any order.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn names(&self, dir: &Path) -> io::Result<Vec<OsString>>;
+
+    /// Makes the names in a folder durable.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+
+    /// Opens the file of a database, and creates it if it is missing.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn open_storage(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>>;
+
+    /// As [`open_storage`](Self::open_storage), for a file that may be large, and of which little is read at first.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn open_large_storage(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+        self.open_storage(path)
+    }
+
+    /// As [`open_storage`](Self::open_storage), for a file that is written in whole blocks with a sync after each
+    /// write: see `store/disk/direct_io.rs`.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn open_direct_io(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+        self.open_storage(path)
+    }
+
+    /// Writes the cached pages of a file back and drops them, so later reads come from the disk. After a failed sync
+    /// the cache may hold data that the disk does not have and never will.
+    ///
+    /// # Errors
+    /// Those of the system. The cache may then still differ from the disk.
+    fn drop_cache(&self, path: &Path) -> io::Result<()>;
+
+    /// Reads the first bytes of a file from the disk, past the page cache. Returns the number of bytes read.
+    ///
+    /// # Errors
+    /// Those of the system, also when it cannot read past its cache.
+    fn read_uncached(&self, path: &Path, out: &mut [u8]) -> io::Result<usize>;
+
+    /// The free space of the file system that a folder is on, in bytes.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
+}
+
+/// An open file of a [`Disk`].
+pub trait DiskFile: Read + Write + Debug + Send + Sync {
+    /// The size of the file in bytes.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn size_bytes(&self) -> io::Result<u64>;
+
+    /// Makes the content durable.
+    ///
+    /// # Errors
+    /// Those of the system. Then nobody knows what is durable, not even after a later sync that succeeds.
+    fn sync(&mut self) -> io::Result<()>;
+}
+
+/// The file system of this machine.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SystemDisk;
+
+impl Disk for SystemDisk {
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
+        Ok(Box::new(file))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        Ok(Box::new(File::open(path)?))
+    }
+
+    fn open_pinned(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        Ok(Box::new(chunked_delete::open_pinned(path)?))
+    }
+
+    fn resume(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn DiskFile>> {
+        let mut file = OpenOptions::new().read(true).write(true).open(path)?;
+        file.set_len(size_bytes)?;
+        file.seek(SeekFrom::Start(size_bytes))?;
+        Ok(Box::new(file))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to)
+    }
+
+    fn link(&self, path: &Path, second: &Path) -> io::Result<()> {
+        fs::hard_link(path, second)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+
+    fn remove_in_chunks(&self, path: &Path) -> io::Result<()> {
+        chunked_delete::remove(path)
+    }
+
+    fn is_dir(&self, path: &Path) -> bool {
+        path.is_dir()
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        fs::create_dir(dir)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        fs::remove_dir(dir)
+    }
+
+    fn names(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect()
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        File::open(dir)?.sync_all()
+    }
+
+    fn open_storage(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+        read_ahead(path);
+        Ok(Box::new(Preallocated::new(open_file(path)?)))
+    }
+
+    fn open_large_storage(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+        Ok(Box::new(open_file(path)?))
+    }
+
+    fn open_direct_io(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+        Ok(Box::new(Preallocated::new(DirectIoFile::new(open_file(path)?, path))))
+    }
+
+    fn drop_cache(&self, path: &Path) -> io::Result<()> {
+        let file = File::open(path)?;
+        // The system reports an earlier failure to write back only once. The pages that it left in the cache are
+        // dropped here; the second sync shows whether the disk accepts the rest.
+        let written_back = file.sync_all();
+        drop_pages(&file)?;
+        if written_back.is_err() {
+            file.sync_all()?;
+            drop_pages(&file)?;
+        }
+        Ok(())
+    }
+
+    fn read_uncached(&self, path: &Path, out: &mut [u8]) -> io::Result<usize> {
+        direct_io::read_first(path, out)
+    }
+
+    fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
+        let stats = rustix::fs::statvfs(dir)?;
+        // Some file systems report no size, such as a tmpfs without a limit.
+        if stats.f_blocks == 0 {
+            return Ok(u64::MAX);
+        }
+        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
+    }
+}
+
+impl DiskFile for File {
+    fn size_bytes(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.sync_all()
+    }
+}
+
+/// Opens a file for reading and writing, and creates it if it is missing.
+pub(in crate::store) fn open_file(path: &Path) -> io::Result<FileBackend> {
+    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+    FileBackend::new(file).map_err(io::Error::other)
+}
+
+/// Drops the clean pages of a file from the page cache.
+#[cfg(target_os = "linux")]
+fn drop_pages(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
+}
+
+/// Other systems keep pages dirty until they are written.
+#[cfg(not(target_os = "linux"))]
+fn drop_pages(_: &File) -> io::Result<()> {
+    Ok(())
+}
+
+/// Reads a file from beginning to end on a thread of its own, so that it is in the page cache. Opening a database reads
+/// the whole file and checks what it read, and would leave the disk idle meanwhile. Correctness does not depend on
+/// this.
+fn read_ahead(path: &Path) {
+    let Ok(mut file) = File::open(path) else { return };
+    let is_large = file.metadata().is_ok_and(|metadata| metadata.len() >= READ_AHEAD_FROM_BYTES);
+    if is_large {
+        let read = move || {
+            let mut buffer = vec![0; READ_AHEAD_STEP_BYTES];
+            while file.read(&mut buffer).is_ok_and(|count| count > 0) {}
+        };
+        // If the thread cannot be started, opening only takes longer.
+        let _ = std::thread::Builder::new().name("zraft-read-ahead".to_owned()).spawn(read);
+    }
+}

@@ -1,0 +1,91 @@
+//! Drops pages from the system's page cache that may differ from the disk.
+//!
+//! After a failed fsync ext4, XFS and btrfs mark the pages clean. Until the next unmount every process then reads data
+//! that was never written, and a log that continues from there refers to pages that no disk has. That is why the node
+//! stops after a failed sync, and why the store writes its files back and drops them from the cache before it reads
+//! them.
+//!
+//! A large log is read much faster from the cache. It stays there if the disk itself says that the last run ended well:
+//! redb durably marks its file as in use before it writes anything else, and removes the mark once everything is
+//! synced. Complete snapshots always stay: each was synced before it got its name, and a state of gigabytes would take
+//! seconds to come from the disk.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::page_format::MAGIC;
+use crate::store::disk::file_system::Disk;
+use crate::store::log::database;
+use crate::store::log::high_water_mark;
+use crate::store::log::wal;
+use crate::store::{Components, Snapshots, StoreError, rollback_detection};
+
+/// The flags that say which of two headers is valid and how it was committed. Any other flag means that redb did not
+/// finish something.
+const REDB_HARMLESS_FLAGS: u8 = 0b101;
+
+/// Makes all later reads of the store come from the disk. If a node has the files open, that node only reads slower for
+/// a while.
+pub(in crate::store) fn drop_stale(disk: &dyn Disk, log_dir: &Path, snapshot_dir: &Path) -> Result<(), StoreError> {
+    let database = database::path_in(log_dir);
+    // These files are small, and written until the store is closed.
+    drop_file(disk, &wal::path_beside(&database))?;
+    drop_file(disk, &high_water_mark::path_beside(&database))?;
+    rollback_detection::paths_in(log_dir).iter().try_for_each(|path| drop_file(disk, path))?;
+    if was_closed(disk, &database) {
+        return Ok(());
+    }
+    drop_file(disk, &database)?;
+    let mut files: Vec<PathBuf> = Snapshots::unsynced_files(disk, snapshot_dir)?;
+    files.extend(Components::files(disk, log_dir)?);
+    files.iter().try_for_each(|path| drop_file(disk, path))
+}
+
+/// Makes later reads of a file come from the disk. A missing file is not an error.
+pub(in crate::store) fn drop_file(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
+    match disk.drop_cache(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            let with_cure = io::Error::new(error.kind(), format!("{error}; check the disk, then start the node again"));
+            Err(StoreError::io(path, "write back the cached pages of")(with_cure))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the disk itself says that the database was synced and closed. False if it can only be read through the
+/// cache.
+pub(in crate::store) fn was_closed(disk: &dyn Disk, database: &Path) -> bool {
+    let mut start = [0; MAGIC.len() + 1];
+    let is_read = disk.read_uncached(database, &mut start).is_ok_and(|count| count == start.len());
+    is_read && says_closed(&start)
+}
+
+/// Whether a database with these first bytes was closed.
+fn says_closed(start: &[u8]) -> bool {
+    let flags = start.strip_prefix(&MAGIC).and_then(<[u8]>::first);
+    flags.is_some_and(|flags| flags & !REDB_HARMLESS_FLAGS == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use redb::{Database, TableDefinition};
+
+    use super::*;
+
+    #[test]
+    fn a_database_says_whether_it_was_closed() {
+        let dir = tempfile::TempDir::new().unwrap();
+        let path = dir.path().join("log.redb");
+        for key in 0..3 {
+            let database = Database::create(&path).unwrap();
+            assert!(!says_closed(&std::fs::read(&path).unwrap()));
+            let transaction = database.begin_write().unwrap();
+            transaction.open_table(TableDefinition::<u64, u64>::new("table")).unwrap().insert(key, key).unwrap();
+            transaction.commit().unwrap();
+            assert!(!says_closed(&std::fs::read(&path).unwrap()));
+            drop(database);
+            assert!(says_closed(&std::fs::read(&path).unwrap()));
+        }
+        assert!(!says_closed(&[]) && !says_closed(&[0; 64]));
+    }
+}

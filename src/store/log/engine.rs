@@ -1,0 +1,542 @@
+//! The storage engine: makes operations durable, one commit batch at a time.
+//!
+//! One sync makes everything in a batch durable: usually a sync of the WAL, for a large batch one of the database.
+//! Whenever a purge is due, the batches that are only in the WAL also go to the database (`checkpointer`), one row
+//! each. Database transactions commit in one phase, since two phases would sync twice: redb detects a torn commit by
+//! its checksums and goes back to the previous one, and the WAL still holds everything later.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::checkpointer::Checkpointer;
+use super::database::{self, Checkpoint};
+use super::format::{self, BatchBuilder, Damage, Header, Location};
+use super::high_water_mark::{HighWaterMark, HighWaterMarkFile};
+use super::offline_changes::OfflineChanges;
+use super::queue::Operation;
+use super::recovery::{Peer, Recovered};
+use super::space_usage::{PurgeLimits, SpaceUsage};
+use super::view::{CommittedTo, View};
+use super::wal::Wal;
+use crate::raft::{Entry, LogRead, PersistentState, Write};
+use crate::store::disk::file_system::Disk;
+use crate::store::disk::files;
+use crate::store::disk::space_wait::{SpaceMonitor, SpaceWait};
+use crate::store::log::manifest;
+use crate::store::state;
+use crate::store::{Completion, Components, RecoveredPeer, Snapshots, StoreError, StoreOptions, StoredPeer};
+use crate::types::{Incarnation, Index};
+use crate::util::fault_injection::{self, Bug};
+use crate::util::histogram::Histogram;
+
+/// The store without its threads: calls block. [`Store`](crate::store::Store) runs an engine on a thread; simulations call one
+/// directly.
+pub struct StorageEngine {
+    checkpointer: Checkpointer,
+    wal: Wal,
+    head: HighWaterMarkFile,
+    space_monitor: SpaceMonitor,
+    snapshots: Snapshots,
+    components: Components,
+    view: Arc<View>,
+    peers: BTreeMap<Incarnation, Peer>,
+    space_usage: SpaceUsage,
+    purge_limits: PurgeLimits,
+    /// The number of the newest batch in the database.
+    last_checkpointed: u64,
+    /// Batches and bytes since a purge was last considered.
+    since_purge: (u64, u64),
+    /// Set while disk space is being reclaimed: batches up to this one are purged without waiting for new writes.
+    reclaimed_through: Option<u64>,
+    /// Bytes purged since the database was last compacted.
+    purged_bytes: u64,
+    recovered_peers: BTreeMap<Incarnation, RecoveredPeer>,
+    sync_latencies: Arc<Histogram>,
+}
+
+/// How a batch changes the index of entries once it is durable.
+#[derive(Debug)]
+pub(in crate::store) enum Change {
+    /// The batch holds the peer's whole state, in this many bytes.
+    State { incarnation: Incarnation, size_bytes: u32 },
+    /// The batch holds these moved entries.
+    Moved { incarnation: Incarnation, entries: Vec<(Index, Location)> },
+    /// A write.
+    Written { incarnation: Incarnation, discard: Option<Index>, truncate: Option<Index>, appended: Vec<Location> },
+    /// The peer was removed.
+    Removed { incarnation: Incarnation },
+}
+
+/// A batch that is being built.
+struct CommitBatch {
+    builder: BatchBuilder,
+    changes: Vec<Change>,
+    completions: Vec<Completion>,
+}
+
+/// Work that remains after a batch is durable and its completions were reported.
+#[must_use]
+pub(in crate::store) struct FollowUp {
+    /// The newest batch, to record in the high-water mark file.
+    newest: Option<HighWaterMark>,
+    /// Set if a checkpoint is due. Batches up to this one are purged.
+    purged_through: Option<u64>,
+}
+
+/// The oldest batches, which are to be deleted, and the entries in them that must be kept.
+struct Purge {
+    through: u64,
+    moved: BTreeMap<Incarnation, Vec<(Index, Vec<u8>)>>,
+}
+
+impl StorageEngine {
+    /// Opens the files of a node as [`Store::open`](crate::store::Store::open) does, on any disk.
+    ///
+    /// # Errors
+    /// [`StoreError`] says what the operator must do, or what the disk has lost. The data in the files is unchanged.
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        options: &StoreOptions,
+        purge_limits: PurgeLimits,
+    ) -> Result<(Self, Vec<StoredPeer>), StoreError> {
+        let space_wait = Arc::new(SpaceWait::default());
+        let path = database::path_in(&options.log_dir);
+        let (database, Recovered { peers, groups, space_usage, wal: mut found, changes }) =
+            database::catch_panics(&path, || {
+                let database = database::open(&disk, options, &space_wait, &path)?;
+                let recovered = database::recover(disk.as_ref(), &database, &path)?;
+                Ok((database, recovered))
+            })?;
+        // How much of the file is free is unknown, so the whole file counts as purged.
+        let purged_bytes = files::size_bytes(disk.as_ref(), &path)?.unwrap_or_default();
+        let head = HighWaterMarkFile::open(disk.as_ref(), &options.log_dir)?;
+        let mut checkpointer = Checkpointer::new(database, path.clone(), purge_limits);
+        // A killed process may have written the batches in the WAL without a sync. They must be durable before files
+        // that they no longer refer to are removed. They stay in the WAL if possible: on a full disk the database has
+        // no space for them.
+        let resumed = match found.last() {
+            Some((last, _)) => Wal::resume(disk.as_ref(), &options.log_dir, &space_wait, purge_limits, *last)?,
+            None => None,
+        };
+        let to_database = if resumed.is_none() { std::mem::take(&mut found) } else { Vec::new() };
+        let (table, last_checkpointed) =
+            checkpointer.apply_checkpoint(&Checkpoint { batches: to_database, purged_through: 0 })?;
+        let (wal, first) = match resumed {
+            Some(resumed) => resumed,
+            None => (Wal::open(disk.as_ref(), &options.log_dir, &space_wait, purge_limits)?, 0),
+        };
+        manifest::complete(&checkpointer.database(), &path, &head, wal.size_bytes())?;
+        let (older, newer): (Vec<_>, Vec<_>) = found.iter().cloned().partition(|(seq, _)| *seq < first);
+        let since_purge = (newer.len() as u64, newer.iter().map(|(_, batch)| batch.len() as u64).sum());
+        checkpointer.submit(Checkpoint { batches: older, purged_through: 0 })?;
+        let mut stored = stored_peers(&peers, &changes);
+        state::database::adopt_checkpoints(disk.as_ref(), &options.snapshot_dir, &mut stored)?;
+        let snapshot_of = |peer: &StoredPeer| peer.restored.snapshot.as_ref().map(|meta| meta.position);
+        let referring: Vec<_> = stored.iter().map(|peer| (peer.incarnation, snapshot_of(peer))).collect();
+        let snapshots =
+            Snapshots::open_dir(Arc::clone(&disk), &options.snapshot_dir, &referring, options.snapshot_backup_count)?;
+        let components = Components::open(Arc::clone(&disk), &options.log_dir)?;
+        let view = Arc::new(View::new(path, table, groups, found));
+        let space_monitor = SpaceMonitor { disk, log_dir: options.log_dir.clone(), space_wait };
+        let engine = Self {
+            checkpointer,
+            wal,
+            head,
+            space_monitor,
+            snapshots,
+            components,
+            view,
+            peers,
+            space_usage,
+            purge_limits,
+            last_checkpointed,
+            since_purge,
+            reclaimed_through: None,
+            purged_bytes,
+            recovered_peers: changes.recovered,
+            sync_latencies: Arc::default(),
+        };
+        Ok((engine, stored))
+    }
+
+    /// Makes operations durable, all of them or none. An empty list needs no disk access unless a purge is due.
+    ///
+    /// # Errors
+    /// [`StoreError`]. Drop the engine then: only the next open can tell which of the operations are durable.
+    pub fn commit(&mut self, operations: Vec<Operation>) -> Result<Vec<Completion>, StoreError> {
+        let (completions, follow_up) = self.make_durable(operations)?;
+        self.follow_up(follow_up)?;
+        Ok(completions)
+    }
+
+    /// The part of [`commit`](Self::commit) that callers wait for. [`follow_up`](Self::follow_up) must run before the
+    /// next operations.
+    pub(in crate::store) fn make_durable(
+        &mut self,
+        operations: Vec<Operation>,
+    ) -> Result<(Vec<Completion>, FollowUp), StoreError> {
+        let seq = self.space_usage.next_seq();
+        let mut batch = CommitBatch::new(seq);
+        let is_synced = is_synced(seq, &operations);
+        let is_due = self.purge_is_due();
+        if is_due {
+            self.wait_for_checkpoint()?;
+        }
+        let purge = if is_due { self.plan_purge()? } else { None };
+        if let Some(purge) = &purge {
+            self.write_moved(purge, &mut batch);
+        }
+        for operation in operations {
+            self.add(operation, &mut batch)?;
+        }
+        let CommitBatch { builder, changes, completions } = batch;
+        if builder.is_empty() && purge.is_none() {
+            return Ok((completions, FollowUp { newest: None, purged_through: None }));
+        }
+        let bytes = Bytes::from(builder.finish());
+        let size = bytes.len() as u32;
+        let (batches, size_bytes) = if is_due { (0, 0) } else { self.since_purge };
+        self.since_purge = (batches + 1, size_bytes + u64::from(size));
+        let purged_through = purge.map_or(0, |purge| purge.through);
+        let began = Instant::now();
+        let committed_to = self.write_batch(seq, bytes, purged_through, is_synced)?;
+        self.sync_latencies.observe(began.elapsed());
+        let is_in_wal = matches!(committed_to, CommittedTo::Wal(_));
+        self.space_usage.add_batch(size);
+        self.view.advance(seq, committed_to, &changes, &mut self.space_usage);
+        self.purged_bytes += self.space_usage.purge(purged_through);
+        self.remove_files(&changes);
+        let newest = HighWaterMark { batch: seq, last_checkpointed: self.last_checkpointed };
+        let follow_up = FollowUp {
+            newest: Some(newest).filter(|_| is_in_wal && is_synced),
+            purged_through: Some(purged_through).filter(|_| is_in_wal && is_due),
+        };
+        Ok((completions, follow_up))
+    }
+
+    /// Does the work that remains after [`make_durable`](Self::make_durable).
+    pub(in crate::store) fn follow_up(
+        &mut self,
+        FollowUp { newest, purged_through }: FollowUp,
+    ) -> Result<(), StoreError> {
+        newest.into_iter().for_each(|newest| self.head.advance(newest));
+        if let Some(purged_through) = purged_through {
+            self.checkpointer.submit(self.next_checkpoint(purged_through)?)?;
+            self.wal.switch_half();
+        }
+        self.continue_reclaiming()
+    }
+
+    /// Reclaims disk space, as [`Store::reclaim`](crate::store::Store::reclaim) does.
+    ///
+    /// # Errors
+    /// Those of [`commit`](Self::commit).
+    pub fn reclaim(&mut self) -> Result<(), StoreError> {
+        self.commit(vec![Operation::Reclaim])?;
+        while self.is_reclaiming() {
+            self.commit(Vec::new())?;
+        }
+        Ok(())
+    }
+
+    /// Whether disk space is being reclaimed. Then a commit has work to do even without operations.
+    pub(in crate::store) fn is_reclaiming(&self) -> bool {
+        self.reclaimed_through.is_some()
+    }
+
+    /// Compacts the database once the purge is finished, if that frees more bytes than remain in the log: at most those
+    /// must be moved.
+    fn continue_reclaiming(&mut self) -> Result<(), StoreError> {
+        let Some(through) = self.reclaimed_through else { return Ok(()) };
+        if self.space_usage.has_any(through) && self.space_usage.purgeable(self.purge_limits).is_some() {
+            return Ok(());
+        }
+        self.reclaimed_through = None;
+        let (log_bytes, _) = self.space_usage.size_and_dead_bytes();
+        if self.purged_bytes < log_bytes + self.purge_limits.every_bytes {
+            return Ok(());
+        }
+        self.purged_bytes = 0;
+        self.wait_for_checkpoint()?;
+        self.checkpointer.compact(&self.view, self.last_checkpointed)
+    }
+
+    /// Reads durable entries, as [`Store::read`](crate::store::Store::read) does.
+    ///
+    /// # Errors
+    /// Those of [`Store::read`](crate::store::Store::read).
+    pub fn read(&self, incarnation: Incarnation, read: &LogRead) -> Result<Vec<Entry>, StoreError> {
+        self.view.read(incarnation, read)
+    }
+
+    /// The snapshots of the node's peers.
+    #[must_use]
+    pub fn snapshots(&self) -> Snapshots {
+        self.snapshots.clone()
+    }
+
+    /// The components on the node.
+    #[must_use]
+    pub fn components(&self) -> Components {
+        self.components.clone()
+    }
+
+    /// Former peers of this node that have become clusters of one.
+    pub(in crate::store) fn recovered_peers(&self) -> &BTreeMap<Incarnation, RecoveredPeer> {
+        &self.recovered_peers
+    }
+
+    /// How long it took to write and sync each commit batch.
+    pub(in crate::store) fn sync_latencies(&self) -> Arc<Histogram> {
+        Arc::clone(&self.sync_latencies)
+    }
+
+    /// Closes the files. Everything is durable before, so after an error the next open only has more to do.
+    pub fn close(mut self) {
+        let settled = self.checkpoint_all();
+        self.view.close();
+        self.head.close();
+        let path = self.checkpointer.path().to_owned();
+        if let Err(error) = settled.and_then(|()| self.checkpointer.close()) {
+            tracing::warn!(path = %path.display(), %error, "cannot close the log cleanly; the next start repairs it");
+        }
+    }
+
+    /// Starts the thread that copies batches to the database. If that fails the thread calls `failed`, and
+    /// [`wait_for_checkpoint`](Self::wait_for_checkpoint) returns the error.
+    pub(in crate::store) fn spawn_worker(&mut self, failed: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
+        self.checkpointer.spawn_worker(failed)
+    }
+
+    /// Measures the free disk space, and knows whether writes wait for it.
+    pub(in crate::store) fn space_monitor(&self) -> SpaceMonitor {
+        self.space_monitor.clone()
+    }
+
+    pub(in crate::store) fn view(&self) -> Arc<View> {
+        Arc::clone(&self.view)
+    }
+
+    /// Makes a batch durable: in the WAL, or, if it is too large for that, in the database. Then batches up to
+    /// `purged_through` are not needed any more.
+    fn write_batch(
+        &mut self,
+        seq: u64,
+        bytes: Bytes,
+        purged_through: u64,
+        is_synced: bool,
+    ) -> Result<CommittedTo, StoreError> {
+        if self.wal.accepts(&bytes) {
+            self.wal.append(seq, &bytes, is_synced)?;
+            return Ok(CommittedTo::Wal(bytes));
+        }
+        self.wait_for_checkpoint()?;
+        let mut checkpoint = self.next_checkpoint(purged_through)?;
+        checkpoint.batches.push((seq, bytes));
+        let (table, last_checkpointed) = self.checkpointer.apply_checkpoint(&checkpoint)?;
+        self.last_checkpointed = last_checkpointed;
+        self.head.advance(HighWaterMark { batch: seq, last_checkpointed });
+        self.wal.switch_half();
+        Ok(CommittedTo::Database(table))
+    }
+
+    /// Waits until the database has the last checkpoint. If writing it failed, the error is returned here; the batches
+    /// are still in the WAL.
+    pub(in crate::store) fn wait_for_checkpoint(&mut self) -> Result<(), StoreError> {
+        if let Some((table, through)) = self.checkpointer.wait_for_checkpoint()? {
+            self.last_checkpointed = through;
+            self.view.apply_checkpoint(table, through);
+        }
+        Ok(())
+    }
+
+    /// Copies all batches that are only in the WAL to the database.
+    fn checkpoint_all(&mut self) -> Result<(), StoreError> {
+        self.wait_for_checkpoint()?;
+        self.checkpointer.submit(self.next_checkpoint(0)?)?;
+        self.wait_for_checkpoint()?;
+        self.head.advance(HighWaterMark { batch: self.last_checkpointed, last_checkpointed: self.last_checkpointed });
+        Ok(())
+    }
+
+    /// The batches that are only in the WAL. The previous checkpoint must be finished.
+    fn next_checkpoint(&self, purged_through: u64) -> Result<Checkpoint, StoreError> {
+        let batches = self.view.batches()?.into_wal().into_iter().collect();
+        Ok(Checkpoint { batches, purged_through })
+    }
+
+    /// Adds an operation to the batch and applies it to the state of its peer.
+    ///
+    /// A write to an unknown peer is dropped: it may have been queued when the peer was removed.
+    fn add(&mut self, operation: Operation, batch: &mut CommitBatch) -> Result<(), StoreError> {
+        match operation {
+            Operation::Create { incarnation, record, bootstrap } => {
+                if self.peers.contains_key(&incarnation) {
+                    let reason = "it exists already".to_owned();
+                    return Err(StoreError::WrongWrite { incarnation, reason });
+                }
+                let mut peer = Peer { record: record.clone(), restored: PersistentState::default() };
+                batch.create(incarnation, record);
+                batch.write(incarnation, &mut peer, bootstrap)?;
+                self.peers.insert(incarnation, peer);
+                batch.completions.push(Completion::Created(incarnation));
+            }
+            Operation::Remove(incarnation) => {
+                if self.peers.remove(&incarnation).is_some() {
+                    batch.builder.record(incarnation, &Header::Remove, 0);
+                    batch.changes.push(Change::Removed { incarnation });
+                }
+                batch.completions.push(Completion::Removed(incarnation));
+            }
+            Operation::Write(incarnation, write) => {
+                if let Some(peer) = self.peers.get_mut(&incarnation) {
+                    let token = write.token;
+                    batch.write(incarnation, peer, write)?;
+                    batch.completions.push(Completion::Written(incarnation, token));
+                }
+            }
+            Operation::Reclaim => self.reclaimed_through = Some(self.reclaimable_through()),
+        }
+        Ok(())
+    }
+
+    /// The last batch to purge in order to reclaim space; 0 when the purge would free too little.
+    fn reclaimable_through(&self) -> u64 {
+        let (_, dead_bytes) = self.space_usage.size_and_dead_bytes();
+        if dead_bytes < self.purge_limits.every_bytes { 0 } else { self.space_usage.next_seq() - 1 }
+    }
+
+    /// Whether a purge and a checkpoint are due.
+    fn purge_is_due(&self) -> bool {
+        let (batches, bytes) = self.since_purge;
+        let is_due = batches >= self.purge_limits.every_batches || bytes >= self.purge_limits.every_bytes;
+        is_due || self.is_reclaiming()
+    }
+
+    /// Chooses the batches to delete and reads the entries in them that are still needed.
+    fn plan_purge(&self) -> Result<Option<Purge>, StoreError> {
+        let Some((through, live_bytes)) = self.space_usage.purgeable(self.purge_limits) else { return Ok(None) };
+        let mut purge = Purge { through, moved: BTreeMap::new() };
+        let batches = self.view.batches()?;
+        let mut found_bytes = 0;
+        for seq in self.space_usage.live_batches(through) {
+            found_bytes += self.collect_live(seq, batches.get(self.checkpointer.path(), seq)?.bytes(), &mut purge)?;
+        }
+        assert_eq!(found_bytes, live_bytes, "a purge through round {through} would lose live data");
+        Ok(Some(purge))
+    }
+
+    /// Adds the live entries and state of a batch to the purge; returns their size in the batch, in bytes.
+    fn collect_live(&self, seq: u64, row: &[u8], purge: &mut Purge) -> Result<u64, StoreError> {
+        let mut found_bytes = 0;
+        for record in format::parse(seq, row).map_err(|damage| self.damaged(seq, damage))? {
+            let incarnation = record.incarnation;
+            let holds_state = record.header.holds_state();
+            if holds_state && self.space_usage.has_header(incarnation, seq) {
+                found_bytes += u64::from(record.header_bytes);
+                purge.moved.entry(incarnation).or_default();
+            }
+            let runs = record.entries.chunk_by(|entry, next| entry.index.next() == next.index);
+            let present = runs.flat_map(|run| self.view.locations(incarnation, run[0].index, run[run.len() - 1].index));
+            for ((entry, location), present) in record.entries.iter().zip(record.locations).zip(present) {
+                if present == Some(location) {
+                    let bytes = location.slice(row).expect("the entry was just parsed from there");
+                    found_bytes += bytes.len() as u64;
+                    purge.moved.entry(incarnation).or_default().push((entry.index, bytes.to_vec()));
+                }
+            }
+        }
+        Ok(found_bytes)
+    }
+
+    /// Writes the data that a purge must keep at the front of the new batch.
+    fn write_moved(&self, purge: &Purge, batch: &mut CommitBatch) {
+        for (&incarnation, entries) in &purge.moved {
+            let peer = &self.peers[&incarnation];
+            let header = Header::moved(peer.record.clone(), peer.restored.clone());
+            let size_bytes = batch.builder.record(incarnation, &header, entries.len());
+            let moved = |(index, bytes): &(Index, Vec<u8>)| (*index, batch.builder.moved_entry(bytes));
+            let entries = entries.iter().map(moved).collect();
+            batch.changes.push(Change::State { incarnation, size_bytes });
+            batch.changes.push(Change::Moved { incarnation, entries });
+        }
+    }
+
+    /// Removes the snapshots of removed peers. If that fails the next open does it: it removes the folders of peers
+    /// that are not in the log.
+    fn remove_files(&self, changes: &[Change]) {
+        for change in changes {
+            if let Change::Removed { incarnation } = change
+                && let Err(error) = self.snapshots.remove(*incarnation)
+            {
+                tracing::warn!(%incarnation, %error, "cannot remove the snapshots of a removed peer");
+            }
+        }
+    }
+
+    fn damaged(&self, seq: u64, damage: Damage) -> StoreError {
+        database::damaged(self.checkpointer.path(), seq, damage)
+    }
+}
+
+/// Whether a batch is synced before its completions are reported: always, except under fault injection
+/// ([`Bug::AckBeforeFsync`]). Then only one in `FAULTY_SYNC_EVERY` of the batches that hold nothing but entries,
+/// terms and votes is synced. The others are needed to open the log again.
+fn is_synced(seq: u64, operations: &[Operation]) -> bool {
+    const FAULTY_SYNC_EVERY: u64 = 64;
+    let holds_only_raft_state = |operation: &Operation| match operation {
+        Operation::Write(_, write) => write.snapshot.is_none() && write.discard_through.is_none(),
+        Operation::Create { .. } | Operation::Remove(_) | Operation::Reclaim => false,
+    };
+    let skips_sync = fault_injection::is_injected(Bug::AckBeforeFsync) && operations.iter().all(holds_only_raft_state);
+    !skips_sync || seq.is_multiple_of(FAULTY_SYNC_EVERY)
+}
+
+/// The peers in the form that [`StorageEngine::open`] returns.
+pub(in crate::store) fn stored_peers(peers: &BTreeMap<Incarnation, Peer>, changes: &OfflineChanges) -> Vec<StoredPeer> {
+    let moved = Arc::new(changes.moved.clone());
+    let stored = |(&incarnation, peer): (&Incarnation, &Peer)| StoredPeer {
+        incarnation,
+        record: peer.record.clone(),
+        restored: peer.restored.clone().with_moved(Arc::clone(&moved)),
+    };
+    peers.iter().map(stored).collect()
+}
+
+impl CommitBatch {
+    fn new(seq: u64) -> Self {
+        Self { builder: BatchBuilder::new(seq), changes: Vec::new(), completions: Vec::new() }
+    }
+
+    fn create(&mut self, incarnation: Incarnation, record: Bytes) {
+        let size_bytes = self.builder.record(incarnation, &Header::Create { record }, 0);
+        self.changes.push(Change::State { incarnation, size_bytes });
+    }
+
+    fn write(&mut self, incarnation: Incarnation, peer: &mut Peer, write: Write) -> Result<(), StoreError> {
+        check_base(&peer.restored, &write)
+            .and_then(|()| peer.restored.replay(&write).map_err(|error| error.to_string()))
+            .map_err(|reason| StoreError::WrongWrite { incarnation, reason })?;
+        let Write { token: _, hard_state, snapshot, discard_through, truncate_from, entries } = write;
+        let header = Header::Write { hard_state, snapshot, discard_through, truncate_from };
+        self.builder.record(incarnation, &header, entries.len());
+        self.builder.reserve(&entries);
+        let appended = entries.iter().map(|entry| self.builder.entry(entry)).collect();
+        let discard = discard_through.map(|base| base.index);
+        self.changes.push(Change::Written { incarnation, discard, truncate: truncate_from, appended });
+        Ok(())
+    }
+}
+
+/// The base of a log never goes back: that would leave a hole in the log.
+fn check_base(restored: &PersistentState, write: &Write) -> Result<(), String> {
+    match write.discard_through {
+        Some(base) if base.index < restored.base.index => {
+            Err(format!("the log already begins after {}, it cannot go back to {base}", restored.base))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,367 @@
+//! The write-ahead log (WAL): it holds the newest batches until the database has them.
+//!
+//! However small a commit of redb is, it writes about seven pages that are far apart, and each costs time in the system
+//! and on the disk. So a batch first goes here, right after the previous one, into blocks that the file already has:
+//! one write and one sync. The database gets many batches in one transaction. Meanwhile new batches go to the other
+//! half of the file; the first half is free again once that transaction is durable.
+//!
+//! ```text
+//! file  = two halves, each with batches from its beginning on
+//! batch = header, then the bytes of the batch; begins at the start of a block
+//! header = number (8 bytes), length (4), CRC-32 of these and the batch (4), all little-endian
+//! block = kind (1 byte: the format version in the first block of a batch, else 0), 4,095 bytes of a batch, or old data
+//! ```
+//!
+//! Durable blocks are not overwritten before the database has them, so a power cut can only tear the newest batch,
+//! which nobody was told of. Remains of older batches have lower numbers. The first byte of a block never comes from
+//! the content of a batch, so no client can write data that would be read as a batch.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use redb::StorageBackend;
+
+use super::space_usage::PurgeLimits;
+use crate::store::StoreError;
+use crate::store::disk::direct_io::BLOCK_BYTES;
+use crate::store::disk::file_system::Disk;
+use crate::store::disk::files;
+use crate::store::disk::space_wait::{SpaceWait, SpaceWaitStorage};
+
+pub(in crate::store) const FILE_NAME: &str = "log.ahead";
+
+/// Larger batches go directly to the database: there they cost little more than here, and here they would be written
+/// twice.
+const MAX_BATCH_BYTES: usize = 256 << 10;
+
+/// The only format version.
+const VERSION: u8 = 1;
+const CONTINUATION: u8 = 0;
+/// Number, length and checksum.
+const HEADER_BYTES: usize = 16;
+
+/// The file, open for writing.
+#[derive(Debug)]
+pub(in crate::store) struct Wal {
+    file: SpaceWaitStorage,
+    path: PathBuf,
+    /// The size of a half, in bytes.
+    half_bytes: u64,
+    /// The offset of the half that is being written, in bytes.
+    half: u64,
+    /// How much of that half is written, in bytes.
+    written_bytes: u64,
+    /// The buffer in which batches are encoded.
+    memory: Vec<u8>,
+}
+
+/// The path of the file, beside the database.
+pub(in crate::store) fn path_beside(database: &Path) -> PathBuf {
+    database.with_file_name(FILE_NAME)
+}
+
+impl Wal {
+    /// Opens the file in the folder of the log, or creates it. The database must have all batches in it.
+    ///
+    /// A half has space for the batches that come until the next checkpoint, including the unused ends of their last
+    /// blocks. The file never gets shorter: a file that is too short is damaged.
+    pub(in crate::store) fn open(
+        disk: &dyn Disk,
+        log_dir: &Path,
+        space_wait: &Arc<SpaceWait>,
+        limits: PurgeLimits,
+    ) -> Result<Self, StoreError> {
+        let path = log_dir.join(FILE_NAME);
+        let found_bytes = files::size_bytes(disk, &path)?.unwrap_or_default();
+        let half_bytes = half_bytes(limits, found_bytes);
+        if found_bytes != 2 * half_bytes {
+            reserve(disk, &path, 2 * half_bytes).map_err(StoreError::io(&path, "resize"))?;
+        }
+        let storage = disk.open_direct_io(&path).map_err(StoreError::io(&path, "open"))?;
+        let file = SpaceWaitStorage::new(storage, Arc::clone(space_wait));
+        files::sync_dir(disk, log_dir)?;
+        Ok(Self { file, path, half_bytes, half: 0, written_bytes: 0, memory: Vec::new() })
+    }
+
+    /// The size of the file in bytes.
+    pub(in crate::store) fn size_bytes(&self) -> u64 {
+        2 * self.half_bytes
+    }
+
+    /// Opens the file and continues after batch `last`, the newest one in it, as the process that wrote it would have
+    /// done. Everything in the file is durable on return. Also returns the number of the first batch in the current
+    /// half: the database must have all earlier ones before the next [`switch_half`](Self::switch_half).
+    ///
+    /// `None` if the size of the halves has changed. Then the database must have all batches before the file is
+    /// [opened](Self::open).
+    pub(in crate::store) fn resume(
+        disk: &dyn Disk,
+        log_dir: &Path,
+        space_wait: &Arc<SpaceWait>,
+        limits: PurgeLimits,
+        last: u64,
+    ) -> Result<Option<(Self, u64)>, StoreError> {
+        let content = files::read(disk, &log_dir.join(FILE_NAME))?.unwrap_or_default();
+        let half_bytes = half_bytes(limits, content.len() as u64);
+        if content.len() as u64 != 2 * half_bytes {
+            return Ok(None);
+        }
+        let halves = content.chunks(half_bytes as usize).map(|half| batches_in(half).collect::<Vec<_>>());
+        let newest = (0..).zip(halves).find(|(_, batches)| batches.last().is_some_and(|(seq, _)| *seq == last));
+        let Some((half, batches)) = newest else { return Ok(None) };
+        let written_bytes = batches.iter().map(|(_, batch)| size_bytes(batch.len())).sum();
+        let wal = Self { half: half * half_bytes, written_bytes, ..Self::open(disk, log_dir, space_wait, limits)? };
+        wal.file.sync_data().map_err(StoreError::io(&wal.path, "sync"))?;
+        Ok(Some((wal, batches[0].0)))
+    }
+
+    /// Whether a batch fits here; otherwise it goes to the database.
+    pub(in crate::store) fn accepts(&self, batch: &[u8]) -> bool {
+        batch.len() <= MAX_BATCH_BYTES && self.written_bytes + size_bytes(batch.len()) <= self.half_bytes
+    }
+
+    /// Writes the next batch. It is durable on return if `is_synced`.
+    pub(in crate::store) fn append(&mut self, seq: u64, batch: &[u8], is_synced: bool) -> Result<(), StoreError> {
+        let blocks = encode(&mut self.memory, seq, batch);
+        let written = self.file.write(self.half + self.written_bytes, blocks);
+        let synced = written.and_then(|()| if is_synced { self.file.sync_data() } else { Ok(()) });
+        synced.map_err(|error| StoreError::database(&self.path)(redb::Error::Io(error)))?;
+        self.written_bytes += blocks.len() as u64;
+        Ok(())
+    }
+
+    /// Continues in the other half. All batches in that half must be durable in the database.
+    pub(in crate::store) fn switch_half(&mut self) {
+        (self.half, self.written_bytes) = (self.half_bytes - self.half, 0);
+    }
+}
+
+/// Reads the batches from number `next` on, the first one that the database does not have.
+///
+/// # Errors
+/// [`StoreError`] names the damage. Only the newest batch may be missing, since a power cut may have torn it.
+pub(in crate::store) fn read(disk: &dyn Disk, path: &Path, next: u64) -> Result<Vec<(u64, Bytes)>, StoreError> {
+    let content = files::read(disk, path)?.unwrap_or_default();
+    let halves = content.split_at(content.len() / 2);
+    // Either half may have the older batches. The database may already have the first ones of each half, if a
+    // checkpoint was in progress.
+    let mut found: BTreeMap<u64, Bytes> = batches_in(halves.0).chain(batches_in(halves.1)).collect();
+    let batches: Vec<_> = (next..).map_while(|seq| found.remove_entry(&seq)).collect();
+    let missing = next + batches.len() as u64;
+    for header in content.chunks(BLOCK_BYTES).filter_map(parse_block_header) {
+        match header {
+            BlockHeader::Batch { seq, .. } if seq > missing => {
+                let reason = format!("batch {missing} is damaged, but batch {seq} after it exists");
+                return Err(StoreError::corrupt(path, reason));
+            }
+            BlockHeader::Batch { .. } => {}
+            BlockHeader::Unknown(version) => {
+                let (path, found, supported) = (path.to_owned(), version.into(), VERSION.into());
+                return Err(StoreError::UnknownVersion { path, found, supported });
+            }
+        }
+    }
+    Ok(batches)
+}
+
+/// The consecutive batches at the beginning of a half.
+fn batches_in(mut half: &[u8]) -> impl Iterator<Item = (u64, Bytes)> {
+    let first = match parse_block_header(half) {
+        Some(BlockHeader::Batch { seq, .. }) => seq,
+        _ => 0,
+    };
+    (first..).map_while(move |seq| {
+        let batch = batch_at(half, seq)?;
+        half = &half[size_bytes(batch.len()) as usize..];
+        Some((seq, batch))
+    })
+}
+
+/// The header of a block.
+enum BlockHeader {
+    Batch { seq: u64, length: usize, checksum: u32 },
+    Unknown(u8),
+}
+
+fn parse_block_header(block: &[u8]) -> Option<BlockHeader> {
+    let (&kind, rest) = block.split_first()?;
+    match kind {
+        CONTINUATION => None,
+        VERSION => {
+            let (seq, rest) = rest.split_first_chunk()?;
+            let (length, rest) = rest.split_first_chunk()?;
+            let checksum = rest.first_chunk()?;
+            Some(BlockHeader::Batch {
+                seq: u64::from_le_bytes(*seq),
+                length: u32::from_le_bytes(*length) as usize,
+                checksum: u32::from_le_bytes(*checksum),
+            })
+        }
+        version => Some(BlockHeader::Unknown(version)),
+    }
+}
+
+/// The batch at the beginning of `content`, if it is intact and has this number.
+fn batch_at(content: &[u8], seq: u64) -> Option<Bytes> {
+    let Some(BlockHeader::Batch { seq: found, length, checksum }) = parse_block_header(content) else { return None };
+    if found != seq || length > MAX_BATCH_BYTES {
+        return None;
+    }
+    let blocks = content.get(..size_bytes(length) as usize)?.chunks(BLOCK_BYTES);
+    let mut bytes = Vec::with_capacity(blocks.len() * BLOCK_BYTES);
+    for (number, block) in blocks.enumerate() {
+        let (&kind, rest) = block.split_first()?;
+        if number > 0 && kind != CONTINUATION {
+            return None;
+        }
+        bytes.extend_from_slice(rest);
+    }
+    bytes.truncate(HEADER_BYTES + length);
+    let batch = Bytes::from(bytes).split_off(HEADER_BYTES);
+    (checksum_of(seq, &batch) == checksum).then_some(batch)
+}
+
+/// Sets the size of the file and allocates all of its blocks, since votes must fit when the disk is full. A file system
+/// allocates only blocks that are written.
+fn reserve(disk: &dyn Disk, path: &Path, size_bytes: u64) -> io::Result<()> {
+    let file = disk.open_storage(path)?;
+    file.set_len(size_bytes)?;
+    let zeros = vec![0; MAX_BATCH_BYTES];
+    for offset in (0..size_bytes).step_by(zeros.len()) {
+        let length = (size_bytes - offset).min(zeros.len() as u64);
+        file.write(offset, &zeros[..length as usize])?;
+    }
+    file.sync_data()
+}
+
+/// The size of a half, for a file that has `found_bytes` and must not get shorter.
+fn half_bytes(limits: PurgeLimits, found_bytes: u64) -> u64 {
+    let needed_bytes = limits.every_bytes + (limits.every_batches + 1) * BLOCK_BYTES as u64 + MAX_BATCH_BYTES as u64;
+    needed_bytes.max(found_bytes / 2).next_multiple_of(BLOCK_BYTES as u64)
+}
+
+/// The space that a batch of this many bytes takes in the file.
+fn size_bytes(batch: usize) -> u64 {
+    ((HEADER_BYTES + batch).div_ceil(BLOCK_BYTES - 1) * BLOCK_BYTES) as u64
+}
+
+/// Encodes a batch as it is written to the file, in whole aligned blocks of `memory`.
+fn encode<'a>(memory: &'a mut Vec<u8>, seq: u64, batch: &[u8]) -> &'a [u8] {
+    let length = u32::try_from(batch.len()).expect("only short batches come here");
+    let size = size_bytes(batch.len()) as usize;
+    memory.clear();
+    memory.reserve(BLOCK_BYTES + size);
+    // Enough memory is reserved, so the buffer does not move and the alignment stays valid.
+    let start = memory.as_ptr().align_offset(BLOCK_BYTES);
+    memory.resize(start, 0);
+    memory.push(VERSION);
+    memory.extend_from_slice(&seq.to_le_bytes());
+    memory.extend_from_slice(&length.to_le_bytes());
+    memory.extend_from_slice(&checksum_of(seq, batch).to_le_bytes());
+    let (first, rest) = batch.split_at(batch.len().min(BLOCK_BYTES - 1 - HEADER_BYTES));
+    memory.extend_from_slice(first);
+    for part in rest.chunks(BLOCK_BYTES - 1) {
+        memory.push(CONTINUATION);
+        memory.extend_from_slice(part);
+    }
+    // Whole blocks can be written without reading their old content.
+    memory.resize(start + size, 0);
+    &memory[start..]
+}
+
+fn checksum_of(seq: u64, batch: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&seq.to_le_bytes());
+    hasher.update(&(batch.len() as u64).to_le_bytes());
+    hasher.update(batch);
+    hasher.finalize()
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::super::disk::SystemDisk;
+    use super::*;
+
+    const LIMITS: PurgeLimits = PurgeLimits {
+        every_batches: 4,
+        every_bytes: 64 << 10,
+        max_moved_bytes: 1 << 20,
+        max_batches: 1024,
+        max_deleted_bytes: 4 << 20,
+    };
+
+    fn open(dir: &TempDir) -> Wal {
+        Wal::open(&SystemDisk, dir.path(), &Arc::default(), LIMITS).unwrap()
+    }
+
+    fn found(dir: &TempDir, next: u64) -> Result<Vec<(u64, Bytes)>, StoreError> {
+        read(&SystemDisk, &dir.path().join(FILE_NAME), next)
+    }
+
+    /// Bytes that depend on the number of the batch.
+    fn batch(seq: u64, size: usize) -> Bytes {
+        (0..size).map(|at| (seq as usize * 31 + at) as u8).collect()
+    }
+
+    #[test]
+    fn batches_that_the_database_lacks_are_found_in_either_half() {
+        let dir = TempDir::new().unwrap();
+        assert_eq!(found(&dir, 1).unwrap(), []);
+        let mut wal = open(&dir);
+        let sizes = [0, 1, 4_078, 4_079, 4_080, 8_174, 20_000];
+        let batches: Vec<_> = (1..).zip(sizes).map(|(seq, size)| (seq, batch(seq, size))).collect();
+        for (seq, batch) in &batches {
+            wal.append(*seq, batch, true).unwrap();
+            if seq % 3 == 0 {
+                wal.switch_half();
+            }
+        }
+        // The seventh batch has overwritten the first three.
+        assert_eq!(found(&dir, 4).unwrap(), batches[3..]);
+        // The database may have some batches of the half already.
+        assert_eq!(found(&dir, 5).unwrap(), batches[4..]);
+        assert_eq!(found(&dir, 7).unwrap(), batches[6..]);
+        assert_eq!(found(&dir, 8).unwrap(), []);
+        assert!(matches!(found(&dir, 3), Err(StoreError::Corrupt { .. })));
+        // `open` requires that the database has all of them.
+        open(&dir).append(8, &batch(8, 10), true).unwrap();
+        assert_eq!(found(&dir, 8).unwrap(), [(8, batch(8, 10))]);
+    }
+
+    #[test]
+    fn a_half_has_space_for_all_batches_until_a_checkpoint() {
+        let dir = TempDir::new().unwrap();
+        let mut wal = open(&dir);
+        assert!(!wal.accepts(&batch(1, MAX_BATCH_BYTES + 1)));
+        for seq in 1..=LIMITS.every_batches {
+            let batch = batch(seq, LIMITS.every_bytes as usize / 4 + 1);
+            assert!(wal.accepts(&batch));
+            wal.append(seq, &batch, true).unwrap();
+        }
+        assert!(wal.accepts(&batch(9, MAX_BATCH_BYTES)));
+    }
+
+    #[test]
+    fn data_in_a_batch_is_never_read_as_another_batch() {
+        // A client could try to write the blocks of the next batch as data, at any offset in a block.
+        let mut memory = Vec::new();
+        let forged = encode(&mut memory, 2, &batch(2, 100));
+        for shift in BLOCK_BYTES - 50..BLOCK_BYTES + 10 {
+            let mut bytes = vec![0; shift];
+            (0..3).for_each(|_| bytes.extend_from_slice(forged));
+            let dir = TempDir::new().unwrap();
+            let mut wal = open(&dir);
+            wal.append(1, &bytes, false).unwrap();
+            // Its end remains in the file after a shorter batch.
+            wal.switch_half();
+            wal.switch_half();
+            wal.append(1, &batch(1, 10), false).unwrap();
+            assert_eq!(found(&dir, 1).unwrap(), [(1, batch(1, 10))], "{shift}");
+        }
+    }
+}

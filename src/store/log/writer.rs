@@ -1,0 +1,47 @@
+//! The writer thread. Each batch holds the operations that were queued while the previous one was synced.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::engine::StorageEngine;
+use super::queue::WriteQueue;
+use crate::store::{DurableSink, StoreError};
+
+/// Runs until the queue is closed and empty, or until an error.
+pub(in crate::store) fn run(
+    mut engine: StorageEngine,
+    max_segment_bytes: usize,
+    queue: &WriteQueue,
+    mut sink: Box<dyn DurableSink>,
+) {
+    // redb panics on some damage. Without this the thread would end silently and the node would wait forever.
+    let served = catch_unwind(AssertUnwindSafe(|| serve(&mut engine, max_segment_bytes, queue, sink.as_mut())));
+    queue.abandon();
+    match served.unwrap_or(Err(StoreError::WriterPanicked)) {
+        Ok(()) => engine.close(),
+        Err(error) => {
+            engine.view().close();
+            sink.failed(error);
+        }
+    }
+}
+
+fn serve(
+    engine: &mut StorageEngine,
+    max_segment_bytes: usize,
+    queue: &WriteQueue,
+    sink: &mut dyn DurableSink,
+) -> Result<(), StoreError> {
+    while let Some(operations) = queue.take(max_segment_bytes, engine.is_reclaiming())? {
+        if operations.is_empty() {
+            // The queue was interrupted because the database failed, or there is only space to reclaim. After a failure
+            // nothing more may be acknowledged, though the WAL may still accept writes.
+            engine.wait_for_checkpoint()?;
+        }
+        let (completions, follow_up) = engine.make_durable(operations)?;
+        if !completions.is_empty() {
+            sink.durable(completions);
+        }
+        engine.follow_up(follow_up)?;
+    }
+    Ok(())
+}

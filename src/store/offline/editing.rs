@@ -1,0 +1,200 @@
+//! Changes the files of a stopped node after a disaster: its address, or the members of its clusters.
+//!
+//! All that counts is changed by one transaction of the database, so a crash leaves the files as they were, or as they
+//! are to be. What is written beside the database before that does no harm if the transaction does not follow.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use redb::{Database, Table};
+
+use super::copied_log::CopiedLog;
+use crate::raft::{LogOutline, Write};
+use crate::store::disk::file_system::{Disk, SystemDisk};
+use crate::store::disk::files;
+use crate::store::disk::lock::FolderLocks;
+use crate::store::disk::page_cache;
+use crate::store::log::database::{self, BATCHES, META, META_NODE, OWNER_FILE_NAME};
+use crate::store::log::engine::stored_peers;
+use crate::store::log::offline_changes::{META_OFFLINE_CHANGES, OfflineChanges, RecoveredPeer};
+use crate::store::log::recovery::Recovered;
+use crate::store::log::view::View;
+use crate::store::{Snapshots, StoreError, StoredPeer, rollback_detection};
+use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
+
+/// Memory for the page cache of the database, in bytes.
+const CACHE_BYTES: usize = 64 << 20;
+
+/// The files of a stopped node, locked against its start.
+pub struct OfflineStore {
+    // Reads the database, so it is dropped first.
+    view: View,
+    database: Database,
+    path: PathBuf,
+    log_dir: PathBuf,
+    snapshot_dir: PathBuf,
+    node: NodeAddr,
+    peers: Vec<StoredPeer>,
+    changes: OfflineChanges,
+    /// The batches that the database does not have yet.
+    wal: Vec<(u64, Bytes)>,
+    next_seq: u64,
+    _locks: FolderLocks,
+}
+
+/// The tables of the database, open for writing.
+type MetaTable<'a> = Table<'a, &'static str, &'static [u8]>;
+type BatchTable<'a> = Table<'a, u64, &'static [u8]>;
+
+/// A peer that is to go on as the only member of its cluster.
+#[derive(Debug)]
+pub struct PeerRecovery {
+    /// The peer in the files.
+    pub former: Incarnation,
+    /// Its new ID.
+    pub new: Incarnation,
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its name and node.
+    pub peer: PeerId,
+    /// The node's description of the new peer.
+    pub record: Bytes,
+}
+
+impl OfflineStore {
+    /// Opens the files of a stopped node, and reads and checks its whole log.
+    ///
+    /// # Errors
+    /// [`StoreError::NothingThere`], [`StoreError::InUse`] while the node runs, and the errors of opening the store for
+    /// damaged files.
+    pub fn open(log_dir: &Path, snapshot_dir: &Path) -> Result<Self, StoreError> {
+        let path = database::path_in(log_dir);
+        if !path.exists() {
+            return Err(StoreError::NothingThere { dir: log_dir.to_owned() });
+        }
+        let locks = FolderLocks::exclusive(&[log_dir, snapshot_dir])?;
+        let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
+        page_cache::drop_stale(disk.as_ref(), log_dir, snapshot_dir)?;
+        let (database, node, recovered) = database::catch_panics(&path, || {
+            let database = database::open_file(&disk, CACHE_BYTES, &Arc::default(), &path)?;
+            let node = database::read_node(&database, &path)?;
+            let recovered = database::recover(disk.as_ref(), &database, &path)?;
+            Ok((database, node, recovered))
+        })?;
+        database::check_owner(disk.as_ref(), snapshot_dir, &node)?;
+        let Recovered { peers, groups, space_usage, wal, changes } = recovered;
+        let view = View::new(path.clone(), database::latest(&database, &path)?, groups, wal.clone());
+        Ok(Self {
+            view,
+            database,
+            path,
+            log_dir: log_dir.to_owned(),
+            snapshot_dir: snapshot_dir.to_owned(),
+            node,
+            peers: stored_peers(&peers, &changes),
+            changes,
+            wal,
+            next_seq: space_usage.next_seq(),
+            _locks: locks,
+        })
+    }
+
+    /// The node that the files belong to.
+    #[must_use]
+    pub fn node(&self) -> &NodeAddr {
+        &self.node
+    }
+
+    /// The peers in the log, ordered.
+    #[must_use]
+    pub fn peers(&self) -> &[StoredPeer] {
+        &self.peers
+    }
+
+    /// Gives the node and the members of its clusters other addresses: `addresses` from old to new, and the members on
+    /// these nodes with their new ones.
+    ///
+    /// # Errors
+    /// [`StoreError`]. The node then has its old address.
+    pub fn readdress(
+        mut self,
+        addresses: &BTreeMap<NodeAddr, NodeAddr>,
+        members: BTreeMap<Incarnation, NodeAddr>,
+    ) -> Result<(), StoreError> {
+        let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
+        let node = addresses.get(&self.node).unwrap_or(&self.node).clone();
+        self.changes.moved.extend(members);
+        rollback_detection::copy_histories(&disk, &self.log_dir, addresses)?;
+        // If the transaction does not follow, the next start writes this file again.
+        files::remove_file(disk.as_ref(), &self.snapshot_dir.join(OWNER_FILE_NAME))?;
+        files::sync_dir(disk.as_ref(), &self.snapshot_dir)?;
+        database::catch_panics(&self.path, || {
+            self.change(|meta, _| {
+                let inserted = meta.insert(META_NODE, node.as_str().as_bytes());
+                inserted.map(drop).map_err(StoreError::database(&self.path))
+            })
+        })?;
+        database::write_owner(&disk, &self.snapshot_dir, &node)
+    }
+
+    /// Makes peers the only members of their clusters, with all that is in their logs.
+    ///
+    /// # Errors
+    /// [`StoreError`]. All peers are as before then.
+    pub fn recover(mut self, recoveries: &[PeerRecovery]) -> Result<(), StoreError> {
+        let snapshot_of = |peer: &StoredPeer| peer.restored.snapshot.as_ref().map(|meta| meta.position);
+        let referring: Vec<_> = self.peers.iter().map(|peer| (peer.incarnation, snapshot_of(peer))).collect();
+        let snapshots = Snapshots::open_dir(Arc::new(SystemDisk), &self.snapshot_dir, &referring, 0)?;
+        let mut copies = Vec::new();
+        for PeerRecovery { former, new, cluster, peer, record } in recoveries {
+            let stored = self.peers.iter().find(|stored| stored.incarnation == *former);
+            let restored = &stored.ok_or(StoreError::UnknownPeer(*former))?.restored;
+            if let Some(meta) = &restored.snapshot {
+                snapshots.link(*former, *new, meta.position)?;
+            }
+            let last = Write::recovery(restored, *new, peer.clone());
+            let term = last.hard_state.map(|hard_state| hard_state.term).unwrap_or_default();
+            let recovered = RecoveredPeer { cluster: *cluster, term, log: LogOutline::of(restored) };
+            self.changes.recovered.insert(*former, recovered);
+            copies.push(CopiedLog {
+                former: *former,
+                new: *new,
+                record: record.clone(),
+                restored: restored.clone(),
+                last,
+            });
+        }
+        database::catch_panics(&self.path, || {
+            self.change(|_, batches| {
+                let mut next_seq = self.next_seq;
+                copies.iter().try_for_each(|copy| {
+                    copy.write(&self.view, &mut next_seq, |seq, batch| {
+                        batches.insert(seq, batch).map(drop).map_err(StoreError::database(&self.path))
+                    })
+                })
+            })
+        })
+        // The next start removes the snapshots of the former peers.
+    }
+
+    /// Changes the tables `meta` and `rounds`, all or nothing.
+    fn change(
+        &self,
+        change: impl FnOnce(&mut MetaTable<'_>, &mut BatchTable<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let transaction = self.database.begin_write().map_err(StoreError::database(&self.path))?;
+        {
+            let mut meta = transaction.open_table(META).map_err(StoreError::database(&self.path))?;
+            let mut batches = transaction.open_table(BATCHES).map_err(StoreError::database(&self.path))?;
+            for (seq, batch) in &self.wal {
+                batches.insert(seq, &batch[..]).map_err(StoreError::database(&self.path))?;
+            }
+            change(&mut meta, &mut batches)?;
+            let changes = self.changes.encode();
+            meta.insert(META_OFFLINE_CHANGES, changes.as_slice()).map_err(StoreError::database(&self.path))?;
+        }
+        transaction.commit().map_err(StoreError::database(&self.path))
+    }
+}

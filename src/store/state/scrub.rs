@@ -1,0 +1,173 @@
+//! The scrub: reads every used page of the services' states from the disk, to find damage that no call meets.
+//!
+//! It walks the Merkle tree in the file ([`page_format`]) and does not open the database. So it also checks states that are
+//! unloaded, and pages that are served from a cache. It evicts nothing from a cache, and pins no pages.
+//!
+//! Commits continue meanwhile. Each step starts at the current header and resumes behind the last key that was checked. redb
+//! overwrites a page only after the header has stopped referring to it, so a mismatch is damage if the header is still the
+//! same afterwards. Otherwise the step is retried.
+//!
+//! The rows of the state are checked as well, for their own checksums and their order: an earlier release may have copied a
+//! damaged page, which gave it a valid checksum.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+
+use crate::store::disk::direct_io::UncachedReader;
+use crate::store::disk::page_format::{self, HEADER_BYTES, Page, PageRef};
+use crate::store::state::database::{ENTRIES_NAME, unseal};
+use crate::store::state::request_ids::REQUEST_IDS_NAME;
+use crate::store::{Snapshots, StoreError};
+use crate::types::Incarnation;
+
+/// A step ends with the first leaf after it has read this many bytes.
+const STEP_BYTES: u64 = 256 << 10;
+
+/// The tables that may be large, in the order in which they are checked. Their rows have checksums.
+const ROW_TABLES: [&str; 2] = [ENTRIES_NAME, REQUEST_IDS_NAME];
+
+/// How far a state was checked: up to this key in the table with this index in [`ROW_TABLES`].
+type Progress = (usize, Vec<u8>);
+
+/// One pass over the states of all services on a node. The states take turns, so a large one does not delay the others.
+#[derive(Debug)]
+pub struct Scrub {
+    snapshots: Snapshots,
+    /// The peers that are left, each with how far its state was checked.
+    pending: VecDeque<(Incarnation, Option<Progress>)>,
+}
+
+impl Scrub {
+    /// Begins a pass.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`] if the peers cannot be listed.
+    pub fn begin(snapshots: Snapshots) -> Result<Self, StoreError> {
+        let pending = snapshots.peers_with_state()?.into_iter().map(|peer| (peer, None)).collect();
+        Ok(Self { snapshots, pending })
+    }
+
+    /// Checks the next part of a state, and returns how many bytes it has read; `None` at the end of the pass. Damage is
+    /// reported as [`Snapshots::on_damage`] describes.
+    pub fn step(&mut self) -> Option<u64> {
+        let (peer, checked) = self.pending.pop_front()?;
+        let path = self.snapshots.state_path(peer);
+        // Taken before the file is opened: if another file replaces this one, its mark is not affected.
+        let mark = self.snapshots.damage_mark(peer);
+        // The peer may have been removed.
+        let Ok(file) = UncachedReader::open(&path) else { return Some(0) };
+        let mut walk = Walk { file, read_bytes: 0 };
+        let header = walk.header();
+        match header.clone().and_then(|header| walk.run(&header, checked.as_ref())) {
+            Ok(None) => {}
+            Ok(Some(progress)) => self.pending.push_back((peer, Some(progress))),
+            Err(reason) if has_header(&path, &header) => {
+                let _ = mark.note::<()>(Err(StoreError::corrupt(&path, reason)));
+            }
+            Err(_) => self.pending.push_back((peer, checked)),
+        }
+        Some(walk.read_bytes)
+    }
+}
+
+type Header = [u8; HEADER_BYTES];
+
+/// Whether reading the header of the file at `path` still has this result.
+fn has_header(path: &Path, header: &Result<Header, String>) -> bool {
+    UncachedReader::open(path).is_ok_and(|file| Walk { file, read_bytes: 0 }.header() == *header)
+}
+
+/// One step in one file. Its errors say what is wrong with the file.
+struct Walk {
+    file: UncachedReader,
+    read_bytes: u64,
+}
+
+/// The keys that a page may have: after the first, up to the second.
+type Bounds<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+
+impl Walk {
+    /// Resumes behind what earlier steps have checked, and returns how far it got; `None` at the end. The first step also checks
+    /// the small tables.
+    fn run(&mut self, header: &Header, checked: Option<&Progress>) -> Result<Option<Progress>, String> {
+        let mut roots = [None; ROW_TABLES.len()];
+        let mut pending = page_format::catalogs(header)?;
+        while let Some(next) = pending.pop() {
+            let bytes = self.read(next.offset, next.size_bytes)?;
+            let page = verified(&bytes, &next)?;
+            let invalid = || page_format::mismatch(next.offset);
+            let tables = page.tables().ok_or_else(invalid)?;
+            if tables.is_empty() {
+                pending.extend(page.children().ok_or_else(invalid)?);
+            }
+            for (name, root) in tables {
+                if let Some(table) = ROW_TABLES.iter().position(|table| table.as_bytes() == name) {
+                    roots[table] = Some(root);
+                } else if checked.is_none() {
+                    pending.push(root);
+                }
+            }
+        }
+        for (table, root) in roots.iter().enumerate().skip(checked.map_or(0, |(table, _)| *table)) {
+            let checked = checked.filter(|(checked, _)| *checked == table).map(|(_, key)| &key[..]);
+            if let Some(root) = root
+                && let Some(key) = self.rows(root, (None, None), checked)?
+            {
+                return Ok(Some((table, key)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks the rows behind the key `checked`. Returns the key up to which they are checked now; `None` if all are.
+    fn rows(&mut self, at: &PageRef, bounds: Bounds<'_>, checked: Option<&[u8]>) -> Result<Option<Vec<u8>>, String> {
+        let bytes = self.read(at.offset, at.size_bytes)?;
+        let page = verified(&bytes, at)?;
+        let invalid = || format!("the page at byte {} has a damaged entry", at.offset);
+        let keys = page.keys().filter(|keys| are_in_order(keys, bounds)).ok_or_else(invalid)?;
+        let children = page.children().ok_or_else(invalid)?;
+        if children.is_empty() {
+            let is_intact = |(index, key)| page.value(index).and_then(|sealed| unseal(key, sealed)).is_some();
+            return if keys.into_iter().enumerate().all(is_intact) { Ok(None) } else { Err(invalid()) };
+        }
+        for (index, child) in children.iter().enumerate() {
+            let last = keys.get(index).copied();
+            if last.is_some() && last <= checked {
+                continue;
+            }
+            let before = index.checked_sub(1).map(|before| keys[before]);
+            if let Some(key) = self.rows(child, (before.or(bounds.0), last.or(bounds.1)), checked)? {
+                return Ok(Some(key));
+            }
+            if let Some(last) = last.filter(|_| self.read_bytes >= STEP_BYTES) {
+                return Ok(Some(last.to_vec()));
+            }
+        }
+        Ok(None)
+    }
+
+    fn header(&mut self) -> Result<Header, String> {
+        let page = self.read(0, page_format::PAGE_BYTES)?;
+        Ok(*page.first_chunk().expect("the header is smaller than a page"))
+    }
+
+    fn read(&mut self, offset: u64, size_bytes: u64) -> Result<Vec<u8>, String> {
+        let bytes = self.file.read(offset, size_bytes).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => "it is cut short".to_owned(),
+            _ => format!("the page at byte {offset} cannot be read: {error}"),
+        })?;
+        self.read_bytes += size_bytes;
+        Ok(bytes)
+    }
+}
+
+fn verified<'a>(bytes: &'a [u8], at: &PageRef) -> Result<Page<'a>, String> {
+    let page = Page::parse(bytes, at.layout).filter(|page| page.checksum() == at.checksum);
+    page.ok_or_else(|| page_format::mismatch(at.offset))
+}
+
+fn are_in_order(keys: &[&[u8]], (after, up_to): Bounds<'_>) -> bool {
+    after.iter().chain(keys).is_sorted_by(|left, right| left < right)
+        && up_to.is_none_or(|up_to| keys.last().is_none_or(|last| *last <= up_to))
+}
