@@ -8,15 +8,8 @@ pub mod access;
 #[doc(hidden)]
 pub mod codec;
 #[doc(hidden)]
-pub mod fault_injection;
-#[doc(hidden)]
 pub mod feature_level;
-#[cfg(feature = "store")]
-#[doc(hidden)]
-pub mod histogram;
-mod id_map;
 pub mod interface;
-mod log_rate_limit;
 #[doc(hidden)]
 pub mod machine;
 pub mod protocol;
@@ -28,19 +21,19 @@ pub mod replica;
 pub mod service;
 pub mod settings;
 pub mod types;
+mod util;
 
+#[cfg(feature = "store")]
 #[doc(hidden)]
-pub use fault_injection as planted;
+pub use util::histogram;
+#[doc(hidden)]
+pub use util::{fault_injection, fault_injection as planted};
 
 #[cfg(feature = "client")]
 pub mod client;
 #[cfg(feature = "load")]
 #[doc(hidden)]
 pub mod load;
-#[cfg(any(feature = "client", feature = "store"))]
-mod permission;
-#[cfg(feature = "client")]
-mod text_file;
 #[cfg(feature = "client")]
 pub mod transport;
 

@@ -13,12 +13,12 @@ use serde_json::json;
 
 use crate::cli::output::{Failure, Output};
 use crate::node::path_parser;
-use crate::permission;
-use crate::text_file;
 use crate::transport::TlsFiles;
 use crate::transport::issue::{CertificateAuthority, Issued};
 use crate::transport::token::SigningKey;
 use crate::types::NodeAddr;
+use crate::util::permission;
+use crate::util::text_file;
 
 /// The name of the CA's files.
 const CA: &str = "ca";

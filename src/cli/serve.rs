@@ -62,7 +62,7 @@ fn when_valid(
 /// without a bug.
 #[cfg(feature = "planted")]
 fn inject() -> Result<(), Failure> {
-    use crate::fault_injection::{self, Bug};
+    use crate::util::fault_injection::{self, Bug};
     let name = std::env::var("ZRAFT_PLANTED").unwrap_or_default();
     let bug = Bug::named(&name).ok_or_else(|| {
         let names = Bug::ALL.map(|(name, _)| name).join(", ");

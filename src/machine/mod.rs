@@ -78,11 +78,11 @@ pub type Ran = RunOutcome;
 pub type Target = ReplayTarget;
 
 use crate::access::AccessControl;
-use crate::fault_injection::{self, Bug};
 use crate::feature_level::FeatureLevel;
 use crate::raft::SnapshotMeta;
 use crate::settings::{ExtendedSettings, Settings};
 use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, SessionId};
+use crate::util::fault_injection::{self, Bug};
 use deadline::Postponed;
 use request_ids::RequestIds;
 use session::Sessions;

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::id_map::IdMap;
 use crate::protocol::{CommandReply, SessionRefusal, SessionSecret};
 use crate::types::{Digest, Index, SessionId};
+use crate::util::id_map::IdMap;
 
 /// The owner of a session, and its timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

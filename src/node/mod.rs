@@ -65,66 +65,44 @@
 //! the event loop is in `event_loop::state`; the other files of that folder add methods to it, one subject each.
 //! `tests/tidy` fails when more than a few files import each other in a circle.
 
-mod architectures;
-mod backends;
-mod busy_poll;
-mod certificates;
-mod clock;
+mod components;
 mod config;
 mod coordinator;
-mod disk_space;
-mod drain;
 mod error;
-mod event;
 mod event_loop;
-#[cfg(test)]
-mod formats;
 mod http;
-mod inspect;
-mod latencies;
-mod liveness;
-mod metrics;
+mod messages;
 mod network;
 mod offline;
 mod peer;
-mod plan;
-mod recent;
-mod refusals;
-mod replies;
-mod request_trace;
-mod reservations;
 mod restoration;
-mod scrub;
+mod safety;
 mod server;
 mod service_state;
-mod session_events;
-mod settings;
 mod snapshot_transfer;
-mod start;
-mod start_check;
-mod startup_progress;
-mod store_histories;
+mod startup;
+mod telemetry;
+#[cfg(test)]
+mod tests;
 mod timing;
-mod wakes;
-mod wire;
 mod workers;
 
 use std::thread::JoinHandle;
 
 use tokio::sync::mpsc;
 
+pub use config::settings::{Issuers, Origins, Settings};
+pub(crate) use config::settings::{parse_millis, parse_size, parse_switch, path_parser};
 pub use config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 pub use error::NodeError;
 pub(crate) use http::possible_connections;
-pub use inspect::{NodeCheck, NodeLog, default_snapshot_dir};
+pub use messages::wire::{Introduction, PeerRecord};
+pub use offline::inspect::{NodeCheck, NodeLog, default_snapshot_dir};
 pub use offline::{LostPeers, Readdressed, Recovery, StoppedNode, WrongAddresses};
-pub use settings::{Issuers, Origins, Settings};
-pub(crate) use settings::{parse_millis, parse_size, parse_switch, path_parser};
 pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
-pub use wire::{Introduction, PeerRecord};
 
-use crate::node::event::{Event, MAX_EVENTS};
-use crate::node::start::run;
+use crate::node::messages::event::{Event, MAX_EVENTS};
+use crate::node::startup::start::run;
 use crate::transport::Role;
 use crate::types::NodeAddr;
 
@@ -144,7 +122,7 @@ impl Node {
     /// The error with which [`start`](Self::start) would fail.
     pub fn check(config: &Config) -> Result<bool, NodeError> {
         check_identity(config)?;
-        start_check::run(config)
+        startup::check::run(config)
     }
 
     /// Starts a node and returns once it accepts connections. Blocks until its files are open, which may take long.

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::codec;
-use crate::node::event::Event;
-use crate::node::wire::{BulkReply, BulkRequest, NodeFrame};
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::{BulkReply, BulkRequest, NodeFrame};
 use crate::protocol::PeerFailure;
 use crate::store::StoreError;
 use crate::transport::{BulkError, CloseCode, ConnectError, Endpoint, LinkState, PeerLink, Protocol, send_bulk};

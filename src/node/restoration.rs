@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use crate::machine::{
     BackendFactory, BackendSource, Budget, Fault, Genesis, HostPart, Machine, Rulings, SnapshotHead, StartError,
 };
-use crate::node::backends::{BackendError, Backends};
+use crate::node::components::{BackendError, Backends};
 use crate::node::service_state::{self, is_of_service, state_of};
 use crate::node::workers::machine::MAX_CHANGES_BYTES;
 use crate::node::workers::rebuild::snapshot_header;

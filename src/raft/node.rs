@@ -8,7 +8,6 @@ use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::log_rate_limit::LogRateLimit;
 use crate::raft::apply_cursor::{ApplyCursor, Next};
 use crate::raft::leader_timeout::LongestSilence;
 use crate::raft::log::Log;
@@ -20,6 +19,7 @@ use crate::raft::{
     PersistentState, ReadId, Ready, SnapshotMeta, SoftState, WriteToken,
 };
 use crate::types::{Incarnation, Index, LogPosition, PeerId, Term};
+use crate::util::log_rate_limit::LogRateLimit;
 
 /// Why a proposal was refused. Nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::fault_injection::{self, Bug};
 use crate::raft::quorum::{self, Tally};
 use crate::raft::role::Role;
 use crate::raft::{Message, Raft, ReadError, ReadId, ReadReady};
 use crate::types::{Incarnation, Index};
+use crate::util::fault_injection::{self, Bug};
 
 /// The most reads that may wait on a leader, and on a follower for its leader's answer.
 pub const MAX_WAITING_READS: usize = 16_384;

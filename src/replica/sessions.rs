@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use crate::access::AccessControl;
-use crate::fault_injection::{self, Bug};
 use crate::machine::{BackendAnswer, Command, Key, Outcome, SessionTerms};
 use crate::protocol::{
     CommandReply, MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, RequestError,
@@ -13,6 +12,7 @@ use crate::replica::streams::{RequestKind, Resuming};
 use crate::replica::writes::Waiter;
 use crate::replica::{Now, Query, QueryTime, Replica, Requester, SessionStreamId, Wanted};
 use crate::types::{Index, SessionId};
+use crate::util::fault_injection::{self, Bug};
 
 /// Requests on a session stream wait for as long as the stream exists.
 const NO_DEADLINE_MS: u64 = u64::MAX;

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 
 use crate::access::{self, Access, AccessDenied, AccessList};
-use crate::id_map::IdMap;
 use crate::machine::SessionTerms;
 use crate::protocol::{MAX_TRIGGERS, RequestError, SessionEnd, SessionEvent, SessionSecret};
 use crate::raft::{Raft, ReadId, ReadReady};
@@ -17,6 +16,7 @@ use crate::replica::SessionStreamId;
 use crate::replica::event_order::EventOrder;
 use crate::replica::read_index_queue::ReadIndexQueue;
 use crate::types::{Index, SessionId, Term};
+use crate::util::id_map::IdMap;
 
 /// The open sessions of one replica, and their streams.
 ///

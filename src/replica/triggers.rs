@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use twox_hash::XxHash3_64;
 
-use crate::id_map::IdMap;
 use crate::machine::Key;
 use crate::protocol::{TriggerId, TriggerReason};
 use crate::replica::SessionStreamId;
 use crate::types::Index;
+use crate::util::id_map::IdMap;
 
 /// A trigger, identified by its stream and its ID.
 type StreamTrigger = (SessionStreamId, TriggerId);

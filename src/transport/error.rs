@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::connection::CloseCode;
-use super::tls::TlsError;
+use crate::transport::pki::tls::TlsError;
+use crate::transport::quic::connection::CloseCode;
 use crate::types::NodeAddr;
 
 /// Why an endpoint could not be opened. The operator must act.

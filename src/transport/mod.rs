@@ -14,56 +14,36 @@
 //!
 //! Everything runs on a current-thread tokio runtime. One runtime per endpoint is the fastest setup.
 
-mod budget;
-mod bulk;
-mod connection;
-mod dial;
-mod endpoint;
 mod error;
-mod frame;
-mod handshake;
-#[cfg(feature = "server")]
-mod https;
-mod identity;
-#[cfg(feature = "server")]
-pub mod issue;
-#[cfg(feature = "server")]
-mod issuer_name;
-mod keyring;
-mod limits;
-mod multiplexed;
-mod peer;
-mod process_watch;
-mod resolve;
-mod tls;
+mod pki;
+mod quic;
+mod streams;
 #[cfg(feature = "server")]
 pub mod token;
-mod trust;
-mod tuning;
-mod upload;
-mod verify;
 
 #[cfg(all(test, feature = "server"))]
 mod tests;
 
 use std::fmt;
 
-pub use budget::{Charge, MemoryBudget};
-pub use bulk::{BulkBody, BulkError, BulkReply, BulkRequest, MAX_BULK_HEADER_BYTES, accept_bulk, send_bulk};
-pub use connection::{CloseCode, Connection, RecvStream, SendStream};
-pub use endpoint::{Endpoint, EndpointOptions, Incoming};
 pub use error::{ConnectError, ConnectionLost, TransportError};
-pub use frame::{FrameError, FrameReader, FrameWriter};
 #[cfg(feature = "server")]
-pub(crate) use https::identity_of;
-pub use identity::{IdentityError, Role};
-pub use limits::Limits;
-pub use multiplexed::{MultiplexedReader, MultiplexedWriter};
-pub use peer::{LinkState, LinkStatus, MAX_PEER_FRAME_BYTES, PeerLink, PeerReceiver};
-pub use process_watch::ProcessWatch;
-pub use tls::{Credentials, TlsError, TlsFiles};
-pub use tuning::bind;
-pub use upload::{Download, IncomingUpload, Upload, UploadReply, UploadResponse, accept_upload, start_upload};
+pub(crate) use pki::https::identity_of;
+pub use pki::identity::{IdentityError, Role};
+#[cfg(feature = "server")]
+pub use pki::issue;
+pub use pki::tls::{Credentials, TlsError, TlsFiles};
+pub use quic::connection::{CloseCode, Connection, RecvStream, SendStream};
+pub use quic::endpoint::{Endpoint, EndpointOptions, Incoming};
+pub use quic::limits::Limits;
+pub use quic::peer::{LinkState, LinkStatus, MAX_PEER_FRAME_BYTES, PeerLink, PeerReceiver};
+pub use quic::process_watch::ProcessWatch;
+pub use quic::tuning::bind;
+pub use streams::budget::{Charge, MemoryBudget};
+pub use streams::bulk::{BulkBody, BulkError, BulkReply, BulkRequest, MAX_BULK_HEADER_BYTES, accept_bulk, send_bulk};
+pub use streams::frame::{FrameError, FrameReader, FrameWriter};
+pub use streams::multiplexed::{MultiplexedReader, MultiplexedWriter};
+pub use streams::upload::{Download, IncomingUpload, Upload, UploadReply, UploadResponse, accept_upload, start_upload};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `UploadResponse`")]
@@ -84,7 +64,7 @@ pub type Offer = IncomingUpload;
 #[deprecated(note = "renamed to `UploadReply`")]
 pub type OfferReply = UploadReply;
 #[doc(hidden)]
-pub use upload::{accept_upload as accept_offer, start_upload as offer};
+pub use streams::upload::{accept_upload as accept_offer, start_upload as offer};
 
 /// The purpose of a connection. Its ALPN name (RFC 7301) carries the version: an endpoint that does not know the name
 /// refuses the connection, and the caller gets [`ConnectError::Incompatible`].

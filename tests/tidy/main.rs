@@ -11,7 +11,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The modules of `src` and the layer of each. A module depends on lower layers only.
+/// The modules of `src` and `src/util`, and the layer of each. A module depends on lower layers only.
 const MODULES: [(&str, u32); 25] = [
     ("types", 0),
     ("histogram", 0),
@@ -60,7 +60,7 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 
 fn module_of(file: &Path) -> String {
     let inside = file.strip_prefix(root().join("src")).unwrap();
-    let first = inside.components().next().unwrap().as_os_str().to_str().unwrap();
+    let first = inside.strip_prefix("util").unwrap_or(inside).iter().next().unwrap().to_str().unwrap();
     first.trim_end_matches(".rs").to_owned()
 }
 
@@ -73,6 +73,7 @@ fn modules_named_in(text: &str) -> Vec<&str> {
     let is_code = |line: &&str| !line.trim_start().starts_with("//");
     let code = text.lines().filter(is_code);
     let names = code.flat_map(|line| line.match_indices("crate::").map(move |(at, found)| &line[at + found.len()..]));
+    let names = names.map(|rest| rest.strip_prefix("util::").unwrap_or(rest));
     names.map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap()).collect()
 }
 
@@ -82,7 +83,7 @@ fn modules_depend_on_lower_layers_only() {
     let mut seen = 0;
     for file in rust_files(&root().join("src")) {
         let module = module_of(&file);
-        if module == "lib" || module == "main" {
+        if ["lib", "main", "mod"].contains(&module.as_str()) {
             continue;
         }
         let here = layer(&module).unwrap_or_else(|| panic!("{} belongs to no known module", file.display()));

@@ -36,8 +36,8 @@ use crate::cli::output::{Failure, Output};
 use crate::machine::Genesis;
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::settings::{Budgets, Settings};
-use crate::text_file;
 use crate::types::{ClusterId, Digest, LogPosition};
+use crate::util::text_file;
 use crate::wasm::{
     CompileLimits, Compiler, ComponentError, GUEST_THREAD_STACK_BYTES, Meter, Usage, Wasm, WasmComponent,
 };

@@ -12,9 +12,9 @@ use tokio::sync::oneshot;
 
 use crate::machine::Genesis;
 use crate::node::coordinator::{Coordinator, check_digest, failure};
-use crate::node::event::{CanaryEvent, Event};
+use crate::node::messages::event::{CanaryEvent, Event};
+use crate::node::messages::plan::CanaryPlan;
 use crate::node::network::NodeCallError;
-use crate::node::plan::CanaryPlan;
 use crate::node::workers::canary::CanaryOrder;
 use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, RequestError, RunCanary, UpgradeRefusal};
 

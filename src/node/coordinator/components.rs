@@ -11,9 +11,9 @@ use bytes::Bytes;
 use crate::interface::Interface;
 use crate::machine::Genesis;
 use crate::node::coordinator::Coordinator;
-use crate::node::event::{Event, UpgradeEvent};
+use crate::node::messages::event::{Event, UpgradeEvent};
+use crate::node::messages::wire::BulkRequest;
 use crate::node::network::{NodeCallError, call};
-use crate::node::wire::BulkRequest;
 use crate::settings::Budgets;
 use crate::types::{Digest, NodeAddr};
 

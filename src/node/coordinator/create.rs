@@ -9,8 +9,8 @@ use crate::feature_level::FeatureLevel;
 use crate::node::coordinator::members::check_peers;
 use crate::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
 use crate::node::coordinator::{Coordinator, assign_incarnations, check_digest, random_cluster};
-use crate::node::event::Event;
-use crate::node::wire::ClusterSpec;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::ClusterSpec;
 use crate::protocol::{CreateCluster, MAX_CONFIG_BYTES, RequestError};
 use crate::types::{ClusterId, Incarnation, PeerId};
 

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 
 use crate::node::coordinator::Coordinator;
-use crate::node::event::Event;
-use crate::node::wire::BulkRequest;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::BulkRequest;
 use crate::protocol::RequestError;
 
 impl Coordinator {

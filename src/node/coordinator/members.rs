@@ -19,10 +19,10 @@ use tokio::time::Instant;
 use crate::access::AccessList;
 use crate::machine::Genesis;
 use crate::node::coordinator::{Coordinator, assign_incarnations};
-use crate::node::event::{Event, HistoryEvent};
-use crate::node::plan::{MembershipChange, MembershipPlan};
+use crate::node::messages::event::{Event, HistoryEvent};
+use crate::node::messages::plan::{MembershipChange, MembershipPlan};
+use crate::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
 use crate::node::timing::wall_clock_ms;
-use crate::node::wire::{BulkRequest, ClusterSpec, Introduction};
 use crate::protocol::{ChangeMembers, ChangeRefusal, MAX_PEERS, PeerFailure, RequestError};
 use crate::types::{Digest, Incarnation, PeerId};
 

@@ -23,10 +23,10 @@ use tokio::task::JoinSet;
 
 use crate::feature_level::FeatureLevel;
 use crate::machine::Genesis;
-use crate::node::backends::Backends;
-use crate::node::event::Event;
+use crate::node::components::Backends;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::{BulkRequest, ClusterSpec, shorten_reason};
 use crate::node::network::{NodeCallError, call};
-use crate::node::wire::{BulkRequest, ClusterSpec, shorten_reason};
 use crate::protocol::{PeerFailure, RequestError};
 use crate::store::Snapshots;
 use crate::transport::Endpoint;

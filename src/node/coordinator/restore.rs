@@ -11,10 +11,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::access::AccessList;
 use crate::node::coordinator::{Coordinator, assign_incarnations, random_cluster};
-use crate::node::event::Event;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
 use crate::node::restoration::{Restoration, RestoredCluster};
 use crate::node::timing::wall_clock_ms;
-use crate::node::wire::{BulkRequest, ClusterSpec, Introduction};
 use crate::protocol::{PeerFailure, RequestError};
 use crate::raft::Configuration;
 use crate::settings::Settings;

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use crate::machine::Genesis;
 use crate::node::coordinator::{Coordinator, check_digest, failure};
-use crate::node::event::{Event, UpgradeEvent};
+use crate::node::messages::event::{Event, UpgradeEvent};
+use crate::node::messages::plan::{BeginUpgrade, UpgradePlan};
 use crate::node::network::NodeCallError;
-use crate::node::plan::{BeginUpgrade, UpgradePlan};
 use crate::protocol::{PeerFailure, Reply, RequestError, UpgradeCluster, UpgradeRefusal};
 use crate::raft::Upgrade;
 use crate::types::{Digest, Incarnation};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use crate::node::event::BackupEvent;
 use crate::node::event_loop::state::{EventLoop, RequestKind};
-use crate::node::plan::BackupPlan;
+use crate::node::messages::event::BackupEvent;
+use crate::node::messages::plan::BackupPlan;
 use crate::node::workers::job::MachineJob;
 use crate::protocol::RequestError;
 use crate::replica::Wanted;

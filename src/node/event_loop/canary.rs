@@ -1,8 +1,8 @@
 //! Decides whether a canary may run beside a peer, and begins it. `workers::canary` runs it.
 
-use crate::node::event::CanaryEvent;
 use crate::node::event_loop::state::EventLoop;
-use crate::node::plan::CanaryPlan;
+use crate::node::messages::event::CanaryEvent;
+use crate::node::messages::plan::CanaryPlan;
 use crate::node::workers::job::MachineJob;
 use crate::protocol::RequestError;
 

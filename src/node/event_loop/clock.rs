@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::node::architectures;
-use crate::node::clock::warning;
 use crate::node::event_loop::state::EventLoop;
-use crate::node::recent::Severity;
+use crate::node::messages::wire::NodeFrame;
+use crate::node::safety::clock::warning;
+use crate::node::telemetry::architectures;
+use crate::node::telemetry::recent::Severity;
 use crate::node::timing::wall_clock_ms;
-use crate::node::wire::NodeFrame;
 use crate::types::NodeAddr;
 
 impl EventLoop {

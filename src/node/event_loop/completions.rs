@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::machine::{Applied, Outcome};
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
-use crate::node::recent::{Recent, Severity};
+use crate::node::telemetry::recent::{Recent, Severity};
 use crate::node::workers::job::MachineEvent;
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{Entry, LogRead, WriteToken};

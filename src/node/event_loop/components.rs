@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use crate::machine::Genesis;
-use crate::node::backends::MissingComponent;
-use crate::node::event::UpgradeEvent;
+use crate::node::components::MissingComponent;
 use crate::node::event_loop::state::EventLoop;
-use crate::node::wire::PeerFrame;
+use crate::node::messages::event::UpgradeEvent;
+use crate::node::messages::wire::PeerFrame;
 use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
 
 /// How long to wait before asking all nodes again for a component that none could give.

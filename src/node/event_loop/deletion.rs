@@ -2,8 +2,8 @@
 
 use crate::access::AccessList;
 use crate::node::event_loop::state::EventLoop;
+use crate::node::messages::wire::ClusterSpec;
 use crate::node::timing::wall_clock_ms;
-use crate::node::wire::ClusterSpec;
 use crate::protocol::{ChangeRefusal, RequestError};
 use crate::raft::Configuration;
 use crate::types::PeerId;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::node::event_loop::state::EventLoop;
-use crate::node::recent::Severity;
+use crate::node::telemetry::recent::Severity;
 use crate::node::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::node::event::Event;
 use crate::node::event_loop::state::{EventLoop, Parts};
-use crate::node::latencies::Latencies;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::{NodeFrame, PeerFrame};
 use crate::node::network::Network;
 use crate::node::peer::HostedPeer;
-use crate::node::recent::Severity;
-use crate::node::wire::{NodeFrame, PeerFrame};
+use crate::node::telemetry::latencies::Latencies;
+use crate::node::telemetry::recent::Severity;
 use crate::node::workers::job::MachineJob;
 use crate::raft::{Envelope, LogRead, Message, Write};
 use crate::replica::{Effects, PeerMessage};

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::node::event::Event;
 use crate::node::event_loop::state::EventLoop;
+use crate::node::messages::event::Event;
 use crate::types::{Incarnation, NodeAddr};
 
 /// The other nodes notice the end within this time: a candidate that is earlier gets no votes.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::node::event_loop::state::{EventLoop, StartingPeers};
+use crate::node::messages::wire::{ClusterSpec, PeerRecord};
 use crate::node::peer::HostedPeer;
 use crate::node::peer::contacts::Contacts;
 use crate::node::peer::directory::PeerDirectory;
@@ -17,7 +18,6 @@ use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
 use crate::node::timing::to_ms;
-use crate::node::wire::{ClusterSpec, PeerRecord};
 use crate::node::workers::job::MachineJob;
 use crate::node::workers::machine::MachineHost;
 use crate::protocol::{PeerFailure, RequestError};

@@ -6,8 +6,8 @@
 use tokio::sync::oneshot;
 
 use crate::node::event_loop::state::EventLoop;
+use crate::node::messages::plan::{MembershipChange, MembershipPlan};
 use crate::node::peer::membership_change::WaitingChange;
-use crate::node::plan::{MembershipChange, MembershipPlan};
 use crate::protocol::{ChangeMembers, ChangeRefusal, Membership, RequestError};
 use crate::raft::MembershipError;
 use crate::types::Incarnation;

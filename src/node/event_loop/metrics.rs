@@ -1,8 +1,8 @@
 //! What monitoring is told.
 
 use crate::node::event_loop::state::EventLoop;
-use crate::node::metrics::NodeMetrics;
 use crate::node::peer::HostedPeer;
+use crate::node::telemetry::metrics::NodeMetrics;
 use crate::types::Incarnation;
 
 impl EventLoop {

@@ -21,6 +21,7 @@
 
 pub(super) mod abandoned_queries;
 mod backup;
+pub(super) mod busy_poll;
 pub(super) mod canary;
 pub(super) mod clock;
 pub(super) mod completions;
@@ -32,6 +33,7 @@ pub(super) mod failover;
 pub(super) mod hosting;
 pub(super) mod leader_transfer;
 pub(super) mod live_queries;
+pub(super) mod liveness;
 pub(super) mod membership;
 pub(super) mod metrics;
 pub(super) mod peer_messages;
@@ -40,12 +42,14 @@ pub(super) mod recovery;
 pub(super) mod removal_check;
 pub(super) mod replacement;
 pub(super) mod requests;
+pub(super) mod reservations;
 pub(super) mod sessions;
 pub(super) mod shutdown;
 pub(super) mod state;
 pub(super) mod status;
 pub(super) mod store_histories;
 pub(super) mod upgrade;
+pub(super) mod wakes;
 
 use std::time::{Duration, Instant};
 
@@ -53,9 +57,9 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use crate::access::Access;
-use crate::node::busy_poll::BusyPoll;
-use crate::node::event::Event;
+use crate::node::event_loop::busy_poll::BusyPoll;
 use crate::node::event_loop::state::{EventLoop, Parts, RequestKind};
+use crate::node::messages::event::Event;
 use crate::node::timing::{to_ms, wall_clock_ms};
 use crate::node::workers::job::MachineJob;
 use crate::protocol::RequestError;

@@ -1,9 +1,9 @@
 //! Brings the messages of other nodes' peers to the replicas here, if their sender may send them.
 
 use crate::node::event_loop::state::EventLoop;
+use crate::node::messages::wire::PeerFrame;
 use crate::node::peer::HostedPeer;
-use crate::node::refusals::{Refusal, Refused};
-use crate::node::wire::PeerFrame;
+use crate::node::telemetry::refusals::{Refusal, Refused};
 use crate::raft::Envelope;
 use crate::types::{ClusterId, NodeAddr};
 

@@ -15,12 +15,12 @@
 
 use std::collections::BTreeSet;
 
+use crate::node::event_loop::liveness::{ALIVE_TICKS, NodeLiveness};
 use crate::node::event_loop::state::EventLoop;
-use crate::node::liveness::{ALIVE_TICKS, NodeLiveness};
+use crate::node::messages::wire::NodeFrame;
 use crate::node::peer::HostedPeer;
-use crate::node::recent::Severity;
+use crate::node::telemetry::recent::Severity;
 use crate::node::timing::{ELECTION_TICKS, to_ms};
-use crate::node::wire::NodeFrame;
 use crate::node::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
 

@@ -6,9 +6,9 @@
 //! unless it has commands that the recovered cluster lacks: these may be acknowledged writes, so it keeps its files
 //! until an operator has looked at them.
 
-use crate::node::event::Event;
 use crate::node::event_loop::state::EventLoop;
-use crate::node::wire::{NodeFrame, RemovalCheck, RemovalCheckFrame};
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::{NodeFrame, RemovalCheck, RemovalCheckFrame};
 use crate::raft::{Entry, LogOutline, LogRead, LogReadPurpose, Payload};
 use crate::store::{Store, StoreError};
 use crate::types::{ClusterId, Incarnation, Index, NodeAddr, Term};

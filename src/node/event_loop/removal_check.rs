@@ -1,9 +1,9 @@
 //! Removes peers that have left their cluster. `peer::removal_check` explains how they notice it.
 
 use crate::node::event_loop::state::EventLoop;
+use crate::node::messages::wire::{ClusterSpec, NodeFrame, RemovalCheck, RemovalCheckFrame};
 use crate::node::peer::HostedPeer;
 use crate::node::timing::ELECTION_TICKS;
-use crate::node::wire::{ClusterSpec, NodeFrame, RemovalCheck, RemovalCheckFrame};
 use crate::types::{Incarnation, NodeAddr};
 
 /// Ticks without a leader after which a peer asks whether it is still a member: two election timeouts.

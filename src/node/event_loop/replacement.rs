@@ -14,9 +14,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::node::event_loop::state::EventLoop;
+use crate::node::messages::wire::{NodeFrame, PeerFrame};
 use crate::node::peer::HostedPeer;
 use crate::node::timing::to_ms;
-use crate::node::wire::{NodeFrame, PeerFrame};
 use crate::protocol::ChangeMembers;
 use crate::raft::Raft;
 use crate::replica::PeerMessage;

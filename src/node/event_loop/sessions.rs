@@ -5,9 +5,9 @@
 use crate::access;
 use crate::access::Access;
 use crate::node::event_loop::state::{EventLoop, ServedSession};
-use crate::node::latencies::{Counted, OpenRequests};
-use crate::node::request_trace::{RequestTrace, TraceKey};
-use crate::node::session_events::SessionSender;
+use crate::node::messages::session_events::SessionSender;
+use crate::node::telemetry::latencies::{Counted, OpenRequests};
+use crate::node::telemetry::request_trace::{RequestTrace, TraceKey};
 use crate::protocol::{RequestError, SessionEvent, SessionRequest, SessionStart};
 use crate::replica::SessionStreamId;
 use crate::types::Incarnation;

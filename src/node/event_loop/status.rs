@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use crate::node::architectures;
+use crate::node::event_loop::liveness::LOST_TICKS;
 use crate::node::event_loop::state::EventLoop;
-use crate::node::liveness::LOST_TICKS;
 use crate::node::peer::HostedPeer;
+use crate::node::telemetry::architectures;
 use crate::node::timing::to_ms;
 use crate::protocol::{FollowerContact, NodeReport, NodeStatus};
 use crate::types::{Incarnation, NodeAddr};

@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::node::error::NodeError;
-use crate::node::event::{Event, HistoryEvent};
 use crate::node::event_loop::state::EventLoop;
-use crate::node::store_histories::seeds;
-use crate::node::wire::NodeFrame;
+use crate::node::messages::event::{Event, HistoryEvent};
+use crate::node::messages::wire::NodeFrame;
+use crate::node::safety::store_histories::seeds;
 use crate::store::{RollbackDetector, SeenOpening};
 use crate::types::{Incarnation, NodeAddr};
 

@@ -1,10 +1,10 @@
 //! Upgrades on the leader's node: the plan and the log entry. `coordinator::upgrade` drives an upgrade.
 
 use crate::feature_level::FeatureLevel;
-use crate::node::event::UpgradeEvent;
 use crate::node::event_loop::state::{EventLoop, RequestKind};
-use crate::node::plan::{BeginUpgrade, UpgradePlan};
-use crate::node::replies::ReplyTo;
+use crate::node::messages::event::UpgradeEvent;
+use crate::node::messages::plan::{BeginUpgrade, UpgradePlan};
+use crate::node::messages::replies::ReplyTo;
 use crate::node::workers::job::MachineJob;
 use crate::protocol::{RequestError, UpgradeRefusal};
 use crate::replica::Answer;

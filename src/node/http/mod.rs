@@ -13,9 +13,9 @@
 //! - `State(http): State<HttpState>` asks the node:
 //!   - `http.status().await` is the [`NodeStatus`](crate::protocol::NodeStatus) that `zraft status` shows,
 //!     `http.report().await` the [`NodeReport`](crate::protocol::NodeReport) with its warnings, and `http.metrics().await`
-//!     the [`NodeMetrics`](crate::node::metrics::NodeMetrics), which cost least;
+//!     the [`NodeMetrics`](crate::node::telemetry::metrics::NodeMetrics), which cost least;
 //!   - `http.recent_load()` has rates and latencies of the last minutes, `http.recent_events()` what has happened lately,
-//!     both oldest first: see [`recent`](crate::node::recent);
+//!     both oldest first: see [`recent`](crate::node::telemetry::recent);
 //!   - `http.request(&caller, request).await` carries out a client's request, such as
 //!     [`Request::Transfer`](crate::protocol::Request::Transfer), with the same checks as over QUIC.
 //! - `caller: Caller` is who asks, by the client certificate of the connection: `caller.identity()`, and
@@ -26,27 +26,19 @@
 //! answer with [`problem::json`].
 //!
 //! A connection that has carried no request for a while is ended. An answer that lasts, such as a stream of events, holds an
-//! [`OpenStream`](connections::OpenStream) meanwhile.
+//! [`OpenStream`](listener::connections::OpenStream) meanwhile.
 
 mod api;
-pub(super) mod bodies;
 mod caller;
 mod coalesced;
-mod connections;
 mod console;
-mod counted;
-mod exposition;
 mod guard;
-mod health;
-mod metrics;
-mod open_files;
+pub(super) mod listener;
+mod monitoring;
 mod page;
 pub(super) mod problem;
 mod problem_type;
-mod process;
-pub(super) mod server;
 pub(super) mod state;
-mod status_counts;
 mod tokens;
 
 use std::time::Duration;
@@ -61,10 +53,10 @@ use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::node::config::{Config, HttpTls};
 use crate::node::error::NodeError;
+use crate::node::http::listener::server::HttpServer;
 use crate::node::http::problem::Problem;
-use crate::node::http::server::HttpServer;
 use crate::node::http::state::HttpState;
-pub(crate) use open_files::possible_connections;
+pub(crate) use listener::open_files::possible_connections;
 
 /// Largest body of a request that no service gets.
 const MAX_BODY_BYTES: usize = 4 << 10;
@@ -88,8 +80,8 @@ pub(super) fn start(config: &Config) -> Result<Option<HttpServer>, NodeError> {
 fn router(state: HttpState, page: Router<HttpState>) -> Router {
     Router::new()
         .route("/", get(|| async { Redirect::temporary("/console") }))
-        .merge(health::routes())
-        .merge(metrics::routes())
+        .merge(monitoring::health::routes())
+        .merge(monitoring::metrics::routes())
         .merge(console::routes())
         .merge(api::routes(&state))
         .merge(page)

@@ -1,6 +1,7 @@
 //! Changes the files of a stopped node after a disaster, for `zraft store`. This adds to
 //! [`OfflineStore`] what only the node knows: the records of its peers.
 
+pub(super) mod inspect;
 mod readdress;
 mod recover;
 
@@ -9,8 +10,8 @@ use std::path::Path;
 pub use readdress::{Readdressed, WrongAddresses};
 pub use recover::{LostPeers, Recovery};
 
-use crate::node::inspect::read_record;
-use crate::node::wire::PeerRecord;
+use crate::node::messages::wire::PeerRecord;
+use crate::node::offline::inspect::read_record;
 use crate::store::{OfflineStore, StoreError, StoredPeer};
 use crate::types::NodeAddr;
 

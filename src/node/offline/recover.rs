@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::error::NodeError;
+use crate::node::messages::wire::{Introduction, PeerRecord};
 use crate::node::offline::StoppedNode;
-use crate::node::wire::{Introduction, PeerRecord};
 use crate::raft::{Configuration, HardState, Write};
 use crate::store::{PeerRecovery, StoredPeer};
 use crate::types::{ClusterId, Incarnation, Index, NodeAddr, PeerId};

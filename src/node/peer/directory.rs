@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::node::wire::Introduction;
+use crate::node::messages::wire::Introduction;
 use crate::types::{Incarnation, Index, NodeAddr, PeerId, Term};
 
 /// Unknown peers whose nodes are remembered.

@@ -1,8 +1,8 @@
 //! What monitoring is told of a peer.
 
-use crate::node::disk_space::FullDisks;
-use crate::node::metrics::{ClusterMetrics, LeaderMetrics};
 use crate::node::peer::HostedPeer;
+use crate::node::safety::disk_space::FullDisks;
+use crate::node::telemetry::metrics::{ClusterMetrics, LeaderMetrics};
 use crate::raft;
 use crate::types::{Incarnation, NodeAddr};
 

@@ -30,14 +30,14 @@ use std::sync::atomic::AtomicU64;
 
 use tokio::sync::oneshot;
 
-use crate::node::backends::MissingComponent;
+use crate::node::components::MissingComponent;
+use crate::node::messages::wire::PeerRecord;
 use crate::node::peer::contacts::Contacts;
 use crate::node::peer::directory::PeerDirectory;
 use crate::node::peer::live_clients::LiveClients;
 use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
-use crate::node::wire::PeerRecord;
 use crate::node::workers::machine::first_query_machine::FirstQueryMachine;
 use crate::node::workers::shared_usage::SharedUsage;
 use crate::protocol::RequestError;

@@ -1,7 +1,7 @@
 //! Whose messages a peer accepts, and whether it is still a member of its cluster.
 //!
 //! **Other peers.** The log names the members, but a peer also deals with others. A peer that was created to join a
-//! cluster has an empty log, and knows the others from its [`Introduction`](crate::node::wire::Introduction). A peer
+//! cluster has an empty log, and knows the others from its [`Introduction`](crate::node::messages::wire::Introduction). A peer
 //! that was down during a change hears from members that joined meanwhile. It accepts their messages, as section 4.1 of
 //! the thesis requires: their node's certificate proves where they are, and they name the cluster by its 128-bit ID. It
 //! accepts none from peers that have left by committed entries, except from a leader that leaves: that leads until the

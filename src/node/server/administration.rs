@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::machine::Command;
 use crate::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
-use crate::node::event::{AdminChange, Event};
+use crate::node::messages::event::{AdminChange, Event};
 use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
 use crate::node::timing::to_ms;

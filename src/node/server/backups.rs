@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 
 use crate::codec;
-use crate::node::event::{BackupEvent, Event};
-use crate::node::plan::BackupPlan;
+use crate::node::messages::event::{BackupEvent, Event};
+use crate::node::messages::plan::BackupPlan;
 use crate::node::server::limits::invalid;
 use crate::node::server::{Listener, MAX_BACKUPS, backup_space};
 use crate::node::timing::wall_clock_ms;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::codec;
+use crate::node::messages::replies::over_budget;
 use crate::node::peer::live_clients::TOO_MANY_LIVE_QUERIES;
-use crate::node::replies::over_budget;
 use crate::node::server::Listener;
 use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid};
 use crate::node::server::multiplexed::MultiplexedServer;

@@ -28,12 +28,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::node::coordinator::Coordinator;
-use crate::node::drain::ConnectionDrain;
-use crate::node::event::Event;
-use crate::node::recent::Recent;
-use crate::node::refusals::RefusalLog;
+use crate::node::messages::drain::ConnectionDrain;
+use crate::node::messages::event::Event;
+use crate::node::safety::store_histories::StoreHistories;
 use crate::node::server::quota::Quotas;
-use crate::node::store_histories::StoreHistories;
+use crate::node::telemetry::recent::Recent;
+use crate::node::telemetry::refusals::RefusalLog;
 use crate::protocol::RequestError;
 use crate::replica::SessionStreamId;
 use crate::transport::{CloseCode, Endpoint, Incoming, Protocol, Role};

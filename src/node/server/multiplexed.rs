@@ -12,14 +12,14 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::codec;
-use crate::node::drain::DrainGuard;
-use crate::node::event::Event;
-use crate::node::replies::{MAX_COPIED_BYTES, OpenRequest, Outgoing, ReplyQueue, ReplyTo, over_budget};
-use crate::node::request_trace::RequestTrace;
+use crate::node::messages::drain::DrainGuard;
+use crate::node::messages::event::Event;
+use crate::node::messages::replies::{MAX_COPIED_BYTES, OpenRequest, Outgoing, ReplyQueue, ReplyTo, over_budget};
+use crate::node::messages::session_events::SessionSender;
 use crate::node::server::Listener;
 use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, check_request_id, check_size, encode_reply, invalid};
 use crate::node::server::quota::{Quota, RequestPermits};
-use crate::node::session_events::SessionSender;
+use crate::node::telemetry::request_trace::RequestTrace;
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionRequest,
     SessionStart,

@@ -1,11 +1,11 @@
 //! Serves the connections on which other nodes send Raft messages and the other frames of [`NodeFrame`].
 
 use crate::codec;
-use crate::node::event::{Event, HistoryEvent};
-use crate::node::refusals::Refused;
+use crate::node::messages::event::{Event, HistoryEvent};
+use crate::node::messages::wire::NodeFrame;
+use crate::node::safety::store_histories::Declined;
 use crate::node::server::Listener;
-use crate::node::store_histories::Declined;
-use crate::node::wire::NodeFrame;
+use crate::node::telemetry::refusals::Refused;
 use crate::transport::{CloseCode, Connection, PeerReceiver};
 use crate::types::NodeAddr;
 

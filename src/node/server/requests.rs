@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::SemaphorePermit;
 
 use crate::access::AccessRefusal;
-use crate::node::event::{Event, SetAccess};
+use crate::node::messages::event::{Event, SetAccess};
 use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
 use crate::protocol::{

@@ -4,10 +4,10 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::codec;
+use crate::node::messages::wire::{BulkReply, BulkRequest};
 use crate::node::network::NodeCallError;
-use crate::node::refusals::Refused;
 use crate::node::server::Listener;
-use crate::node::wire::{BulkReply, BulkRequest};
+use crate::node::telemetry::refusals::Refused;
 use crate::protocol::MAX_COMPONENT_BYTES;
 use crate::transport::{BulkBody, Connection, RecvStream, SendStream, accept_bulk};
 use crate::types::NodeAddr;

@@ -2,13 +2,13 @@
 
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::node::event::Event;
-use crate::node::refusals::RefusalLog;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::PeerFrame;
 use crate::node::snapshot_transfer::blocked_ports::BlockedPorts;
 use crate::node::snapshot_transfer::exclusive::ReceiveLocks;
 use crate::node::snapshot_transfer::progress::ProgressTable;
 use crate::node::snapshot_transfer::rate_limit::RateLimiter;
-use crate::node::wire::PeerFrame;
+use crate::node::telemetry::refusals::RefusalLog;
 use crate::store::Snapshots;
 use crate::transport::Endpoint;
 use crate::types::NodeAddr;

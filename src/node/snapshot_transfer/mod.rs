@@ -25,14 +25,14 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::node::config::Listen;
 use crate::node::error::NodeError;
-use crate::node::event::Event;
-use crate::node::refusals::RefusalLog;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::PeerFrame;
 use crate::node::snapshot_transfer::blocked_ports::BlockedPorts;
 use crate::node::snapshot_transfer::context::{Context, OutgoingSnapshot};
 use crate::node::snapshot_transfer::exclusive::ReceiveLocks;
 use crate::node::snapshot_transfer::progress::{Direction, ProgressTable};
 use crate::node::snapshot_transfer::rate_limit::RateLimiter;
-use crate::node::wire::PeerFrame;
+use crate::node::telemetry::refusals::RefusalLog;
 use crate::protocol::SnapshotProgress;
 use crate::store::Snapshots;
 use crate::transport::{Credentials, Endpoint, Incoming, Limits, Role, bind};

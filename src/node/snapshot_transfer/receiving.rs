@@ -12,12 +12,12 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::codec;
-use crate::node::event::Event;
-use crate::node::refusals::{Refusal, Refused};
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::{BulkReply, SnapshotOffer};
 use crate::node::snapshot_transfer::context::Context;
 use crate::node::snapshot_transfer::exclusive::ReceiveLock;
 use crate::node::snapshot_transfer::progress::{Direction, ProgressEntry};
-use crate::node::wire::{BulkReply, SnapshotOffer};
+use crate::node::telemetry::refusals::{Refusal, Refused};
 use crate::protocol::SnapshotProgress;
 use crate::raft::Message;
 use crate::store::{SnapshotReceiver, StoreError};

@@ -11,13 +11,13 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::codec;
-use crate::node::event::Event;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::{BulkReply, BulkRequest, SnapshotOffer};
 use crate::node::network::{NodeCallError, ask};
 use crate::node::snapshot_transfer::blocked_ports;
 use crate::node::snapshot_transfer::context::{Context, OutgoingSnapshot};
 use crate::node::snapshot_transfer::progress::{Direction, ProgressEntry};
 use crate::node::snapshot_transfer::receiving::has_room;
-use crate::node::wire::{BulkReply, BulkRequest, SnapshotOffer};
 use crate::protocol::SnapshotProgress;
 use crate::raft::Message;
 use crate::store::SnapshotIdentity;

@@ -5,7 +5,7 @@ use tokio::sync::oneshot;
 use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Applied, ApplyFailure, SessionTerms};
-use crate::node::backends::MissingComponent;
+use crate::node::components::MissingComponent;
 use crate::node::workers::backup::BackupState;
 use crate::node::workers::build::Built;
 use crate::node::workers::canary::CanaryOrder;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::machine::{Genesis, Machine, Rebuild as _, Run, RunError, RunOutcome, Runner};
-use crate::node::backends::Backends;
+use crate::node::components::Backends;
 use crate::node::config::Isolation;
 use crate::node::workers::backup::BackupState;
 use crate::node::workers::build::{BuildTask, Built};

@@ -18,7 +18,6 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::histogram::Histogram;
 use crate::node::workers::build::BuildTask;
 use crate::node::workers::job::{MachineEvent, MachineJob};
 use crate::node::workers::machine::MachineHost;
@@ -29,6 +28,7 @@ use crate::node::workers::turns::{Turn, Turns, ViewTasks};
 use crate::node::workers::view_task::{ViewResult, ViewTask};
 use crate::replica::{Job, Query};
 use crate::types::Incarnation;
+use crate::util::histogram::Histogram;
 use crate::wasm;
 
 /// A job that has run for longer than this no longer counts against the limit of the pool.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::machine::{
     BackendFactory, BackendSource, Fault, Genesis, HostPart, Machine, Rebuild, SnapshotHead, StartError,
 };
-use crate::node::backends::{BackendError, Backends, MissingComponent};
+use crate::node::components::{BackendError, Backends, MissingComponent};
 use crate::node::service_state::{self, ImportError};
 use crate::node::workers::read_ahead::{self, read_ahead};
 use crate::raft::{Entry, LogRead, LogReadPurpose, SnapshotMeta};

@@ -161,9 +161,9 @@ impl StorageBackend for DirectIoFile {
 
 #[cfg(test)]
 mod tests {
-    use super::super::disk::open_file;
     use super::super::preallocation::Preallocated;
     use super::*;
+    use crate::store::disk::file_system::open_file;
 
     /// A device that accepts only writes that are aligned to its own block size.
     fn write_blocks<const BYTES: usize>(file: &File, offset: u64, data: &[u8]) -> io::Result<()> {

@@ -236,8 +236,8 @@ fn parent(path: &Path) -> &Path {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use crate::disk::SystemDisk;
-    use crate::store::*;
+    use super::*;
+    use crate::store::disk::file_system::SystemDisk;
 
     #[test]
     fn a_folder_may_be_on_a_file_system_that_cannot_sync_folders() {

@@ -284,8 +284,8 @@ fn checksum_of(seq: u64, batch: &[u8]) -> u32 {
 mod tests {
     use tempfile::TempDir;
 
-    use super::super::disk::SystemDisk;
     use super::*;
+    use crate::store::disk::file_system::SystemDisk;
 
     const LIMITS: PurgeLimits = PurgeLimits {
         every_batches: 4,

@@ -354,9 +354,9 @@ impl Drop for StateLoader {
 
 #[cfg(test)]
 mod tests {
-    use super::super::disk::SystemDisk;
     use super::*;
     use crate::raft::{Configuration, SnapshotMeta};
+    use crate::store::disk::file_system::SystemDisk;
     use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, Term};
 
     fn header(index: u64) -> SnapshotHeader {

@@ -249,7 +249,7 @@ async fn half_open_handshakes_are_bounded_and_time_out_and_block_no_others() {
     let _onward = within(half_open(proxy, socket_addr(&addr), SILENT)).await;
     within(client(&ca).connect(&addr, Protocol::Client)).await.expect("others are accepted meanwhile");
     // Only the first clients get a place without proving their address. The others never prove theirs.
-    let places = tuning::MAX_HANDSHAKES - tuning::VALIDATE_ADDRESS_BELOW + 1;
+    let places = quic::tuning::MAX_HANDSHAKES - quic::tuning::VALIDATE_ADDRESS_BELOW + 1;
     eventually("the silent handshakes time out", || server.refused() == places as u64).await;
     log.has(&["WARN", "127.0.0.1:", "did not finish the handshake in time"]).await;
     while silent.join_next().await.is_some() {}

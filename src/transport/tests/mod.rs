@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use super::issue::{CertificateAuthority, Issued};
 use super::*;
+use crate::transport::issue::{CertificateAuthority, Issued};
 use crate::types::NodeAddr;
 
 /// The timeout of each step.

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::super::verify::{CertificateCell, ClientVerifier};
 use super::*;
+use crate::transport::pki::verify::{CertificateCell, ClientVerifier};
 
 async fn one_way() -> (SendStream, RecvStream, (Connection, Connection, [Endpoint; 2])) {
     let (dialed, accepted, endpoints) = pair(Protocol::Client).await;
@@ -295,7 +295,7 @@ async fn frames_of_the_second_version_are_sent_only_to_nodes_that_know_them() {
     send(&link);
     let connection = within(async { old.accept().await.unwrap().await.unwrap() }).await;
     let mut welcome = connection.open_uni().await.unwrap();
-    welcome.write_all(&[super::super::handshake::WELCOME]).await.unwrap();
+    welcome.write_all(&[crate::transport::quic::handshake::WELCOME]).await.unwrap();
     let mut urgent = FrameReader::new(within(connection.accept_uni()).await.unwrap(), 1 << 10);
     assert_eq!(within(urgent.next()).await.unwrap().unwrap(), "urgent");
     assert_eq!(number(&within(urgent.next()).await.unwrap().unwrap()), 2, "unknown frames are left out");

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 
 use super::*;
 use crate::transport::issue::IssueError;
-use crate::transport::trust::Trust;
+use crate::transport::pki::trust::Trust;
 
 /// A CA as companies have them: a root, whose key is elsewhere, and an intermediate that issues. Both have two domain
 /// components in their names.

@@ -24,8 +24,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::keys::{KeySet, MAX_KEY_SET_BYTES};
-use crate::permission;
-use crate::text_file;
+use crate::util::permission;
+use crate::util::text_file;
 
 /// How long one fetch may take, with discovery and redirects.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,8 +9,8 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
 use crate::codec;
-use crate::text_file;
 use crate::types::Digest;
+use crate::util::text_file;
 
 /// Largest file or document with keys, in bytes.
 pub(super) const MAX_KEY_SET_BYTES: usize = 1 << 20;

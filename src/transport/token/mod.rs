@@ -22,8 +22,8 @@ use jsonwebtoken::{Header, TokenData};
 use serde_json::Value;
 
 use crate::access::MAX_SUBJECT_BYTES;
-use crate::permission;
 use crate::types::Digest;
+use crate::util::permission;
 pub(crate) use fetch::{KeyUrl, RemoteKeys};
 pub(crate) use issuer::{DEFAULT_CLIENT_CLAIM, DEFAULT_ISSUER, Issuer, KeySource};
 pub(crate) use keys::KeySet;

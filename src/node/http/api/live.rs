@@ -20,8 +20,8 @@ use crate::node::http::api::arguments::{ACCESS_TOKEN, query_value};
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::limits::StreamPermit;
 use crate::node::http::api::request::ClusterRequest;
-use crate::node::http::connections::{Connection, OpenStream};
-use crate::node::http::status_counts::CountedAs;
+use crate::node::http::listener::connections::{Connection, OpenStream};
+use crate::node::http::monitoring::status_counts::CountedAs;
 use crate::protocol::QUERY_WRITES;
 
 /// How often a comment shows that the connection is alive. Proxies end silent ones after half a minute or more.

@@ -17,7 +17,7 @@ use crate::node::http::api::gateway::{Gateway, Way};
 use crate::node::http::api::identity::Identity;
 use crate::node::http::api::limits::RequestPermit;
 use crate::node::http::api::{IDEMPOTENCY_KEY, INDEX, TIMEOUT};
-use crate::node::http::connections::Connection;
+use crate::node::http::listener::connections::Connection;
 use crate::protocol::MAX_REQUEST_ID_BYTES;
 use crate::types::Index;
 

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::node::recent::LoadSample;
+use crate::node::telemetry::recent::LoadSample;
 
 /// Samples of another node that are further away than this are not those of the same time.
 const MAX_DISTANCE_MS: u64 = 10_000;

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::node::http::console::cluster::{ClusterView, Condition, PeerReport};
 use crate::node::http::console::load::{Load, rounded};
-use crate::node::recent::{LoadSample, RecentEvent, Severity};
+use crate::node::telemetry::recent::{LoadSample, RecentEvent, Severity};
 use crate::protocol::{NodeReport, NodeStatus};
 use crate::types::{ClusterId, NodeAddr, RoleName};
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use crate::codec;
-use crate::node::recent::{LoadSample, RecentEvent};
+use crate::node::telemetry::recent::{LoadSample, RecentEvent};
 use crate::protocol::{MAX_FRAME_BYTES, NodeReport, NodeStatus, Reply, Request, RequestError};
 use crate::transport::{Connection, Endpoint, FrameError, FrameReader, FrameWriter, Protocol};
 use crate::types::NodeAddr;

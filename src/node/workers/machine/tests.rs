@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::machine::{Budget, Command, GuestFault, Outcome, Ruling, Rulings};
-use crate::node::backends::MissingComponent;
+use crate::node::components::MissingComponent;
 use crate::node::workers::query_machine::QueryMachine;
 use crate::node::workers::view_task::ViewResult;
 use crate::protocol::CommandError;

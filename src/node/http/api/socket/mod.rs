@@ -36,7 +36,7 @@ use crate::node::http::api::body::MAX_JSON_BYTES;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::{Gateway, Way};
 use crate::node::http::api::request::ClusterRequest;
-use crate::node::http::connections::{Connection, OpenStream};
+use crate::node::http::listener::connections::{Connection, OpenStream};
 use renewal::RenewableIdentity;
 use work::Work;
 

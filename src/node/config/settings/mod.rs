@@ -1,0 +1,552 @@
+//! The settings of a node as an operator gives them: flags, environment variables and a TOML file, in this order of
+//! precedence. [`Settings::into_config`] checks them and makes a [`Config`].
+//!
+//! A new setting also goes into `docs/settings.md` and `docs/zraft.toml`; a test compares them.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+
+use clap::Args as _;
+use serde::Deserialize;
+
+use crate::feature_level::FeatureLevel;
+pub use crate::node::config::issuers::Issuers;
+pub use crate::node::config::origins::Origins;
+pub(crate) use crate::node::config::written::{
+    millis as parse_millis, path_parser, size as parse_size, switch as parse_switch,
+};
+use crate::node::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
+use crate::node::offline::inspect::default_snapshot_dir;
+use crate::transport::token::TokenRules;
+use crate::transport::{Credentials, TlsFiles};
+use crate::types::NodeAddr;
+use crate::util::permission;
+use crate::util::text_file;
+use crate::wasm::Compiler;
+
+/// How similar an unknown key must be to a setting to be taken for a misspelling of it: from 0 to 1.
+const MIN_SIMILARITY: f64 = 0.6;
+
+/// The settings of a node, each optional here. `docs/settings.md` explains them, with units and defaults. The name of a
+/// field is the key in the file; the flag and the environment variable (`ZRAFT_`) follow from it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, clap::Args)]
+#[serde(deny_unknown_fields, default)]
+pub struct Settings {
+    /// The advertised address: other nodes and clients dial it, and the certificate is for it.
+    #[arg(long, env = "ZRAFT_NODE", value_name = "HOST:PORT", value_parser = crate::node::config::written::parsed::<NodeAddr>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub node: Option<NodeAddr>,
+    /// The address to listen on [default: the advertised one].
+    #[arg(long, env = "ZRAFT_LISTEN", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub listen: Option<String>,
+    /// The folder for the log and components.
+    #[arg(long, env = "ZRAFT_LOG_DIR", value_name = "DIR", value_parser = path_parser())]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    pub log_dir: Option<PathBuf>,
+    /// The folder for snapshots [default: `snapshots` in the log folder].
+    #[arg(long, env = "ZRAFT_SNAPSHOT_DIR", value_name = "DIR", value_parser = path_parser())]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    pub snapshot_dir: Option<PathBuf>,
+    /// The address to listen on for snapshot transfers [default: the IP of `listen`, any port].
+    #[arg(long, env = "ZRAFT_SNAPSHOT_LISTENER_ADDR", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub snapshot_listener_addr: Option<String>,
+    /// Where other nodes reach that address, if not on the advertised host.
+    #[arg(long, env = "ZRAFT_SNAPSHOT_ADVERTISED_ADDR", value_name = "HOST:PORT",
+        value_parser = crate::node::config::written::parsed::<NodeAddr>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub snapshot_advertised_addr: Option<NodeAddr>,
+    /// The TCP address for HTTP: probes, metrics and the console [default: none].
+    #[arg(long, env = "ZRAFT_HTTP_ADDR", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub http_addr: Option<String>,
+    /// When HTTP uses TLS: `auto`, except on loopback; `on`; or `proxy`, never, because a proxy stands before the node
+    /// [default: auto].
+    #[arg(long, env = "ZRAFT_HTTP_TLS", value_name = "WHEN", value_parser = crate::node::config::written::parsed::<HttpTls>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub http_tls: Option<HttpTls>,
+    /// The public keys that sign clients' bearer tokens for HTTP: a JSON Web Key Set, or PEM [default: none].
+    #[arg(long, env = "ZRAFT_HTTP_TOKEN_KEYS", value_name = "FILE", value_parser = path_parser())]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    pub http_token_keys: Option<PathBuf>,
+    /// The issuer that these tokens must have [default: any].
+    #[arg(long, env = "ZRAFT_HTTP_TOKEN_ISSUER", value_name = "TEXT", value_parser = crate::node::config::written::parsed::<String>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub http_token_issuer: Option<String>,
+    /// The audience that they must have [default: none].
+    #[arg(long, env = "ZRAFT_HTTP_TOKEN_AUDIENCE", value_name = "TEXT", value_parser = crate::node::config::written::parsed::<String>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub http_token_audience: Option<String>,
+    /// Further issuers of tokens, such as identity providers, as a TOML table by their names:
+    /// `{ login = { issuer = "https://login.example", audiences = ["zraft"] } }` [default: none].
+    #[arg(long, env = "ZRAFT_HTTP_ISSUERS", value_name = "TABLE", value_parser = crate::node::config::written::parsed::<Issuers>)]
+    pub http_issuers: Option<Issuers>,
+    /// The origins whose pages may call services, such as `https://app.example`, with spaces between them [default: none].
+    #[arg(long, env = "ZRAFT_HTTP_ORIGINS", value_name = "ORIGINS", value_parser = crate::node::config::written::parsed::<Origins>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub http_origins: Option<Origins>,
+    /// HTTP connections that the node keeps open, if the process may open so many files [default: 20000].
+    #[arg(long, env = "ZRAFT_HTTP_MAX_CONNECTIONS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    pub http_max_connections: Option<usize>,
+    /// How the log's lines are written, `text` or `json` [default: text].
+    #[arg(long, env = "ZRAFT_LOG_FORMAT", value_name = "FORMAT", value_parser = crate::node::config::written::parsed::<LogFormat>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    pub log_format: Option<LogFormat>,
+    /// The PEM file with the trusted CAs of nodes and clients.
+    #[arg(long, env = "ZRAFT_CA", value_name = "FILE", value_parser = path_parser())]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    pub ca: Option<PathBuf>,
+    /// The PEM file with the node's certificate.
+    #[arg(long, env = "ZRAFT_CERT", value_name = "FILE", value_parser = path_parser())]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    pub cert: Option<PathBuf>,
+    /// The PEM file with the node's private key.
+    #[arg(long, env = "ZRAFT_KEY", value_name = "FILE", value_parser = path_parser())]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    pub key: Option<PathBuf>,
+    /// The PEM file with revoked certificates, if there are any.
+    #[arg(long, env = "ZRAFT_CRL", value_name = "FILE", value_parser = path_parser())]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    pub crl: Option<PathBuf>,
+    /// The shortest wait for the leader before an election [default: 500].
+    #[arg(long, env = "ZRAFT_ELECTION_TIMEOUT_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
+    pub election_timeout_ms: Option<u64>,
+    /// Whether unused clusters become quiescent [default: true].
+    #[arg(long, env = "ZRAFT_QUIESCE", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
+        value_parser = crate::node::config::written::switch)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
+    pub quiesce: Option<bool>,
+    /// How long a cluster is quiescent before its component leaves the memory, 0 for never [default: 600000].
+    #[arg(long, env = "ZRAFT_DROP_IDLE_AFTER_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
+    pub drop_idle_after_ms: Option<u64>,
+    /// Whether the node spends processor time to answer lone clients sooner [default: true].
+    #[arg(long, env = "ZRAFT_BUSY_POLL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
+        value_parser = crate::node::config::written::switch)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
+    pub busy_poll: Option<bool>,
+    /// How many threads run components [default: the number of processors].
+    #[arg(long, env = "ZRAFT_GUEST_THREADS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    pub guest_threads: Option<usize>,
+    /// Whether queries and snapshots have component instances of their own [default: separate].
+    #[arg(long, env = "ZRAFT_ISOLATION", value_name = "HOW", value_parser = crate::node::config::written::isolation)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::isolation")]
+    pub isolation: Option<Isolation>,
+    /// The highest feature level that the node supports. Keep it low while a downgrade must stay possible [default: the
+    /// newest of this version].
+    #[arg(long, env = "ZRAFT_FEATURE_LEVEL", value_name = "LEVEL", value_parser = crate::node::config::written::number::<u16>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    pub feature_level: Option<u16>,
+    /// Memory for the database's cache, in bytes [default: 67108864].
+    #[arg(long, env = "ZRAFT_CACHE_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<usize>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    pub cache_bytes: Option<usize>,
+    /// The largest commit batch of the log, in bytes [default: 4190208].
+    #[arg(long, env = "ZRAFT_MAX_SEGMENT_SIZE", value_name = "BYTES", value_parser = crate::node::config::written::size::<usize>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    pub max_segment_size: Option<usize>,
+    /// With less free space on the log's disk, in bytes, the node refuses writes [default: 67108864].
+    #[arg(long, env = "ZRAFT_MIN_FREE_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    pub min_free_bytes: Option<u64>,
+    /// Rate of all snapshot transfers to other nodes, in bytes per second, 0 for no limit [default: 33554432].
+    #[arg(long, env = "ZRAFT_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    pub snapshot_bytes_per_second: Option<u64>,
+    /// Whether each snapshot is also copied to `archive` in the snapshot folder [default: false].
+    #[arg(long, env = "ZRAFT_SNAPSHOT_BACKUP", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
+        value_parser = crate::node::config::written::switch)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
+    pub snapshot_backup: Option<bool>,
+    /// How many snapshots of each peer the archive keeps [default: 10].
+    #[arg(long, env = "ZRAFT_SNAPSHOT_BACKUP_COUNT", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    pub snapshot_backup_count: Option<usize>,
+    /// Connections that the node accepts from all clients together [default: 4096].
+    #[arg(long, env = "ZRAFT_MAX_CONNECTIONS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    pub max_connections: Option<usize>,
+    /// Connections that the node accepts from one client, by its certificate's name [default: 256].
+    #[arg(long, env = "ZRAFT_MAX_CONNECTIONS_PER_CLIENT", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    pub max_connections_per_client: Option<usize>,
+    /// Address space of the process that compiles a component, in bytes [default: 2147483648].
+    #[arg(long, env = "ZRAFT_COMPILE_MEMORY_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    pub compile_memory_bytes: Option<u64>,
+    /// How long compiling a component may take, in milliseconds [default: 120000].
+    #[arg(long, env = "ZRAFT_COMPILE_DEADLINE_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
+    #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
+    pub compile_deadline_ms: Option<u64>,
+}
+
+impl Settings {
+    /// Reads a TOML file. Relative paths in it are relative to its folder.
+    ///
+    /// # Errors
+    /// [`ConfigError`] when the file cannot be read, is no TOML, or has a key that is no setting.
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        let unreadable =
+            |source| ConfigError::Read { path: path.to_owned(), source: permission::explain(path, source) };
+        let bytes = std::fs::read(path).map_err(unreadable)?;
+        let invalid = |reason: String| ConfigError::Parse { path: path.to_owned(), reason };
+        let text = text_file::decode(&bytes).map_err(|reason| invalid(reason.to_owned()))?;
+        let known = Self::keys();
+        let parse_error = |error: toml::de::Error| {
+            let right_form = error.span().and_then(|span| right_form(&text, span.start, &known)).unwrap_or_default();
+            invalid(format!("{}{right_form}", error.to_string().trim_end()))
+        };
+        let table: toml::Table = toml::from_str(&text).map_err(parse_error)?;
+        if let Some(key) = table.keys().find(|key| !known.contains(key)) {
+            let (path, key) = (path.to_owned(), key.clone());
+            return Err(ConfigError::UnknownKey { path, suggestion: most_similar(&key, known), key });
+        }
+        // Parsed from the text and not from the table: these errors name the line.
+        let mut settings: Self =
+            toml::from_str(&text).map_err(|error| invalid(error.to_string().trim_end().to_owned()))?;
+        let folder = path.parent().unwrap_or(Path::new(""));
+        let paths = [
+            ("log_dir", &mut settings.log_dir),
+            ("snapshot_dir", &mut settings.snapshot_dir),
+            ("ca", &mut settings.ca),
+            ("cert", &mut settings.cert),
+            ("key", &mut settings.key),
+            ("crl", &mut settings.crl),
+            ("http_token_keys", &mut settings.http_token_keys),
+        ];
+        for (key, path) in paths {
+            if let Some(path) = path {
+                *path = crate::node::config::written::path_in(folder, path)
+                    .map_err(|reason| invalid(format!("{key}: {reason}")))?;
+            }
+        }
+        if let Some(issuers) = &mut settings.http_issuers {
+            issuers.resolve_paths(folder).map_err(|reason| invalid(format!("http_issuers: {reason}")))?;
+        }
+        Ok(settings)
+    }
+
+    /// The keys of all settings, in the order of the fields.
+    #[must_use]
+    pub fn keys() -> Vec<String> {
+        let flags = Self::augment_args(clap::Command::new("settings"));
+        flags.get_arguments().map(|flag| flag.get_id().to_string()).collect()
+    }
+
+    /// These settings, and those of `fallback` where these are not set.
+    #[must_use]
+    pub fn or(self, fallback: Self) -> Self {
+        Self {
+            node: self.node.or(fallback.node),
+            listen: self.listen.or(fallback.listen),
+            log_dir: self.log_dir.or(fallback.log_dir),
+            snapshot_dir: self.snapshot_dir.or(fallback.snapshot_dir),
+            snapshot_listener_addr: self.snapshot_listener_addr.or(fallback.snapshot_listener_addr),
+            snapshot_advertised_addr: self.snapshot_advertised_addr.or(fallback.snapshot_advertised_addr),
+            http_addr: self.http_addr.or(fallback.http_addr),
+            http_tls: self.http_tls.or(fallback.http_tls),
+            http_token_keys: self.http_token_keys.or(fallback.http_token_keys),
+            http_token_issuer: self.http_token_issuer.or(fallback.http_token_issuer),
+            http_token_audience: self.http_token_audience.or(fallback.http_token_audience),
+            http_issuers: self.http_issuers.or(fallback.http_issuers),
+            http_origins: self.http_origins.or(fallback.http_origins),
+            http_max_connections: self.http_max_connections.or(fallback.http_max_connections),
+            log_format: self.log_format.or(fallback.log_format),
+            ca: self.ca.or(fallback.ca),
+            cert: self.cert.or(fallback.cert),
+            key: self.key.or(fallback.key),
+            crl: self.crl.or(fallback.crl),
+            election_timeout_ms: self.election_timeout_ms.or(fallback.election_timeout_ms),
+            quiesce: self.quiesce.or(fallback.quiesce),
+            drop_idle_after_ms: self.drop_idle_after_ms.or(fallback.drop_idle_after_ms),
+            busy_poll: self.busy_poll.or(fallback.busy_poll),
+            guest_threads: self.guest_threads.or(fallback.guest_threads),
+            isolation: self.isolation.or(fallback.isolation),
+            feature_level: self.feature_level.or(fallback.feature_level),
+            cache_bytes: self.cache_bytes.or(fallback.cache_bytes),
+            max_segment_size: self.max_segment_size.or(fallback.max_segment_size),
+            min_free_bytes: self.min_free_bytes.or(fallback.min_free_bytes),
+            snapshot_bytes_per_second: self.snapshot_bytes_per_second.or(fallback.snapshot_bytes_per_second),
+            snapshot_backup: self.snapshot_backup.or(fallback.snapshot_backup),
+            snapshot_backup_count: self.snapshot_backup_count.or(fallback.snapshot_backup_count),
+            max_connections: self.max_connections.or(fallback.max_connections),
+            max_connections_per_client: self.max_connections_per_client.or(fallback.max_connections_per_client),
+            compile_memory_bytes: self.compile_memory_bytes.or(fallback.compile_memory_bytes),
+            compile_deadline_ms: self.compile_deadline_ms.or(fallback.compile_deadline_ms),
+        }
+    }
+
+    /// Checks the settings and makes a configuration of them. `compiler` compiles the node's components.
+    ///
+    /// # Errors
+    /// [`ConfigError`] names the setting that is missing or wrong.
+    pub fn into_config(self, compiler: Compiler) -> Result<Config, ConfigError> {
+        let node = self.node.ok_or(ConfigError::Missing("node"))?;
+        let listen = match self.listen.as_deref() {
+            Some(address) => resolve("listen", address)?[0],
+            None => match resolve("node", node.as_str()) {
+                Ok(addresses) => listen_address(node.host(), &addresses),
+                Err(error) => {
+                    // Some name servers know a node only once it is up.
+                    tracing::warn!(%error, "this machine does not know the node's name: listening on all interfaces");
+                    (Ipv6Addr::UNSPECIFIED, node.port()).into()
+                }
+            },
+        };
+        let snapshot_listener = match self.snapshot_listener_addr.as_deref() {
+            Some(address) => resolve("snapshot_listener_addr", address)?[0],
+            None => SocketAddr::new(listen.ip(), 0),
+        };
+        let http = match self.http_addr.as_deref() {
+            Some(address) => {
+                let listen = resolve("http_addr", address)?[0];
+                let (issuer, audience) = (self.http_token_issuer, self.http_token_audience);
+                let rules = self.http_token_keys.map(|keys| TokenRules { keys, issuer, audience });
+                let tokens = self.http_issuers.unwrap_or_default().into_keys(rules)?;
+                let Origins(origins) = self.http_origins.unwrap_or_default();
+                Some(HttpConfig { tokens, origins, ..HttpConfig::new(listen, self.http_tls.unwrap_or_default()) })
+            }
+            None => None,
+        };
+        let log_dir = self.log_dir.ok_or(ConfigError::Missing("log_dir"))?;
+        let files = TlsFiles {
+            ca: self.ca.ok_or(ConfigError::Missing("ca"))?,
+            cert: self.cert.ok_or(ConfigError::Missing("cert"))?,
+            key: self.key.ok_or(ConfigError::Missing("key"))?,
+            crl: self.crl,
+        };
+        let default = Tuning::default();
+        let tuning = Tuning {
+            election_timeout_ms: self.election_timeout_ms.unwrap_or(default.election_timeout_ms),
+            quiesce: self.quiesce.unwrap_or(default.quiesce),
+            drop_idle_after_ms: self.drop_idle_after_ms.unwrap_or(default.drop_idle_after_ms),
+            busy_poll: self.busy_poll.unwrap_or(default.busy_poll),
+            guest_threads: self.guest_threads.unwrap_or(default.guest_threads),
+            isolation: self.isolation.unwrap_or(default.isolation),
+            feature_level: self.feature_level.map_or(default.feature_level, FeatureLevel),
+            cache_bytes: self.cache_bytes.unwrap_or(default.cache_bytes),
+            max_segment_size: self.max_segment_size.unwrap_or(default.max_segment_size),
+            min_free_bytes: self.min_free_bytes.unwrap_or(default.min_free_bytes),
+            snapshot_bytes_per_second: self.snapshot_bytes_per_second.unwrap_or(default.snapshot_bytes_per_second),
+            snapshot_backup: self.snapshot_backup.unwrap_or(default.snapshot_backup),
+            snapshot_backup_count: self.snapshot_backup_count.unwrap_or(default.snapshot_backup_count),
+            max_connections: self.max_connections.unwrap_or(default.max_connections),
+            max_connections_per_client: self.max_connections_per_client.unwrap_or(default.max_connections_per_client),
+            http_max_connections: self.http_max_connections.unwrap_or(default.http_max_connections),
+            compile_memory_bytes: self.compile_memory_bytes.unwrap_or(default.compile_memory_bytes),
+            compile_deadline_ms: self.compile_deadline_ms.unwrap_or(default.compile_deadline_ms),
+        };
+        tuning.check()?;
+        Ok(Config {
+            node,
+            listen: Listen::Address(listen),
+            snapshot_listener: Listen::Address(snapshot_listener),
+            snapshot_advertised_addr: self.snapshot_advertised_addr,
+            http,
+            snapshot_dir: self.snapshot_dir.unwrap_or_else(|| default_snapshot_dir(&log_dir)),
+            log_dir,
+            credentials: Credentials::load(&files)?,
+            tuning,
+            compiler,
+            native: BTreeMap::new(),
+        })
+    }
+}
+
+/// The right form of the line at this position, which is no TOML. Mostly its value lacks quotes, or has others.
+fn right_form(text: &str, position: usize, known: &[String]) -> Option<String> {
+    let begin = text.get(..position)?.rfind('\n').map_or(0, |line_feed| line_feed + 1);
+    let line = text[begin..].lines().next().filter(|line| toml::from_str::<toml::Table>(line).is_err())?;
+    let (key, value) = line.split_once(['=', ':'])?;
+    let (key, value) = (key.trim(), value.split_once(" #").map_or(value, |(value, _comment)| value));
+    let is_around =
+        |c: char| c.is_whitespace() || "\"'`\u{201c}\u{201d}\u{201e}\u{2018}\u{2019}\u{ab}\u{bb},;".contains(c);
+    let value = value.trim_matches(is_around);
+    // Single quotes take backslashes as they are.
+    let quote = if value.contains('\\') { '\'' } else { '"' };
+    known.iter().any(|known| known == key).then(|| format!("\nwrite it like this: {key} = {quote}{value}{quote}"))
+}
+
+/// The setting that an unknown key most likely means.
+fn most_similar(key: &str, known: Vec<String>) -> Option<String> {
+    let similarity = |setting: &String| strsim::normalized_damerau_levenshtein(key, setting);
+    let best = known.into_iter().max_by(|one, other| similarity(one).total_cmp(&similarity(other)))?;
+    (similarity(&best) >= MIN_SIMILARITY).then_some(best)
+}
+
+/// Returns at least one address.
+fn resolve(setting: &'static str, address: &str) -> Result<Vec<SocketAddr>, ConfigError> {
+    let invalid = |reason: String| ConfigError::Invalid { setting, value: format!("'{address}'"), reason };
+    let addresses: Vec<_> = address.to_socket_addrs().map_err(|error| invalid(error.to_string()))?.collect();
+    if addresses.is_empty() { Err(invalid("the name has no address".to_owned())) } else { Ok(addresses) }
+}
+
+/// Chooses where to listen for a node whose advertised host has these addresses: at least one. Other nodes may find others
+/// than this machine does, whose hosts file often maps its own name to 127.0.1.1; and they may use any of several.
+fn listen_address(host: &str, addresses: &[SocketAddr]) -> SocketAddr {
+    let first = addresses[0];
+    let is_local = host == "localhost" || host.ends_with(".localhost") || host.parse::<IpAddr>().is_ok();
+    let is_only = addresses.iter().all(|address| *address == first) && !first.ip().is_loopback();
+    if is_local || is_only {
+        return first;
+    }
+    let has_ipv6 = addresses.iter().any(SocketAddr::is_ipv6);
+    let every: IpAddr = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    SocketAddr::new(every, first.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load(text: &str) -> Result<Settings, ConfigError> {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("zraft.toml");
+        std::fs::write(&path, text).unwrap();
+        Settings::load(&path).map(|mut settings| {
+            settings.log_dir = settings.log_dir.map(|dir| dir.strip_prefix(folder.path()).unwrap().to_owned());
+            settings
+        })
+    }
+
+    #[test]
+    fn flags_come_before_the_file_and_paths_are_relative_to_it() {
+        let text = "node = \"h:7400\"\nlog_dir = \"data\"\nelection_timeout_ms = 100\nsnapshot_backup = true\n\
+                    snapshot_backup_count = 2\nisolation = \"shared\"";
+        let file = load(text).unwrap();
+        let flags = Settings { election_timeout_ms: Some(200), snapshot_backup_count: Some(3), ..Settings::default() };
+        let merged = flags.or(file);
+        assert_eq!((merged.snapshot_backup, merged.snapshot_backup_count), (Some(true), Some(3)));
+        assert_eq!((merged.election_timeout_ms, merged.isolation), (Some(200), Some(Isolation::Shared)));
+        assert_eq!(merged.node.unwrap().as_str(), "h:7400");
+        assert_eq!(merged.log_dir.unwrap(), Path::new("data"));
+    }
+
+    #[test]
+    fn an_unknown_key_is_an_error_that_suggests_the_setting() {
+        let error = load("elction_timeout = 100").unwrap_err().to_string();
+        assert!(error.contains("'elction_timeout', which is no setting: is 'election_timeout_ms' meant?"), "{error}");
+        let error = load("color = 100").unwrap_err().to_string();
+        assert!(error.contains("'color'") && error.contains("zraft config example"), "{error}");
+        let error = load("guest_threads = \"many\"").unwrap_err().to_string();
+        assert!(error.contains("line 1") && error.contains("'many' is no number"), "{error}");
+    }
+
+    #[test]
+    fn values_are_taken_as_people_write_them() {
+        let settings = load(
+            "node = ' h:7400 '\nelection_timeout_ms = \"500ms\"\ncache_bytes = \"64MiB\"\nguest_threads = \"4\"\n\
+             quiesce = \"no\"\nisolation = \"Shared\"\ncrl = \"\"\nlisten = \"\"\nlog_dir = \" data\"",
+        );
+        let expected = Settings {
+            node: Some("h:7400".parse().unwrap()),
+            election_timeout_ms: Some(500),
+            cache_bytes: Some(64 << 20),
+            guest_threads: Some(4),
+            quiesce: Some(false),
+            isolation: Some(Isolation::Shared),
+            log_dir: Some("data".into()),
+            ..Settings::default()
+        };
+        assert_eq!(settings.unwrap(), expected);
+    }
+
+    #[test]
+    fn errors_name_line_key_and_right_form() {
+        for (line, right) in [
+            ("election_timeout_ms = 500ms", "election_timeout_ms = \"500ms\""),
+            ("cache_bytes = 64MiB # much", "cache_bytes = \"64MiB\""),
+            ("listen = 0.0.0.0:7400", "listen = \"0.0.0.0:7400\""),
+            ("log_dir = \u{201c}/data\u{201d}", "log_dir = \"/data\""),
+            ("log_dir: /data", "log_dir = \"/data\""),
+            ("log_dir = \"/data", "log_dir = \"/data\""),
+        ] {
+            let error = load(&format!("node = \"h:7400\"\n{line}\nguest_threads = 4\n")).unwrap_err().to_string();
+            assert!(error.contains("line 2") && error.contains(right), "{line}: {error}");
+        }
+        let error = load("node = \"h:7400\"\nelection_timeout_ms = \"5 bananas\"").unwrap_err().to_string();
+        assert!(
+            error.contains("line 2") && error.contains("election_timeout_ms") && error.contains("500ms"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn every_setting_is_documented_and_in_the_example() {
+        let (documented, example) =
+            (include_str!("../../../../docs/settings.md"), include_str!("../../../../docs/zraft.toml"));
+        for key in Settings::keys() {
+            assert!(documented.contains(&format!("| `{key}` |")), "{key} is not documented");
+            let is_shown = example.lines().any(|line| line.trim_start_matches("# ").starts_with(&format!("{key} = ")));
+            assert!(is_shown, "{key} is not in the example");
+        }
+        let settings: Settings = toml::from_str(example).unwrap();
+        assert_eq!(settings.node.unwrap().as_str(), "10.0.0.1:7400");
+        // The settings that are commented out show the defaults.
+        let commented: String = example
+            .lines()
+            .filter_map(|line| line.strip_prefix("# "))
+            .filter(|line| line.contains(" = "))
+            .fold(String::new(), |all, line| all + line + "\n");
+        let settings: Settings = toml::from_str(&commented).unwrap();
+        let default = Tuning::default();
+        assert_eq!(settings.election_timeout_ms, Some(default.election_timeout_ms));
+        assert_eq!(
+            (settings.cache_bytes, settings.min_free_bytes),
+            (Some(default.cache_bytes), Some(default.min_free_bytes))
+        );
+        assert_eq!(settings.max_segment_size, Some(default.max_segment_size));
+        assert_eq!((settings.quiesce, settings.drop_idle_after_ms), (Some(true), Some(default.drop_idle_after_ms)));
+        assert_eq!(settings.busy_poll, Some(default.busy_poll));
+        assert_eq!(settings.isolation, Some(default.isolation));
+        assert_eq!(settings.feature_level, Some(default.feature_level.0));
+        assert_eq!(settings.snapshot_bytes_per_second, Some(default.snapshot_bytes_per_second));
+        assert_eq!(settings.snapshot_backup, Some(default.snapshot_backup));
+        assert_eq!(settings.snapshot_backup_count, Some(default.snapshot_backup_count));
+        assert_eq!(settings.max_connections, Some(default.max_connections));
+        assert_eq!(settings.max_connections_per_client, Some(default.max_connections_per_client));
+        assert_eq!(settings.http_max_connections, Some(default.http_max_connections));
+        assert_eq!(settings.compile_memory_bytes, Some(default.compile_memory_bytes));
+        assert_eq!(settings.compile_deadline_ms, Some(default.compile_deadline_ms));
+    }
+
+    #[test]
+    fn a_node_listens_where_the_addresses_of_its_name_reach_it() {
+        for (host, found, expected) in [
+            ("10.0.0.1", &["10.0.0.1:7"][..], "10.0.0.1:7"),
+            ("127.0.0.1", &["127.0.0.1:7"], "127.0.0.1:7"),
+            ("localhost", &["[::1]:7", "127.0.0.1:7"], "[::1]:7"),
+            ("db1", &["10.0.0.1:7", "10.0.0.1:7"], "10.0.0.1:7"),
+            ("db1", &["127.0.1.1:7"], "0.0.0.0:7"),
+            ("db1", &["10.0.0.1:7", "10.1.0.1:7"], "0.0.0.0:7"),
+            ("db1", &["10.0.0.1:7", "[fd00::1]:7"], "[::]:7"),
+        ] {
+            let found: Vec<SocketAddr> = found.iter().map(|address| address.parse().unwrap()).collect();
+            assert_eq!(listen_address(host, &found).to_string(), expected, "{host} {found:?}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_missing_or_wrong_setting() {
+        let error = |settings: Settings| settings.into_config(Compiler::InProcess).err().unwrap().to_string();
+        assert!(error(Settings::default()).contains("--node"));
+        let node = Settings { node: Some("127.0.0.1:7400".parse().unwrap()), ..Settings::default() };
+        assert!(error(node.clone()).contains("--log-dir"));
+        let files = |name: &str| Some(PathBuf::from(name));
+        let (ca, cert, key) = (files("ca"), files("cert"), files("key"));
+        let complete = Settings { log_dir: files("d"), ca, cert, key, ..node };
+        let short_timeout = Settings { election_timeout_ms: Some(1), ..complete.clone() };
+        assert!(error(short_timeout).contains("'election_timeout_ms' cannot be 1"));
+        let no_backups = Settings { snapshot_backup: Some(true), snapshot_backup_count: Some(0), ..complete.clone() };
+        assert!(error(no_backups).contains("'snapshot_backup_count' cannot be 0"));
+        let no_deadline = Settings { compile_deadline_ms: Some(0), ..complete.clone() };
+        assert!(error(no_deadline).contains("'compile_deadline_ms' cannot be 0"));
+        let no_memory = Settings { compile_memory_bytes: Some(1), ..complete };
+        assert!(error(no_memory).contains("'compile_memory_bytes' cannot be 1: it must be at least"));
+    }
+}

@@ -1,0 +1,129 @@
+//! Busy polling: the event loop looks for its next event for a moment before it sleeps.
+//!
+//! A lone write passes eight times from one thread to another. Waking a thread on another processor takes tens of
+//! microseconds, in a virtual machine at times hundreds, and a thread that is awake needs none of that. So a client that
+//! makes one call after the other gets its answers sooner.
+//!
+//! Polling pauses where it does not help: if events are rare, if requests come in batches that share their wake-ups, and if
+//! other work wants the processor, which a polling thread gets back later than a sleeping one.
+
+use std::time::{Duration, Instant};
+
+/// How long one poll lasts at most. It covers the sync of a fast disk, or a round trip in a local network.
+const WINDOW: Duration = Duration::from_millis(1);
+
+/// The pause after a useless poll doubles from the first value to the second, and useful polls shorten it again.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// A useful poll takes this fraction off the pause. So the pause grows if more than about one poll in six is useless.
+const PAUSE_DECAY_DIVISOR: u32 = 8;
+
+/// The pause after a round with several requests. Under load many rounds have only one, and polls would seem useful.
+const PAUSE_AFTER_BATCH: Duration = Duration::from_millis(20);
+
+/// Decides when to poll.
+pub(in crate::node) struct BusyPoll {
+    next_pause: Duration,
+    resumes_at: Instant,
+}
+
+impl BusyPoll {
+    pub(in crate::node) fn new(now: Instant) -> Self {
+        Self { next_pause: MIN_PAUSE, resumes_at: now }
+    }
+
+    /// Returns when an event has come or the window has passed, and at once during a pause. Other tasks of the thread run
+    /// meanwhile. `requests` is how many the last round has passed on to the store and the wasm workers.
+    pub(in crate::node) async fn wait(&mut self, requests: usize, has_event: impl Fn() -> bool) {
+        let begun = Instant::now();
+        if !self.begin(begun, requests) || has_event() {
+            return;
+        }
+        loop {
+            // This also polls the sockets.
+            tokio::task::yield_now().await;
+            if has_event() || begun.elapsed() >= WINDOW {
+                break;
+            }
+            // The thread that will send the event may be waiting for this processor.
+            std::thread::yield_now();
+        }
+        self.end(begun, Instant::now());
+    }
+
+    /// Whether to poll now.
+    fn begin(&mut self, now: Instant, requests: usize) -> bool {
+        if requests > 1 {
+            self.resumes_at = self.resumes_at.max(now + PAUSE_AFTER_BATCH);
+        }
+        now >= self.resumes_at
+    }
+
+    /// A poll is useless if it has seen no event within the window, also because the thread was not running.
+    fn end(&mut self, begun: Instant, now: Instant) {
+        if now - begun >= WINDOW {
+            self.resumes_at = now + self.next_pause;
+            self.next_pause = MAX_PAUSE.min(2 * self.next_pause);
+        } else {
+            self.next_pause = MIN_PAUSE.max(self.next_pause - self.next_pause / PAUSE_DECAY_DIVISOR);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    const SOON: Duration = Duration::from_micros(200);
+
+    /// Runs rounds for ten seconds, each with its requests and the time to the next event. Returns the share of those
+    /// after which the loop has polled, in percent.
+    fn polled_percent(poll: &mut BusyPoll, now: &mut Instant, rounds: &[(usize, Duration)]) -> u32 {
+        let (end, mut polled, mut all) = (*now + Duration::from_secs(10), 0, 0);
+        for &(requests, gap) in rounds.iter().cycle() {
+            if *now >= end {
+                break;
+            }
+            if poll.begin(*now, requests) {
+                poll.end(*now, *now + gap.min(WINDOW));
+                polled += 1;
+            }
+            (*now, all) = (*now + gap, all + 1);
+        }
+        100 * polled / all
+    }
+
+    #[test]
+    fn it_polls_only_while_lone_requests_follow_each_other() {
+        let mut now = Instant::now();
+        let mut poll = BusyPoll::new(now);
+        let mut percent = |rounds: &[_]| polled_percent(&mut poll, &mut now, rounds);
+        let lone = [(1, SOON), (0, SOON), (0, SOON), (0, SOON)];
+        assert_eq!(percent(&lone), 100);
+        assert_eq!(percent(&[vec![(2, SOON)], lone.repeat(5)].concat()), 0, "some batches among them");
+        assert!(percent(&lone) >= 90, "a pause ends");
+        assert!(percent(&[(1, SOON), (0, SOON), (0, SOON), (0, 10 * WINDOW)]) < 10, "requests with time between them");
+        let with_hiccups = [lone.repeat(25), vec![(0, 3 * WINDOW)]].concat();
+        assert!(percent(&with_hiccups) >= 80, "rare delays cause short pauses");
+    }
+
+    #[tokio::test]
+    async fn a_poll_lets_other_tasks_run_and_ends_without_an_event() {
+        let mut poll = BusyPoll::new(Instant::now());
+        let other = tokio::spawn(async {});
+        let begun = Instant::now();
+        poll.wait(1, || false).await;
+        assert!(other.is_finished());
+        assert!(poll.resumes_at >= begun + WINDOW + MIN_PAUSE, "it was useless");
+    }
+
+    #[tokio::test]
+    async fn a_poll_ends_at_the_first_event() {
+        let checks = Cell::new(0);
+        BusyPoll::new(Instant::now()).wait(1, || checks.replace(checks.get() + 1) > 0).await;
+        assert_eq!(checks.get(), 2);
+    }
+}

@@ -1,0 +1,150 @@
+//! Prometheus' text format, version 0.0.4.
+//!
+//! Written here because the crates do not fit: `prometheus-client` writes OpenMetrics only, which `promtool check metrics`
+//! does not read, and `prometheus` makes several objects of each of the many samples.
+
+use std::fmt::Write as _;
+
+use crate::util::histogram::{BOUNDS_US, HistogramCounts};
+
+/// The content type of the text.
+pub(in crate::node::http) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Up to here each whole number has a value of its own.
+const MAX_WHOLE: f64 = (1_u64 << 53) as f64;
+
+/// A metric, with all its samples.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node::http) struct Family {
+    pub(in crate::node::http) name: &'static str,
+    pub(in crate::node::http) kind: Kind,
+    /// One line, also for `docs/monitoring.md`.
+    pub(in crate::node::http) help: &'static str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::node::http) enum Kind {
+    Counter,
+    Gauge,
+    Histogram,
+}
+
+/// A label and its value.
+pub(in crate::node::http) type Label<'a> = (&'static str, &'a str);
+
+/// A text with metrics.
+pub(in crate::node::http) struct Exposition(String);
+
+impl Exposition {
+    pub(in crate::node::http) fn with_capacity(bytes: usize) -> Self {
+        Self(String::with_capacity(bytes))
+    }
+
+    pub(in crate::node::http) fn finish(self) -> String {
+        self.0
+    }
+
+    /// Begins a metric. Its samples must follow.
+    pub(in crate::node::http) fn begin(&mut self, Family { name, kind, help }: &Family) {
+        let kind = match kind {
+            Kind::Counter => "counter",
+            Kind::Gauge => "gauge",
+            Kind::Histogram => "histogram",
+        };
+        self.write(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
+    }
+
+    /// A metric with one sample, which has no labels.
+    pub(in crate::node::http) fn single(&mut self, family: &Family, value: f64) {
+        self.begin(family);
+        self.sample(family.name, &[], value);
+    }
+
+    pub(in crate::node::http) fn sample(&mut self, name: &str, labels: &[Label<'_>], value: f64) {
+        self.series(name, "", labels);
+        // Most values are whole, and such numbers are written faster.
+        if value.fract() == 0.0 && value.abs() < MAX_WHOLE {
+            self.write(format_args!(" {}\n", value as i64));
+        } else {
+            self.write(format_args!(" {value}\n"));
+        }
+    }
+
+    /// The samples of a histogram, in seconds.
+    pub(in crate::node::http) fn histogram(&mut self, name: &str, label: Option<Label<'_>>, counts: &HistogramCounts) {
+        let mut below = 0;
+        for (at, in_bucket) in counts.buckets.iter().enumerate() {
+            below += in_bucket;
+            let bound = BOUNDS_US.get(at).map_or_else(|| "+Inf".to_owned(), |us| (*us as f64 / 1e6).to_string());
+            let labels: Vec<_> = label.into_iter().chain([("le", bound.as_str())]).collect();
+            self.series(name, "_bucket", &labels);
+            self.write(format_args!(" {below}\n"));
+        }
+        self.series(name, "_sum", label.as_slice());
+        self.write(format_args!(" {}\n", counts.sum_us as f64 / 1e6));
+        self.series(name, "_count", label.as_slice());
+        self.write(format_args!(" {below}\n"));
+    }
+
+    fn series(&mut self, name: &str, suffix: &str, labels: &[Label<'_>]) {
+        self.0.push_str(name);
+        self.0.push_str(suffix);
+        for (number, (label, value)) in labels.iter().enumerate() {
+            self.0.push(if number == 0 { '{' } else { ',' });
+            self.0.push_str(label);
+            self.0.push_str("=\"");
+            if value.contains(['\\', '"', '\n']) {
+                self.0.push_str(&value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
+            } else {
+                self.0.push_str(value);
+            }
+            self.0.push('"');
+        }
+        if !labels.is_empty() {
+            self.0.push('}');
+        }
+    }
+
+    fn write(&mut self, text: std::fmt::Arguments<'_>) {
+        self.0.write_fmt(text).expect("a text in memory takes more text");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::util::histogram::Histogram;
+
+    #[test]
+    fn values_and_labels_are_written_as_the_format_wants_them() {
+        let mut text = Exposition::with_capacity(0);
+        text.single(&Family { name: "a_total", kind: Kind::Counter, help: "What it is." }, 3.0);
+        text.sample("b", &[("x", "a\"b\\c\nd"), ("y", "ä")], 0.5);
+        let expected =
+            "# HELP a_total What it is.\n# TYPE a_total counter\na_total 3\nb{x=\"a\\\"b\\\\c\\nd\",y=\"ä\"} 0.5\n";
+        assert_eq!(text.finish(), expected);
+    }
+
+    #[test]
+    fn the_buckets_of_a_histogram_are_cumulative() {
+        let histogram = Histogram::default();
+        for latency_us in [50, 200, 300, 20_000_000] {
+            histogram.observe(Duration::from_micros(latency_us));
+        }
+        let mut text = Exposition::with_capacity(0);
+        text.histogram("t_seconds", Some(("k", "v")), &histogram.counts());
+        let text = text.finish();
+        for line in [
+            "t_seconds_bucket{k=\"v\",le=\"0.0001\"} 1",
+            "t_seconds_bucket{k=\"v\",le=\"0.0005\"} 3",
+            "t_seconds_bucket{k=\"v\",le=\"10\"} 3",
+            "t_seconds_bucket{k=\"v\",le=\"+Inf\"} 4",
+            "t_seconds_sum{k=\"v\"} 20.00055",
+            "t_seconds_count{k=\"v\"} 4",
+        ] {
+            assert!(text.lines().any(|other| other == line), "{line}\n{text}");
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! The routes for probes and for Prometheus.
+
+pub(super) mod exposition;
+pub(super) mod health;
+pub(super) mod metrics;
+pub(super) mod process;
+pub(super) mod status_counts;

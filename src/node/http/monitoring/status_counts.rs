@@ -1,0 +1,42 @@
+//! Counts the listener's responses by status, for `/metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use axum::http::StatusCode;
+use axum::response::Response;
+
+/// These have a sample from the start, because Prometheus sees no increase in a counter that begins at 1.
+const USUAL: [u16; 15] = [101, 200, 400, 401, 403, 404, 408, 409, 413, 422, 429, 500, 503, 504, 507];
+
+/// How many responses had each status.
+pub(in crate::node::http) struct StatusCounts(Mutex<BTreeMap<u16, u64>>);
+
+/// An extension of a response that reports an error under status 200. The response is counted under the error's status.
+#[derive(Clone, Copy)]
+pub(in crate::node::http) struct CountedAs(pub(in crate::node::http) StatusCode);
+
+impl Default for StatusCounts {
+    fn default() -> Self {
+        Self(Mutex::new(USUAL.map(|code| (code, 0)).into()))
+    }
+}
+
+impl StatusCounts {
+    pub(in crate::node::http) fn count_response(&self, response: &Response) {
+        self.count(response.extensions().get().map_or(response.status(), |CountedAs(status)| *status));
+    }
+
+    pub(in crate::node::http) fn count(&self, status: StatusCode) {
+        *self.counts().entry(status.as_u16()).or_default() += 1;
+    }
+
+    pub(in crate::node::http) fn read(&self) -> BTreeMap<u16, u64> {
+        self.counts().clone()
+    }
+
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<u16, u64>> {
+        // Each change is a single step.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,76 @@
+//! Connection drain: what the connections and the event loop share while the node shuts down.
+//!
+//! The event loop sets `closing` once the node leads nothing any more (`event_loop::shutdown`). Connections then tell
+//! their clients to use other nodes. The node stops when no client is connected, or when none has had an open request
+//! for a while.
+//!
+//! Clients are told before their connections close: a client that loses a connection cannot know whether its write was
+//! applied.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::watch;
+
+/// Counts clients and their open requests, and announces the shutdown to their connections. Cheap to clone.
+#[derive(Clone)]
+pub(in crate::node) struct ConnectionDrain {
+    closing: Arc<watch::Sender<bool>>,
+    requests: Arc<AtomicUsize>,
+    clients: Arc<AtomicUsize>,
+}
+
+/// Counts one client or request while it exists.
+pub(in crate::node) struct DrainGuard(Arc<AtomicUsize>);
+
+impl ConnectionDrain {
+    pub(in crate::node) fn new() -> Self {
+        Self { closing: Arc::new(watch::Sender::new(false)), requests: Arc::default(), clients: Arc::default() }
+    }
+
+    /// Counts a client's connection.
+    pub(in crate::node) fn client(&self) -> DrainGuard {
+        DrainGuard::new(&self.clients)
+    }
+
+    /// Counts a client's request, until the reply is written.
+    pub(in crate::node) fn request(&self) -> DrainGuard {
+        DrainGuard::new(&self.requests)
+    }
+
+    /// Has all connections tell their clients to use other nodes.
+    pub(in crate::node) fn close(&self) {
+        self.closing.send_replace(true);
+    }
+
+    /// Waits for [`close`](Self::close).
+    pub(in crate::node) async fn closing(&self) {
+        // The sender cannot be gone: `self` has it.
+        let _ = self.closing.subscribe().wait_for(|is_closing| *is_closing).await;
+    }
+
+    pub(in crate::node) fn has_requests(&self) -> bool {
+        self.requests.load(Ordering::Relaxed) > 0
+    }
+
+    pub(in crate::node) fn has_clients(&self) -> bool {
+        self.client_count() > 0
+    }
+
+    pub(in crate::node) fn client_count(&self) -> usize {
+        self.clients.load(Ordering::Relaxed)
+    }
+}
+
+impl DrainGuard {
+    fn new(count: &Arc<AtomicUsize>) -> Self {
+        count.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(count))
+    }
+}
+
+impl Drop for DrainGuard {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

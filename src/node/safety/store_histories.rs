@@ -1,0 +1,337 @@
+//! Decides which processes may speak for other nodes: only those that still have what they promised.
+//!
+//! A certificate proves a node's address, but not that its files are the newest. So each connection between nodes
+//! begins with the [`History`] of the sender's store, which is compared with what was seen of that node before
+//! (`store::rollback_detection`). These cases differ:
+//!
+//! - *The files were put back to an older copy.* Its messages do not count. It is told of an opening that its files
+//!   lack, which proves itself. Its peers then vote no more and are replaced, its store begins a new history, and its
+//!   messages count again.
+//! - *The files are a copy, and the original still runs.* The original counts and the copy does not, whichever was
+//!   opened last, since the original has kept what it promised after the copy was made. The original is asked for a
+//!   sign of life on its connection, which only that process can answer; a node that was restarted has no process left
+//!   there.
+//! - *The copy was accepted while the original was cut off or stood still, and then the original is heard again.* Each
+//!   has forgotten what the other promised, so neither counts, until an operator gives one of them an empty folder.
+//! - *The folder is new.* This is allowed: the node has no peers yet, or they know what became of them. Operators are
+//!   told.
+//!
+//! Two cases cannot be detected: a process whose memory was copied together with its files, and older files when no
+//! node is reached that has seen newer ones.
+//!
+//! In the second case a majority still protects the peers that have others. But a peer that is alone by its files needs
+//! nobody. If its cluster has grown since, it leads and answers from its old state until another node reaches it. So
+//! the event loop tells the nodes that these files know of its start, and such peers wait a little for an answer
+//! (`event_loop::store_histories`). Nothing helps if the files know no node.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::codec;
+use crate::store::{History, HistoryCheck, RollbackDetector, Seeds, SeenOpening, StoreError, StoreId};
+use crate::transport::{CloseCode, Connection, PeerReceiver};
+use crate::types::{Incarnation, NodeAddr};
+
+/// How long a process may take to give a sign of life before another takes its place.
+const SIGN_OF_LIFE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Nodes with a warning.
+const MAX_WARNINGS: usize = 64;
+
+/// This node's own history, and the processes that speak for other nodes. Clones share it.
+#[derive(Clone)]
+pub(in crate::node) struct StoreHistories {
+    node: NodeAddr,
+    pub(in crate::node) rollback_detector: RollbackDetector,
+    state: Arc<Mutex<HistoriesState>>,
+}
+
+#[derive(Default)]
+struct HistoriesState {
+    /// The processes whose connections count, by the number of their [`Admission`].
+    processes: BTreeMap<u64, Process>,
+    next_number: u64,
+    warnings: BTreeMap<NodeAddr, Warning>,
+}
+
+/// A process of another node, as one of its connections shows it.
+#[derive(Clone)]
+struct Process {
+    node: NodeAddr,
+    history: History,
+    connection: Connection,
+    connected_at: Instant,
+}
+
+impl Process {
+    /// Whether another connection comes from the same socket. Two processes never share one: it is the same process, or
+    /// one of them has ended.
+    fn has_socket_of(&self, other: &Self) -> bool {
+        self.connection.remote() == other.connection.remote()
+    }
+}
+
+/// What an operator should know of a node.
+struct Warning {
+    text: String,
+    at: Instant,
+}
+
+/// The messages of a connection count while this exists.
+pub(in crate::node) struct Admission {
+    state: Arc<Mutex<HistoriesState>>,
+    number: u64,
+    /// Whether the node has another store than before, so that its former peers may be lost.
+    pub(in crate::node) has_begun_anew: bool,
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        lock(&self.state).processes.remove(&self.number);
+    }
+}
+
+/// Why the messages of a connection do not count.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::node) enum Declined {
+    #[error("its history is invalid")]
+    Malformed,
+    #[error("its files were put back to an older copy: its peers are to be replaced")]
+    Outdated(SeenOpening),
+    #[error(
+        "its files are a copy of those of the node at {original}, which runs and has been connected for {} s: stop it, \
+         or give it a folder and an address of its own",
+        connected.as_secs()
+    )]
+    Copy { original: SocketAddr, connected: Duration },
+    #[error("its files were in use by two processes at a time: stop it, and start it with an empty folder")]
+    Split,
+    #[error("it has the address and certificate of this node, and other files: stop it, or give it its own")]
+    Namesake,
+    #[error("another process has taken its place")]
+    Gone,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the node is stopping")]
+    Stopping,
+}
+
+impl StoreHistories {
+    pub(in crate::node) fn new(node: NodeAddr, rollback_detector: RollbackDetector) -> Self {
+        Self { node, rollback_detector, state: Arc::default() }
+    }
+
+    /// The history of this node's store, which it sends first on each connection.
+    pub(in crate::node) fn greeting(&self) -> Vec<u8> {
+        codec::encode(&self.rollback_detector.history())
+    }
+
+    /// Whether a peer of this node has forgotten votes and entries.
+    pub(in crate::node) fn is_outdated(&self, peer: Incarnation) -> bool {
+        self.rollback_detector.is_outdated(peer)
+    }
+
+    /// Whether a peer was alone in its cluster when the files were found to be an older copy.
+    pub(in crate::node) fn was_alone(&self, peer: Incarnation) -> bool {
+        self.rollback_detector.was_alone(peer)
+    }
+
+    /// Decides whether the messages of a new connection count. What must be remembered for that is durable on return.
+    /// The messages of nodes that send no history always count.
+    pub(in crate::node) async fn admit(&self, receiver: &PeerReceiver) -> Result<Option<Admission>, Declined> {
+        let (node, connection) = (receiver.sender(), receiver.connection());
+        let Some(greeting) = receiver.greeting().filter(|greeting| !greeting.is_empty()) else { return Ok(None) };
+        // While a peer is replaced on its own node, two members of a cluster live there, and the node dials itself. It
+        // must not judge its own history: to remember that of a copy would make its own look outdated.
+        if *node == self.node {
+            return if greeting[..] == self.greeting()[..] { Ok(None) } else { Err(Declined::Namesake) };
+        }
+        let history = codec::decode::<History>(greeting).ok().filter(History::is_sound).ok_or(Declined::Malformed)?;
+        let process =
+            Process { node: node.clone(), history, connection: connection.clone(), connected_at: Instant::now() };
+        let checked = self.check(&process).await;
+        if let Err(declined @ (Declined::Outdated(_) | Declined::Copy { .. } | Declined::Split)) = &checked {
+            self.warn(node, format!("node {node} at {} is not listened to: {declined}", connection.remote()));
+        }
+        let has_begun_anew = checked? == HistoryCheck::Replaced;
+        let mut state = lock(&self.state);
+        let number = state.next_number;
+        state.next_number += 1;
+        state.processes.insert(number, process);
+        Ok(Some(Admission { state: Arc::clone(&self.state), number, has_begun_anew }))
+    }
+
+    /// Compares the history of a process with those that were seen before, and returns what was found if its messages
+    /// count.
+    async fn check(&self, process: &Process) -> Result<HistoryCheck, Declined> {
+        let Process { node, history, connection, .. } = process;
+        match self.rollback_detector.judge(node, history) {
+            HistoryCheck::Known => Ok(HistoryCheck::Known),
+            found @ (HistoryCheck::New | HistoryCheck::Replaced | HistoryCheck::Later) => {
+                if let Some(copy) = self.find_live_original(process).await {
+                    self.persist(process, RollbackDetector::refuse).await?;
+                    return Err(copy);
+                }
+                self.persist(process, RollbackDetector::remember).await?;
+                lock(&self.state).warnings.remove(node);
+                if found == HistoryCheck::Replaced {
+                    let text = format!("node {node} has begun anew: what its peers had there before is gone");
+                    tracing::warn!(remote = %connection.remote(), "{text}");
+                    self.warn(node, text);
+                }
+                Ok(found)
+            }
+            HistoryCheck::Superseded if self.has_reconnected(process) => Err(Declined::Gone),
+            HistoryCheck::Superseded if !connection.answers(SIGN_OF_LIFE_TIMEOUT).await => Err(Declined::Gone),
+            HistoryCheck::Superseded => {
+                // Two processes have used the store since this opening: neither of them counts.
+                self.persist(process, RollbackDetector::refuse).await?;
+                self.disconnect(node, history.store());
+                Err(Declined::Split)
+            }
+            HistoryCheck::Outdated(seen) => match self.find_live_original(process).await {
+                Some(copy) => Err(copy),
+                None => Err(Declined::Outdated(seen)),
+            },
+            HistoryCheck::Refused => match self.find_live_original(process).await {
+                Some(copy) => Err(copy),
+                None => Err(Declined::Split),
+            },
+        }
+    }
+
+    /// Returns [`Declined::Copy`] if another process is alive that speaks for the same store. Closes the connections of
+    /// processes that are not.
+    async fn find_live_original(&self, process: &Process) -> Option<Declined> {
+        for other in self.processes(&process.node, process.history.store()) {
+            if other.history == process.history || other.has_socket_of(process) {
+                continue;
+            }
+            if other.connection.answers(SIGN_OF_LIFE_TIMEOUT).await {
+                let connected = other.connected_at.elapsed();
+                return Some(Declined::Copy { original: other.connection.remote(), connected });
+            }
+            other.connection.close(CloseCode::DONE, "another process has taken its place");
+        }
+        None
+    }
+
+    /// Whether the process of a connection has made another one since, with a later history.
+    fn has_reconnected(&self, process: &Process) -> bool {
+        self.processes(&process.node, process.history.store()).iter().any(|other| other.has_socket_of(process))
+    }
+
+    fn disconnect(&self, node: &NodeAddr, store: StoreId) {
+        for process in self.processes(node, store) {
+            process.connection.close(CloseCode::OUTDATED, &Declined::Split.to_string());
+        }
+    }
+
+    fn processes(&self, node: &NodeAddr, store: StoreId) -> Vec<Process> {
+        let state = lock(&self.state);
+        let uses_store = |process: &&Process| process.node == *node && process.history.store() == store;
+        state.processes.values().filter(uses_store).cloned().collect()
+    }
+
+    /// Remembers or refuses the history of a process durably.
+    async fn persist(
+        &self,
+        process: &Process,
+        change: fn(&RollbackDetector, &NodeAddr, &History) -> Result<(), StoreError>,
+    ) -> Result<(), Declined> {
+        let (rollback_detector, node, history) =
+            (self.rollback_detector.clone(), process.node.clone(), process.history.clone());
+        let changed = tokio::task::spawn_blocking(move || change(&rollback_detector, &node, &history)).await;
+        Ok(changed.map_err(|_| Declined::Stopping)??)
+    }
+
+    /// Adds a warning about a node for `zraft status`, in place of an earlier one.
+    pub(in crate::node) fn warn(&self, node: &NodeAddr, text: String) {
+        let mut state = lock(&self.state);
+        if state.warnings.len() < MAX_WARNINGS || state.warnings.contains_key(node) {
+            state.warnings.insert(node.clone(), Warning { text, at: Instant::now() });
+        }
+    }
+
+    /// The warnings for `zraft status`.
+    pub(in crate::node) fn warnings(&self) -> Vec<String> {
+        let state = lock(&self.state);
+        let text = |warning: &Warning| format!("{} ({} s ago)", warning.text, warning.at.elapsed().as_secs());
+        state.warnings.values().map(text).collect()
+    }
+}
+
+/// Random numbers for an opening of the store.
+pub(in crate::node) fn seeds() -> Result<Seeds, getrandom::Error> {
+    let random_u128 = || Ok::<_, getrandom::Error>(u128::from(getrandom::u64()?) << 64 | u128::from(getrandom::u64()?));
+    Ok(Seeds { store: random_u128()?, secret: random_u128()?, opening: getrandom::u64()? })
+}
+
+fn lock(state: &Mutex<HistoriesState>) -> MutexGuard<'_, HistoriesState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::issue::CertificateAuthority;
+    use crate::transport::{Credentials, Endpoint, Limits, PeerLink, bind};
+
+    fn histories(node: &NodeAddr, log_dir: &std::path::Path) -> StoreHistories {
+        StoreHistories::new(node.clone(), RollbackDetector::open(log_dir, false, seeds().unwrap()).unwrap())
+    }
+
+    /// A node's endpoint, with a certificate of this CA.
+    fn endpoint(ca: &CertificateAuthority) -> (NodeAddr, Endpoint) {
+        let socket = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let node: NodeAddr = socket.local_addr().unwrap().to_string().parse().unwrap();
+        let (trusted, own) = (ca.pem(), ca.issue_node(&node, &[], 1).unwrap());
+        let credentials =
+            Credentials::from_pem(trusted.cert_pem.as_bytes(), own.cert_pem.as_bytes(), own.key_pem.as_bytes());
+        (node, Endpoint::server_on(socket, credentials.unwrap(), Limits::default()).unwrap())
+    }
+
+    /// Dials an endpoint with a greeting, and returns both ends.
+    async fn connect(from: &Endpoint, to: (&NodeAddr, &Endpoint), greeting: Vec<u8>) -> (PeerLink, PeerReceiver) {
+        let link = PeerLink::with_greeting(from.clone(), to.0.clone(), greeting.into(), Box::new(|| {}));
+        assert!(link.send(true, vec![1].into()));
+        (link, PeerReceiver::accept(to.1.accept().await.unwrap().connection).await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_node_listens_to_itself_and_to_no_other_process_of_its_name() {
+        let (node, endpoint) = endpoint(&CertificateAuthority::create("test CA", 1).unwrap());
+        let [folder, other_folder] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, other) = (histories(&node, folder.path()), histories(&node, other_folder.path()));
+        for (greeting, is_own) in [(own.greeting(), true), (other.greeting(), false), (own.greeting(), true)] {
+            let (_link, receiver) = connect(&endpoint, (&node, &endpoint), greeting).await;
+            match own.admit(&receiver).await {
+                Ok(None) => assert!(is_own),
+                Err(Declined::Namesake) => assert!(!is_own),
+                other => panic!("{:?}", other.map(|_| ())),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_may_connect_anew_with_a_later_history_before_its_old_connection_has_ended() {
+        let ca = CertificateAuthority::create("test CA", 1).unwrap();
+        let ((node, endpoint), (other_node, other_endpoint)) = (endpoint(&ca), endpoint(&ca));
+        let [folder, other_folder] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, other) = (histories(&node, folder.path()), histories(&other_node, other_folder.path()));
+        let (first, mut alive) = (other.greeting(), Vec::new());
+        for _ in 0..2 {
+            let (link, receiver) = connect(&other_endpoint, (&node, &endpoint), other.greeting()).await;
+            let admitted = own.admit(&receiver).await;
+            alive.push((link, receiver, admitted.unwrap_or_else(|declined| panic!("{declined}"))));
+            other.rollback_detector.add_opening(7, Incarnation(1)).unwrap();
+        }
+        // The first history arrives once more, late.
+        let (_link, receiver) = connect(&other_endpoint, (&node, &endpoint), first).await;
+        assert!(matches!(own.admit(&receiver).await, Err(Declined::Gone)));
+        let (_link, receiver) = connect(&other_endpoint, (&node, &endpoint), other.greeting()).await;
+        assert!(own.admit(&receiver).await.is_ok(), "nothing was refused");
+    }
+}

@@ -1,0 +1,63 @@
+//! Renews a running node's certificates when their files change, and warns before they expire.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use crate::node::http::listener::server::HttpControl;
+use crate::transport::{Credentials, Endpoint, TransportError};
+
+/// How often the files are read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often the same problem with the certificate is logged.
+const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+
+/// Renews the credentials of the endpoints, and of the HTTP listener if there is one, whenever their files change, until
+/// the node stops.
+pub(in crate::node) async fn watch(endpoints: [Endpoint; 2], http: Option<HttpControl>, mut credentials: Credentials) {
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
+    let (mut last_failure, mut warned) = (None, None);
+    loop {
+        checks.tick().await;
+        warned = warn(&credentials, warned);
+        let current = credentials.clone();
+        let Ok(reloaded) = tokio::task::spawn_blocking(move || current.reload()).await else { return };
+        let renewed = match reloaded {
+            Ok(None) => Ok(()),
+            Ok(Some(new)) => renew(&endpoints, http.as_ref(), &new).map_err(|error| error.to_string()).map(|closed| {
+                tracing::info!(closed, "the certificates were replaced, and the new ones are in use");
+                (credentials, warned) = (new, None);
+            }),
+            Err(error) => Err(error.to_string()),
+        };
+        // Each reason is logged once. While the files are replaced one by one, they do not fit together for a moment.
+        if let Err(reason) = &renewed
+            && last_failure.as_ref() != Some(reason)
+        {
+            tracing::warn!(reason, "the certificates on disk cannot be used; the node keeps the old ones");
+        }
+        last_failure = renewed.err();
+    }
+}
+
+/// Logs what an operator should do about the certificate, at most once in `WARNING_INTERVAL`. Takes and returns when it
+/// last did.
+fn warn(credentials: &Credentials, warned: Option<Instant>) -> Option<Instant> {
+    if warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+        return warned;
+    }
+    for warning in credentials.warnings(SystemTime::now()) {
+        tracing::warn!("{warning}");
+    }
+    Some(Instant::now())
+}
+
+/// Returns how many connections were closed because the new credentials do not accept them.
+fn renew(
+    endpoints: &[Endpoint],
+    http: Option<&HttpControl>,
+    credentials: &Credentials,
+) -> Result<usize, TransportError> {
+    let closed = endpoints.iter().map(|endpoint| endpoint.renew(credentials.clone())).sum::<Result<_, _>>()?;
+    http.map_or(Ok(()), |http| http.renew(credentials))?;
+    Ok(closed)
+}

@@ -1,0 +1,59 @@
+//! Tries what a node needs to start, for `zraft config check`, and changes nothing.
+
+use std::io::ErrorKind;
+
+use crate::node::config::{Config, Listen};
+use crate::node::error::NodeError;
+use crate::node::http::listener::server;
+use crate::node::startup::start::open_wasm;
+use crate::store::check_folders;
+use crate::transport::{self, TransportError};
+use crate::wasm::WasmError;
+
+/// Returns whether the node runs: then its log cannot be checked.
+pub(in crate::node) fn run(config: &Config) -> Result<bool, NodeError> {
+    let is_running = check_folders(&config.log_dir, &config.snapshot_dir, &config.node)?;
+    check_addresses(config, is_running)?;
+    check_http(config, is_running)?;
+    check_engine(config)?;
+    Ok(is_running)
+}
+
+/// Binds both addresses at once, as the node does. A node that runs has them already.
+fn check_addresses(config: &Config, is_running: bool) -> Result<(), TransportError> {
+    let mut bound = Vec::new();
+    for listen in [&config.listen, &config.snapshot_listener] {
+        let Listen::Address(address) = listen else { continue };
+        match transport::bind(*address) {
+            Ok(socket) => bound.push((address.port(), socket)),
+            Err(TransportError::Bind { source, .. })
+                if is_running
+                    && source.kind() == ErrorKind::AddrInUse
+                    && bound.iter().all(|(port, _)| *port != address.port()) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+fn check_http(config: &Config, is_running: bool) -> Result<(), NodeError> {
+    match config.http.as_ref().map(|http| server::bind(http.listen)) {
+        // A node that runs has it already.
+        Some(Err(NodeError::Http { source, .. })) if is_running && source.kind() == ErrorKind::AddrInUse => Ok(()),
+        Some(Err(error)) => Err(error),
+        Some(Ok(_)) | None => Ok(()),
+    }
+}
+
+/// Tries to run components, with a cache that is removed again.
+fn check_engine(config: &Config) -> Result<(), WasmError> {
+    let cache = std::env::temp_dir().join(format!("zraft-check-{}", std::process::id()));
+    let opened = open_wasm(config, &cache);
+    // Only a folder that is still empty is removed.
+    let _ = std::fs::remove_dir(&cache);
+    match opened {
+        // The node has its cache elsewhere.
+        Ok(_) | Err(WasmError::Cache { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

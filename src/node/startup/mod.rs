@@ -1,0 +1,5 @@
+//! Starts a node, and keeps its certificates current afterwards.
+
+pub(super) mod certificates;
+pub(super) mod check;
+pub(super) mod start;

@@ -1,0 +1,325 @@
+//! Starts a node, runs its event loop, and stops the threads afterwards.
+//!
+//! The order matters. The node binds its ports and then locks its folders before anything else, so a second process
+//! with the same configuration changes nothing. It reads the store's history before it sends anything, since each
+//! connection begins with that (`store_histories`).
+
+use std::net::UdpSocket;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use crate::node::components::Backends;
+use crate::node::config::{Config, Isolation, Listen};
+use crate::node::coordinator::Coordinator;
+use crate::node::error::NodeError;
+use crate::node::event_loop::Ended;
+use crate::node::event_loop::state::{EventLoop, Parts};
+use crate::node::http;
+use crate::node::http::listener::server::HttpServer;
+use crate::node::messages::drain::ConnectionDrain;
+use crate::node::messages::event::Event;
+use crate::node::messages::wire::PeerRecord;
+use crate::node::network::Network;
+use crate::node::peer::RestoredPeer;
+use crate::node::safety::disk_space;
+use crate::node::safety::scrub;
+use crate::node::safety::store_histories::{StoreHistories, seeds};
+use crate::node::server::Listener;
+use crate::node::snapshot_transfer::{SnapshotTransferParts, SnapshotTransferThread, SnapshotTransfers};
+use crate::node::startup::certificates;
+use crate::node::telemetry::latencies::Latencies;
+use crate::node::telemetry::recent::Recent;
+use crate::node::telemetry::refusals::RefusalLog;
+use crate::node::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, QUIESCE_TICKS};
+use crate::node::workers::capture::CaptureBudget;
+use crate::node::workers::pool::{WorkerPool, WorkerThreads};
+use crate::raft;
+use crate::store::{
+    COMPILED_FOLDER, Completion, DurableSink, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer,
+};
+use crate::transport;
+use crate::transport::{Endpoint, Limits, TransportError};
+use crate::types::NodeAddr;
+use crate::wasm::{CompileLimits, Wasm, WasmError};
+
+/// How often a node whose disk is full at its start tries again to open the store.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
+
+/// Starts the node's parts, runs its event loop, and stops the parts again.
+pub(in crate::node) async fn run(
+    mut config: Config,
+    events: mpsc::Sender<Event>,
+    inbox: mpsc::Receiver<Event>,
+    ready: SyncSender<()>,
+) -> Result<(), NodeError> {
+    config.listen = Listen::Socket(bind(config.listen)?);
+    config.snapshot_listener = Listen::Socket(bind(config.snapshot_listener)?);
+    let http = http::start(&config)?;
+    let (store, peers) = open_store_when_space(&config, &events).await?;
+    let (node, credentials) = (config.node.clone(), config.credentials.clone());
+    let watching_disk = disk_space::watch(store.clone(), config.tuning.min_free_bytes, events.clone());
+    let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, events)?;
+    let listener = Listener::new(
+        parts.coordinator.clone(),
+        transfer_thread.address.clone(),
+        parts.drain.clone(),
+        parts.store_histories.clone(),
+        parts.refusal_log.clone(),
+        parts.recent.clone(),
+    );
+    let (latencies, recent) = (parts.latencies.clone(), parts.recent.clone());
+    let scrubbing = scrub::run(parts.store.snapshots(), parts.workers.clone());
+    let event_loop = EventLoop::new(parts, peers);
+    http.iter().for_each(|http| http.node_started(&listener, &latencies));
+    let endpoints = [endpoint.clone(), transfer_thread.endpoint.clone()];
+    let http_control = http.as_ref().map(HttpServer::control);
+    let tasks = [
+        tokio::spawn(listener.run()),
+        tokio::spawn(watching_disk),
+        tokio::spawn(scrubbing),
+        tokio::spawn(certificates::watch(endpoints, http_control, credentials)),
+        tokio::spawn(recent.sample(latencies)),
+    ];
+    let listening_on = endpoint.local_addr()?;
+    tracing::info!(%node, %listening_on, snapshots_at = %transfer_thread.address, "the node is up");
+    // The node runs even if the caller of `Node::start` is gone.
+    let _ = ready.send(());
+    let ended = event_loop.run(inbox).await;
+    tasks.iter().for_each(JoinHandle::abort);
+    transfer_thread.stop().await;
+    if let Some(http) = http {
+        http.stop().await;
+    }
+    log_end(&node, ended)
+}
+
+/// Starts all that the event loop uses: the endpoints for QUIC, the engine for components, and their threads.
+fn start_parts(
+    config: Config,
+    store: Store,
+    peers: &[RestoredPeer],
+    events: mpsc::Sender<Event>,
+) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
+    let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER))?;
+    let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
+    let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
+    let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
+    let backends = open_backends(Backends::new(wasm, store.components()).with_native(native), peers);
+
+    let limits =
+        Limits { clients: tuning.max_connections, per_client: tuning.max_connections_per_client, ..Limits::default() };
+    let endpoint = Endpoint::server_on(bind(listen)?, credentials.clone(), limits)?;
+    let refusal_log = RefusalLog::new();
+    let (snapshot_transfers, transfer_thread) = SnapshotTransfers::start(SnapshotTransferParts {
+        node: node.clone(),
+        listen: snapshot_listener,
+        advertised: snapshot_advertised_addr,
+        credentials,
+        snapshots: store.snapshots(),
+        refusal_log: refusal_log.clone(),
+        events: events.clone(),
+        min_free_bytes: tuning.min_free_bytes,
+        bytes_per_second: tuning.snapshot_bytes_per_second,
+    })?;
+    let (workers, worker_threads) = start_workers(tuning.guest_threads, events.clone())?;
+    let coordinator = Coordinator::new(
+        node.clone(),
+        endpoint.clone(),
+        events.clone(),
+        Arc::clone(&backends),
+        (store.snapshots(), tuning.min_free_bytes),
+        tuning.feature_level,
+    );
+    let parts = Parts {
+        node,
+        raft: raft_config(tuning.quiesce),
+        busy_poll: tuning.busy_poll,
+        drop_machines_after_ms: Some(tuning.drop_idle_after_ms).filter(|after_ms| *after_ms > 0),
+        tick: Duration::from_millis(tuning.election_timeout_ms) / ELECTION_TICKS,
+        seed: getrandom::u64()?,
+        latencies: Latencies::new(store.sync_latencies(), workers.apply_latencies()),
+        recent: Recent::default(),
+        store,
+        workers,
+        worker_threads,
+        backends,
+        isolation: tuning.isolation,
+        capture_budget: CaptureBudget::new(),
+        feature_level: tuning.feature_level,
+        network: Network::new(endpoint.clone(), store_histories.greeting(), events.clone()),
+        store_histories,
+        snapshot_transfers,
+        coordinator,
+        drain: ConnectionDrain::new(),
+        refusal_log,
+        events,
+    };
+    Ok((parts, endpoint, transfer_thread))
+}
+
+fn start_workers(threads: usize, events: mpsc::Sender<Event>) -> std::io::Result<(WorkerPool, WorkerThreads)> {
+    let sink = move |incarnation, event| {
+        // An event loop that has ended needs no results.
+        drop(events.blocking_send(Event::Machine { incarnation, event: Box::new(event) }));
+    };
+    WorkerPool::start(threads, Box::new(sink))
+}
+
+/// Logs why a node has ended, and returns it.
+fn log_end(node: &NodeAddr, ended: Ended) -> Result<(), NodeError> {
+    match ended {
+        Ended::Stopped => {
+            tracing::info!(%node, "the node has stopped");
+            Ok(())
+        }
+        Ended::StoreFailed(error) => {
+            tracing::error!(%node, %error, "the node has stopped: its disk failed");
+            Err(error.into())
+        }
+    }
+}
+
+fn bind(listen: Listen) -> Result<UdpSocket, TransportError> {
+    match listen {
+        Listen::Address(address) => transport::bind(address),
+        Listen::Socket(socket) => Ok(socket),
+    }
+}
+
+/// Starts the engine, which keeps compiled code in the folder `cache`, and checks that components can run here.
+pub(in crate::node) fn open_wasm(config: &Config, cache: &Path) -> Result<Wasm, WasmError> {
+    let tuning = &config.tuning;
+    let limits = CompileLimits { memory_bytes: tuning.compile_memory_bytes, deadline_ms: tuning.compile_deadline_ms };
+    let wasm = Wasm::new(cache, config.compiler.clone(), limits)?;
+    wasm.preflight(match tuning.isolation {
+        // One instance applies entries, one answers queries, one writes snapshots.
+        Isolation::Separate => 3,
+        Isolation::Shared => 1,
+    })?;
+    Ok(wasm)
+}
+
+/// Opens the store. While the disk is full it retries, since there may be nobody to restart the node.
+async fn open_store_when_space(
+    config: &Config,
+    events: &mpsc::Sender<Event>,
+) -> Result<(Store, Vec<RestoredPeer>), NodeError> {
+    let mut is_logged = false;
+    loop {
+        match open_store(config, StoreEvents(events.clone())) {
+            Err(NodeError::Store(error @ StoreError::DiskFull { .. })) => {
+                if !is_logged {
+                    tracing::error!(%error, "the node cannot start on a full disk, and waits until there is room");
+                    is_logged = true;
+                }
+                tokio::time::sleep(DISK_FULL_RETRY).await;
+            }
+            opened => return opened,
+        }
+    }
+}
+
+/// Opens the store, and reads the peers in it.
+fn open_store(config: &Config, sink: StoreEvents) -> Result<(Store, Vec<RestoredPeer>), NodeError> {
+    let Config { node, log_dir, snapshot_dir, tuning, .. } = config;
+    let options = StoreOptions {
+        log_dir: log_dir.clone(),
+        snapshot_dir: snapshot_dir.clone(),
+        node: node.clone(),
+        cache_bytes: tuning.cache_bytes,
+        max_segment_bytes: tuning.max_segment_size,
+        snapshot_backup_count: if tuning.snapshot_backup { tuning.snapshot_backup_count } else { 0 },
+    };
+    let (store, stored) = Store::open(options, Box::new(sink))?;
+    let read = |stored: StoredPeer| {
+        let unreadable =
+            |source| NodeError::Record { incarnation: stored.incarnation, log_dir: log_dir.clone(), source };
+        let record = PeerRecord::read(&stored).map_err(unreadable)?;
+        // An upgrade may have replaced the component that the cluster was created with.
+        let base_component = match &stored.restored.snapshot {
+            // A snapshot that cannot be opened stops its peer later, when its machine is made.
+            Some(meta) => {
+                let opened = store.snapshots().open(stored.incarnation, meta.position);
+                opened.ok().map(|reader| reader.header().backend)
+            }
+            None => Some(record.genesis.component),
+        };
+        Ok(RestoredPeer { stored, record, base_component })
+    };
+    let peers = map_in_parallel(stored, read).into_iter().collect::<Result<_, NodeError>>()?;
+    Ok((store, peers))
+}
+
+/// Deletes the components that no peer runs. Some may be left of a cluster that was being created or deleted when the
+/// node was killed.
+fn open_backends(backends: Backends, peers: &[RestoredPeer]) -> Arc<Backends> {
+    let in_use = peers.iter().flat_map(RestoredPeer::components).collect();
+    // While the component of any peer is unknown, all are kept.
+    let is_known = peers.iter().all(|peer| peer.base_component.is_some());
+    if is_known && let Err(error) = backends.keep_only(&in_use) {
+        tracing::warn!(%error, "could not delete components that no peer runs");
+    }
+    Arc::new(backends)
+}
+
+fn raft_config(quiesce: bool) -> raft::Config {
+    let values = raft::ConfigValues {
+        election_ticks: ELECTION_TICKS,
+        heartbeat_ticks: HEARTBEAT_TICKS,
+        quiesce_ticks: if quiesce { QUIESCE_TICKS } else { 0 },
+        is_quorum_first: true,
+        ..raft::ConfigValues::default()
+    };
+    raft::Config::new(values).expect("the constants are a valid configuration")
+}
+
+/// Calls a function for each item, on as many threads as there are processors. The results keep the order of the items.
+fn map_in_parallel<T: Send, R: Send>(items: Vec<T>, map: impl Fn(T) -> R + Sync) -> Vec<R> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let items_per_thread = items.len().div_ceil(threads).max(1);
+    let (mut items, map) = (items.into_iter(), &map);
+    std::thread::scope(|scope| {
+        let mut running = Vec::new();
+        loop {
+            let part: Vec<T> = items.by_ref().take(items_per_thread).collect();
+            if part.is_empty() {
+                break;
+            }
+            running.push(scope.spawn(move || part.into_iter().map(map).collect::<Vec<R>>()));
+        }
+        let done = running.into_iter().map(|thread| thread.join());
+        done.flat_map(|part| part.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    })
+}
+
+/// Forwards the store's reports to the event loop. Called on the store's writer thread.
+struct StoreEvents(mpsc::Sender<Event>);
+
+impl DurableSink for StoreEvents {
+    fn durable(&mut self, completions: Vec<Completion>) {
+        // The event loop takes events until the store is closed; later reports are not needed.
+        let _ = self.0.blocking_send(Event::Durable(completions));
+    }
+
+    fn failed(&mut self, error: StoreError) {
+        let _ = self.0.blocking_send(Event::StoreFailed(error));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_of_parallel_work_keep_their_order() {
+        for count in [0, 1, 2, 7, 100] {
+            let items: Vec<usize> = (0..count).collect();
+            assert_eq!(map_in_parallel(items.clone(), |item| item), items);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The processors of the nodes that share clusters with this one.
+//!
+//! A function that recurses without using linear memory ends where the native stack does (`wasm::GUEST_STACK_BYTES`),
+//! and so at another depth on another architecture. A command between the two succeeds on one replica and kills the
+//! backend of the next, which then needs a snapshot. Operators are told of clusters where that can happen.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::types::NodeAddr;
+
+/// The architecture of this node's processor.
+pub(in crate::node) const OWN: &str = std::env::consts::ARCH;
+
+/// The most nodes whose architecture is remembered.
+const MAX_NODES: usize = 1024;
+
+/// The longest name of an architecture, in characters.
+const MAX_NAME_CHARS: usize = 32;
+
+/// The architectures that other nodes have named.
+#[derive(Default)]
+pub(in crate::node) struct Architectures {
+    others: BTreeMap<NodeAddr, String>,
+}
+
+impl Architectures {
+    /// Another node has named its architecture.
+    pub(in crate::node) fn received(&mut self, node: &NodeAddr, name: &str) {
+        if self.others.len() < MAX_NODES || self.others.contains_key(node) {
+            let is_allowed = |c: &char| c.is_ascii_alphanumeric() || *c == '_';
+            self.others.insert(node.clone(), name.chars().filter(is_allowed).take(MAX_NAME_CHARS).collect());
+        }
+    }
+
+    /// A warning for each of these nodes, which share clusters with this one, that has another architecture.
+    pub(in crate::node) fn warnings(&self, sharing: &BTreeSet<&NodeAddr>) -> Vec<String> {
+        let others = self.others.iter().filter(|(node, name)| sharing.contains(node) && *name != OWN);
+        others
+            .map(|(node, name)| {
+                format!(
+                    "{node} has another processor architecture ({name}) than this node ({OWN}), and shares clusters \
+                     with it: a command that recurses very deeply may succeed on one of them alone, and take the other \
+                     out of service until it has a snapshot; use one architecture for all nodes of a cluster"
+                )
+            })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_nodes_with_another_architecture_that_share_a_cluster_are_reported() {
+        let nodes: Vec<NodeAddr> = (1..=3).map(|number| format!("h{number}:7400").parse().unwrap()).collect();
+        let mut architectures = Architectures::default();
+        architectures.received(&nodes[0], OWN);
+        architectures.received(&nodes[1], "pdp\n11");
+        architectures.received(&nodes[2], "pdp11");
+        let warnings = architectures.warnings(&nodes[..2].iter().collect());
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].starts_with("h2:7400 has another processor architecture (pdp11)"), "{warnings:?}");
+        architectures.received(&nodes[1], OWN);
+        assert!(architectures.warnings(&nodes[..2].iter().collect()).is_empty(), "the machine was replaced");
+    }
+}

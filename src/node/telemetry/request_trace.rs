@@ -1,0 +1,137 @@
+//! Traces of writes in the log of the leader's node.
+//!
+//! With `ZRAFT_LOG=zraft::request=debug` each step of a write is a line with the same request ID: received, proposed,
+//! committed, applied and answered. Without it a write costs one comparison. The replica knows nothing of traces: the
+//! event loop looks at it after each round.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use tracing::{Level, Span};
+
+use crate::replica::{Replica, SessionStreamId, Ticket};
+use crate::types::{Incarnation, Index, LogPosition};
+
+const TARGET: &str = "zraft::request";
+
+/// Writes that are traced at a time, since each round looks at all of them. Of others only the first step is logged.
+const MAX_TRACES: usize = 1024;
+
+/// How far a write has come.
+pub(in crate::node) struct RequestTrace {
+    span: Span,
+    received_at: Instant,
+    /// Where its entry is in the log, once it is proposed.
+    position: Option<LogPosition>,
+    is_committed: bool,
+    /// Whether the last step is logged.
+    is_over: bool,
+}
+
+impl RequestTrace {
+    /// Begins the trace of a write, if the log shows traces.
+    pub(in crate::node) fn begin(identity: &dyn Display, to: &dyn Display, data: &[u8]) -> Option<Box<Self>> {
+        /// IDs are unique while the process runs.
+        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+        if !tracing::enabled!(target: TARGET, Level::DEBUG) {
+            return None;
+        }
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        let span = tracing::debug_span!(target: TARGET, "request", id);
+        span.in_scope(|| tracing::debug!(target: TARGET, %identity, %to, size_bytes = data.len(), "received"));
+        Some(Box::new(Self { span, received_at: Instant::now(), position: None, is_committed: false, is_over: false }))
+    }
+
+    /// Logs the steps that the write has made in its replica.
+    fn update(&mut self, key: TraceKey, replica: &Replica) {
+        if self.is_committed {
+            return;
+        }
+        let _entered = self.span.enter();
+        if self.position.is_none() {
+            self.position = key.position(replica);
+            if let Some(LogPosition { term, index }) = self.position {
+                tracing::debug!(target: TARGET, %index, %term, "proposed");
+            }
+        }
+        // While the leader that proposed the entry leads, no other entry can be there.
+        let raft = replica.raft();
+        if self.position.is_some_and(|at| raft.is_leader() && raft.term() == at.term && raft.commit() >= at.index) {
+            self.is_committed = true;
+            tracing::debug!(target: TARGET, "committed");
+        }
+    }
+}
+
+impl Drop for RequestTrace {
+    fn drop(&mut self) {
+        if !self.is_over {
+            self.span.in_scope(|| tracing::debug!(target: TARGET, "refused or given up"));
+        }
+    }
+}
+
+/// Identifies a write in its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node) enum TraceKey {
+    /// A write without a session.
+    Client(Ticket),
+    /// A session's write, by its session stream and its number.
+    Session(SessionStreamId, u64),
+}
+
+impl TraceKey {
+    fn position(self, replica: &Replica) -> Option<LogPosition> {
+        match self {
+            Self::Client(ticket) => replica.position_of_write(ticket),
+            Self::Session(stream, seq) => replica.position_of_session_write(stream, seq),
+        }
+    }
+}
+
+/// The writes of all peers that are traced.
+#[derive(Default)]
+pub(in crate::node) struct RequestTraces(BTreeMap<(Incarnation, TraceKey), Box<RequestTrace>>);
+
+impl RequestTraces {
+    /// A write was passed to its replica.
+    pub(in crate::node) fn add(&mut self, peer: Incarnation, key: TraceKey, trace: Option<Box<RequestTrace>>) {
+        let Some(mut trace) = trace else { return };
+        if self.0.len() < MAX_TRACES {
+            self.0.insert((peer, key), trace);
+        } else {
+            trace.is_over = true;
+            trace.span.in_scope(|| tracing::debug!(target: TARGET, "not traced: too many writes are"));
+        }
+    }
+
+    /// Logs the steps that a peer's writes have made.
+    pub(in crate::node) fn update(&mut self, peer: Incarnation, replica: &Replica) {
+        for ((_, key), trace) in self.0.iter_mut().filter(|((of, _), _)| *of == peer) {
+            trace.update(*key, replica);
+        }
+    }
+
+    /// A write is answered, with the index of its entry or an error.
+    pub(in crate::node) fn end<E: Display>(&mut self, peer: Incarnation, key: TraceKey, result: Result<Index, &E>) {
+        let Some(mut trace) = self.0.remove(&(peer, key)) else { return };
+        trace.is_over = true;
+        let latency_us = u64::try_from(trace.received_at.elapsed().as_micros()).unwrap_or(u64::MAX);
+        trace.span.in_scope(|| match result {
+            Ok(index) => tracing::debug!(target: TARGET, %index, latency_us, "applied and answered"),
+            Err(error) => tracing::debug!(target: TARGET, %error, latency_us, "answered with an error"),
+        });
+    }
+
+    /// A session stream has ended: its writes will not be answered on it.
+    pub(in crate::node) fn forget_stream(&mut self, stream: SessionStreamId) {
+        self.0.retain(|(_, key), _| !matches!(key, TraceKey::Session(of, _) if *of == stream));
+    }
+
+    /// A peer was removed or has stopped.
+    pub(in crate::node) fn forget_peer(&mut self, peer: Incarnation) {
+        self.0.retain(|(of, _), _| *of != peer);
+    }
+}

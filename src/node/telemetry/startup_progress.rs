@@ -1,0 +1,69 @@
+//! How many machines a node has made since it was started, for its log and `zraft status`.
+//!
+//! A node with many peers takes a while for that: the wasm workers make as many machines at a time as there are
+//! threads.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use crate::types::Incarnation;
+
+/// Time between two lines about it in the log.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The peers that the node found at its start and whose machines are not made yet.
+pub(in crate::node) struct StartupProgress {
+    waiting: BTreeSet<Incarnation>,
+    total: usize,
+    started_at: Instant,
+    logged_at: Instant,
+}
+
+impl StartupProgress {
+    pub(in crate::node) fn new(found: impl IntoIterator<Item = Incarnation>, now: Instant) -> Self {
+        let waiting: BTreeSet<_> = found.into_iter().collect();
+        Self { total: waiting.len(), waiting, started_at: now, logged_at: now }
+    }
+
+    /// How many machines are still to be made.
+    pub(in crate::node) fn waiting(&self) -> u64 {
+        self.waiting.len() as u64
+    }
+
+    /// Whether the machine of this peer is still to be made.
+    pub(in crate::node) fn is_waiting(&self, incarnation: Incarnation) -> bool {
+        self.waiting.contains(&incarnation)
+    }
+
+    /// The machine of a peer is made, or never will be.
+    pub(in crate::node) fn done(&mut self, incarnation: Incarnation, now: Instant) {
+        if !self.waiting.remove(&incarnation) {
+            return;
+        }
+        let (done, total) = (self.total - self.waiting.len(), self.total);
+        if self.waiting.is_empty() {
+            let took_ms = now.duration_since(self.started_at).as_millis();
+            tracing::info!(peers = total, took_ms, "all machines are started");
+        } else if now.duration_since(self.logged_at) >= LOG_INTERVAL {
+            self.logged_at = now;
+            tracing::info!("{done} of {total} machines are started");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn startup_is_over_once_every_machine_is_made() {
+        let now = Instant::now();
+        let mut progress = StartupProgress::new([1, 2].map(Incarnation), now);
+        progress.done(Incarnation(1), now);
+        progress.done(Incarnation(1), now);
+        progress.done(Incarnation(7), now);
+        assert_eq!(progress.waiting(), 1);
+        progress.done(Incarnation(2), now);
+        assert_eq!(progress.waiting(), 0);
+    }
+}

@@ -1,0 +1,3 @@
+//! Tests that concern several parts of the node.
+
+mod formats;

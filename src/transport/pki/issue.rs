@@ -1,0 +1,285 @@
+//! Issues certificates: creates a CA, and with it certificates for nodes, clients and admins. Keys are ECDSA P-256.
+
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose as Purpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    RevokedCertParams, SanType, SerialNumber,
+};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+
+use super::identity::Role;
+use super::issuer_name::{self, to_pem};
+use crate::types::NodeAddr;
+
+/// Certificates are valid from this long before their creation, because clocks differ.
+const BACKDATED: Duration = Duration::from_secs(3600);
+
+/// The longest validity: a hundred years.
+const MAX_DAYS: u32 = 36_525;
+
+const MAX_COMMON_NAME_CHARS: usize = 64;
+
+/// The first line of a key that can be used.
+const PKCS_8: &str = "-----BEGIN PRIVATE KEY-----";
+
+const CRL_LABEL: &str = "X509 CRL";
+
+/// Why a certificate could not be issued. The caller is to blame, except for [`IssueError::Crypto`].
+#[derive(Debug, thiserror::Error)]
+pub enum IssueError {
+    /// Not a name for an admin or client.
+    #[error("'{0}' is not a name for a certificate: use 1 to 64 letters, digits, '-', '_' or '.'")]
+    Name(String),
+    /// Not a DNS name or an IP address.
+    #[error("'{0}' is neither a DNS name nor an IP address")]
+    Host(String),
+    /// Not an allowed number of days.
+    #[error("a certificate cannot be valid for {0} days: use 1 to {MAX_DAYS}")]
+    Days(u32),
+    /// Not a CA's certificate, or not its key.
+    #[error("cannot issue with this CA: {0}")]
+    Ca(String),
+    /// A certificate that cannot be revoked, or an unusable revocation list.
+    #[error("cannot revoke the certificate: {0}")]
+    Revocation(String),
+    /// The cryptographic library failed.
+    #[error("cannot issue a certificate: {0}")]
+    Crypto(String),
+}
+
+/// A certificate and its private key, both PEM. Keep the key secret.
+#[derive(Clone)]
+pub struct Issued {
+    /// The certificate.
+    pub cert_pem: String,
+    /// Its key (PKCS #8).
+    pub key_pem: String,
+}
+
+impl std::fmt::Debug for Issued {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Issued").field("cert_pem", &self.cert_pem).finish_non_exhaustive()
+    }
+}
+
+/// The CA of a deployment. The holder of its key decides who is a node, admin or client.
+pub struct CertificateAuthority {
+    issuer: Issuer<'static, KeyPair>,
+    certificate: CertificateDer<'static>,
+    pem: Issued,
+}
+
+impl CertificateAuthority {
+    /// Creates a new CA called `name`.
+    ///
+    /// # Errors
+    /// [`IssueError`].
+    pub fn create(name: &str, validity_days: u32) -> Result<Self, IssueError> {
+        let mut params = params(name, validity(validity_days)?);
+        // No intermediate CAs.
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = new_key()?;
+        let certificate = params.self_signed(&key).map_err(crypto)?;
+        let pem = Issued { cert_pem: certificate.pem(), key_pem: key.serialize_pem() };
+        Ok(Self { issuer: Issuer::new(params, key), certificate: certificate.der().clone(), pem })
+    }
+
+    /// Loads a CA from its certificate and key. `ca_pem` may hold the certificates of several CAs, as it does while a
+    /// CA is being replaced: the key decides which one issues.
+    ///
+    /// # Errors
+    /// [`IssueError::Ca`] when they are not a CA's, or do not belong together.
+    pub fn load(ca_pem: &str, ca_key_pem: &str) -> Result<Self, IssueError> {
+        let ca = |error: &dyn std::fmt::Display| IssueError::Ca(error.to_string());
+        let key = KeyPair::from_pem(ca_key_pem).map_err(|error| match ca_key_pem.contains(PKCS_8) {
+            true => ca(&format!("its key: {error}")),
+            false => ca(
+                &"its key is not PKCS #8 without a password; convert it: openssl pkcs8 -topk8 -nocrypt -in OLD -out NEW",
+            ),
+        })?;
+        let certificates: Vec<_> = CertificateDer::pem_slice_iter(ca_pem.as_bytes())
+            .collect::<Result<_, _>>()
+            .map_err(|error| ca(&format!("its certificate is not PEM: {error}")))?;
+        for der in &certificates {
+            let (_, certificate) =
+                x509_parser::parse_x509_certificate(der).map_err(|error| ca(&format!("its certificate: {error}")))?;
+            if certificate.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
+                continue;
+            }
+            if !certificate.is_ca() {
+                return Err(ca(&"its certificate is not a CA's"));
+            }
+            let issuer = Issuer::from_ca_cert_der(der, key).map_err(|error| ca(&error))?;
+            let pem = Issued { cert_pem: ca_pem.to_owned(), key_pem: ca_key_pem.to_owned() };
+            return Ok(Self { issuer, certificate: der.clone(), pem });
+        }
+        Err(ca(&if certificates.is_empty() {
+            "there is no certificate"
+        } else {
+            "its key does not belong to its certificate"
+        }))
+    }
+
+    /// Its certificate, which all nodes and clients need, and its key, which only the CA's owner may have.
+    #[must_use]
+    pub fn pem(&self) -> &Issued {
+        &self.pem
+    }
+
+    /// Issues the certificate of a node, for its advertised address and for other hosts under which it can be reached.
+    ///
+    /// # Errors
+    /// [`IssueError`].
+    pub fn issue_node(&self, node: &NodeAddr, extra_hosts: &[String], days: u32) -> Result<Issued, IssueError> {
+        let hosts = std::iter::once(node.host()).chain(extra_hosts.iter().map(String::as_str));
+        let hosts: Vec<&str> = hosts.collect();
+        self.issue(&Role::Node(node.clone()), &hosts, validity(days)?)
+    }
+
+    /// Issues the certificate of a client.
+    ///
+    /// # Errors
+    /// [`IssueError`].
+    pub fn issue_client(&self, name: &str, days: u32) -> Result<Issued, IssueError> {
+        self.issue(&named("client", name)?, &[], validity(days)?)
+    }
+
+    /// Issues the certificate of an administrator.
+    ///
+    /// # Errors
+    /// [`IssueError`].
+    pub fn issue_admin(&self, name: &str, days: u32) -> Result<Issued, IssueError> {
+        self.issue(&named("admin", name)?, &[], validity(days)?)
+    }
+
+    /// Revokes a certificate: adds it to the CA's revocation list, or to a new one, and returns the lists as PEM.
+    /// `lists_pem` may hold the lists of other CAs too, which stay as they are.
+    ///
+    /// # Errors
+    /// [`IssueError::Revocation`] when the certificate or the list cannot be read, or when another CA issued the
+    /// certificate.
+    pub fn revoke(&self, cert_pem: &str, lists_pem: Option<&str>) -> Result<String, IssueError> {
+        let unusable = |what: &str, error: &dyn std::fmt::Display| IssueError::Revocation(format!("{what}: {error}"));
+        let der =
+            CertificateDer::from_pem_slice(cert_pem.as_bytes()).map_err(|error| unusable("the certificate", &error))?;
+        let (_, certificate) =
+            x509_parser::parse_x509_certificate(&der).map_err(|error| unusable("the certificate", &error))?;
+        let (_, ca) =
+            x509_parser::parse_x509_certificate(&self.certificate).map_err(|error| unusable("the CA", &error))?;
+        certificate
+            .verify_signature(Some(ca.public_key()))
+            .map_err(|_| IssueError::Revocation("the certificate was issued by another CA".to_owned()))?;
+        let now = SystemTime::now();
+        let mut serials: Vec<(Vec<u8>, SystemTime)> = Vec::new();
+        let mut lists_of_others = String::new();
+        for der in CertificateRevocationListDer::pem_slice_iter(lists_pem.unwrap_or_default().as_bytes()) {
+            let der = der.map_err(|error| unusable("the list", &error))?;
+            let (_, list) = x509_parser::parse_x509_crl(&der).map_err(|error| unusable("the list", &error))?;
+            if list.verify_signature(ca.public_key()).is_err() {
+                lists_of_others += &to_pem(CRL_LABEL, &der);
+                continue;
+            }
+            let since = |at: i64| SystemTime::UNIX_EPOCH + Duration::from_secs(at.try_into().unwrap_or(0));
+            let revoked = list.iter_revoked_certificates();
+            serials.extend(revoked.map(|it| (it.raw_serial().to_vec(), since(it.revocation_date.timestamp()))));
+        }
+        if serials.iter().all(|(serial, _)| serial != certificate.raw_serial()) {
+            serials.push((certificate.raw_serial().to_vec(), now));
+        }
+        // The length grows with each revocation, so it can serve as the list's number.
+        let number = serials.len() as u64;
+        let revoked = |(serial, since): (Vec<u8>, SystemTime)| RevokedCertParams {
+            serial_number: SerialNumber::from(serial),
+            revocation_time: since.into(),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: now.into(),
+            next_update: (now + Duration::from_secs(u64::from(MAX_DAYS) * 24 * 3600)).into(),
+            crl_number: number.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.into_iter().map(revoked).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let list = list.signed_by(&self.issuer).map_err(crypto)?;
+        let (_, written) = x509_parser::parse_x509_crl(list.der()).map_err(|error| unusable("the list", &error))?;
+        let name = (written.issuer().as_raw(), ca.subject().as_raw());
+        let list = issuer_name::replace(list.der(), name.0, name.1, self.issuer.key()).map_err(crypto)?;
+        Ok(to_pem(CRL_LABEL, &list) + &lists_of_others)
+    }
+
+    /// Issues a certificate for `role` and `hosts`, valid from the first to the second moment of `validity`.
+    pub(in crate::transport) fn issue(
+        &self,
+        role: &Role,
+        hosts: &[&str],
+        validity: (SystemTime, SystemTime),
+    ) -> Result<Issued, IssueError> {
+        let uri = role.to_string();
+        let mut params = params(&uri, validity);
+        params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(crypto)?)];
+        for host in hosts {
+            params.subject_alt_names.push(host_name(host)?);
+        }
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = match role {
+            Role::Node(_) => vec![Purpose::ServerAuth, Purpose::ClientAuth],
+            Role::Admin(_) | Role::Client(_) => vec![Purpose::ClientAuth],
+        };
+        let key = new_key()?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(crypto)?;
+        let parse =
+            |der| x509_parser::parse_x509_certificate(der).map_err(|error| IssueError::Crypto(error.to_string()));
+        let ((_, written), (_, ca)) = (parse(certificate.der())?, parse(&self.certificate)?);
+        let name = (written.issuer().as_raw(), ca.subject().as_raw());
+        let certificate = issuer_name::replace(certificate.der(), name.0, name.1, self.issuer.key()).map_err(crypto)?;
+        Ok(Issued { cert_pem: to_pem("CERTIFICATE", &certificate), key_pem: key.serialize_pem() })
+    }
+}
+
+fn new_key() -> Result<KeyPair, IssueError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(crypto)
+}
+
+fn crypto(error: rcgen::Error) -> IssueError {
+    IssueError::Crypto(error.to_string())
+}
+
+fn named(kind: &str, name: &str) -> Result<Role, IssueError> {
+    Role::from_uri(&format!("zraft://{kind}/{name}")).map_err(|_| IssueError::Name(name.to_owned()))
+}
+
+fn host_name(host: &str) -> Result<SanType, IssueError> {
+    let bad = || IssueError::Host(host.to_owned());
+    if let Ok(address) = host.parse::<IpAddr>() {
+        return Ok(SanType::IpAddress(address));
+    }
+    rustls::pki_types::DnsName::try_from(host).map_err(|_| bad())?;
+    Ok(SanType::DnsName(host.try_into().map_err(|_| bad())?))
+}
+
+fn validity(days: u32) -> Result<(SystemTime, SystemTime), IssueError> {
+    if !(1..=MAX_DAYS).contains(&days) {
+        return Err(IssueError::Days(days));
+    }
+    let now = SystemTime::now();
+    Ok((now - BACKDATED, now + Duration::from_secs(u64::from(days) * 24 * 3600)))
+}
+
+fn params(common_name: &str, (from, until): (SystemTime, SystemTime)) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.not_before = from.into();
+    params.not_after = until.into();
+    params.distinguished_name = DistinguishedName::new();
+    // Only for people who read the certificate. X.520 bounds its length.
+    let common_name: String = common_name.chars().take(MAX_COMMON_NAME_CHARS).collect();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+}

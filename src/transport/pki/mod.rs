@@ -1,0 +1,12 @@
+//! Certificates: the identities that they name, how they are issued and verified, and the TLS configurations that use them.
+
+#[cfg(feature = "server")]
+pub(super) mod https;
+pub(super) mod identity;
+#[cfg(feature = "server")]
+pub mod issue;
+#[cfg(feature = "server")]
+pub(super) mod issuer_name;
+pub(super) mod tls;
+pub(super) mod trust;
+pub(super) mod verify;

@@ -1,0 +1,487 @@
+//! Credentials: a process's certificate and key and the CAs that it trusts. They are checked once, when loaded, and the
+//! TLS configurations are made from them.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ServerConfig};
+use x509_parser::time::ASN1Time;
+
+use super::identity::{IdentityError, Role};
+use super::trust::{Trust, UnusableTrust};
+use super::verify::{CertificateCell, ClientVerifier, NodeVerifier};
+use crate::transport::Protocol;
+use crate::types::{Digest, NodeAddr};
+use crate::util::permission;
+use crate::util::text_file;
+
+/// The paths of the PEM files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The certificates of the trusted CAs; more than one while a CA is being replaced.
+    pub ca: PathBuf,
+    /// The process's own certificate, followed by intermediates if there are any.
+    pub cert: PathBuf,
+    /// The private key of the certificate.
+    pub key: PathBuf,
+    /// The revocation lists of the CAs, if there are any.
+    pub crl: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    /// The files of a folder as `zraft cert` names them: `ca.pem`, `NAME.pem` and `NAME-key.pem`.
+    #[must_use]
+    pub fn in_folder(folder: &Path, name: &str) -> Self {
+        Self {
+            ca: folder.join("ca.pem"),
+            cert: folder.join(format!("{name}.pem")),
+            key: folder.join(format!("{name}-key.pem")),
+            crl: None,
+        }
+    }
+}
+
+/// Why files are not usable credentials. The operator must act.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// A file cannot be read.
+    #[error("cannot read the {what} {}: {source}", path.display())]
+    Read {
+        /// The expected content.
+        what: &'static str,
+        /// The path of the file.
+        path: PathBuf,
+        /// The error of the system.
+        source: std::io::Error,
+    },
+    /// A file is not PEM, or is PEM of another kind.
+    #[error("the {what} is not PEM: {reason}")]
+    NotPem {
+        /// The expected content, and the file.
+        what: String,
+        /// The reason.
+        reason: String,
+    },
+    /// A certificate is not usable as that of a CA.
+    #[error("the {what} is not usable: {reason}")]
+    BadCa {
+        /// The name of the file.
+        what: String,
+        /// The reason.
+        reason: String,
+    },
+    /// A revocation list cannot be read.
+    #[error("the {what} is not usable: {reason}")]
+    BadRevocationList {
+        /// The name of the file.
+        what: String,
+        /// The reason.
+        reason: String,
+    },
+    /// The private key is of an unsupported kind.
+    #[error("the {what} is not usable: {reason}")]
+    BadKey {
+        /// The name of the file.
+        what: String,
+        /// The reason.
+        reason: String,
+    },
+    /// The key belongs to another certificate.
+    #[error("the {key} does not belong to the {cert}")]
+    KeyMismatch {
+        /// The key.
+        key: String,
+        /// The certificate.
+        cert: String,
+    },
+    /// The process's own certificate has expired.
+    #[error("the {what} expired on {when}; issue a new one with `zraft cert`")]
+    Expired {
+        /// The name of the certificate.
+        what: String,
+        /// The end of its validity.
+        when: String,
+    },
+    /// The process's own certificate is not valid yet.
+    #[error("the {what} is not valid before {when}; check this machine's clock")]
+    NotYetValid {
+        /// The name of the certificate.
+        what: String,
+        /// The beginning of its validity.
+        when: String,
+    },
+    /// The process's own certificate names no [`Role`].
+    #[error("the {what} cannot be used: {source}")]
+    Identity {
+        /// The name of the certificate.
+        what: String,
+        /// The reason.
+        source: IdentityError,
+    },
+}
+
+/// A certificate with its key, and the trusted CAs. Cheap to clone. Existing credentials are usable: the key fits, and
+/// at loading time the certificate was valid and named a [`Role`].
+#[derive(Clone)]
+pub struct Credentials {
+    trust: Arc<Trust>,
+    /// How many revocation lists there are, if a file is to have them.
+    revocation_lists: Option<usize>,
+    own: Option<OwnCertificate>,
+    source: Option<Source>,
+    provider: Arc<CryptoProvider>,
+}
+
+/// The files that credentials were read from.
+#[derive(Clone)]
+struct Source {
+    files: Arc<TlsFiles>,
+    /// The digest of their content.
+    digest: Digest,
+}
+
+#[derive(Clone)]
+struct OwnCertificate {
+    identity: Role,
+    /// Followed by intermediate certificates.
+    chain: Arc<[CertificateDer<'static>]>,
+    /// When the first of them expires, in seconds since 1970, and how long the own one is valid in all.
+    expires_s: u64,
+    lifetime_s: u64,
+    certified: Arc<SingleCertAndKey>,
+    reset_key: [u8; 32],
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").field("identity", &self.identity()).finish_non_exhaustive()
+    }
+}
+
+/// A PEM text, and its name for errors.
+struct Named<'a> {
+    what: String,
+    pem: &'a [u8],
+}
+
+impl Credentials {
+    /// Reads and checks PEM files. Blocks on the file system, so call it before serving.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the file and the reason.
+    pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
+        Pem::read(files)?.parse(files)
+    }
+
+    /// Reads and checks the files again from which these credentials were read. `None` if no file has changed. Blocks
+    /// on the file system.
+    ///
+    /// # Errors
+    /// [`TlsError`], also while the files are being replaced one after another and do not match yet.
+    pub fn reload(&self) -> Result<Option<Self>, TlsError> {
+        let Some(Source { files, digest }) = &self.source else { return Ok(None) };
+        let pem = Pem::read(files)?;
+        if pem.digest() == *digest {
+            return Ok(None);
+        }
+        let new = pem.parse(files)?;
+        if new.revocation_lists == Some(0) && self.revocation_lists > Some(0) {
+            // It is being written, or was emptied by mistake. Either would make revoked certificates valid again.
+            let what = files.crl.as_ref().map_or_else(|| CRL.to_owned(), |path| format!("{CRL} {}", path.display()));
+            return Err(TlsError::BadRevocationList { what, reason: "it is empty now".to_owned() });
+        }
+        Ok(Some(new))
+    }
+
+    /// Checks PEM texts: the trusted CA certificates, the process's own certificate, and its key.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the text and the reason.
+    pub fn from_pem(ca: &[u8], cert: &[u8], key: &[u8]) -> Result<Self, TlsError> {
+        Self::from_pem_at(ca, cert, key, SystemTime::now())
+    }
+
+    /// As [`Credentials::from_pem`], with the time at which the certificate must be valid.
+    pub(in crate::transport) fn from_pem_at(
+        ca: &[u8],
+        cert: &[u8],
+        key: &[u8],
+        now: SystemTime,
+    ) -> Result<Self, TlsError> {
+        let named = |what: &str, pem| Named { what: what.to_owned(), pem };
+        Self::parse(&named(CA, ca), &named(CERTIFICATE, cert), &named(PRIVATE_KEY, key), None, now)
+    }
+
+    /// Credentials without a certificate. Every node refuses them with [`ConnectError::NoCertificate`]. They let a user
+    /// without a certificate get that error from the node itself.
+    ///
+    /// # Errors
+    /// [`TlsError`] when `ca` holds no CA certificate.
+    ///
+    /// [`ConnectError::NoCertificate`]: crate::transport::ConnectError::NoCertificate
+    pub fn without_certificate(ca: &[u8]) -> Result<Self, TlsError> {
+        let provider = provider();
+        let trust = parse_trust(&Named { what: CA.to_owned(), pem: ca }, &[], None, &provider)?;
+        Ok(Self { trust, revocation_lists: None, own: None, source: None, provider })
+    }
+
+    /// When the certificate expires, or an intermediate one before it, in milliseconds since 1970.
+    #[must_use]
+    pub fn expires_ms(&self) -> Option<u64> {
+        self.own.as_ref().map(|own| own.expires_s.saturating_mul(1000))
+    }
+
+    /// Why other processes with the same CAs would refuse the certificate, and what to do about it. `None` if they accept
+    /// it.
+    #[must_use]
+    pub fn objection(&self, now: SystemTime) -> Option<String> {
+        let own = self.own.as_ref()?;
+        let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        self.trust.objection(&own.chain, &own.identity, UnixTime::since_unix_epoch(now))
+    }
+
+    /// What an operator should do: others refuse the certificate, it expires soon, or the revocation list is empty.
+    #[must_use]
+    pub fn warnings(&self, now: SystemTime) -> Vec<String> {
+        let no_list = (self.revocation_lists == Some(0)).then(|| NO_LIST.to_owned());
+        self.certificate_warning(now).into_iter().chain(no_list).collect()
+    }
+
+    fn certificate_warning(&self, now: SystemTime) -> Option<String> {
+        let own = self.own.as_ref()?;
+        if let Some(objection) = self.objection(now) {
+            return Some(format!("others refuse connections with {}: {objection}", own.identity));
+        }
+        let now_s = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+        let left_s = own.expires_s.saturating_sub(now_s);
+        if left_s >= MAX_WARNING_S.min(own.lifetime_s / 5) {
+            return None;
+        }
+        let (days, hours) = (left_s / DAY_S, left_s % DAY_S / 3600);
+        Some(format!(
+            "the certificate of {} expires in {days} days and {hours} hours: replace its files, and the node uses the new \
+             ones by itself; nodes that were set up together expire together",
+            own.identity
+        ))
+    }
+
+    /// The identity in the certificate; `None` without a certificate.
+    #[must_use]
+    pub fn identity(&self) -> Option<&Role> {
+        self.own.as_ref().map(|own| &own.identity)
+    }
+
+    fn parse(ca: &Named, cert: &Named, key: &Named, crl: Option<&Named>, now: SystemTime) -> Result<Self, TlsError> {
+        let provider = provider();
+        let lists = crl.map(parse_revocation_lists).transpose()?;
+        let trust = parse_trust(ca, lists.as_deref().unwrap_or_default(), crl, &provider)?;
+        let chain = parse_certificates(cert)?;
+        let (first, identity) = (chain[0].clone(), Role::of_certificate(&chain[0]));
+        let identity = identity.map_err(|source| TlsError::Identity { what: cert.what.clone(), source })?;
+        check_validity(&first, &cert.what, now)?;
+        let validities: Vec<_> = chain.iter().filter_map(|der| validity(der)).collect();
+        let expires_s = validities.iter().map(|(_, until_s)| *until_s).min().unwrap_or(u64::MAX);
+        let lifetime_s = validities.first().map_or(0, |(from_s, until_s)| until_s.saturating_sub(*from_s));
+        let own_chain = chain.clone().into();
+        let key_der = PrivateKeyDer::from_pem_slice(key.pem)
+            .map_err(|error| TlsError::NotPem { what: key.what.clone(), reason: error.to_string() })?;
+        let reset_key = Digest::of(key_der.secret_der()).0;
+        let certified = CertifiedKey::from_der(chain, key_der, &provider).map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => {
+                TlsError::KeyMismatch { key: key.what.clone(), cert: cert.what.clone() }
+            }
+            error => TlsError::BadKey { what: key.what.clone(), reason: error.to_string() },
+        })?;
+        let certified = Arc::new(certified.into());
+        let own = OwnCertificate { identity, chain: own_chain, expires_s, lifetime_s, certified, reset_key };
+        Ok(Self { trust, revocation_lists: lists.map(|lists| lists.len()), own: Some(own), source: None, provider })
+    }
+
+    /// The TLS configuration for dialing `node` for `protocol`. The verifier stores what it sees of the node's
+    /// certificate in `seen`.
+    pub(in crate::transport) fn client_config(
+        &self,
+        node: &NodeAddr,
+        protocol: Protocol,
+        seen: CertificateCell,
+    ) -> Result<ClientConfig, rustls::Error> {
+        let verifier = NodeVerifier::new(Arc::clone(&self.trust), node.clone(), protocol, seen);
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match &self.own {
+            Some(own) => builder.with_client_cert_resolver(Arc::clone(&own.certified) as _),
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = protocol.offered().iter().map(|version| version.alpn().into()).collect();
+        // A resumed session would skip the certificate check. Connections live long, so resumption would save little.
+        config.resumption = rustls::client::Resumption::disabled();
+        Ok(config)
+    }
+
+    /// The CAs that are trusted, also to issue the certificates of connecting processes.
+    pub(in crate::transport) fn trust(&self) -> &Arc<Trust> {
+        &self.trust
+    }
+
+    /// The TLS configuration for accepting connections, with a verifier for the other side's certificate. `None`
+    /// without a certificate.
+    pub(in crate::transport) fn server_config(
+        &self,
+        verifier: ClientVerifier,
+    ) -> Option<Result<ServerConfig, rustls::Error>> {
+        let own = self.own.as_ref()?;
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_protocol_versions(&[&rustls::version::TLS13]);
+        Some(builder.map(|builder| {
+            let mut config = builder
+                .with_client_cert_verifier(Arc::new(verifier))
+                .with_cert_resolver(Arc::clone(&own.certified) as _);
+            config.alpn_protocols = Protocol::ALL.iter().map(|protocol| protocol.alpn().into()).collect();
+            config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+            config.max_early_data_size = 0;
+            config
+        }))
+    }
+
+    /// A secret that survives a restart of the process. It is derived from the private key.
+    pub(in crate::transport) fn reset_key(&self) -> Option<&[u8; 32]> {
+        self.own.as_ref().map(|own| &own.reset_key)
+    }
+}
+
+const DAY_S: u64 = 24 * 3600;
+
+/// Operators are warned this long before a certificate expires, or for the last fifth of a shorter life: whoever issues
+/// for some days has a program renew certificates in time.
+const MAX_WARNING_S: u64 = 30 * DAY_S;
+
+const CA: &str = "CA certificate";
+const CERTIFICATE: &str = "certificate";
+const PRIVATE_KEY: &str = "private key";
+const CRL: &str = "revocation list";
+
+const NO_LIST: &str = "the file of the setting 'crl' holds no revocation list, so no certificate counts as revoked: \
+     restore the file, or leave the setting out";
+
+/// The content of the files of credentials.
+struct Pem {
+    ca: Vec<u8>,
+    cert: Vec<u8>,
+    key: Vec<u8>,
+    crl: Option<Vec<u8>>,
+}
+
+impl Pem {
+    fn read(files: &TlsFiles) -> Result<Self, TlsError> {
+        Ok(Self {
+            ca: read(CA, &files.ca)?,
+            cert: read(CERTIFICATE, &files.cert)?,
+            key: read(PRIVATE_KEY, &files.key)?,
+            crl: files.crl.as_ref().map(|path| read(CRL, path)).transpose()?,
+        })
+    }
+
+    fn digest(&self) -> Digest {
+        let Self { ca, cert, key, crl } = self;
+        let each = [Some(ca), Some(cert), Some(key), crl.as_ref()].map(|part| part.map(|part| Digest::of(part).0));
+        Digest::of(&crate::codec::encode(&each))
+    }
+
+    fn parse(&self, files: &TlsFiles) -> Result<Credentials, TlsError> {
+        let named = |what: &str, path: &Path| format!("{what} {}", path.display());
+        let crl = files.crl.as_ref().zip(self.crl.as_ref());
+        let crl = crl.map(|(path, pem)| Named { what: named(CRL, path), pem });
+        let credentials = Credentials::parse(
+            &Named { what: named(CA, &files.ca), pem: &self.ca },
+            &Named { what: named(CERTIFICATE, &files.cert), pem: &self.cert },
+            &Named { what: named(PRIVATE_KEY, &files.key), pem: &self.key },
+            crl.as_ref(),
+            SystemTime::now(),
+        )?;
+        let source = Some(Source { files: Arc::new(files.clone()), digest: self.digest() });
+        Ok(Credentials { source, ..credentials })
+    }
+}
+
+/// Always passed explicitly: the process-wide default belongs to the program, and may be another provider.
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
+    let unreadable = |source| TlsError::Read { what, path: path.to_owned(), source: permission::explain(path, source) };
+    let bytes = std::fs::read(path).map_err(unreadable)?;
+    // What is no text is refused by its parser.
+    Ok(text_file::decode_pem(&bytes).map_or(bytes, String::into_bytes))
+}
+
+/// Parses at least one certificate.
+fn parse_certificates(named: &Named) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let not_pem = |reason: String| TlsError::NotPem { what: named.what.clone(), reason };
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(named.pem)
+        .collect::<Result<_, _>>()
+        .map_err(|error| not_pem(error.to_string()))?;
+    match certificates.is_empty() {
+        // Every certificate in DER is a sequence.
+        true if named.pem.first() == Some(&0x30) => {
+            Err(not_pem("it is DER; convert it: openssl x509 -inform der -in OLD -out NEW".to_owned()))
+        }
+        true => Err(not_pem("it holds no certificate".to_owned())),
+        false => Ok(certificates),
+    }
+}
+
+/// `crl` names the revocation lists for errors.
+fn parse_trust(
+    ca: &Named,
+    lists: &[CertificateRevocationListDer<'static>],
+    crl: Option<&Named>,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<Trust>, TlsError> {
+    let trust = Trust::new(&parse_certificates(ca)?, lists, provider).map_err(|error| match error {
+        UnusableTrust::Ca(reason) => TlsError::BadCa { what: ca.what.clone(), reason },
+        UnusableTrust::RevocationList(reason) => {
+            TlsError::BadRevocationList { what: crl.map_or_else(|| CRL.to_owned(), |crl| crl.what.clone()), reason }
+        }
+    })?;
+    Ok(Arc::new(trust))
+}
+
+fn parse_revocation_lists(named: &Named) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+    let lists = CertificateRevocationListDer::pem_slice_iter(named.pem).collect::<Result<Vec<_>, _>>();
+    lists.map_err(|error| TlsError::NotPem { what: named.what.clone(), reason: error.to_string() })
+}
+
+/// From when to when a certificate is valid, in seconds since 1970.
+fn validity(certificate: &[u8]) -> Option<(u64, u64)> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
+    Some((seconds(certificate.validity().not_before), seconds(certificate.validity().not_after)))
+}
+
+fn check_validity(certificate: &[u8], what: &str, now: SystemTime) -> Result<(), TlsError> {
+    let what = what.to_owned();
+    let certificate = match x509_parser::parse_x509_certificate(certificate) {
+        Ok((_, certificate)) => certificate,
+        Err(error) => return Err(TlsError::Identity { what, source: IdentityError::NotX509(error.to_string()) }),
+    };
+    let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
+    let now = i64::try_from(now).unwrap_or(i64::MAX);
+    let validity = certificate.validity();
+    if now > validity.not_after.timestamp() {
+        return Err(TlsError::Expired { what, when: validity.not_after.to_string() });
+    }
+    if now < validity.not_before.timestamp() {
+        return Err(TlsError::NotYetValid { what, when: validity.not_before.to_string() });
+    }
+    Ok(())
+}

@@ -1,0 +1,301 @@
+//! Which certificates are trusted: those that a trusted CA has issued and not revoked.
+//!
+//! CAs may share a name, as all that `zraft cert ca` of version 0.1.0 made do. webpki finds the revocation list for a
+//! certificate by the issuer's name alone, and refuses the certificate if another CA signed that list. So CAs that share
+//! a name are in different groups, each with a verifier and the lists of its own CAs.
+
+use std::sync::Arc;
+
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{VerifierBuilderError, WebPkiServerVerifier};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{CertificateError, DistinguishedName, Error, ExtendedKeyPurpose, RootCertStore};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::error::X509Error;
+use x509_parser::x509::X509Name;
+
+use super::identity::Role;
+use crate::transport::error::printable;
+
+/// The trusted CAs, with their revocation lists.
+#[derive(Debug)]
+pub(in crate::transport) struct Trust {
+    /// At least one.
+    groups: Vec<Group>,
+    cas: Vec<CaSummary>,
+    root_hints: Vec<DistinguishedName>,
+    signature_algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// CAs with different names.
+#[derive(Debug)]
+struct Group {
+    servers: Arc<WebPkiServerVerifier>,
+    clients: Arc<dyn ClientCertVerifier>,
+}
+
+/// What errors need to know of a CA.
+#[derive(Debug)]
+struct CaSummary {
+    subject: Vec<u8>,
+    name: String,
+    may_have_intermediates: bool,
+}
+
+/// Why CAs and lists cannot be used.
+#[derive(Debug)]
+pub(in crate::transport) enum UnusableTrust {
+    Ca(String),
+    RevocationList(String),
+}
+
+/// Why a certificate is not trusted.
+#[derive(Debug)]
+pub(in crate::transport) struct Untrusted {
+    /// What rustls gets.
+    pub(in crate::transport) error: Error,
+    /// What is wrong, and what to do about it.
+    pub(in crate::transport) reason: String,
+}
+
+struct Ca<'a> {
+    der: &'a CertificateDer<'static>,
+    x509: X509Certificate<'a>,
+}
+
+impl Ca<'_> {
+    fn is_namesake_of(&self, other: &Self) -> bool {
+        self.x509.subject().as_raw() == other.x509.subject().as_raw()
+            && self.x509.public_key().raw != other.x509.public_key().raw
+    }
+
+    fn summary(&self) -> CaSummary {
+        let constraints = self.x509.basic_constraints().ok().flatten();
+        CaSummary {
+            subject: self.x509.subject().as_raw().to_vec(),
+            name: readable(self.x509.subject()),
+            may_have_intermediates: constraints.is_none_or(|it| it.value.path_len_constraint != Some(0)),
+        }
+    }
+}
+
+impl Trust {
+    pub(in crate::transport) fn new(
+        cas: &[CertificateDer<'static>],
+        lists: &[CertificateRevocationListDer<'static>],
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Self, UnusableTrust> {
+        let mut grouped: Vec<Vec<Ca>> = Vec::new();
+        for der in cas {
+            let parsed = x509_parser::parse_x509_certificate(der);
+            let (_, x509) = parsed.map_err(|error| UnusableTrust::Ca(error.to_string()))?;
+            let ca = Ca { der, x509 };
+            match grouped.iter_mut().find(|group| !group.iter().any(|other| other.is_namesake_of(&ca))) {
+                Some(group) => group.push(ca),
+                None => grouped.push(vec![ca]),
+            }
+        }
+        for list in lists.iter().filter(|list| grouped.iter().all(|cas| is_of_namesake(list, cas))) {
+            tracing::warn!(
+                bytes = list.len(),
+                "a revocation list is ignored: its CA is not among the trusted ones, but has the name of one"
+            );
+        }
+        let groups: Vec<_> =
+            grouped.iter().map(|cas| Group::new(cas, lists, provider)).collect::<Result<_, UnusableTrust>>()?;
+        let root_hints = groups.iter().flat_map(|group| group.clients.root_hint_subjects()).cloned().collect();
+        let cas = grouped.iter().flatten().map(Ca::summary).collect();
+        Ok(Self { groups, cas, root_hints, signature_algorithms: provider.signature_verification_algorithms })
+    }
+
+    /// The names of the trusted CAs, as servers send them.
+    pub(in crate::transport) fn root_hints(&self) -> &[DistinguishedName] {
+        &self.root_hints
+    }
+
+    /// The algorithms by which a process may sign its handshake.
+    pub(in crate::transport) fn signature_algorithms(&self) -> &WebPkiSupportedAlgorithms {
+        &self.signature_algorithms
+    }
+
+    /// Checks the certificate of a process that dials, whether a client or a node.
+    pub(in crate::transport) fn verify_client(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Untrusted> {
+        self.any(|group| group.clients.verify_client_cert(end_entity, intermediates, now).map(drop))
+            .map_err(|error| self.untrusted(error, end_entity, intermediates))
+    }
+
+    /// Checks the certificate of a node that was dialed by this name.
+    pub(in crate::transport) fn verify_server(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        now: UnixTime,
+    ) -> Result<(), Untrusted> {
+        self.any(|group| group.servers.verify_server_cert(end_entity, intermediates, name, &[], now).map(drop))
+            .map_err(|error| self.untrusted(error, end_entity, intermediates))
+    }
+
+    /// Asks each group until one accepts. If none does, returns the error that says most.
+    fn any(&self, verify: impl Fn(&Group) -> Result<(), Error>) -> Result<(), Error> {
+        let mut refusal = Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        for group in &self.groups {
+            match verify(group) {
+                Ok(()) => return Ok(()),
+                Err(error) if is_of_other_ca(&refusal) => refusal = error,
+                Err(_) => {}
+            }
+        }
+        Err(refusal)
+    }
+
+    /// Why other processes with these CAs would refuse a certificate; `None` if they accept it. A node shows its own
+    /// both to those that dial it and to those that it dials, so both uses are tried.
+    pub(in crate::transport) fn objection(
+        &self,
+        chain: &[CertificateDer<'_>],
+        role: &Role,
+        now: UnixTime,
+    ) -> Option<String> {
+        let (own, intermediates) = chain.split_first()?;
+        let as_server = || match role {
+            Role::Node(node) => {
+                let name = ServerName::try_from(node.host())
+                    .map_err(|error| self.untrusted(Error::General(error.to_string()), own, intermediates))?;
+                self.verify_server(own, intermediates, &name, now)
+            }
+            Role::Admin(_) | Role::Client(_) => Ok(()),
+        };
+        let verified = self.verify_client(own, intermediates, now).and_then(|()| as_server());
+        verified.err().map(|untrusted| untrusted.reason)
+    }
+
+    fn untrusted(
+        &self,
+        error: Error,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Untrusted {
+        Untrusted { reason: self.explain(&error, end_entity, intermediates), error }
+    }
+
+    fn explain(&self, error: &Error, end_entity: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> String {
+        let Error::InvalidCertificate(reason) = error else { return error.to_string() };
+        match reason {
+            _ if is_of_other_ca(error) => self.explain_issuer(end_entity, intermediates),
+            CertificateError::Expired => "the certificate has expired: replace it by a new one".to_owned(),
+            CertificateError::ExpiredContext { not_after, .. } => {
+                let until = i64::try_from(not_after.as_secs()).unwrap_or(i64::MAX);
+                let own = x509_parser::parse_x509_certificate(end_entity).ok();
+                match own.filter(|(_, own)| own.validity().not_after.timestamp() == until) {
+                    Some((_, own)) => {
+                        format!("the certificate has expired, on {}: replace it by a new one", own.validity().not_after)
+                    }
+                    None => "the certificate of its intermediate CA has expired: replace that in the certificate file"
+                        .to_owned(),
+                }
+            }
+            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+                "the certificate is not valid yet: check the clocks of both machines".to_owned()
+            }
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+                "the certificate lacks the host of the node's address among its DNS names and IP addresses".to_owned()
+            }
+            CertificateError::Revoked => "the certificate was revoked".to_owned(),
+            CertificateError::InvalidPurposeContext { required, .. } => {
+                let missing = match required {
+                    ExtendedKeyPurpose::ClientAuth => "clientAuth, without which it cannot dial nodes",
+                    _ => "serverAuth, without which nobody can dial it",
+                };
+                format!(
+                    "the certificate lacks the extended key usage {missing}; have one issued with clientAuth, and for \
+                     a node with serverAuth too"
+                )
+            }
+            reason => format!("the certificate is not acceptable: {reason}"),
+        }
+    }
+
+    fn explain_issuer(&self, end_entity: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> String {
+        let last = intermediates.last().unwrap_or(end_entity);
+        let Ok((_, last)) = x509_parser::parse_x509_certificate(last) else {
+            return "the certificate was issued by another CA".to_owned();
+        };
+        let issuer = readable(last.issuer());
+        let is_self_signed = last.issuer().as_raw() == last.subject().as_raw();
+        let has_namesake = self.cas.iter().any(|ca| ca.subject == last.issuer().as_raw());
+        let may_have_intermediates = self.cas.iter().any(|ca| ca.may_have_intermediates);
+        if may_have_intermediates && !is_self_signed && !has_namesake {
+            return format!(
+                "an intermediate certificate is missing: {issuer} issued the certificate, and is neither a trusted CA \
+                 nor in the same file; append the certificate of {issuer} to the certificate file"
+            );
+        }
+        let names: Vec<_> = self.cas.iter().map(|ca| ca.name.as_str()).take(MAX_NAMED_CAS).collect();
+        let which = if has_namesake { "of the same name" } else { &issuer };
+        format!(
+            "the certificate was issued by another CA ({which}); check that the CA certificate here ({}) is that of this \
+             cluster",
+            names.join(", ")
+        )
+    }
+}
+
+/// The most trusted CAs that an error names.
+const MAX_NAMED_CAS: usize = 3;
+
+impl Group {
+    fn new(
+        cas: &[Ca],
+        lists: &[CertificateRevocationListDer<'static>],
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Self, UnusableTrust> {
+        let mut roots = RootCertStore::empty();
+        for ca in cas {
+            roots.add(ca.der.clone()).map_err(|error| UnusableTrust::Ca(error.to_string()))?;
+        }
+        let roots = Arc::new(roots);
+        let lists: Vec<_> = lists.iter().filter(|list| !is_of_namesake(list, cas)).cloned().collect();
+        let unusable = |error: VerifierBuilderError| UnusableTrust::RevocationList(error.to_string());
+        // A CA without a revocation list has revoked nothing.
+        let servers = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider))
+            .with_crls(lists.clone())
+            .allow_unknown_revocation_status()
+            .build()
+            .map_err(unusable)?;
+        let clients = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider))
+            .with_crls(lists)
+            .allow_unknown_revocation_status()
+            .build()
+            .map_err(unusable)?;
+        Ok(Self { servers, clients })
+    }
+}
+
+/// Whether a revocation list is that of another CA with the name of one of these.
+fn is_of_namesake(list: &CertificateRevocationListDer<'_>, cas: &[Ca]) -> bool {
+    // webpki reports lists that cannot be parsed.
+    let Ok((_, list)) = x509_parser::parse_x509_crl(list) else { return false };
+    cas.iter()
+        .filter(|ca| ca.x509.subject().as_raw() == list.issuer().as_raw())
+        .any(|ca| matches!(list.verify_signature(ca.x509.public_key()), Err(X509Error::SignatureVerificationError)))
+}
+
+/// Whether the certificate was issued by a CA that is not trusted. If that has the name of a trusted one, the signature is
+/// wrong.
+fn is_of_other_ca(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
+}
+
+/// A name for errors, without control characters: an unauthenticated peer may have chosen it.
+fn readable(name: &X509Name<'_>) -> String {
+    printable(name.to_string().as_bytes())
+}

@@ -1,0 +1,204 @@
+//! An established connection to an identified process.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn::VarInt;
+pub use quinn::{RecvStream, SendStream};
+
+use super::limits::ConnectionPermit;
+use crate::transport::Protocol;
+use crate::transport::error::ConnectionLost;
+use crate::transport::pki::identity::Role;
+
+/// The size of a probe, which tests whether the other side is alive.
+const PROBE_BYTES: usize = 64;
+
+/// Why a side closed a connection: a QUIC application error code, below 2^62.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CloseCode(pub u64);
+
+impl CloseCode {
+    /// The connection is not needed any more.
+    pub const DONE: Self = Self(0);
+    /// The endpoint is shutting down.
+    pub const SHUTDOWN: Self = Self(1);
+    /// The role may not use this protocol.
+    pub const NOT_ALLOWED: Self = Self(2);
+    /// A limit on connections was reached.
+    pub const LIMIT: Self = Self(3);
+    /// The other side violated the protocol.
+    pub const VIOLATION: Self = Self(4);
+    /// The other side's certificate is not trusted any more.
+    pub const NOT_TRUSTED: Self = Self(5);
+    /// The other side uses an older copy of its files.
+    pub const OUTDATED: Self = Self(6);
+
+    pub(in crate::transport) fn var_int(self) -> VarInt {
+        VarInt::from_u64(self.0).unwrap_or(VarInt::MAX)
+    }
+}
+
+impl fmt::Display for CloseCode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::DONE => f.write_str("done"),
+            Self::SHUTDOWN => f.write_str("shutting down"),
+            Self::NOT_ALLOWED => f.write_str("not allowed"),
+            Self::LIMIT => f.write_str("limit reached"),
+            Self::VIOLATION => f.write_str("protocol violation"),
+            Self::NOT_TRUSTED => f.write_str("certificate not trusted any more"),
+            Self::OUTDATED => f.write_str("files out of date"),
+            Self(code) => write!(f, "code {code}"),
+        }
+    }
+}
+
+/// A connection to an identified process. Cheap to clone; dropping the last clone closes it. An accepted connection
+/// counts against the limits of its identity until then, so drop lost connections.
+#[derive(Clone)]
+pub struct Connection {
+    quic: Arc<quinn::Connection>,
+    identity: Arc<Role>,
+    protocol: Protocol,
+    _permit: Option<Arc<ConnectionPermit>>,
+}
+
+impl Connection {
+    pub(in crate::transport) fn new(
+        quic: Arc<quinn::Connection>,
+        identity: Role,
+        protocol: Protocol,
+        permit: Option<ConnectionPermit>,
+    ) -> Self {
+        Self { quic, identity: Arc::new(identity), protocol, _permit: permit.map(Arc::new) }
+    }
+
+    /// The identity of the other side, from its certificate.
+    #[must_use]
+    pub fn identity(&self) -> &Role {
+        &self.identity
+    }
+
+    /// The purpose of the connection.
+    #[must_use]
+    pub fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    /// The address of the other side.
+    #[must_use]
+    pub fn remote(&self) -> SocketAddr {
+        canonical(self.quic.remote_address())
+    }
+
+    /// The current estimate of the round-trip time.
+    #[must_use]
+    pub fn rtt(&self) -> Duration {
+        self.quic.rtt()
+    }
+
+    /// The number of datagrams received from the other side. It acknowledges what it receives, so if data was sent and
+    /// this number does not grow, the other side is dead, cut off or suspended.
+    #[must_use]
+    pub fn received_datagrams(&self) -> u64 {
+        self.quic.stats().udp_rx.datagrams
+    }
+
+    /// Lets the other side have this many bidirectional streams open, if that is more than a node may have at first. Each takes
+    /// some memory, also while it is not open.
+    pub fn allow_bi_streams(&self, count: u32) {
+        self.quic.set_max_concurrent_bi_streams(count.max(super::tuning::MAX_BIDI_STREAMS_OF_NODE).into());
+    }
+
+    /// Opens a bidirectional stream. Waits while the other side's limit on streams is reached. The other side sees the
+    /// stream once it receives the first bytes on it.
+    ///
+    /// # Errors
+    /// [`ConnectionLost`].
+    pub async fn open_bi(&self) -> Result<(SendStream, RecvStream), ConnectionLost> {
+        Ok(self.quic.open_bi().await?)
+    }
+
+    /// Opens a unidirectional stream; otherwise as [`Connection::open_bi`].
+    ///
+    /// # Errors
+    /// [`ConnectionLost`].
+    pub async fn open_uni(&self) -> Result<SendStream, ConnectionLost> {
+        Ok(self.quic.open_uni().await?)
+    }
+
+    /// The next bidirectional stream that the other side opens.
+    ///
+    /// # Errors
+    /// [`ConnectionLost`].
+    pub async fn accept_bi(&self) -> Result<(SendStream, RecvStream), ConnectionLost> {
+        Ok(self.quic.accept_bi().await?)
+    }
+
+    /// The next unidirectional stream that the other side opens.
+    ///
+    /// # Errors
+    /// [`ConnectionLost`].
+    pub async fn accept_uni(&self) -> Result<RecvStream, ConnectionLost> {
+        Ok(self.quic.accept_uni().await?)
+    }
+
+    /// Tells a client to send further requests to another node, as GOAWAY does in RFC 9114 section 5.2. Earlier
+    /// requests are still answered. The signal is an empty unidirectional stream: the accepting side opens no others
+    /// after the welcome.
+    ///
+    /// # Errors
+    /// [`ConnectionLost`].
+    pub async fn go_away(&self) -> Result<(), ConnectionLost> {
+        let mut stream = self.quic.open_uni().await?;
+        // An error means that the client stopped the stream, so it has seen it.
+        let _ = stream.finish();
+        Ok(())
+    }
+
+    /// Waits until the node calls [`go_away`](Self::go_away).
+    ///
+    /// # Errors
+    /// [`ConnectionLost`] if the connection is lost without that.
+    pub async fn told_to_go_away(&self) -> Result<(), ConnectionLost> {
+        self.quic.accept_uni().await?;
+        Ok(())
+    }
+
+    /// Closes the connection and all its streams at once. Data that was not acknowledged yet may be lost.
+    pub fn close(&self, code: CloseCode, reason: &str) {
+        self.quic.close(code.var_int(), reason.as_bytes());
+    }
+
+    /// Whether the other side acknowledges new data in time. If not, it may still be alive.
+    pub async fn answers(&self, within: Duration) -> bool {
+        let asked = async {
+            let mut stream = self.quic.open_uni().await.ok()?;
+            // Long enough to make a process that does not know the connection reply with a reset (RFC 9000, section
+            // 10.3).
+            stream.write_all(&[0; PROBE_BYTES]).await.ok()?;
+            stream.finish().ok()?;
+            stream.stopped().await.ok()
+        };
+        tokio::time::timeout(within, asked).await.is_ok_and(|answer| answer.is_some())
+    }
+
+    /// Waits until the connection is lost and returns the reason.
+    pub async fn closed(&self) -> ConnectionLost {
+        self.quic.closed().await.into()
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Connection({} with {} at {})", self.protocol, self.identity, self.remote())
+    }
+}
+
+/// A dual-stack socket reports IPv4 addresses in IPv6 form. Logs and errors show the plain form.
+pub(in crate::transport) fn canonical(addr: SocketAddr) -> SocketAddr {
+    SocketAddr::new(addr.ip().to_canonical(), addr.port())
+}

@@ -1,0 +1,184 @@
+//! The dialing side: resolves the node's addresses, tries them staggered, and waits until the node has accepted the
+//! connection.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use quinn::crypto::rustls::QuicClientConfig;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::connection::{CloseCode, Connection};
+use super::handshake::{WELCOME, protocol_of};
+use super::keyring::{Keyring, Keys};
+use super::resolve::Resolver;
+use super::tuning::{self, CONNECT_TIMEOUT};
+use crate::transport::Protocol;
+use crate::transport::error::{ConnectError, ConnectionLost};
+use crate::transport::pki::identity::Role;
+use crate::transport::pki::verify::{CertificateCell, Refusal};
+use crate::types::NodeAddr;
+
+/// The time after which the next address is tried as well (RFC 8305 section 5).
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// The time after which all addresses are tried once more if none has answered. QUIC repeats its first packet ever more
+/// rarely, so the first attempt would find a node late that was just being started, or cut off. Long enough for the
+/// first answer on a link between continents.
+const REPEAT_DELAY: Duration = Duration::from_millis(750);
+
+/// One attempt to connect to a node, at any of its addresses.
+#[derive(Clone)]
+struct ConnectAttempt {
+    quic: quinn::Endpoint,
+    keyring: Arc<Keyring>,
+    keys: Arc<Keys>,
+    /// The node that must answer.
+    node: NodeAddr,
+    /// The address to dial.
+    at: NodeAddr,
+    protocol: Protocol,
+    /// Whether the node has answered at all.
+    has_answered: Arc<AtomicBool>,
+}
+
+/// Connects to `node` at the address `at`. Gives up when the node has not answered at all within `silence_timeout`, or
+/// not completed the handshake within [`CONNECT_TIMEOUT`]. Looking up the name does not count.
+pub(in crate::transport) async fn connect(
+    quic: &quinn::Endpoint,
+    keyring: &Arc<Keyring>,
+    resolver: &Resolver,
+    (node, at): (&NodeAddr, &NodeAddr),
+    protocol: Protocol,
+    silence_timeout: Duration,
+) -> Result<Connection, ConnectError> {
+    let addresses = resolver.resolve(at.host(), at.port()).await.map_err(|reason| ConnectError::Unreachable {
+        node: at.clone(),
+        reason: format!("its name does not resolve: {reason}; check the name, and this machine's name servers"),
+    })?;
+    let (quic, keyring, keys) = (quic.clone(), Arc::clone(keyring), keyring.keys());
+    let has_answered = Arc::new(AtomicBool::new(false));
+    let dial = ConnectAttempt { quic, keyring, keys, node: node.clone(), at: at.clone(), protocol, has_answered };
+    let timed_out = |after| Err(ConnectError::Timeout { node: at.clone(), after });
+    tokio::select! {
+        outcome = timeout(CONNECT_TIMEOUT, dial.race_addresses(&addresses)) => {
+            outcome.unwrap_or_else(|_| timed_out(CONNECT_TIMEOUT))
+        }
+        () = dial.silence(silence_timeout) => timed_out(silence_timeout),
+    }
+}
+
+impl ConnectAttempt {
+    /// Ends if the node has not answered after this time.
+    async fn silence(&self, limit: Duration) {
+        sleep(limit).await;
+        if self.has_answered.load(Ordering::Relaxed) {
+            std::future::pending().await
+        }
+    }
+
+    async fn race_addresses(&self, addresses: &[SocketAddr]) -> Result<Connection, ConnectError> {
+        let mut untried = addresses.iter();
+        let mut attempts = JoinSet::new();
+        let mut failure = self.unreachable("its name has no address");
+        loop {
+            if let Some(address) = untried.next() {
+                let (dial, address) = (self.clone(), *address);
+                attempts.spawn(async move { dial.address(address).await });
+            }
+            let is_last = untried.len() == 0;
+            let outcome = tokio::select! {
+                outcome = attempts.join_next() => outcome,
+                () = sleep(if is_last { REPEAT_DELAY } else { CONNECTION_ATTEMPT_DELAY }) => {
+                    if is_last && !self.has_answered.load(Ordering::Relaxed) {
+                        untried = addresses.iter();
+                    }
+                    continue;
+                }
+            };
+            match outcome {
+                None => return Err(failure),
+                Some(Ok(Ok(connection))) => return Ok(connection),
+                Some(Ok(Err(error))) if failure.is_an_answer() && !error.is_an_answer() => {}
+                Some(Ok(Err(error))) => failure = error,
+                Some(Err(crashed)) => failure = self.unreachable(&crashed.to_string()),
+            }
+        }
+    }
+
+    async fn address(&self, address: SocketAddr) -> Result<Connection, ConnectError> {
+        let seen = CertificateCell::default();
+        let config = self.config(address, Arc::clone(&seen))?;
+        let mut connecting =
+            self.quic.connect_with(config, address, self.node.host()).map_err(|error| match error {
+                quinn::ConnectError::EndpointStopping => ConnectError::EndpointClosed { node: self.node.clone() },
+                error => self.unreachable(&error.to_string()),
+            })?;
+        let answer = connecting.handshake_data().await.map(drop);
+        self.has_answered.fetch_or(answer.is_ok(), Ordering::Relaxed);
+        let quic = connecting.await.map_err(|error| self.explain(error, &seen))?;
+        self.wait_for_welcome(&quic).await.map_err(|error| self.explain(error, &seen))?;
+        let quic = Arc::new(quic);
+        self.keyring.watch(&quic, &self.keys);
+        // The TLS handshake fails unless both sides agree on an offered protocol.
+        let protocol = protocol_of(&quic).unwrap_or(self.protocol);
+        // The verifier has accepted this identity. It differs from the dialed node if that is another name of it.
+        let identity = seen.get().and_then(|presented| presented.identity.clone().ok());
+        Ok(Connection::new(quic, identity.unwrap_or_else(|| Role::Node(self.node.clone())), protocol, None))
+    }
+
+    fn config(&self, address: SocketAddr, seen: CertificateCell) -> Result<quinn::ClientConfig, ConnectError> {
+        let tls = self
+            .keys
+            .credentials
+            .client_config(&self.node, self.protocol, seen)
+            .map_err(|error| self.unreachable(&error.to_string()))?;
+        let crypto = QuicClientConfig::try_from(tls).map_err(|error| self.unreachable(&error.to_string()))?;
+        let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+        config.transport_config(Arc::new(tuning::dialing(self.protocol, address)));
+        Ok(config)
+    }
+
+    /// Waits until the server has accepted this side.
+    async fn wait_for_welcome(&self, quic: &quinn::Connection) -> Result<(), quinn::ConnectionError> {
+        let mut stream = quic.accept_uni().await?;
+        let mut byte = [0];
+        match stream.read_exact(&mut byte).await {
+            Ok(()) if byte == [WELCOME] => Ok(()),
+            Err(quinn::ReadExactError::ReadError(quinn::ReadError::ConnectionLost(error))) => Err(error),
+            _ => {
+                quic.close(CloseCode::VIOLATION.var_int(), b"expected a welcome");
+                Err(quic.closed().await)
+            }
+        }
+    }
+
+    fn explain(&self, error: quinn::ConnectionError, seen: &CertificateCell) -> ConnectError {
+        match seen.get().and_then(|presented| presented.refusal.as_ref()) {
+            Some(Refusal::WrongNode { found }) => {
+                ConnectError::WrongNode { expected: self.node.clone(), found: found.clone() }
+            }
+            Some(Refusal::Untrusted(reason)) => {
+                ConnectError::ServerNotTrusted { node: self.node.clone(), reason: reason.clone() }
+            }
+            None => {
+                let lost = ConnectionLost::from(error);
+                match ConnectError::from_lost(&self.at, self.protocol, lost, CONNECT_TIMEOUT) {
+                    // The node says no more than a number. Mostly this side can tell what is wrong.
+                    ConnectError::RefusedByServer { node, reason } => {
+                        let objection = self.keys.credentials.objection(SystemTime::now());
+                        ConnectError::RefusedByServer { node, reason: objection.unwrap_or(reason) }
+                    }
+                    error => error,
+                }
+            }
+        }
+    }
+
+    fn unreachable(&self, reason: &str) -> ConnectError {
+        let reason = format!("{reason}; check the address and that the node is running");
+        ConnectError::Unreachable { node: self.at.clone(), reason }
+    }
+}

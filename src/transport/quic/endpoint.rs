@@ -1,0 +1,274 @@
+//! One UDP socket that accepts connections and dials others.
+
+use std::fmt;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, mpsc};
+
+use super::connection::{CloseCode, Connection, canonical};
+use super::handshake::Acceptor;
+use super::keyring::Keyring;
+use super::limits::Limits;
+use super::resolve::Resolver;
+use crate::transport::Protocol;
+use crate::transport::error::{ConnectError, TransportError};
+use crate::transport::pki::identity::Role;
+use crate::transport::pki::tls::Credentials;
+use crate::transport::quic::dial;
+use crate::transport::quic::tuning;
+use crate::types::{Digest, NodeAddr};
+
+/// How long closing waits for the other sides to acknowledge it.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Options of a node's endpoint.
+#[derive(Clone, Debug)]
+pub struct EndpointOptions {
+    /// The address to listen on. It may differ from the advertised address.
+    pub listen: SocketAddr,
+    /// The node's own certificate.
+    pub credentials: Credentials,
+    /// Bounds on accepted connections.
+    pub limits: Limits,
+}
+
+/// An accepted connection. The identity of the other side is proven, and it may use this protocol.
+#[derive(Debug)]
+pub struct Incoming {
+    /// The identity of the other side.
+    pub identity: Role,
+    /// The address of the other side.
+    pub remote: SocketAddr,
+    /// The purpose of the connection.
+    pub protocol: Protocol,
+    /// The connection.
+    pub connection: Connection,
+}
+
+/// One UDP socket and its connections. Cheap to clone; dropping the last clone closes all connections.
+#[derive(Clone)]
+pub struct Endpoint {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    quic: quinn::Endpoint,
+    keyring: Arc<Keyring>,
+    resolver: Resolver,
+    acceptor: Option<Arc<Acceptor>>,
+    accepted: Mutex<mpsc::Receiver<Incoming>>,
+}
+
+impl Endpoint {
+    /// Opens a node's endpoint. Must be called within a tokio runtime, which then drives it.
+    ///
+    /// # Errors
+    /// [`TransportError`] when the address cannot be bound or the credentials do not belong to a node.
+    pub fn server(options: EndpointOptions) -> Result<Self, TransportError> {
+        Self::server_on(tuning::bind(options.listen)?, options.credentials, options.limits)
+    }
+
+    /// As [`Endpoint::server`], on a socket from [`bind`](crate::transport::bind): for callers that must know the port before they
+    /// can create a certificate.
+    ///
+    /// # Errors
+    /// [`TransportError`].
+    pub fn server_on(socket: UdpSocket, credentials: Credentials, limits: Limits) -> Result<Self, TransportError> {
+        Self::open(socket, credentials, limits, &[Protocol::Peer, Protocol::PeerV1, Protocol::Client, Protocol::Bulk])
+    }
+
+    /// As [`Endpoint::server_on`], for snapshots only: connections for other protocols are refused. Snapshots have an
+    /// endpoint of their own so that encrypting and writing gigabytes never delays heartbeats.
+    ///
+    /// # Errors
+    /// [`TransportError`].
+    pub fn for_snapshots(socket: UdpSocket, credentials: Credentials, limits: Limits) -> Result<Self, TransportError> {
+        Self::open(socket, credentials, limits, &[Protocol::Snapshot])
+    }
+
+    fn open(
+        socket: UdpSocket,
+        credentials: Credentials,
+        limits: Limits,
+        protocols: &'static [Protocol],
+    ) -> Result<Self, TransportError> {
+        let config = tuning::endpoint(credentials.reset_key().map(|key| reset_key_for(key, protocols)));
+        let keyring = Arc::new(Keyring::new(credentials));
+        let acceptor = Arc::new(Acceptor::new(Arc::clone(&keyring), limits, protocols)?);
+        let quic = open(config, Some(acceptor.default_config()?), socket)?;
+        let (sender, accepted) = mpsc::channel(tuning::ACCEPT_BACKLOG);
+        tokio::spawn(Arc::clone(&acceptor).serve(quic.clone(), sender));
+        Ok(Self::assemble(quic, keyring, Some(acceptor), accepted))
+    }
+
+    /// Opens an endpoint that only dials. Must be called within a tokio runtime, which then drives it.
+    ///
+    /// # Errors
+    /// [`TransportError`] when no socket can be opened.
+    pub fn client(credentials: Credentials) -> Result<Self, TransportError> {
+        let quic = open(tuning::endpoint(None), None, tuning::bind_any()?)?;
+        let (_, accepted) = mpsc::channel(1);
+        Ok(Self::assemble(quic, Arc::new(Keyring::new(credentials)), None, accepted))
+    }
+
+    fn assemble(
+        quic: quinn::Endpoint,
+        keyring: Arc<Keyring>,
+        acceptor: Option<Arc<Acceptor>>,
+        accepted: mpsc::Receiver<Incoming>,
+    ) -> Self {
+        Self {
+            inner: Arc::new(Inner {
+                quic,
+                keyring,
+                resolver: Resolver::default(),
+                acceptor,
+                accepted: Mutex::new(accepted),
+            }),
+        }
+    }
+
+    /// The next accepted connection; `None` once the endpoint is closed, or if it only dials. Refused connections are
+    /// logged as warnings and counted by [`Endpoint::refused`].
+    pub async fn accept(&self) -> Option<Incoming> {
+        self.inner.accepted.lock().await.recv().await
+    }
+
+    /// Connects to a node and returns once it has accepted this side. Tries all addresses of its host, within five
+    /// seconds after they are known.
+    ///
+    /// # Errors
+    /// [`ConnectError`] says which side refused the connection, and why.
+    pub async fn connect(&self, node: &NodeAddr, protocol: Protocol) -> Result<Connection, ConnectError> {
+        self.connect_at(node, node, protocol).await
+    }
+
+    /// As [`Endpoint::connect`], for an endpoint of the node at another address than the advertised one.
+    ///
+    /// # Errors
+    /// [`ConnectError`].
+    pub async fn connect_at(
+        &self,
+        node: &NodeAddr,
+        at: &NodeAddr,
+        protocol: Protocol,
+    ) -> Result<Connection, ConnectError> {
+        self.dial((node, at), protocol, tuning::CONNECT_TIMEOUT).await
+    }
+
+    /// As [`Endpoint::connect`], but gives up when the node has not answered at all within `silence_timeout`. A
+    /// handshake with it may then still take the usual time, as it does on long links.
+    ///
+    /// # Errors
+    /// [`ConnectError`].
+    pub async fn connect_unless_silent(
+        &self,
+        node: &NodeAddr,
+        protocol: Protocol,
+        silence_timeout: Duration,
+    ) -> Result<Connection, ConnectError> {
+        self.dial((node, node), protocol, silence_timeout).await
+    }
+
+    async fn dial(
+        &self,
+        node_at: (&NodeAddr, &NodeAddr),
+        protocol: Protocol,
+        silence_timeout: Duration,
+    ) -> Result<Connection, ConnectError> {
+        let Inner { quic, keyring, resolver, .. } = &*self.inner;
+        dial::connect(quic, keyring, resolver, node_at, protocol, silence_timeout).await
+    }
+
+    /// The local address of the socket.
+    ///
+    /// # Errors
+    /// [`TransportError::Socket`].
+    pub fn local_addr(&self) -> Result<SocketAddr, TransportError> {
+        Ok(canonical(self.inner.quic.local_addr()?))
+    }
+
+    /// The credentials that new connections use.
+    #[must_use]
+    pub fn credentials(&self) -> Credentials {
+        self.inner.keyring.keys().credentials.clone()
+    }
+
+    /// The identity of this endpoint.
+    #[must_use]
+    pub fn identity(&self) -> Option<Role> {
+        self.inner.keyring.keys().credentials.identity().cloned()
+    }
+
+    /// Replaces the credentials by others of the same identity, for all future connections. Existing connections stay
+    /// open, except those whose other side the new credentials do not trust: these are closed. Returns their number.
+    ///
+    /// # Errors
+    /// [`TransportError::OtherIdentity`], [`TransportError::Tls`]. The previous credentials stay in use then.
+    pub fn renew(&self, credentials: Credentials) -> Result<usize, TransportError> {
+        let closed = self.inner.keyring.renew(credentials)?;
+        if let Some(acceptor) = &self.inner.acceptor {
+            self.inner.quic.set_server_config(Some(acceptor.default_config()?));
+        }
+        Ok(closed)
+    }
+
+    /// The number of connections refused since the endpoint was opened.
+    #[must_use]
+    pub fn refused(&self) -> u64 {
+        self.inner.acceptor.as_ref().map_or(0, |acceptor| acceptor.refused())
+    }
+
+    /// Closes all connections and stops accepting. Waits up to a second until the other sides have acknowledged it. The
+    /// port is free once the last clone is also dropped and the runtime has ended the tasks that used it.
+    pub async fn close(&self, reason: &str) {
+        self.inner.quic.close(CloseCode::SHUTDOWN.var_int(), reason.as_bytes());
+        let acknowledged = tokio::time::timeout(CLOSE_TIMEOUT, self.inner.quic.wait_idle()).await;
+        acknowledged.unwrap_or_else(|_| tracing::debug!("some connections did not acknowledge the close"));
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.quic.close(CloseCode::SHUTDOWN.var_int(), b"the endpoint was dropped");
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Endpoint").field("identity", &self.identity()).finish_non_exhaustive()
+    }
+}
+
+/// Derives an endpoint's secret for stateless resets. The endpoints of a node must not share one: a connection to the
+/// first could be reset through the second (RFC 9000, section 21.11).
+fn reset_key_for(key: &[u8; 32], protocols: &[Protocol]) -> [u8; 32] {
+    match protocols {
+        [Protocol::Snapshot] => Digest::of(&[key.as_slice(), b"zraft snapshots"].concat()).0,
+        _ => *key,
+    }
+}
+
+fn open(
+    config: quinn::EndpointConfig,
+    server: Option<quinn::ServerConfig>,
+    socket: UdpSocket,
+) -> Result<quinn::Endpoint, TransportError> {
+    Ok(quinn::Endpoint::new(config, server, socket, Arc::new(quinn::TokioRuntime))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_endpoints_of_a_node_have_different_reset_keys() {
+        let key = [7; 32];
+        assert_ne!(
+            reset_key_for(&key, &[Protocol::Snapshot]),
+            reset_key_for(&key, &[Protocol::Peer, Protocol::Client])
+        );
+    }
+}

@@ -1,0 +1,12 @@
+//! QUIC endpoints and connections: dialing, accepting, limits and tuning.
+
+pub(super) mod connection;
+pub(super) mod dial;
+pub(super) mod endpoint;
+pub(super) mod handshake;
+pub(super) mod keyring;
+pub(super) mod limits;
+pub(super) mod peer;
+pub(super) mod process_watch;
+pub(super) mod resolve;
+pub(super) mod tuning;

@@ -1,0 +1,526 @@
+//! Links between two nodes. Each node dials the other and sends only on the connection that it dialed. A [`PeerLink`]
+//! is the sending end and a [`PeerReceiver`] the receiving one.
+//!
+//! There are two streams: one for urgent frames (heartbeats, votes) and one for ordered frames (appends), so that a
+//! heartbeat never waits behind a megabyte of entries. Frames of one stream arrive in order. A link drops frames that
+//! it cannot send: Raft tolerates loss, and a new message soon is worth more than an old one late.
+//!
+//! The first frame of a stream names the stream. In the second version of the protocol, the urgent stream continues
+//! with a greeting, so the receiver knows the sender's state before it handles any other frame.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+
+use super::connection::{CloseCode, Connection};
+use super::endpoint::Endpoint;
+use super::process_watch::ProcessWatch;
+use crate::transport::Protocol;
+use crate::transport::error::{ConnectError, ConnectionLost};
+use crate::transport::pki::identity::Role;
+use crate::transport::streams::frame::{FrameError, FrameReader, FrameWriter};
+use crate::types::NodeAddr;
+
+/// The largest frame between nodes, in bytes.
+pub const MAX_PEER_FRAME_BYTES: usize = 16 << 20;
+
+/// The most bytes that wait for one stream of a link. As many more may be partially written.
+const MAX_QUEUED_BYTES: usize = 2 * MAX_PEER_FRAME_BYTES;
+
+/// The overhead of a queued frame, beyond its bytes.
+const FRAME_OVERHEAD_BYTES: usize = 64;
+
+/// The largest greeting, in bytes.
+const MAX_GREETING_BYTES: usize = 4 << 10;
+
+/// How long an attempt to connect waits for the first answer. Shorter than the timeout of a dial, so that the state of a
+/// link is known soon. On a long link the handshake may take longer.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The back-off between attempts doubles from the first to the second value. Half of it is random.
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// How long a connected node that dials this one has to acknowledge a packet, besides two round trips.
+const SIGN_OF_LIFE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time that a sender has to open its streams.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The first frame of each stream.
+const URGENT: &[u8] = b"urgent";
+const ORDERED: &[u8] = b"ordered";
+
+/// Streams of higher priority are sent first. The default is 0.
+const URGENT_PRIORITY: i32 = 1;
+
+/// The link from this node to another. It keeps a connection, redials when it is lost, and never blocks the caller.
+/// Dropping it closes the connection.
+#[derive(Debug)]
+pub struct PeerLink {
+    shared: Arc<PeerLinkShared>,
+    task: AbortHandle,
+}
+
+/// The state of a link, and a count of its losses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkStatus {
+    /// Whether it is connected.
+    pub state: LinkState,
+    /// Frames dropped since the link was created, because the queue was full, the node was down, or the frame was too
+    /// large.
+    pub dropped: u64,
+}
+
+/// Whether a link is connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LinkState {
+    /// The first attempt to connect is in progress. Frames are queued.
+    Connecting,
+    /// Connected.
+    Connected {
+        /// Since when.
+        since: Instant,
+    },
+    /// Not connected, and retrying. Frames are dropped.
+    Down {
+        /// Since when.
+        since: Instant,
+        /// The last error.
+        error: String,
+    },
+}
+
+#[derive(Debug)]
+struct PeerLinkShared {
+    node: NodeAddr,
+    urgent: FrameQueue,
+    ordered: FrameQueue,
+    state: Mutex<LinkState>,
+    dropped: AtomicU64,
+    /// Signals that the other node has dialed this one, so it is running.
+    dialed_by_node: Notify,
+}
+
+impl PeerLink {
+    /// Creates a link to `node` and begins to dial. Must be called within a tokio runtime.
+    #[must_use]
+    pub fn spawn(endpoint: Endpoint, node: NodeAddr) -> Self {
+        Self::with_greeting(endpoint, node, Bytes::new(), Box::new(|| {}))
+    }
+
+    /// As [`spawn`](Self::spawn), with a greeting of at most 4 KiB that is sent before any other frame. Nodes with the
+    /// first version of the protocol do not get it. `on_process_end` is called when the other node's process has ended
+    /// while the link was connected, if its host tells.
+    #[must_use]
+    pub fn with_greeting(
+        endpoint: Endpoint,
+        node: NodeAddr,
+        greeting: Bytes,
+        on_process_end: Box<dyn Fn() + Send + Sync>,
+    ) -> Self {
+        let shared = Arc::new(PeerLinkShared {
+            node,
+            urgent: FrameQueue::default(),
+            ordered: FrameQueue::default(),
+            state: Mutex::new(LinkState::Connecting),
+            dropped: AtomicU64::new(0),
+            dialed_by_node: Notify::new(),
+        });
+        let task = tokio::spawn(run(endpoint, Arc::clone(&shared), greeting, on_process_end)).abort_handle();
+        Self { shared, task }
+    }
+
+    /// The node at the other end.
+    #[must_use]
+    pub fn node(&self) -> &NodeAddr {
+        &self.shared.node
+    }
+
+    /// Queues an urgent or an ordered frame and returns at once. Returns false when it dropped the frame, and counts
+    /// it: the queue is full, the node is down, or the frame is larger than [`MAX_PEER_FRAME_BYTES`]. A queued frame
+    /// may still be lost.
+    pub fn send(&self, urgent: bool, frame: Bytes) -> bool {
+        self.send_since(Protocol::PeerV1, urgent, frame)
+    }
+
+    /// As [`send`](Self::send), for a frame that was introduced in the version `since`. It is not sent to nodes with an
+    /// older one.
+    pub fn send_since(&self, since: Protocol, urgent: bool, frame: Bytes) -> bool {
+        let queue = if urgent { &self.shared.urgent } else { &self.shared.ordered };
+        let queued = frame.len() <= MAX_PEER_FRAME_BYTES && queue.push(since, frame);
+        if !queued {
+            self.shared.dropped.fetch_add(1, Ordering::Relaxed);
+        }
+        queued
+    }
+
+    /// Reports that the other node has dialed this one, so it is running. If the link is not connected it redials at
+    /// once, and if it is, it checks that the connection is not one to an earlier process of that node.
+    pub fn came(&self) {
+        self.shared.dialed_by_node.notify_one();
+    }
+
+    /// The state of the link.
+    #[must_use]
+    pub fn status(&self) -> LinkStatus {
+        let state = self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        LinkStatus { state, dropped: self.shared.dropped.load(Ordering::Relaxed) }
+    }
+}
+
+impl Drop for PeerLink {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl PeerLinkShared {
+    fn up(&self) {
+        // After a loss the queues are closed and empty, so no old frames are sent on a new connection.
+        self.urgent.open();
+        self.ordered.open();
+        self.set(LinkState::Connected { since: Instant::now() });
+        tracing::info!(node = %self.node, "connected");
+    }
+
+    /// Records that the link is not connected. Returns whether the error differs from that of the last attempt.
+    fn down(&self, error: &str) -> bool {
+        let dropped = self.urgent.close() + self.ordered.close();
+        self.dropped.fetch_add(dropped, Ordering::Relaxed);
+        let before = self.set(LinkState::Down { since: Instant::now(), error: error.to_owned() });
+        match before {
+            LinkState::Down { error: known, since } if known == error => {
+                self.set(LinkState::Down { since, error: known });
+                false
+            }
+            _ => true,
+        }
+    }
+
+    fn set(&self, state: LinkState) -> LinkState {
+        std::mem::replace(&mut *self.state.lock().unwrap_or_else(PoisonError::into_inner), state)
+    }
+}
+
+/// Dials, sends until the connection is lost, and repeats, until the endpoint is closed.
+async fn run(
+    endpoint: Endpoint,
+    shared: Arc<PeerLinkShared>,
+    greeting: Bytes,
+    on_process_end: Box<dyn Fn() + Send + Sync>,
+) {
+    let mut wait = MIN_BACKOFF;
+    loop {
+        let outcome = tokio::select! {
+            biased;
+            outcome = Streams::open(&endpoint, &shared.node, &greeting) => outcome,
+            // An attempt that began while the node was down would continue only when its next packet is resent.
+            () = shared.dialed_by_node.notified() => continue,
+        };
+        let closed = matches!(outcome, Err(OpenError::Connect(ConnectError::EndpointClosed { .. })));
+        let error = match outcome {
+            Ok(streams) => {
+                wait = MIN_BACKOFF;
+                shared.up();
+                let error = streams.send_until_lost(&shared, &on_process_end).await;
+                if matches!(error, FrameError::Lost(ConnectionLost::ClosedByPeer { code: CloseCode::OUTDATED, .. })) {
+                    // The node will refuse this one for some time.
+                    wait = MAX_BACKOFF;
+                }
+                error.to_string()
+            }
+            Err(error) => {
+                if matches!(error, OpenError::Connect(ConnectError::Timeout { .. })) {
+                    // The attempt has taken longer than any back-off, and the node may be back any moment.
+                    wait = MIN_BACKOFF;
+                }
+                error.to_string()
+            }
+        };
+        let is_new_error = shared.down(&error);
+        if closed {
+            return;
+        }
+        if is_new_error {
+            tracing::warn!(node = %shared.node, %error, "not connected; retrying");
+        }
+        tokio::select! {
+            () = sleep(with_jitter(wait)) => wait = MAX_BACKOFF.min(wait * 2),
+            () = shared.dialed_by_node.notified() => wait = MIN_BACKOFF,
+        }
+    }
+}
+
+/// A random duration between half of `wait` and `wait`, so that many links to one node do not dial at the same time.
+fn with_jitter(wait: Duration) -> Duration {
+    let random = getrandom::u32().unwrap_or(u32::MAX);
+    wait / 2 + (wait / 2).mul_f64(f64::from(random) / f64::from(u32::MAX))
+}
+
+#[derive(Debug, thiserror::Error)]
+enum OpenError {
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+}
+
+/// The sending end of a connection.
+struct Streams {
+    connection: Connection,
+    urgent: FrameWriter,
+    ordered: FrameWriter,
+}
+
+impl Streams {
+    async fn open(endpoint: &Endpoint, node: &NodeAddr, greeting: &Bytes) -> Result<Self, OpenError> {
+        let connection = endpoint.connect_unless_silent(node, Protocol::Peer, SILENCE_TIMEOUT).await?;
+        let stream = connection.open_uni().await.map_err(FrameError::from)?;
+        // An error means that the stream is closed already. The first write reports that better.
+        drop(stream.set_priority(URGENT_PRIORITY));
+        let mut urgent = FrameWriter::new(stream, MAX_PEER_FRAME_BYTES);
+        urgent.write(URGENT).await?;
+        if connection.protocol() == Protocol::Peer {
+            urgent.write(greeting).await?;
+        }
+        let mut ordered =
+            FrameWriter::new(connection.open_uni().await.map_err(FrameError::from)?, MAX_PEER_FRAME_BYTES);
+        ordered.write(ORDERED).await?;
+        Ok(Self { connection, urgent, ordered })
+    }
+
+    /// Sends queued frames until the connection is lost, and returns the reason.
+    async fn send_until_lost(
+        mut self,
+        shared: &PeerLinkShared,
+        on_process_end: &(dyn Fn() + Send + Sync),
+    ) -> FrameError {
+        let version = self.connection.protocol();
+        let mut process = ProcessWatch::new(&self.connection);
+        tokio::select! {
+            error = pump(&shared.urgent, &mut self.urgent, version) => error,
+            error = pump(&shared.ordered, &mut self.ordered, version) => error,
+            lost = self.connection.closed() => lost.into(),
+            _ = process.has_ended(|| true) => {
+                on_process_end();
+                ConnectionLost::process_ended().into()
+            }
+            lost = lost_by_restart(&self.connection, shared) => lost.into(),
+        }
+    }
+}
+
+/// Waits until the other node has dialed this one and does not answer on the present connection: its process is a new
+/// one. QUIC finds that out with its next packet. With much data in flight that is one it sends again, seconds later.
+async fn lost_by_restart(connection: &Connection, shared: &PeerLinkShared) -> ConnectionLost {
+    loop {
+        shared.dialed_by_node.notified().await;
+        if !connection.answers(SIGN_OF_LIFE_TIMEOUT + 2 * connection.rtt()).await {
+            return ConnectionLost::Restarted;
+        }
+    }
+}
+
+async fn pump(queue: &FrameQueue, writer: &mut FrameWriter, version: Protocol) -> FrameError {
+    loop {
+        let frames = queue.take().await.into_iter();
+        // The version of the other side was not known when the frames were queued.
+        let frames: Vec<_> = frames.filter(|(since, _)| version.carries(*since)).map(|(_, frame)| frame).collect();
+        if let Err(error) = writer.write_all(&frames).await {
+            return error;
+        }
+    }
+}
+
+/// Frames that wait to be sent on a stream.
+#[derive(Debug, Default)]
+struct FrameQueue {
+    waiting: Mutex<QueuedFrames>,
+    filled: Notify,
+}
+
+#[derive(Debug, Default)]
+struct QueuedFrames {
+    /// Each with the version that introduced it.
+    frames: Vec<(Protocol, Bytes)>,
+    bytes: usize,
+    is_closed: bool,
+}
+
+impl FrameQueue {
+    fn push(&self, since: Protocol, frame: Bytes) -> bool {
+        let mut waiting = self.lock();
+        let cost = frame.len() + FRAME_OVERHEAD_BYTES;
+        if waiting.is_closed || waiting.bytes + cost > MAX_QUEUED_BYTES {
+            return false;
+        }
+        waiting.bytes += cost;
+        waiting.frames.push((since, frame));
+        drop(waiting);
+        self.filled.notify_one();
+        true
+    }
+
+    /// Waits for frames and takes all of them.
+    async fn take(&self) -> Vec<(Protocol, Bytes)> {
+        loop {
+            let frames = self.empty();
+            if !frames.is_empty() {
+                return frames;
+            }
+            self.filled.notified().await;
+        }
+    }
+
+    fn empty(&self) -> Vec<(Protocol, Bytes)> {
+        let mut waiting = self.lock();
+        waiting.bytes = 0;
+        std::mem::take(&mut waiting.frames)
+    }
+
+    fn open(&self) {
+        self.lock().is_closed = false;
+    }
+
+    /// Refuses further frames and drops the waiting ones. Returns their number.
+    fn close(&self) -> u64 {
+        self.lock().is_closed = true;
+        self.empty().len() as u64
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, QueuedFrames> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The receiving end of a connection that another node dialed. It has no queue: if it is slow, the sender's queue
+/// grows, which is bounded.
+#[derive(Debug)]
+pub struct PeerReceiver {
+    connection: Connection,
+    sender: NodeAddr,
+    greeting: Option<Bytes>,
+    urgent: FrameReader,
+    ordered: FrameReader,
+}
+
+impl PeerReceiver {
+    /// Accepts the two streams of a connection for [`Protocol::Peer`] or [`Protocol::PeerV1`].
+    ///
+    /// # Errors
+    /// [`FrameError`] when the other side does not open them in time, or not as a [`PeerLink`] does.
+    pub async fn accept(connection: Connection) -> Result<Self, FrameError> {
+        let Role::Node(sender) = connection.identity().clone() else {
+            return Err(violation(&connection, "only nodes send to nodes"));
+        };
+        let opening = async {
+            let mut urgent = expect(&connection, URGENT).await?;
+            let greeting = match connection.protocol() {
+                Protocol::Peer => Some(expect_greeting(&connection, &mut urgent).await?),
+                _ => None,
+            };
+            let ordered = expect(&connection, ORDERED).await?;
+            Ok((greeting, urgent, ordered))
+        };
+        match timeout(OPENING_TIMEOUT, opening).await {
+            Ok(Ok((greeting, urgent, ordered))) => Ok(Self { connection, sender, greeting, urgent, ordered }),
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(violation(&connection, "it did not open its streams in time")),
+        }
+    }
+
+    /// The sending node, as its certificate proves.
+    #[must_use]
+    pub fn sender(&self) -> &NodeAddr {
+        &self.sender
+    }
+
+    /// The sender's greeting; `None` if the sender uses the first version.
+    #[must_use]
+    pub fn greeting(&self) -> Option<&Bytes> {
+        self.greeting.as_ref()
+    }
+
+    /// The connection.
+    #[must_use]
+    pub fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// The next frame, urgent ones first. Cancel safe.
+    ///
+    /// # Errors
+    /// [`FrameError`] when the connection is lost or a frame is too large. Drop the receiver then: a running sender
+    /// dials again.
+    pub async fn recv(&mut self) -> Result<Bytes, FrameError> {
+        let frame = tokio::select! {
+            biased;
+            frame = self.urgent.next() => frame,
+            frame = self.ordered.next() => frame,
+        };
+        match frame {
+            Ok(Some(frame)) => Ok(frame),
+            Ok(None) => Err(FrameError::Finished),
+            Err(error @ FrameError::TooLarge { .. }) => {
+                self.connection.close(CloseCode::VIOLATION, &error.to_string());
+                Err(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Accepts the next stream, which must begin with `kind`.
+async fn expect(connection: &Connection, kind: &[u8]) -> Result<FrameReader, FrameError> {
+    let mut reader = FrameReader::new(connection.accept_uni().await?, MAX_PEER_FRAME_BYTES);
+    match reader.next().await? {
+        Some(frame) if frame == kind => Ok(reader),
+        _ => Err(violation(connection, "its streams do not begin with the expected frame")),
+    }
+}
+
+async fn expect_greeting(connection: &Connection, urgent: &mut FrameReader) -> Result<Bytes, FrameError> {
+    match urgent.next().await? {
+        Some(greeting) if greeting.len() <= MAX_GREETING_BYTES => Ok(greeting),
+        _ => Err(violation(connection, "it did not send a valid greeting")),
+    }
+}
+
+fn violation(connection: &Connection, reason: &str) -> FrameError {
+    connection.close(CloseCode::VIOLATION, reason);
+    FrameError::Violation { reason: reason.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_is_bounded_in_bytes_and_closed_while_down() {
+        let queue = FrameQueue::default();
+        let push = |frame| queue.push(Protocol::PeerV1, frame);
+        let frame = Bytes::from(vec![0; MAX_PEER_FRAME_BYTES]);
+        assert!(push(frame.clone()));
+        assert!(!push(frame.clone()), "two frames and their overhead are more than the bound");
+        let small = std::iter::repeat_with(|| push(Bytes::new())).take_while(|pushed| *pushed).count();
+        assert_eq!(small, (MAX_PEER_FRAME_BYTES - FRAME_OVERHEAD_BYTES) / FRAME_OVERHEAD_BYTES);
+        assert_eq!(queue.close(), small as u64 + 1);
+        assert!(!push(Bytes::new()));
+        queue.open();
+        assert!(push(frame));
+    }
+
+    #[test]
+    fn waits_are_at_least_half() {
+        for _ in 0..100 {
+            let wait = with_jitter(MAX_BACKOFF);
+            assert!(wait >= MAX_BACKOFF / 2 && wait <= MAX_BACKOFF);
+        }
+    }
+}

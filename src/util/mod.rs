@@ -1,0 +1,11 @@
+//! Small helpers that belong to no subject. `tests/tidy` gives each its own layer.
+
+pub mod fault_injection;
+#[cfg(feature = "store")]
+pub mod histogram;
+pub(crate) mod id_map;
+pub(crate) mod log_rate_limit;
+#[cfg(any(feature = "client", feature = "store"))]
+pub(crate) mod permission;
+#[cfg(feature = "client")]
+pub(crate) mod text_file;
