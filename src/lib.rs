@@ -7,6 +7,7 @@
 pub mod access;
 #[doc(hidden)]
 pub mod codec;
+mod component;
 #[doc(hidden)]
 pub mod feature_level;
 pub mod interface;

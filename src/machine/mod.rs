@@ -21,12 +21,10 @@
 //! - [`Backend`]: the interface to the user's state machine.
 
 mod apply;
-mod backend;
 mod chain;
 mod command;
 mod deadline;
 mod outcome;
-mod read_set;
 mod request_ids;
 mod ruling;
 mod runner;
@@ -45,16 +43,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use backend::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, BackendSource, Caller, Fault,
-    Key, MemoryUse, Moment, NoOtherBackends, Origin, SnapshotError, StartError, StateReader, StateUsage, StateView,
-    ViewAnswer,
+pub use crate::component::{
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, BackendSource, Budget,
+    Caller, Fault, Key, MemoryUse, Moment, NoOtherBackends, Origin, ReadSet, SnapshotError, StartError, StateReader,
+    StateUsage, StateView, ViewAnswer,
 };
 pub use command::Command;
 pub use outcome::{Applied, Outcome};
-pub use read_set::ReadSet;
 pub use request_ids::RequestIdChanges;
-pub use ruling::{Budget, Ruling, Rulings};
+pub use ruling::{Ruling, Rulings};
 pub use runner::{ApplyFailure, Attempt, Rebuild, ReplayTarget, Run, RunError, RunOutcome, Runner};
 pub use session::SessionTerms;
 pub use snapshot::{HostPart, SnapshotHead};

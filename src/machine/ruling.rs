@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
+use crate::component::Budget;
 use crate::protocol::BackendFault;
 use crate::types::Index;
 
@@ -33,24 +34,6 @@ impl Ruling {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         codec::decode(bytes)
     }
-}
-
-/// The budget of a call into a backend, relative to the configured one.
-///
-/// Only the first run of an entry, by the leader that proposed it, is limited to the configured budget. Every other run
-/// must be able to repeat it on an instance with another history.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Budget {
-    /// The configured budget.
-    #[default]
-    Configured,
-    /// The configured fuel and twice the memory. A restored instance may need more memory than the one before it, since
-    /// it has other gaps between its data.
-    Repeated,
-    /// Ten times the fuel and four times the memory. The stack stays the same: it belongs to the engine.
-    Relaxed,
-    /// No fuel limit, and the memory of `Relaxed`.
-    Unlimited,
 }
 
 /// How to apply entries: the rulings on some of them, and the budget for the others.

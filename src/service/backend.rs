@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::feature_level::FeatureLevel;
-use crate::interface::Interface;
-use crate::machine::{
+use crate::component::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, Moment, Origin,
     StartError, StateReader, StateUsage, StateView, ViewAnswer,
 };
+use crate::feature_level::FeatureLevel;
+use crate::interface::Interface;
 use crate::protocol::{TimerAction, TimerInfo};
 use crate::service::calls::{Called, Component};
 use crate::service::changes::{self, Changed};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::component::{BackendReply, Budget, Caller, Fault, Moment, ViewAnswer};
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
-use crate::machine::{BackendReply, Budget, Caller, Fault, Moment, ViewAnswer};
 use crate::protocol::MAX_REPLY_BYTES;
 use crate::protocol::{NO_SUCH_FUNCTION, NOT_A_CALL};
 use crate::service::overlay::Writes;

@@ -6,7 +6,7 @@
 
 use twox_hash::XxHash3_128;
 
-use crate::machine::{Key, ReadSet};
+use crate::component::{Key, ReadSet};
 use crate::service::layout;
 use crate::service::overlay::Writes;
 

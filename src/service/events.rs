@@ -2,8 +2,8 @@
 //!
 //! Each entry does a bounded part of what is due, and leaves the rest to the next one. Other calls run in between.
 
+use crate::component::{Caller, Fault, Key, Moment};
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Caller, Fault, Key, Moment};
 use crate::service::Invocation;
 use crate::service::backend::Service;
 use crate::service::calls::written;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::component::{Budget, Fault, Key};
 use crate::interface::{Interface, Value};
-use crate::machine::{Budget, Fault, Key};
 use crate::service::Transaction;
 use crate::settings::Budgets;
 

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::reads;
 
 /// A range of keys: from the first up to, not including, the end; without an end to the last key.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::map::Map;
 use crate::service::merge::{Cursor, Merge, Source};
 use crate::service::ranges::{Ranges, Span};

@@ -19,7 +19,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::protocol::TimerFailure;
 use crate::service::{KeyRange, Lifetime, StoreError};
 

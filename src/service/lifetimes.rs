@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::layout::{self, DATA, LIFETIME, SESSION};
 use crate::service::limits::{MAX_EXPIRED_KEYS, MAX_SESSION_KEYS};
 use crate::service::overlay::Overlay;

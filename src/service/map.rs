@@ -7,7 +7,7 @@
 use std::slice::Iter;
 use std::sync::Arc;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::map_key::{NodeKey, SearchKey};
 use crate::service::{KeyRange, Order};
 

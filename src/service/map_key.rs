@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use crate::machine::Key;
+use crate::component::Key;
 
 /// Enough for the name of a table and a number.
 const HEAD_BYTES: usize = 24;

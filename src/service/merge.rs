@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::ranges::Span;
 use crate::service::{Base, KeyRange, Order, StoreError};
 

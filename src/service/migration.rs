@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::{Budget, Caller, Fault, Moment, StartError};
+use crate::component::{Budget, Caller, Fault, Moment, StartError};
 use crate::service::calls::{Component, written};
 use crate::service::limits::MAX_MIGRATION_PIECES;
 use crate::service::overlay::Overlay;

@@ -7,7 +7,7 @@ use std::fmt;
 use bytes::Bytes;
 use twox_hash::XxHash3_128;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::layout::{self, Counters};
 use crate::service::merge::{Cursor, Merge, Source};
 use crate::service::ranges::{Ranges, Span};

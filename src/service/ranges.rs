@@ -3,7 +3,7 @@
 //! The range of a deleted key extends to the next key that exists below. If that one is deleted too, the two ranges touch
 //! and are merged. So a run of deleted keys is one range however long it is, and a scan skips it in one step.
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::map::Map;
 use crate::service::merge::Merge;
 use crate::service::{KeyRange, Order, StoreError, layout, reads};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::machine::{Key, ReadSet};
+use crate::component::{Key, ReadSet};
 use crate::service::limits::MAX_READS;
 
 type Range = (Key, Option<Key>);

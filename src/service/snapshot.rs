@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::machine::{Fault, Key, StartError, StateReader};
+use crate::component::{Fault, Key, StartError, StateReader};
 use crate::service::layout::{self, Counters};
 use crate::service::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use crate::service::merge::Merge;

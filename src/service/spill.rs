@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::layer::Layer;
 use crate::service::merge::{Cursor, Pages, Source};
 use crate::service::ranges::{Ranges, Span};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::service::layer::Layer;
 use crate::service::layout::{self, Counters};
 use crate::service::limits::WRITE_COST;

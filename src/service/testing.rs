@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::component::{Budget, Fault, Key};
 use crate::interface::{Call, Function, Interface, Type, Value, encode_arguments};
-use crate::machine::{Budget, Fault, GuestFault, Key};
+use crate::protocol::GuestFault;
 use crate::service::limits::MAX_TIMER_ENTRY_FUEL;
 use crate::service::{
     Completed, Functions, Invocation, KeyRange, Lifetime, Order, Page, Returned, StoreError, Transaction,

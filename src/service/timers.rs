@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::Key;
+use crate::component::Key;
 use crate::protocol::{TimerFailure, TimerInfo};
 use crate::service::layout::{self, FAILING_TIMERS, LONE_TIMERS, TIMER, TIMER_FAILURE, TIMER_TIME};
 use crate::service::limits::{FIRST_TIMER_RETRY_MS, MAX_TIMER_REASON_BYTES, MAX_TIMER_RETRY_MS, MAX_TIMERS};

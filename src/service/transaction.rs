@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 
+use crate::component::{Caller, Key, Moment, ReadSet};
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Caller, Key, Moment, ReadSet};
 use crate::protocol::{QUERY_WRITES, STATE_FULL};
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{

@@ -12,7 +12,7 @@ fn root() -> &'static Path {
 }
 
 /// The modules of `src` and `src/util`, and the layer of each. A module depends on lower layers only.
-const MODULES: [(&str, u32); 25] = [
+const MODULES: [(&str, u32); 26] = [
     ("types", 0),
     ("histogram", 0),
     ("log_rate_limit", 0),
@@ -26,19 +26,20 @@ const MODULES: [(&str, u32); 25] = [
     ("protocol", 2),
     ("id_map", 2),
     ("raft", 3),
-    ("machine", 4),
-    ("replica", 5),
-    ("service", 5),
-    ("permission", 6),
-    ("store", 7),
-    ("wasm", 7),
-    ("transport", 7),
-    ("load", 7),
-    ("client", 8),
+    ("component", 3),
+    ("service", 4),
+    ("machine", 5),
+    ("replica", 6),
+    ("permission", 7),
+    ("store", 8),
+    ("wasm", 8),
+    ("transport", 8),
+    ("load", 8),
+    ("client", 9),
     // Its HTTP listener is a client of the cluster.
-    ("node", 9),
-    ("cli", 10),
-    ("main", 11),
+    ("node", 10),
+    ("cli", 11),
+    ("main", 12),
 ];
 
 fn layer(module: &str) -> Option<u32> {
@@ -123,7 +124,7 @@ fn the_lower_layers_do_no_io() {
     ];
     let mut wrong = Vec::new();
     for file in rust_files(&root().join("src")) {
-        if layer(&module_of(&file)).is_none_or(|layer| layer > 5) || is_test(&file) {
+        if layer(&module_of(&file)).is_none_or(|layer| layer > 6) || is_test(&file) {
             continue;
         }
         let text = std::fs::read_to_string(&file).unwrap();

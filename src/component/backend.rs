@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::component::ReadSet;
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
-use crate::machine::{Budget, ReadSet};
 use crate::protocol::{GuestFault, TimerAction, TimerInfo};
 use crate::settings::Budgets;
 use crate::types::Digest;
@@ -68,6 +68,24 @@ pub struct BackendAnswer {
     pub reply: BackendReply,
     /// The keys that the reply depends on.
     pub watched: Vec<Key>,
+}
+
+/// The budget of a call into a backend, relative to the configured one.
+///
+/// Only the first run of an entry, by the leader that proposed it, is limited to the configured budget. Every other run
+/// must be able to repeat it on an instance with another history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Budget {
+    /// The configured budget.
+    #[default]
+    Configured,
+    /// The configured fuel and twice the memory. A restored instance may need more memory than the one before it, since
+    /// it has other gaps between its data.
+    Repeated,
+    /// Ten times the fuel and four times the memory. The stack stays the same: it belongs to the engine.
+    Relaxed,
+    /// No fuel limit, and the memory of `Relaxed`.
+    Unlimited,
 }
 
 /// The origin of the state that is being restored.
