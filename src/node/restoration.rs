@@ -21,9 +21,9 @@ use crate::machine::{
 };
 use crate::node::components::{BackendError, Backends};
 use crate::node::service_state::{self, is_of_service, state_of};
-use crate::node::workers::machine::MAX_CHANGES_BYTES;
+use crate::node::workers::backend::snapshot::{SnapshotFailure, write_machine};
+use crate::node::workers::host::MAX_CHANGES_BYTES;
 use crate::node::workers::rebuild::snapshot_header;
-use crate::node::workers::snapshot::{SnapshotFailure, write_machine};
 use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
 use crate::settings::Budgets;

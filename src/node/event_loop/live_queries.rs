@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 use crate::machine::Caller;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::workers::job::MachineJob;
-use crate::node::workers::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
+use crate::node::workers::service::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
 use crate::types::Index;
 
 impl EventLoop {

@@ -31,7 +31,7 @@ use crate::node::telemetry::refusals::RefusalLog;
 use crate::node::telemetry::request_trace::RequestTraces;
 use crate::node::telemetry::startup_progress::StartupProgress;
 use crate::node::timing::wall_clock_ms;
-use crate::node::workers::capture::CaptureBudget;
+use crate::node::workers::backend::capture::CaptureBudget;
 use crate::node::workers::job::MachineJob;
 use crate::node::workers::pool::{WorkerPool, WorkerThreads};
 use crate::protocol::{Reply, RequestError};

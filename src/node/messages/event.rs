@@ -30,7 +30,7 @@ use crate::store::{Completion, SeenOpening, StoreError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId};
 
-pub(in crate::node) use crate::node::workers::live_queries::LiveUpdate;
+pub(in crate::node) use crate::node::workers::service::live_queries::LiveUpdate;
 
 /// Events that may wait for the event loop. Senders of more wait.
 pub(in crate::node) const MAX_EVENTS: usize = 4096;

@@ -36,7 +36,7 @@ use crate::node::telemetry::latencies::Latencies;
 use crate::node::telemetry::recent::Recent;
 use crate::node::telemetry::refusals::RefusalLog;
 use crate::node::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, QUIESCE_TICKS};
-use crate::node::workers::capture::CaptureBudget;
+use crate::node::workers::backend::capture::CaptureBudget;
 use crate::node::workers::pool::{WorkerPool, WorkerThreads};
 use crate::raft;
 use crate::store::{

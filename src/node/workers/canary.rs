@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::machine::{Applied, Budget, Fault, Key, Machine, Outcome, ReplayTarget, Ruling, Rulings, Run, RunError};
-use crate::node::workers::processor::lower_priority;
+use crate::node::workers::cpu_time::lower_priority;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
 use crate::protocol::{
     BackendFault, CanaryDifference, CanaryEnd, CanaryReport, CommandError, CommandReply, MAX_CANARY_DIFFERENCES,

@@ -6,19 +6,19 @@ use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Applied, ApplyFailure, SessionTerms};
 use crate::node::components::MissingComponent;
+use crate::node::workers::backend::build::Built;
+use crate::node::workers::backend::query_batch::Returned;
+use crate::node::workers::backend::snapshot::SnapshotResult;
 use crate::node::workers::backup::BackupState;
-use crate::node::workers::build::Built;
 use crate::node::workers::canary::CanaryOrder;
-use crate::node::workers::live_queries::LiveJob;
-use crate::node::workers::query_batch::Returned;
-use crate::node::workers::snapshot::SnapshotResult;
+use crate::node::workers::service::live_queries::LiveJob;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};
 use crate::settings::ClusterSettings;
 use crate::store::StoreError;
 use crate::types::{Digest, HashChain, Index, SessionId};
 
-/// A job for a [`MachineHost`](crate::node::workers::machine::MachineHost).
+/// A job for a [`MachineHost`](crate::node::workers::host::MachineHost).
 pub(in crate::node) enum MachineJob {
     /// Makes the machine from the peer's snapshot, or a new one. The first job of every host.
     Start(Option<SnapshotMeta>),

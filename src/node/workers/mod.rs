@@ -1,6 +1,6 @@
 //! Wasm workers: the threads that run the components of all peers, and what they run.
 //!
-//! Each peer has a [`MachineHost`](machine::MachineHost) in the [`pool`]. It does one [`job`](job::MachineJob) at a
+//! Each peer has a [`MachineHost`](host::MachineHost) in the [`pool`]. It does one [`job`](job::MachineJob) at a
 //! time, in the order in which the replica gives them, so queries and snapshots see the state that the replica means. A
 //! peer has several machines, each with a component instance and so with a copy of the state:
 //!
@@ -24,22 +24,14 @@
 //! Threads are not bound to processors: that gains 5 to 10% on a machine of its own, but a node cannot know what else
 //! runs there.
 
+pub(super) mod backend;
 pub(super) mod backup;
-pub(super) mod build;
 pub(super) mod canary;
-pub(super) mod capture;
+pub(super) mod cpu_time;
+pub(super) mod host;
 pub(super) mod job;
-pub(super) mod live_queries;
-pub(super) mod machine;
 pub(super) mod missing_component;
 pub(super) mod pool;
-pub(super) mod processor;
-pub(super) mod query_batch;
-pub(super) mod query_machine;
-pub(super) mod query_machines;
-pub(super) mod read_ahead;
 pub(super) mod rebuild;
-pub(super) mod shared_usage;
-pub(super) mod snapshot;
-pub(super) mod turns;
-pub(super) mod view_task;
+pub(super) mod service;
+pub(super) mod task;

@@ -9,7 +9,7 @@ use crate::machine::{
 };
 use crate::node::components::{BackendError, Backends, MissingComponent};
 use crate::node::service_state::{self, ImportError};
-use crate::node::workers::read_ahead::{self, read_ahead};
+use crate::node::workers::backend::read_ahead::{self, read_ahead};
 use crate::raft::{Entry, LogRead, LogReadPurpose, SnapshotMeta};
 use crate::settings::Budgets;
 use crate::store::{Checkpoint, SnapshotHeader, Store, StoreError};

@@ -4,7 +4,7 @@
 //! takes long, it no longer counts against the limit of the pool and a spare thread runs other jobs, so that a few
 //! peers with long computations do not hold up all.
 //!
-//! Queries run beside their peer's jobs, on the same threads ([`turns`](super::turns)). Where a machine offers views of its
+//! Queries run beside their peer's jobs, on the same threads ([`turns`](crate::node::workers::pool::scheduler)). Where a machine offers views of its
 //! state, they also run beside each other.
 //!
 //! The threads also make the machines of large states, which takes seconds. Their peers go on meanwhile.
@@ -12,20 +12,22 @@
 //! Snapshots are made on one more thread, one at a time and at the lowest priority: they take long, and no request
 //! waits for them. Entries of a service may wait for its commit, so commits have threads of their own, at normal priority.
 
+pub(in crate::node) mod scheduler;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::node::workers::build::BuildTask;
+use crate::node::workers::backend::build::BuildTask;
+use crate::node::workers::backend::snapshot::SnapshotTask;
+use crate::node::workers::cpu_time::lower_priority;
+use crate::node::workers::host::MachineHost;
+use crate::node::workers::host::first_query_machine::FirstQueryMachine;
 use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::machine::MachineHost;
-use crate::node::workers::machine::first_query_machine::FirstQueryMachine;
-use crate::node::workers::processor::lower_priority;
-use crate::node::workers::snapshot::SnapshotTask;
-use crate::node::workers::turns::{Turn, Turns, ViewTasks};
-use crate::node::workers::view_task::{ViewResult, ViewTask};
+use crate::node::workers::pool::scheduler::{Turn, Turns, ViewTasks};
+use crate::node::workers::task::{ViewResult, ViewTask};
 use crate::replica::{Job, Query};
 use crate::types::Incarnation;
 use crate::util::histogram::Histogram;

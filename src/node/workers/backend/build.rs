@@ -6,7 +6,7 @@ use crate::node::workers::rebuild::{RebuildError, RebuildSource};
 use crate::raft::SnapshotMeta;
 
 /// A machine to be made.
-pub(super) enum BuildTask {
+pub(in crate::node::workers) enum BuildTask {
     /// The main machine, which has died. If one of several entries has killed it, those are applied one by one.
     Main { runner: Runner, suspects: Option<Run>, source: RebuildSource },
     /// The query machine, with the state of the main machine at `target`. `machine` is what an earlier task has made.
@@ -29,7 +29,7 @@ pub(in crate::node) enum Built {
 
 impl BuildTask {
     /// Makes the machine. Takes as long as restoring its state.
-    pub(super) fn run(self) -> Built {
+    pub(in crate::node::workers) fn run(self) -> Built {
         let reason = |error: RunError<RebuildError>| error.to_string();
         match self {
             Self::Main { mut runner, suspects, mut source } => {

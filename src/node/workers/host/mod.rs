@@ -5,7 +5,7 @@
 //! given way to a snapshot that the replica is about to restore, a dead machine cannot be rebuilt before that.
 //!
 //! Unless the setting `isolation` is `shared`, queries have an instance of their own
-//! ([`query_machine`](super::query_machine), [`lending`]), and snapshots as well ([`snapshot`](super::snapshot)).
+//! ([`query_machine`](crate::node::workers::backend::query_machine), [`lending`]), and snapshots as well ([`snapshot`](crate::node::workers::backend::snapshot)).
 //!
 //! The machines of large states are made on other threads ([`large_state`]).
 //!
@@ -25,21 +25,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::machine::{Genesis, Machine, Rebuild as _, Run, RunError, RunOutcome, Runner};
 use crate::node::components::Backends;
 use crate::node::config::Isolation;
+use crate::node::workers::backend::build::{BuildTask, Built};
+use crate::node::workers::backend::capture::{CaptureBudget, Capturer};
+use crate::node::workers::backend::query_machines::QueryMachines;
+use crate::node::workers::backend::snapshot::{
+    SnapshotFailure, SnapshotResult, SnapshotTask, ViewedState, WrittenSnapshot,
+};
 use crate::node::workers::backup::BackupState;
-use crate::node::workers::build::{BuildTask, Built};
 use crate::node::workers::canary::{CanaryFeed, CanaryOrder};
-use crate::node::workers::capture::{CaptureBudget, Capturer};
+use crate::node::workers::host::checkpoints::Commits;
+pub(in crate::node) use crate::node::workers::host::checkpoints::MAX_CHANGES_BYTES;
+use crate::node::workers::host::large_state::{LARGE_STATE_BYTES, MakingQueryMachine, Rebuilding};
 use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::live_queries::LiveQueries;
-use crate::node::workers::machine::checkpoints::Commits;
-pub(in crate::node) use crate::node::workers::machine::checkpoints::MAX_CHANGES_BYTES;
-use crate::node::workers::machine::large_state::{LARGE_STATE_BYTES, MakingQueryMachine, Rebuilding};
 use crate::node::workers::missing_component::{WaitingJobs, decline, start_job_for};
-use crate::node::workers::query_machines::QueryMachines;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
-use crate::node::workers::shared_usage::SharedUsage;
-use crate::node::workers::snapshot::{SnapshotFailure, SnapshotResult, SnapshotTask, ViewedState, WrittenSnapshot};
-use crate::node::workers::view_task::{StateMark, ViewTask};
+use crate::node::workers::service::live_queries::LiveQueries;
+use crate::node::workers::service::usage::SharedUsage;
+use crate::node::workers::task::{StateMark, ViewTask};
 use crate::protocol::{CanaryEnd, RequestError};
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};

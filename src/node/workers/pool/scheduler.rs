@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::node::workers::view_task::{QueryTask, ViewTask};
+use crate::node::workers::task::{QueryTask, ViewTask};
 use crate::replica::Query;
 use crate::types::Incarnation;
 
@@ -14,7 +14,7 @@ const RESERVED_THREADS: usize = 2;
 
 /// A peer that waits for a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(in crate::node::workers) enum Turn {
     /// For its next job.
     Job(Incarnation),
     /// For its next query from a view.
@@ -22,32 +22,32 @@ pub(super) enum Turn {
 }
 
 /// The peers that wait for a thread, in the order in which they get one.
-pub(super) struct Turns {
+pub(in crate::node::workers) struct Turns {
     waiting: VecDeque<Turn>,
     /// Most queries from views that run at a time.
     max_views: usize,
 }
 
 impl Turns {
-    pub(super) fn new(threads: usize) -> Self {
+    pub(in crate::node::workers) fn new(threads: usize) -> Self {
         Self { waiting: VecDeque::new(), max_views: threads.saturating_sub(RESERVED_THREADS).max(1) }
     }
 
-    pub(super) fn push(&mut self, turn: Turn) {
+    pub(in crate::node::workers) fn push(&mut self, turn: Turn) {
         self.waiting.push_back(turn);
     }
 
-    pub(super) fn remove(&mut self, turn: Turn) {
+    pub(in crate::node::workers) fn remove(&mut self, turn: Turn) {
         self.waiting.retain(|other| *other != turn);
     }
 
     /// Whether a peer can have a thread now. `views` has the peer of each query from a view that is running.
-    pub(super) fn has_next(&self, views: &[Incarnation]) -> bool {
+    pub(in crate::node::workers) fn has_next(&self, views: &[Incarnation]) -> bool {
         self.waiting.iter().any(|turn| self.may_run(*turn, views))
     }
 
     /// Takes out the next peer that can have a thread now.
-    pub(super) fn next(&mut self, views: &[Incarnation]) -> Option<Turn> {
+    pub(in crate::node::workers) fn next(&mut self, views: &[Incarnation]) -> Option<Turn> {
         let at = self.waiting.iter().position(|turn| self.may_run(*turn, views))?;
         self.waiting.remove(at)
     }
@@ -62,7 +62,7 @@ impl Turns {
 /// The queries from views that a peer has for the pool. Replicas limit how many clients wait, and nodes how many live
 /// queries there are, and so their number.
 #[derive(Default)]
-pub(super) struct ViewTasks {
+pub(in crate::node::workers) struct ViewTasks {
     queries: VecDeque<ViewTask>,
     live: VecDeque<ViewTask>,
     /// A change may concern thousands of live queries, and clients who wait are not to wait for all of them.
@@ -70,11 +70,11 @@ pub(super) struct ViewTasks {
 }
 
 impl ViewTasks {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::node::workers) fn is_empty(&self) -> bool {
         self.queries.is_empty() && self.live.is_empty()
     }
 
-    pub(super) fn push(&mut self, task: ViewTask) {
+    pub(in crate::node::workers) fn push(&mut self, task: ViewTask) {
         match task {
             ViewTask::Query(_) | ViewTask::Batch(_) => self.queries.push_back(task),
             ViewTask::Live(_) => self.live.push_back(task),
@@ -82,7 +82,7 @@ impl ViewTasks {
     }
 
     /// Takes out the queries of clients that match.
-    pub(super) fn take_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<QueryTask> {
+    pub(in crate::node::workers) fn take_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<QueryTask> {
         let matches = |task: &ViewTask| matches!(task, ViewTask::Query(task) if is_wanted(&task.query));
         let mut taken = Vec::new();
         if self.queries.iter().any(matches) {
@@ -96,7 +96,7 @@ impl ViewTasks {
         taken
     }
 
-    pub(super) fn pop(&mut self) -> Option<ViewTask> {
+    pub(in crate::node::workers) fn pop(&mut self) -> Option<ViewTask> {
         let is_live = self.is_live_next;
         self.is_live_next = !is_live;
         let (first, second) =

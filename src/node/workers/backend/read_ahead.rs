@@ -12,17 +12,19 @@ use crate::store::MAX_BLOCK_BYTES;
 const MAX_BLOCKS: usize = 16;
 
 /// A snapshot that is no larger is not worth a thread.
-pub(super) const MIN_BYTES: u64 = (MAX_BLOCKS * MAX_BLOCK_BYTES) as u64;
+pub(in crate::node::workers) const MIN_BYTES: u64 = (MAX_BLOCKS * MAX_BLOCK_BYTES) as u64;
 
 /// The next part of a snapshot, or none at its end.
-pub(super) type Chunk = Result<Option<Bytes>, String>;
+pub(in crate::node::workers) type Chunk = Result<Option<Bytes>, String>;
 
 /// Calls `next` on another thread, up to the end or an error, and returns a function with the same results. If that is
 /// dropped, the thread ends.
 ///
 /// # Errors
 /// The system has no thread left.
-pub(super) fn read_ahead(mut next: impl FnMut() -> Chunk + Send + 'static) -> io::Result<impl FnMut() -> Chunk> {
+pub(in crate::node::workers) fn read_ahead(
+    mut next: impl FnMut() -> Chunk + Send + 'static,
+) -> io::Result<impl FnMut() -> Chunk> {
     let (sender, receiver) = sync_channel(MAX_BLOCKS);
     let read = move || {
         loop {

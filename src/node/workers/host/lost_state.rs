@@ -5,8 +5,8 @@
 //! gets [`MachineJob::CheckDamage`].
 
 use crate::machine::Runner;
+use crate::node::workers::host::MachineHost;
 use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::machine::MachineHost;
 
 impl MachineHost {
     /// There is no machine any more, for this reason.

@@ -3,14 +3,14 @@
 //! If the peer has no other job, the same thread goes on with the queries, and none is woken.
 
 use crate::machine::{Machine, RunError, Runner};
-use crate::node::workers::build::BuildTask;
+use crate::node::workers::backend::build::BuildTask;
+use crate::node::workers::backend::query_batch::{BatchTask, Returned};
+use crate::node::workers::backend::query_machine::{QueryMachine, cannot_be_made};
+use crate::node::workers::backend::query_machines::{Loan, QueryMachines};
+use crate::node::workers::host::{MachineHost, has_view};
 use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::machine::{MachineHost, has_view};
-use crate::node::workers::query_batch::{BatchTask, Returned};
-use crate::node::workers::query_machine::{QueryMachine, cannot_be_made};
-use crate::node::workers::query_machines::{Loan, QueryMachines};
 use crate::node::workers::rebuild::RebuildError;
-use crate::node::workers::view_task::ViewTask;
+use crate::node::workers::task::ViewTask;
 use crate::protocol::RequestError;
 use crate::replica::{Job, Query, QueryAnswer};
 use crate::types::Index;

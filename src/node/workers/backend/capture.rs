@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::machine::{Fault, Machine, RunError, Runner, SnapshotError};
-use crate::node::workers::processor::processor_time;
+use crate::node::workers::cpu_time::processor_time;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::store::SnapshotHeader;
@@ -23,31 +23,31 @@ use crate::store::SnapshotHeader;
 /// few milliseconds can take four times as long on a processor whose caches others use as well. Such a processor has
 /// the least time to spare for a snapshot from the log, which takes it half a second. Between two snapshots there are
 /// seconds of entries, so few writes are delayed.
-pub(super) const MAX_READ_TIME: Duration = Duration::from_millis(40);
+pub(in crate::node::workers) const MAX_READ_TIME: Duration = Duration::from_millis(40);
 
 /// Most bytes of a captured state, which is in memory until it is written.
-pub(super) const MAX_CAPTURED_BYTES: usize = 4 << 20;
+pub(in crate::node::workers) const MAX_CAPTURED_BYTES: usize = 4 << 20;
 
 /// Snapshots that may be captured between two that are made from the log. With 15, the latter took 3% of the processor
 /// time of a busy cluster.
-pub(super) const MAX_IN_A_ROW: u32 = 63;
+pub(in crate::node::workers) const MAX_IN_A_ROW: u32 = 63;
 
 /// Captured states of a node that are not written yet.
-pub(super) const MAX_CAPTURED: usize = 8;
+pub(in crate::node::workers) const MAX_CAPTURED: usize = 8;
 
 /// Limits the captured states of a node. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::node) struct CaptureBudget(Arc<Semaphore>);
 
 /// A captured state.
-pub(super) struct CapturedState {
-    pub(super) header: SnapshotHeader,
-    pub(super) chunks: Vec<Bytes>,
+pub(in crate::node::workers) struct CapturedState {
+    pub(in crate::node::workers) header: SnapshotHeader,
+    pub(in crate::node::workers) chunks: Vec<Bytes>,
     _slot: OwnedSemaphorePermit,
 }
 
 /// Captures the state of one peer, when that is allowed and fast.
-pub(super) struct Capturer {
+pub(in crate::node::workers) struct Capturer {
     budget: CaptureBudget,
     /// The processor time that reading the state took last. None while captures are not allowed.
     read_time: Option<Duration>,
@@ -62,22 +62,22 @@ impl CaptureBudget {
 }
 
 impl Capturer {
-    pub(super) fn new(budget: CaptureBudget) -> Self {
+    pub(in crate::node::workers) fn new(budget: CaptureBudget) -> Self {
         Self { budget, read_time: None, in_a_row: 0 }
     }
 
     /// Allows captures: a snapshot was made from an earlier one and the log, and reading its state took this long.
-    pub(super) fn allow(&mut self, read_time: Duration) {
+    pub(in crate::node::workers) fn allow(&mut self, read_time: Duration) {
         (self.read_time, self.in_a_row) = (Some(read_time), 0);
     }
 
     /// Forbids captures until another snapshot was made from the log.
-    pub(super) fn forbid(&mut self) {
+    pub(in crate::node::workers) fn forbid(&mut self) {
         self.read_time = None;
     }
 
     /// Whether captures are allowed and fast.
-    pub(super) fn is_fast(&self) -> bool {
+    pub(in crate::node::workers) fn is_fast(&self) -> bool {
         self.read_time.is_some_and(|read_time| read_time <= MAX_READ_TIME)
     }
 
@@ -85,7 +85,7 @@ impl Capturer {
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead.
-    pub(super) fn capture(
+    pub(in crate::node::workers) fn capture(
         &mut self,
         machine: &mut Machine,
         meta: &SnapshotMeta,
@@ -102,7 +102,7 @@ impl Capturer {
     ///
     /// # Errors
     /// [`RunError`]: there is no machine any more.
-    pub(super) fn copy(
+    pub(in crate::node::workers) fn copy(
         &mut self,
         runner: &mut Runner,
         source: &mut RebuildSource,
@@ -137,7 +137,7 @@ impl Capturer {
     }
 
     #[cfg(test)]
-    pub(super) fn read_time(&self) -> Option<Duration> {
+    pub(in crate::node::workers) fn read_time(&self) -> Option<Duration> {
         self.read_time
     }
 }

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::machine::{Run, RunError, Runner};
-use crate::node::workers::capture::Capturer;
-use crate::node::workers::query_batch::{QueryBatch, Returned};
-use crate::node::workers::query_machine::{QueryMachine, as_query_failure};
+use crate::node::workers::backend::capture::Capturer;
+use crate::node::workers::backend::query_batch::{QueryBatch, Returned};
+use crate::node::workers::backend::query_machine::{QueryMachine, as_query_failure};
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
 use crate::replica::{Query, QueryAnswer, Replica, SessionStreamId};
 use crate::types::{HashChain, Index};
@@ -24,12 +24,12 @@ const LONG_QUERY: Duration = Duration::from_millis(2);
 const MAX_SPARES: u64 = 2;
 
 /// Most memory of the spares of a peer, in bytes. A larger state gets none: nobody has planned for more copies of it.
-pub(super) const MAX_SPARE_BYTES: u64 = 256 << 20;
+pub(in crate::node::workers) const MAX_SPARE_BYTES: u64 = 256 << 20;
 
 /// How long spares are kept after a long query.
 const SPARES_KEPT: Duration = Duration::from_secs(60);
 
-pub(super) struct QueryMachines {
+pub(in crate::node::workers) struct QueryMachines {
     /// By their numbers. Those that are lent, or being made, collect the entries that they miss.
     machines: BTreeMap<u64, QueryMachine>,
     last_number: u64,
@@ -46,20 +46,20 @@ pub(super) struct QueryMachines {
     /// The last attempt to make a machine has failed.
     is_failing: bool,
     /// [`LONG_QUERY`], but for tests.
-    pub(super) long_query: Duration,
+    pub(in crate::node::workers) long_query: Duration,
     /// [`SPARES_KEPT`], but for tests.
-    pub(super) spares_kept: Duration,
+    pub(in crate::node::workers) spares_kept: Duration,
 }
 
 /// A machine for another thread, with what it is to answer. Without queries it only catches up.
-pub(super) struct Loan {
-    pub(super) number: u64,
-    pub(super) machine: QueryMachine,
-    pub(super) batch: QueryBatch,
+pub(in crate::node::workers) struct Loan {
+    pub(in crate::node::workers) number: u64,
+    pub(in crate::node::workers) machine: QueryMachine,
+    pub(in crate::node::workers) batch: QueryBatch,
 }
 
 impl QueryMachines {
-    pub(super) fn new() -> Self {
+    pub(in crate::node::workers) fn new() -> Self {
         Self {
             machines: BTreeMap::new(),
             last_number: 0,
@@ -75,17 +75,17 @@ impl QueryMachines {
     }
 
     /// Whether a machine is here or lent. Nobody waits for spares that are being made.
-    pub(super) fn is_made(&self) -> bool {
+    pub(in crate::node::workers) fn is_made(&self) -> bool {
         self.machines.iter().any(|(number, machine)| machine.is_here() || self.loans.contains_key(number))
     }
 
-    pub(super) fn has_loans(&self) -> bool {
+    pub(in crate::node::workers) fn has_loans(&self) -> bool {
         !self.loans.is_empty()
     }
 
     /// Makes a machine in the state of the main machine, or returns why it cannot be made. None is made either if a
     /// snapshot has replaced the log.
-    pub(super) fn make(
+    pub(in crate::node::workers) fn make(
         &mut self,
         main: &mut Runner,
         capturer: &mut Capturer,
@@ -103,18 +103,18 @@ impl QueryMachines {
     }
 
     /// Takes over a machine with the state of the main machine.
-    pub(super) fn take_over(&mut self, copy: Runner) {
+    pub(in crate::node::workers) fn take_over(&mut self, copy: Runner) {
         self.add(QueryMachine::new(copy));
         self.drop_dead();
     }
 
     /// Gives up all machines, also those on other threads.
-    pub(super) fn clear(&mut self) {
+    pub(in crate::node::workers) fn clear(&mut self) {
         self.machines.clear();
     }
 
     /// See [`QueryMachine::applied`].
-    pub(super) fn applied(
+    pub(in crate::node::workers) fn applied(
         &mut self,
         run: &Run,
         count: usize,
@@ -129,19 +129,19 @@ impl QueryMachines {
     }
 
     /// The main machine has gone back to an entry.
-    pub(super) fn rewound(&mut self, to: Index) {
+    pub(in crate::node::workers) fn rewound(&mut self, to: Index) {
         self.machines.values_mut().for_each(|machine| machine.rewound(to));
         self.drop_dead();
     }
 
     /// Machines are now rebuilt from a snapshot at this entry.
-    pub(super) fn snapshot_taken(&mut self, at: Index) {
+    pub(in crate::node::workers) fn snapshot_taken(&mut self, at: Index) {
         self.machines.values_mut().for_each(|machine| machine.snapshot_taken(at));
     }
 
     /// Answers queries on this thread, from the state that the main machine had `at` an entry. Stops early if there is no
     /// machine, as after a query that has killed it.
-    pub(super) fn answer(
+    pub(in crate::node::workers) fn answer(
         &mut self,
         queries: &[Query],
         at: (Index, HashChain),
@@ -155,26 +155,26 @@ impl QueryMachines {
     }
 
     /// Lets queries wait that must see entry `at`.
-    pub(super) fn wait(&mut self, at: Index, queries: Vec<Query>) {
+    pub(in crate::node::workers) fn wait(&mut self, at: Index, queries: Vec<Query>) {
         self.waiting_at = if self.waiting.is_empty() && !self.has_loans() { at } else { self.waiting_at.max(at) };
         self.waiting.extend(queries);
     }
 
     /// Takes out the waiting queries that match.
-    pub(super) fn take_waiting_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
+    pub(in crate::node::workers) fn take_waiting_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
         let (taken, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.waiting).into_iter().partition(is_wanted);
         self.waiting.extend(left);
         taken
     }
 
     /// Takes out the queries for which no loan will come back, and the entry that they must see.
-    pub(super) fn take_stranded(&mut self) -> Option<(Index, Vec<Query>)> {
+    pub(in crate::node::workers) fn take_stranded(&mut self) -> Option<(Index, Vec<Query>)> {
         let are_stranded = !self.waiting.is_empty() && !self.has_loans();
         are_stranded.then(|| (self.waiting_at, std::mem::take(&mut self.waiting).into()))
     }
 
     /// Lends machines for the queries that wait, while the main machine is at entry `applied`.
-    pub(super) fn lend(&mut self, applied: Index) -> Vec<Loan> {
+    pub(in crate::node::workers) fn lend(&mut self, applied: Index) -> Vec<Loan> {
         let mut loans = Vec::new();
         while self.waiting_at <= applied && !self.waiting.is_empty() {
             let mut here = self.machines.iter().filter(|(_, machine)| machine.is_here()).map(|(number, _)| *number);
@@ -196,7 +196,7 @@ impl QueryMachines {
     }
 
     /// A machine is back, or has died. Returns whether one of its queries was long.
-    pub(super) fn end_loan(&mut self, returned: Returned) -> bool {
+    pub(in crate::node::workers) fn end_loan(&mut self, returned: Returned) -> bool {
         let Returned { number, machine, unanswered, streams, longest } = returned;
         self.loans.remove(&number);
         self.take_back(number, machine);
@@ -211,7 +211,7 @@ impl QueryMachines {
     }
 
     /// A query was long. Returns the numbers of the spares to be made of the present state, which takes `memory_bytes`.
-    pub(super) fn order_spares(&mut self, memory_bytes: u64) -> Vec<u64> {
+    pub(in crate::node::workers) fn order_spares(&mut self, memory_bytes: u64) -> Vec<u64> {
         self.last_long = Some(Instant::now());
         let spares = max_spares(memory_bytes);
         // The first machine is made by the query that needs it.
@@ -220,13 +220,13 @@ impl QueryMachines {
     }
 
     /// A machine has come from another thread. It is dropped if it was given up meanwhile.
-    pub(super) fn take_back(&mut self, number: u64, machine: QueryMachine) {
+    pub(in crate::node::workers) fn take_back(&mut self, number: u64, machine: QueryMachine) {
         self.machines.entry(number).and_modify(|own| own.take_back(machine));
         self.drop_dead();
     }
 
     /// Drops the spares if long queries have ceased, or if the state has grown to `memory_bytes` and they take too much.
-    pub(super) fn trim_spares(&mut self, memory_bytes: u64) {
+    pub(in crate::node::workers) fn trim_spares(&mut self, memory_bytes: u64) {
         let are_too_large = self.machines.len() as u64 > 1 + max_spares(memory_bytes);
         if self.last_long.take_if(|last| are_too_large || last.elapsed() >= self.spares_kept).is_some() {
             let is_ready = |number: &u64| self.machines[number].is_here() || self.loans.contains_key(number);
@@ -273,7 +273,7 @@ impl QueryMachines {
 
     /// Returns the entry and the hash chain of each machine that is here.
     #[cfg(test)]
-    pub(super) fn states(&self) -> Vec<(Index, HashChain)> {
+    pub(in crate::node::workers) fn states(&self) -> Vec<(Index, HashChain)> {
         self.machines.values().filter_map(QueryMachine::at).collect()
     }
 }

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::machine::{HostPart, Machine};
 use crate::node::service_state;
-use crate::node::workers::build::BuildTask;
-use crate::node::workers::machine::MachineHost;
-use crate::node::workers::machine::large_state::MakingQueryMachine;
+use crate::node::workers::backend::build::BuildTask;
+use crate::node::workers::host::MachineHost;
+use crate::node::workers::host::large_state::MakingQueryMachine;
 use crate::node::workers::rebuild::RebuildSource;
 use crate::raft::SnapshotMeta;
 

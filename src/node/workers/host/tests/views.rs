@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use super::canary::begin as begin_canary;
 use super::notes::query;
 use super::*;
+use crate::node::workers::backend::snapshot::MAX_PROVEN_BYTES;
 use crate::node::workers::pool::WorkerPool;
-use crate::node::workers::snapshot::MAX_PROVEN_BYTES;
-use crate::node::workers::view_task::ViewTask;
+use crate::node::workers::task::ViewTask;
 use crate::protocol::{CanaryEnd, CanaryReport};
 
 fn query_at(index: u64, words: &[&'static str]) -> MachineJob {

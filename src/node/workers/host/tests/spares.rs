@@ -1,7 +1,7 @@
 //! Tests of spare query machines.
 
 use super::*;
-use crate::node::workers::query_machines::MAX_SPARE_BYTES;
+use crate::node::workers::backend::query_machines::MAX_SPARE_BYTES;
 use crate::protocol::TriggerId;
 use crate::replica::SessionStreamId;
 

@@ -5,8 +5,8 @@ use tokio::sync::watch;
 use super::*;
 use crate::access::{Access, AccessList};
 use crate::machine::Caller;
-use crate::node::workers::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
-use crate::node::workers::view_task::ViewTask;
+use crate::node::workers::service::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
+use crate::node::workers::task::ViewTask;
 
 type Answers = watch::Receiver<Option<LiveUpdate>>;
 

@@ -19,7 +19,7 @@ use crate::replica::{Query, QueryAnswer};
 use crate::types::{HashChain, Index};
 
 #[derive(Default)]
-pub(super) struct QueryMachine {
+pub(in crate::node::workers) struct QueryMachine {
     /// None while it is lent, and after it has died or was given up.
     runner: Option<Runner>,
     /// Entries that the main machine has applied and this one has not.
@@ -36,31 +36,31 @@ pub(super) struct QueryMachine {
 impl QueryMachine {
     /// Most entries that the query machine may be behind. Enough to apply them cheaply in batches, and few enough that
     /// commands, which wait meanwhile on the same thread, are hardly delayed.
-    pub(super) const MAX_PENDING: usize = 64;
+    pub(in crate::node::workers) const MAX_PENDING: usize = 64;
 
     /// Most bytes of the pending entries, which are in memory. The last entry may exceed it.
     const MAX_PENDING_BYTES: usize = 1 << 20;
 
     /// The same while the machine is lent. With more, it is given up and made again.
-    pub(super) const MAX_MISSED_BYTES: usize = 64 << 20;
+    pub(in crate::node::workers) const MAX_MISSED_BYTES: usize = 64 << 20;
 
     /// Entries without a query after which a machine that can be copied quickly is dropped. To copy it takes as long as
     /// to apply some thousand entries, and commands wait meanwhile, so it must be rare.
-    pub(super) const MAX_IDLE_ENTRIES: usize = 1 << 16;
+    pub(in crate::node::workers) const MAX_IDLE_ENTRIES: usize = 1 << 16;
 
     /// A machine with the state of the main machine.
-    pub(super) fn new(copy: Runner) -> Self {
+    pub(in crate::node::workers) fn new(copy: Runner) -> Self {
         Self { runner: Some(copy), ..Self::default() }
     }
 
     /// Stands for a machine with the state of the main machine that will come from another thread.
-    pub(super) fn expected() -> Self {
+    pub(in crate::node::workers) fn expected() -> Self {
         Self { is_lent: true, ..Self::default() }
     }
 
     /// The main machine has applied the first `count` entries of a run, and is now `at` this entry and hash chain.
     /// `can_copy`: whether this machine can be copied from it quickly.
-    pub(super) fn applied(
+    pub(in crate::node::workers) fn applied(
         &mut self,
         run: &Run,
         count: usize,
@@ -84,24 +84,24 @@ impl QueryMachine {
     }
 
     /// Whether the machine is here, and must apply the pending entries.
-    pub(super) fn is_far_behind(&self) -> bool {
+    pub(in crate::node::workers) fn is_far_behind(&self) -> bool {
         let may_wait = self.pending.len() < Self::MAX_PENDING && self.pending_bytes < Self::MAX_PENDING_BYTES;
         self.is_here() && !may_wait
     }
 
     /// Takes out the machine with its pending entries, to answer queries or only to catch up.
-    pub(super) fn lend(&mut self, has_queries: bool) -> Self {
+    pub(in crate::node::workers) fn lend(&mut self, has_queries: bool) -> Self {
         let idle_entries = if has_queries { 0 } else { self.idle_entries };
         std::mem::replace(self, Self { idle_entries, ..Self::expected() })
     }
 
     /// Takes the machine from the other thread, where it may have died.
-    pub(super) fn take_back(&mut self, lent: Self) {
+    pub(in crate::node::workers) fn take_back(&mut self, lent: Self) {
         (self.runner, self.is_lent) = (lent.runner, false);
     }
 
     /// The main machine has gone back to an entry.
-    pub(super) fn rewound(&mut self, to: Index) {
+    pub(in crate::node::workers) fn rewound(&mut self, to: Index) {
         // A machine that is lent may be ahead too.
         self.is_lent = false;
         self.runner.take_if(|runner| runner.applied() > to);
@@ -111,31 +111,31 @@ impl QueryMachine {
     }
 
     /// Machines are now rebuilt from a snapshot at this entry.
-    pub(super) fn snapshot_taken(&mut self, at: Index) {
+    pub(in crate::node::workers) fn snapshot_taken(&mut self, at: Index) {
         if let Some(runner) = &mut self.runner {
             runner.snapshot_taken(at);
         }
     }
 
     /// Whether there is a machine, here or on another thread.
-    pub(super) fn is_made(&self) -> bool {
+    pub(in crate::node::workers) fn is_made(&self) -> bool {
         self.is_lent || self.is_here()
     }
 
     /// Whether the machine is on this thread, and alive.
-    pub(super) fn is_here(&self) -> bool {
+    pub(in crate::node::workers) fn is_here(&self) -> bool {
         self.runner.as_ref().is_some_and(|runner| runner.machine().is_some())
     }
 
     /// Brings the machine to the state that the main machine had `at` an entry. It is dropped if it does not get there.
-    pub(super) fn reach(&mut self, at: (Index, HashChain), source: &mut RebuildSource) {
+    pub(in crate::node::workers) fn reach(&mut self, at: (Index, HashChain), source: &mut RebuildSource) {
         // An error comes again when the next machine is made, and is reported then.
         let has_caught_up = self.catch_up(at, source).is_ok();
         self.runner.take_if(|runner| !has_caught_up || runner.at() != at);
     }
 
     /// Answers a query from the state that the machine has reached. The query may kill it.
-    pub(super) fn answer(&mut self, query: &Query) -> QueryAnswer {
+    pub(in crate::node::workers) fn answer(&mut self, query: &Query) -> QueryAnswer {
         self.idle_entries = 0;
         let index = self.runner.as_ref().map_or(Index::ZERO, Runner::applied);
         let result = match self.runner.as_mut().and_then(Runner::machine_mut) {
@@ -179,20 +179,20 @@ impl QueryMachine {
 
     /// Returns the entry and the hash chain at which the machine is.
     #[cfg(test)]
-    pub(super) fn at(&self) -> Option<(Index, HashChain)> {
+    pub(in crate::node::workers) fn at(&self) -> Option<(Index, HashChain)> {
         self.runner.as_ref().map(Runner::at)
     }
 }
 
 /// The answer to a query if this node can run none.
-pub(super) fn cannot_be_made(reason: &str) -> RequestError {
+pub(in crate::node::workers) fn cannot_be_made(reason: &str) -> RequestError {
     let message = format!("this peer can make no instance for queries, whatever they ask: {reason}");
     RequestError::BackendFault { message }
 }
 
 /// Turns an error of the query machine into the failure of a query, since the main machine is alive. A missing
 /// component stays an error, so that the node gets it.
-pub(super) fn as_query_failure<T>(
+pub(in crate::node::workers) fn as_query_failure<T>(
     result: Result<T, RunError<RebuildError>>,
 ) -> Result<Result<T, String>, RunError<RebuildError>> {
     match result {

@@ -12,8 +12,6 @@
 //! This needs neither the leader nor the client's connection to it: every peer applies the same entries. Of a machine
 //! that is unloaded, nothing changes until it is loaded for an entry, so its queries stay.
 
-mod read_index;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -21,7 +19,7 @@ use tokio::sync::watch;
 
 use crate::access::Access;
 use crate::machine::{Applied, BackendReply, Caller, Fault, Key, MachineView, Outcome, ReadSet, ViewAnswer};
-use crate::node::workers::live_queries::read_index::{ReadIndex, RecentChanges, to_watch};
+use crate::node::workers::service::read_set_index::{ReadIndex, RecentChanges, to_watch};
 use crate::protocol::BackendFault;
 use crate::types::Index;
 
@@ -67,7 +65,7 @@ pub(in crate::node) enum LiveJob {
 
 /// The live queries of a peer.
 #[derive(Default)]
-pub(super) struct LiveQueries {
+pub(in crate::node::workers) struct LiveQueries {
     questions: BTreeMap<u64, Question>,
     by_request: BTreeMap<Asked, u64>,
     by_id: BTreeMap<LiveQueryId, u64>,
@@ -106,7 +104,7 @@ struct Question {
 }
 
 /// A question to be answered from a view of the machine.
-pub(super) struct LiveRun {
+pub(in crate::node::workers) struct LiveRun {
     question: u64,
     generation: u64,
     caller: Caller,
@@ -132,7 +130,7 @@ enum QueryEnd {
 }
 
 impl LiveQueries {
-    pub(super) fn take(&mut self, job: LiveJob) {
+    pub(in crate::node::workers) fn take(&mut self, job: LiveJob) {
         match job {
             LiveJob::Watch(query) => self.watch(query),
             LiveJob::End(id) => self.end(id),
@@ -142,12 +140,12 @@ impl LiveQueries {
     }
 
     /// Whether questions are to be answered, for which [`runs`](Self::runs) needs a view.
-    pub(super) fn has_outdated(&self) -> bool {
+    pub(in crate::node::workers) fn has_outdated(&self) -> bool {
         !self.outdated.is_empty()
     }
 
     /// The machine has applied these entries.
-    pub(super) fn applied(&mut self, applied: &[Applied]) {
+    pub(in crate::node::workers) fn applied(&mut self, applied: &[Applied]) {
         if self.questions.is_empty() {
             return;
         }
@@ -171,7 +169,7 @@ impl LiveQueries {
     }
 
     /// The machine has applied an entry with this time.
-    pub(super) fn time_has_reached(&mut self, time_ms: u64) {
+    pub(in crate::node::workers) fn time_has_reached(&mut self, time_ms: u64) {
         self.time_ms = time_ms;
         if self.clock_due_ms.take_if(|due_ms| *due_ms <= time_ms).is_some() {
             // One that is running sets the next time when it ends.
@@ -181,14 +179,14 @@ impl LiveQueries {
     }
 
     /// When queries that have read the clock are to run again, if that has changed since the last call.
-    pub(super) fn changed_deadline(&mut self) -> Option<Option<u64>> {
+    pub(in crate::node::workers) fn changed_deadline(&mut self) -> Option<Option<u64>> {
         let due_ms = self.clock_due_ms;
         (std::mem::replace(&mut self.reported_due_ms, due_ms) != due_ms).then_some(due_ms)
     }
 
     /// The machine has another state than its entries since the last answers tell. What no client has taken yet may have
     /// been the state of an entry that is undone.
-    pub(super) fn state_replaced(&mut self) {
+    pub(in crate::node::workers) fn state_replaced(&mut self) {
         self.generation += 1;
         self.answer_bytes = 0;
         for (number, question) in &mut self.questions {
@@ -201,7 +199,7 @@ impl LiveQueries {
     }
 
     /// Takes out the questions that are to be answered from this view of the present state.
-    pub(super) fn runs(&mut self, view: &MachineView) -> Vec<LiveRun> {
+    pub(in crate::node::workers) fn runs(&mut self, view: &MachineView) -> Vec<LiveRun> {
         let run = |number: u64| {
             let question = self.questions.get_mut(&number)?;
             question.is_running = true;
@@ -214,7 +212,7 @@ impl LiveQueries {
     }
 
     /// Ends all queries for this reason.
-    pub(super) fn refuse_all(&mut self, reason: &str) {
+    pub(in crate::node::workers) fn refuse_all(&mut self, reason: &str) {
         self.end_all(&QueryEnd::Refused(reason.to_owned()));
     }
 
@@ -331,7 +329,7 @@ impl LiveQueries {
 
 impl LiveRun {
     /// Answers the question. Takes as long as the query.
-    pub(super) fn run(self) -> Evaluated {
+    pub(in crate::node::workers) fn run(self) -> Evaluated {
         let Self { question, generation, caller, request, view } = self;
         let allowed = caller.client.as_ref().map(|client| view.access().list.check_client(client, Access::Read));
         let result = match allowed {

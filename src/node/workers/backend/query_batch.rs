@@ -7,17 +7,17 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::node::workers::backend::query_machine::QueryMachine;
+use crate::node::workers::cpu_time::processor_time;
 use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::processor::processor_time;
-use crate::node::workers::query_machine::QueryMachine;
 use crate::node::workers::rebuild::RebuildSource;
-use crate::node::workers::view_task::{StateMark, ViewResult};
+use crate::node::workers::task::{StateMark, ViewResult};
 use crate::replica::{Query, QueryAnswer, SessionStreamId};
 use crate::types::{HashChain, Index};
 
 /// Queries for one state. Clones share them.
 #[derive(Clone)]
-pub(super) struct QueryBatch(Arc<Mutex<Progress>>);
+pub(in crate::node::workers) struct QueryBatch(Arc<Mutex<Progress>>);
 
 #[derive(Default)]
 struct Progress {
@@ -27,36 +27,36 @@ struct Progress {
 }
 
 /// A machine with the batch that it works on.
-pub(super) struct BatchTask {
+pub(in crate::node::workers) struct BatchTask {
     /// The number by which its owner knows the machine.
-    pub(super) number: u64,
-    pub(super) machine: QueryMachine,
-    pub(super) batch: QueryBatch,
+    pub(in crate::node::workers) number: u64,
+    pub(in crate::node::workers) machine: QueryMachine,
+    pub(in crate::node::workers) batch: QueryBatch,
     /// The state that it must reach first.
-    pub(super) at: (Index, HashChain),
-    pub(super) source: RebuildSource,
-    pub(super) state: StateMark,
+    pub(in crate::node::workers) at: (Index, HashChain),
+    pub(in crate::node::workers) source: RebuildSource,
+    pub(in crate::node::workers) state: StateMark,
 }
 
 /// What comes back from a [`BatchTask`].
 pub(in crate::node) struct Returned {
-    pub(super) number: u64,
-    pub(super) machine: QueryMachine,
+    pub(in crate::node::workers) number: u64,
+    pub(in crate::node::workers) machine: QueryMachine,
     /// The queries that were left when the machine died.
-    pub(super) unanswered: VecDeque<Query>,
+    pub(in crate::node::workers) unanswered: VecDeque<Query>,
     /// The stream of each query of a session that the task has reported or left unanswered.
-    pub(super) streams: Vec<SessionStreamId>,
+    pub(in crate::node::workers) streams: Vec<SessionStreamId>,
     /// One of its queries has taken at least this much processor time.
-    pub(super) longest: Duration,
+    pub(in crate::node::workers) longest: Duration,
 }
 
 impl QueryBatch {
-    pub(super) fn new(queries: VecDeque<Query>) -> Self {
+    pub(in crate::node::workers) fn new(queries: VecDeque<Query>) -> Self {
         let answered = Vec::with_capacity(queries.len());
         Self(Arc::new(Mutex::new(Progress { left: queries, answered })))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::node::workers) fn is_empty(&self) -> bool {
         self.lock().left.is_empty()
     }
 
@@ -84,7 +84,7 @@ impl QueryBatch {
 }
 
 impl BatchTask {
-    pub(super) fn run(self) -> ViewResult {
+    pub(in crate::node::workers) fn run(self) -> ViewResult {
         let Self { number, mut machine, batch, at, mut source, state } = self;
         machine.reach(at, &mut source);
         let longest = batch.answer_with(&mut machine);

@@ -10,7 +10,7 @@ use super::views::answered;
 use super::*;
 use crate::interface::Value;
 use crate::machine::BackendFactory;
-use crate::node::workers::snapshot::SnapshotTask;
+use crate::node::workers::backend::snapshot::SnapshotTask;
 use crate::service::ServiceFactory;
 use crate::service::testing::Seats;
 

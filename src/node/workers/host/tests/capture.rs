@@ -7,7 +7,7 @@ use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Fault, Key, Moment, Origin,
     StartError, StateReader,
 };
-use crate::node::workers::capture::{MAX_CAPTURED, MAX_CAPTURED_BYTES, MAX_IN_A_ROW, MAX_READ_TIME};
+use crate::node::workers::backend::capture::{MAX_CAPTURED, MAX_CAPTURED_BYTES, MAX_IN_A_ROW, MAX_READ_TIME};
 
 /// Returns a host that may capture its state, and has applied three entries.
 fn capturing_host(peer: &TestPeer) -> MachineHost {

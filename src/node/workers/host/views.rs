@@ -4,9 +4,9 @@
 //! snapshots, while the machine goes on. That makes live queries possible as well.
 
 use crate::machine::{Machine, MachineView, Runner};
+use crate::node::workers::host::MachineHost;
 use crate::node::workers::job::MachineEvent;
-use crate::node::workers::machine::MachineHost;
-use crate::node::workers::view_task::{QueryTask, ViewTask};
+use crate::node::workers::task::{QueryTask, ViewTask};
 use crate::replica::Query;
 
 /// Why live queries are refused.

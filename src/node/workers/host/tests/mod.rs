@@ -28,8 +28,8 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::machine::{Budget, Command, GuestFault, Outcome, Ruling, Rulings};
 use crate::node::components::MissingComponent;
-use crate::node::workers::query_machine::QueryMachine;
-use crate::node::workers::view_task::ViewResult;
+use crate::node::workers::backend::query_machine::QueryMachine;
+use crate::node::workers::task::ViewResult;
 use crate::protocol::CommandError;
 use crate::raft::{Configuration, Entry, LogRead, LogReadPurpose, Payload, Write, WriteToken};
 use crate::replica::{QueryTime, Requester, Ticket, Wanted};
@@ -38,7 +38,7 @@ use crate::store::{Completion, DurableSink, StoreError, StoreOptions};
 use crate::types::{ClusterId, Digest, HashChain, LogPosition, Term};
 use crate::wasm::Wasm;
 
-const HOSTILE: &[u8] = include_bytes!("../../../../tests/components/hostile.wasm");
+const HOSTILE: &[u8] = include_bytes!("../../../../../tests/components/hostile.wasm");
 const PEER: Incarnation = Incarnation(7);
 
 /// The name and content of the file in which the component is cached. To compile it takes longer than most tests.

@@ -19,8 +19,8 @@ use std::time::Duration;
 use crate::machine::{
     Fault, Machine, MachineView, ReplayTarget, RequestIdChanges, RunError, SnapshotError, StartError,
 };
-use crate::node::workers::capture::CapturedState;
-use crate::node::workers::processor::processor_time;
+use crate::node::workers::backend::capture::CapturedState;
+use crate::node::workers::cpu_time::processor_time;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
 use crate::raft::SnapshotMeta;
 use crate::service::State;
@@ -32,41 +32,41 @@ use crate::store::{Checkpoint, SnapshotHeader, SnapshotWriter, StoreError};
 /// A view is that of a native backend, which is the same in every cluster. Restoring small ones would still show a
 /// defect there before a log is deleted. Of the others only the checksums are read again: a second copy of a large state
 /// may not fit into memory, and making it would take longer than writing the snapshot.
-pub(super) const MAX_PROVEN_BYTES: u64 = 16 << 20;
+pub(in crate::node::workers) const MAX_PROVEN_BYTES: u64 = 16 << 20;
 
 /// A snapshot to be made in the background.
-pub(super) struct SnapshotTask {
-    pub(super) meta: SnapshotMeta,
+pub(in crate::node::workers) struct SnapshotTask {
+    pub(in crate::node::workers) meta: SnapshotMeta,
     /// The state, as the entry and the hash chain to which the log must lead.
-    pub(super) target: ReplayTarget,
-    pub(super) source: RebuildSource,
+    pub(in crate::node::workers) target: ReplayTarget,
+    pub(in crate::node::workers) source: RebuildSource,
     /// How often the host had restored its state when the task began.
-    pub(super) restore_count: u64,
+    pub(in crate::node::workers) restore_count: u64,
     /// The state, if it was captured.
-    pub(super) captured: Option<CapturedState>,
+    pub(in crate::node::workers) captured: Option<CapturedState>,
     /// A view of the state, if the machine offers one.
-    pub(super) viewed: Option<ViewedState>,
+    pub(in crate::node::workers) viewed: Option<ViewedState>,
     /// What is to be committed, if the machine runs a service.
-    pub(super) frozen: Option<FrozenState>,
+    pub(in crate::node::workers) frozen: Option<FrozenState>,
 }
 
 /// The changes of a service's state since the checkpoint before.
-pub(super) struct FrozenState {
-    pub(super) header: SnapshotHeader,
-    pub(super) state: State,
-    pub(super) request_ids: RequestIdChanges,
-    pub(super) before: Arc<Checkpoint>,
+pub(in crate::node::workers) struct FrozenState {
+    pub(in crate::node::workers) header: SnapshotHeader,
+    pub(in crate::node::workers) state: State,
+    pub(in crate::node::workers) request_ids: RequestIdChanges,
+    pub(in crate::node::workers) before: Arc<Checkpoint>,
 }
 
 /// What a snapshot is written from while the machine goes on.
-pub(super) struct ViewedState {
+pub(in crate::node::workers) struct ViewedState {
     header: SnapshotHeader,
     view: MachineView,
 }
 
 impl ViewedState {
     /// The present state of a machine; none if it offers no views.
-    pub(super) fn of(machine: &Machine, meta: &SnapshotMeta) -> Option<Self> {
+    pub(in crate::node::workers) fn of(machine: &Machine, meta: &SnapshotMeta) -> Option<Self> {
         let view = machine.view()?;
         Some(Self { header: snapshot_header(machine, meta), view })
     }
@@ -74,26 +74,26 @@ impl ViewedState {
 
 /// What came of a [`SnapshotTask`].
 pub(in crate::node) struct SnapshotResult {
-    pub(super) meta: SnapshotMeta,
-    pub(super) restore_count: u64,
-    pub(super) result: Result<WrittenSnapshot, String>,
+    pub(in crate::node::workers) meta: SnapshotMeta,
+    pub(in crate::node::workers) restore_count: u64,
+    pub(in crate::node::workers) result: Result<WrittenSnapshot, String>,
     /// Set if the database of a service has failed: nobody knows what is in it.
-    pub(super) has_failed_database: bool,
+    pub(in crate::node::workers) has_failed_database: bool,
 }
 
 /// A snapshot that is durable.
-pub(super) struct WrittenSnapshot {
-    pub(super) size_bytes: u64,
+pub(in crate::node::workers) struct WrittenSnapshot {
+    pub(in crate::node::workers) size_bytes: u64,
     /// The processor time that reading the state took, if the machine was made from an earlier snapshot and the log.
-    pub(super) read_time: Option<Duration>,
+    pub(in crate::node::workers) read_time: Option<Duration>,
     /// The new checkpoint of a service, and the state whose changes it has.
-    pub(super) committed: Option<(Arc<Checkpoint>, State)>,
+    pub(in crate::node::workers) committed: Option<(Arc<Checkpoint>, State)>,
 }
 
 impl SnapshotTask {
     /// Makes the snapshot. Takes as long as restoring the state twice and writing it once, or as writing and reading it if
     /// there is a view.
-    pub(super) fn run(mut self) -> SnapshotResult {
+    pub(in crate::node::workers) fn run(mut self) -> SnapshotResult {
         let mut has_failed_database = false;
         let result = match self.frozen.take() {
             Some(frozen) => frozen.commit(&self.source, &mut has_failed_database).map_err(|error| error.to_string()),
@@ -103,12 +103,12 @@ impl SnapshotTask {
     }
 
     /// Whether it commits the changes of a service.
-    pub(super) fn is_commit(&self) -> bool {
+    pub(in crate::node::workers) fn is_commit(&self) -> bool {
         self.frozen.is_some()
     }
 
     /// Returns the result for the case that the task panics.
-    pub(super) fn panicked(&self) -> SnapshotResult {
+    pub(in crate::node::workers) fn panicked(&self) -> SnapshotResult {
         let result = Err("making the snapshot panicked: a defect of zraft; the node's log tells more".to_owned());
         let has_failed_database = self.is_commit();
         SnapshotResult { meta: self.meta.clone(), restore_count: self.restore_count, result, has_failed_database }
@@ -228,7 +228,11 @@ pub(in crate::node) fn write_machine(
 
 impl RebuildSource {
     /// Writes a snapshot of a machine, and returns its size in bytes.
-    pub(super) fn write_snapshot(&self, machine: &mut Machine, meta: &SnapshotMeta) -> Result<u64, SnapshotFailure> {
+    pub(in crate::node::workers) fn write_snapshot(
+        &self,
+        machine: &mut Machine,
+        meta: &SnapshotMeta,
+    ) -> Result<u64, SnapshotFailure> {
         let writer = self.store.snapshots().create(self.incarnation, &snapshot_header(machine, meta))?;
         write_machine(machine, writer, &|| self.yield_if_background())
     }
@@ -257,7 +261,7 @@ impl RebuildSource {
 
     /// Restores a machine from a written snapshot, and removes the snapshot if that fails. The log before a snapshot is
     /// deleted, so a snapshot that the backend cannot restore must never count.
-    pub(super) fn verify_snapshot(&self, meta: &SnapshotMeta) -> Result<(), RebuildError> {
+    pub(in crate::node::workers) fn verify_snapshot(&self, meta: &SnapshotMeta) -> Result<(), RebuildError> {
         let restored = self.open_snapshot(meta).map(drop);
         self.keep_if_sound(meta, restored)
     }

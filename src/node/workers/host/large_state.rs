@@ -1,4 +1,4 @@
-//! Large states: to make a machine takes seconds, so another thread does it ([`build`](crate::node::workers::build)),
+//! Large states: to make a machine takes seconds, so another thread does it ([`build`](crate::node::workers::backend::build)),
 //! and the peer goes on meanwhile.
 //!
 //! - While the main machine is rebuilt, because it has died, the peer's jobs wait. Queries do not: the query machine
@@ -11,10 +11,10 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use crate::machine::{Attempt, Budget, Machine, MachineView, Run, RunError, RunOutcome, Runner};
-use crate::node::workers::build::{BuildTask, Built};
+use crate::node::workers::backend::build::{BuildTask, Built};
+use crate::node::workers::backend::query_machine::cannot_be_made;
+use crate::node::workers::host::{MachineHost, has_view};
 use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::machine::{MachineHost, has_view};
-use crate::node::workers::query_machine::cannot_be_made;
 use crate::node::workers::rebuild::RebuildError;
 use crate::replica::{Job, Query, QueryAnswer, Replica};
 use crate::types::{HashChain, Index};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use crate::machine::{Machine, Runner};
 use crate::node::service_state::{checkpoint_header, drop_elsewhere, state_of};
+use crate::node::workers::backend::snapshot::FrozenState;
+use crate::node::workers::host::MachineHost;
 use crate::node::workers::job::MachineEvent;
-use crate::node::workers::machine::MachineHost;
-use crate::node::workers::snapshot::FrozenState;
 use crate::raft::SnapshotMeta;
 use crate::service::{Base, State};
 use crate::store::Checkpoint;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::machine::{BackendAnswer, MachineView, ViewAnswer};
+use crate::node::workers::backend::query_batch::BatchTask;
 use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::live_queries::{LiveJob, LiveRun};
-use crate::node::workers::query_batch::BatchTask;
+use crate::node::workers::service::live_queries::{LiveJob, LiveRun};
 use crate::protocol::RequestError;
 use crate::replica::{Query, QueryAnswer};
 use crate::store::Checkpoint;
