@@ -1,11 +1,17 @@
-//! What the replicated machine exchanges with a component of either kind, and the interface of backends.
+//! The types that the replicated machine exchanges with components, and the interface of backends.
+//!
+//! There are two kinds of component. A [`Backend`] keeps its own state. A service (`crate::service`) consists of functions
+//! over a state that the host keeps.
 
 mod backend;
+mod call;
 mod read_set;
+mod state_reader;
 
-pub use backend::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, BackendSource, Budget,
-    Caller, Fault, Key, MemoryUse, Moment, NoOtherBackends, Origin, SnapshotError, StartError, StateReader, StateUsage,
-    StateView, ViewAnswer,
+pub use backend::{Backend, BackendFactory, MemoryUse};
+pub use call::{
+    BackendAnswer, BackendCommand, BackendOutcome, BackendReply, Budget, Caller, Fault, Key, Moment, Origin, StartError,
 };
 pub use read_set::ReadSet;
+pub(crate) use state_reader::copy_state;
+pub use state_reader::{SnapshotError, StateReader};

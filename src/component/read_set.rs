@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::machine::Key;
+use crate::component::Key;
 
 /// The keys and ranges that a query has read, also those without data. The same query has another answer only after one
 /// of them has changed.
@@ -17,14 +17,13 @@ pub struct ReadSet {
 }
 
 impl ReadSet {
-    /// A backend with [views](crate::machine::Backend::view) reports this key among the changed ones whenever anything
-    /// has changed.
+    /// A service reports this key as changed whenever anything has changed.
     pub const ANY_CHANGE: Key = Key::from_static(&[2]);
 
     /// Most single keys that the trigger of a session watches.
     const MAX_TRIGGER_KEYS: usize = 256;
 
-    /// The keys that the trigger of a session is to watch. It knows no ranges, so who reads one watches everything.
+    /// The keys for a session's trigger to watch. Triggers have no ranges, so a query that read one watches every change.
     #[must_use]
     pub fn into_trigger_keys(self) -> Vec<Key> {
         if self.ranges.is_empty() && self.keys.len() <= Self::MAX_TRIGGER_KEYS {

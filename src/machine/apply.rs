@@ -8,20 +8,19 @@
 //! not have applied the latest list yet, and a deposed one may lack it. A leader only refuses early what is certainly
 //! denied (`Replica::check_access`).
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
 use crate::feature_level::FeatureLevel;
-use crate::machine::deadline::Postponed;
+use crate::machine::command::unsupported;
 use crate::machine::request_ids::{Known, Retention, refusal};
 use crate::machine::session::{Admission, Admitted, SessionCursor, Sessions};
 use crate::machine::step::{Batch, Step};
 use crate::machine::{
-    Applied, Backend, BackendCommand, BackendOutcome, BackendSource, Budget, Caller, Command, Fault, GuestFault, Key,
-    Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
+    Applied, BackendCommand, BackendOutcome, Budget, Caller, Command, ComponentSource, Fault, GuestFault, Instance,
+    Key, Kind, Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
 };
 use crate::protocol::{
     BackendFault, CommandError, CommandReply, INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, SessionEnd,
@@ -36,7 +35,7 @@ impl Machine {
     pub(crate) const MAX_BATCH_ENTRIES: usize = 64;
 
     /// Applies the entries after the last applied one, and returns the outcome of each. `rulings` must contain all
-    /// rulings on them; `backends` provides the backends of upgrades.
+    /// rulings on them; `components` provides the components of upgrades.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead, and how far it came is unknown. It must be restored from a snapshot.
@@ -47,12 +46,12 @@ impl Machine {
         &mut self,
         entries: &[Entry],
         rulings: &Rulings,
-        backends: &mut dyn BackendSource,
+        components: &mut dyn ComponentSource,
     ) -> Result<Vec<Applied>, Fault> {
-        self.backend.set_budget(rulings.budget);
+        self.instance.set_budget(rulings.budget);
         let mut applied = Vec::with_capacity(entries.len());
         for entries in entries.chunks(Self::MAX_BATCH_ENTRIES) {
-            self.apply_chunk(entries, rulings, backends, &mut applied)?;
+            self.apply_chunk(entries, rulings, components, &mut applied)?;
         }
         Ok(applied)
     }
@@ -62,7 +61,7 @@ impl Machine {
         &mut self,
         entries: &[Entry],
         rulings: &Rulings,
-        backends: &mut dyn BackendSource,
+        components: &mut dyn ComponentSource,
         applied: &mut Vec<Applied>,
     ) -> Result<(), Fault> {
         let mut batch = Batch::of(entries.len());
@@ -75,32 +74,32 @@ impl Machine {
             if is_kept {
                 self.run(std::mem::take(&mut batch), applied)?;
                 budget = Budget::Unlimited;
-                self.backend.set_budget(budget);
+                self.instance.set_budget(budget);
             }
             let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
             let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
             if let Step::Upgrade(upgrade) = &step {
                 // The new backend takes over the state after all earlier entries.
                 self.run(std::mem::take(&mut batch), applied)?;
-                let (outcome, changed) = self.upgrade(at, upgrade, budget, backends)?;
+                let (outcome, changed) = self.upgrade(at, upgrade, budget, components)?;
                 self.record(entry, outcome, changed, None, applied);
             } else if let Step::ChangeSettings(changes) = step {
                 self.run(std::mem::take(&mut batch), applied)?;
-                let outcome = self.change_settings(at, changes, budget, backends)?;
+                let outcome = self.change_settings(at, changes, budget, components)?;
                 self.record(entry, outcome, Vec::new(), None, applied);
             } else {
                 let is_level = matches!(step, Step::Level(_));
-                let ends_batch = is_kept || step.ends_batch(&*self.backend);
+                let ends_batch = is_kept || step.ends_batch(self.kind());
                 batch.steps.push((entry, step, cursor));
                 if ends_batch {
                     self.run(std::mem::take(&mut batch), applied)?;
                 }
                 if is_level {
-                    self.backend.set_level(self.level);
+                    self.instance.set_level(self.level);
                 }
             }
             if is_kept {
-                self.backend.set_budget(rulings.budget);
+                self.instance.set_budget(rulings.budget);
             }
         }
         self.run(batch, applied)
@@ -130,12 +129,12 @@ impl Machine {
         let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
         Ok(match command {
             Command::Write { data } => {
-                let caller = caller(&*self.backend, None, || None);
+                let caller = caller(self.kind(), None, || None);
                 (decide_write(at, caller, data, skipped(), commands), None)
             }
             Command::WriteBy { client, data } => match self.access.list.check_client(&client, Access::Write) {
                 Ok(()) => {
-                    let caller = caller(&*self.backend, None, || Some(&client));
+                    let caller = caller(self.kind(), None, || Some(&client));
                     (decide_write(at, caller, data, skipped(), commands), None)
                 }
                 Err(denied) => (Step::Deny(denied), None),
@@ -182,6 +181,7 @@ impl Machine {
         skipped: Option<BackendFault>,
         commands: &mut Vec<BackendCommand>,
     ) -> (Step, Option<SessionCursor>) {
+        let kind = self.kind();
         let max_unacknowledged = self.genesis.settings.max_unacknowledged;
         let admitted = self.sessions.admit(session, seq, acked_up_to, max_unacknowledged);
         let Some(Admitted { admission, cursor, terms }) = admitted else {
@@ -199,7 +199,7 @@ impl Machine {
                 (Ok(()), _) if is_ephemeral && !self.extended.ephemeral_calls => Step::RefuseEphemeral { session, seq },
                 (Ok(()), Some(fault)) => Step::SkipInSession { session, seq, fault },
                 (Ok(()), None) => {
-                    let caller = caller(&*self.backend, Some(session), || access::client_of(&terms.identity));
+                    let caller = caller(kind, Some(session), || access::client_of(&terms.identity));
                     let session_id = is_ephemeral.then_some(session.0);
                     commands.push(BackendCommand { at, session: session_id, caller, data });
                     Step::RunInSession { session, seq }
@@ -231,7 +231,7 @@ impl Machine {
             return Step::Deny(denied);
         }
         if fault.is_none() {
-            let caller = caller(&*self.backend, None, || access::client_of(&identity));
+            let caller = caller(self.kind(), None, || access::client_of(&identity));
             commands.push(BackendCommand { at, session: None, caller, data: data.clone() });
         }
         Step::RunOnce { identity, id, data, fault }
@@ -358,8 +358,8 @@ impl Machine {
                 Outcome::Refused(refusal)
             }
             Step::Open(terms) => {
-                if self.backend.needs_callers() {
-                    self.backend.open_session(at, at.index);
+                if let Instance::Service(service) = &mut self.instance {
+                    service.open_session(at.index)?;
                 }
                 Outcome::Opened(terms)
             }
@@ -368,12 +368,12 @@ impl Machine {
                 Outcome::Nothing
             }
             Step::SkipDue(fault) => {
-                changed = self.skip_due(at);
+                changed = self.skip_due(at)?;
                 Outcome::Written(Err(CommandError::Fault(fault)))
             }
-            Step::ChangeTimer { name, action } => match self.backend.change_timer(at, &name, action)? {
+            Step::ChangeTimer { name, action } => match self.change_timer(at, &name, action)? {
                 Some(keys) => {
-                    (changed, self.postponed) = (keys, Postponed::default());
+                    changed = keys;
                     Outcome::TimerChanged
                 }
                 None => Outcome::NoSuchTimer,
@@ -384,7 +384,7 @@ impl Machine {
             Step::KeepBackend(refusal) => Outcome::NotUpgraded(refusal),
             Step::Upgrade(_) | Step::ChangeSettings(_) => unreachable!("these steps are never part of a batch"),
             Step::End { session, end } => {
-                changed = self.backend.expire_session(at, session.0)?;
+                changed = self.instance.expire_session(at, session.0)?;
                 self.sessions.end(session);
                 Outcome::Ended { session, end }
             }
@@ -418,7 +418,7 @@ impl Machine {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        let outcomes = self.backend.apply(commands)?;
+        let outcomes = self.instance.apply(commands)?;
         if outcomes.len() != commands.len() {
             let message = format!("{} outcomes for {} commands", outcomes.len(), commands.len());
             return Err(Fault::Guest { kind: GuestFault::BrokenContract, message });
@@ -459,23 +459,10 @@ fn is_outdated(reply: &CommandReply, level: FeatureLevel) -> bool {
         || level >= FeatureLevel::FORMER_SIGNATURES && reason.starts_with(NO_SUCH_FUNCTION)
 }
 
-/// Who sends a command, if the backend needs to know. Only then is the client looked up.
-fn caller<'a>(
-    backend: &dyn Backend,
-    session: Option<SessionId>,
-    client: impl FnOnce() -> Option<&'a str>,
-) -> Option<Box<Caller>> {
+/// The sender of a command to a service. For a backend, the client is not looked up.
+fn caller<'a>(kind: Kind, session: Option<SessionId>, client: impl FnOnce() -> Option<&'a str>) -> Option<Box<Caller>> {
     let caller = || Caller { session: session.map(|session| session.0), client: client().map(str::to_owned) };
-    backend.needs_callers().then(|| Box::new(caller()))
-}
-
-/// The fault of a replica that does not support a feature level. It must stop before it meets entries of that level.
-pub(super) fn unsupported(what: impl Display, level: FeatureLevel) -> Fault {
-    let newest = FeatureLevel::NEWEST;
-    Fault::Host(format!(
-        "{what} needs feature level {level}, and this version of zraft supports {newest}; run the version that the other \
-         replicas run"
-    ))
+    (kind == Kind::Service).then(|| Box::new(caller()))
 }
 
 /// Decodes the command of an entry, if it has one. A replica that cannot read a committed entry must stop: if it

@@ -1,10 +1,13 @@
 //! The commands that log entries contain. Raft sees them as bytes.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::AccessList;
 use crate::codec::{self, DecodeError};
+use crate::component::Fault;
 use crate::feature_level::FeatureLevel;
 use crate::machine::SessionTerms;
 use crate::protocol::TimerAction;
@@ -122,4 +125,13 @@ impl Command {
     pub fn decode(data: &Bytes) -> Result<Self, DecodeError> {
         codec::decode_shared(data)
     }
+}
+
+/// The fault of a replica that does not support a feature level. It must stop before it meets entries of that level.
+pub(super) fn unsupported(what: impl Display, level: FeatureLevel) -> Fault {
+    let newest = FeatureLevel::NEWEST;
+    Fault::Host(format!(
+        "{what} needs feature level {level}, and this version of zraft supports {newest}; run the version that the other \
+         replicas run"
+    ))
 }

@@ -8,7 +8,8 @@
 //!
 //! [`Command::AdvanceTime`]: super::Command::AdvanceTime
 
-use crate::machine::{Fault, Key, Machine, Moment};
+use crate::machine::{Fault, Instance, Key, Machine, Moment};
+use crate::protocol::TimerAction;
 
 /// How long a deadline is postponed at first, by the log's time.
 const FIRST_WAIT_MS: u64 = 10_000;
@@ -35,28 +36,47 @@ impl Machine {
     /// an entry. `None` if nothing depends on time.
     #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.backend.next_deadline_ms().map(|deadline_ms| deadline_ms.max(self.postponed.until_ms))
+        self.instance.next_deadline_ms().map(|deadline_ms| deadline_ms.max(self.postponed.until_ms))
     }
 
     /// Has the backend do what is due, and returns the changed keys.
     pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
-        let before_ms = self.backend.next_deadline_ms();
-        let changed = self.backend.advance_time(at)?;
+        let before_ms = self.instance.next_deadline_ms();
+        let changed = self.instance.advance_time(at)?;
         self.postpone_if_undone(at, before_ms, &changed);
         Ok(changed)
     }
 
-    /// Has the backend give up what is due, and returns the changed keys.
-    pub(super) fn skip_due(&mut self, at: Moment) -> Vec<Key> {
-        let before_ms = self.backend.next_deadline_ms();
-        let changed = self.backend.skip_due(at);
+    /// Continues after the component has died of what was due, and returns the changed keys. A service marks the timer as
+    /// failed. Only its own code could change a backend, so its deadline is postponed.
+    pub(super) fn skip_due(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+        let before_ms = self.instance.next_deadline_ms();
+        let changed = match &mut self.instance {
+            Instance::Backend(_) => Vec::new(),
+            Instance::Service(service) => service.skip_due(at)?,
+        };
         self.postpone_if_undone(at, before_ms, &changed);
-        changed
+        Ok(changed)
+    }
+
+    /// Makes a service's timer due now, or drops it. Returns the changed keys, or `None` if there is no such timer.
+    pub(super) fn change_timer(
+        &mut self,
+        at: Moment,
+        name: &str,
+        action: TimerAction,
+    ) -> Result<Option<Vec<Key>>, Fault> {
+        let Instance::Service(service) = &mut self.instance else { return Ok(None) };
+        let changed = service.change_timer(at, name, action)?;
+        if changed.is_some() {
+            self.postponed = Postponed::default();
+        }
+        Ok(changed)
     }
 
     fn postpone_if_undone(&mut self, at: Moment, before_ms: Option<u64>, changed: &[Key]) {
         let was_due = before_ms.is_some_and(|deadline_ms| deadline_ms <= at.time_ms);
-        let is_undone = was_due && changed.is_empty() && self.backend.next_deadline_ms() == before_ms;
+        let is_undone = was_due && changed.is_empty() && self.instance.next_deadline_ms() == before_ms;
         self.postponed = if is_undone { self.postponed.again(at.time_ms) } else { Postponed::default() };
     }
 }

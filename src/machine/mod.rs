@@ -1,7 +1,7 @@
 //! The deterministic replicated state machine: what every replica of a cluster does with a committed entry.
 //!
 //! [`Machine::apply`] is a pure function of state and entries. The state consists of the position and time of the last
-//! applied entry, the cluster's [`Genesis`], client sessions, the access list, the user's backend ([`Backend`]) and a
+//! applied entry, the cluster's [`Genesis`], client sessions, the access list, the user's component ([`Instance`]) and a
 //! hash chain ([`HashChain`]) by which replicas are compared. A snapshot contains all of it: the host's part in its
 //! header ([`SnapshotHead`]), the backend's in chunks.
 //!
@@ -16,14 +16,16 @@
 //! - `settings`: changes of the cluster's settings.
 //! - `deadline`: how a backend gets to act at certain times.
 //! - `transactional`: why a service survives a fault, and where its batches end.
-//! - [`MachineView`]: the state of a machine for queries that run beside it.
+//! - [`MachineView`]: the state of a service, for queries that run beside it.
 //! - [`Runner`]: a machine that is rebuilt when its backend dies.
-//! - [`Backend`]: the interface to the user's state machine.
+//! - [`Instance`]: the user's component, which is a [`Backend`] or a [`Service`].
 
 mod apply;
 mod chain;
 mod command;
 mod deadline;
+mod genesis;
+mod instance;
 mod outcome;
 mod request_ids;
 mod ruling;
@@ -37,18 +39,18 @@ mod transactional;
 mod upgrade;
 mod view;
 
-use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 pub use crate::component::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, BackendSource, Budget,
-    Caller, Fault, Key, MemoryUse, Moment, NoOtherBackends, Origin, ReadSet, SnapshotError, StartError, StateReader,
-    StateUsage, StateView, ViewAnswer,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Caller, Fault, Key,
+    MemoryUse, Moment, Origin, ReadSet, SnapshotError, StartError, StateReader,
 };
+pub use crate::service::{StateUsage, ViewAnswer};
 pub use command::Command;
+pub use genesis::Genesis;
+pub use instance::{Chunks, ComponentSource, Factory, Instance, Instantiate, Kind, NoOtherBackends};
 pub use outcome::{Applied, Outcome};
 pub use request_ids::RequestIdChanges;
 pub use ruling::{Ruling, Rulings};
@@ -77,7 +79,8 @@ pub type Target = ReplayTarget;
 use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
 use crate::raft::SnapshotMeta;
-use crate::settings::{ExtendedSettings, Settings};
+use crate::service::{Service, State};
+use crate::settings::ExtendedSettings;
 use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, SessionId};
 use crate::util::fault_injection::{self, Bug};
 use deadline::Postponed;
@@ -85,28 +88,6 @@ use request_ids::RequestIds;
 use session::Sessions;
 use signatures::FormerSignatures;
 use snapshot::{HostPartRef, split};
-
-/// What a cluster was created with, equal on all its replicas. In a machine, `component` and `settings` are the present
-/// ones. The access list is not part of it, since it changes: a list given at creation is the log's second entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Genesis {
-    /// The cluster.
-    pub cluster: ClusterId,
-    /// The digest of the backend's component.
-    pub component: Digest,
-    /// The backend's configuration.
-    pub config: Bytes,
-    /// The replicated settings.
-    pub settings: Settings,
-}
-
-impl Genesis {
-    /// The same cluster with another component and other budgets.
-    #[cfg(feature = "server")]
-    pub(crate) fn running(&self, component: Digest, budgets: crate::settings::Budgets) -> Self {
-        Self { component, settings: Settings { budgets, ..self.settings }, ..self.clone() }
-    }
-}
 
 /// One replica's machine.
 pub struct Machine {
@@ -123,7 +104,7 @@ pub struct Machine {
     signatures: Arc<FormerSignatures>,
     level: FeatureLevel,
     backend_version: String,
-    backend: Box<dyn Backend>,
+    instance: Instance,
     postponed: Postponed,
 }
 
@@ -135,9 +116,9 @@ impl Machine {
     ///
     /// # Errors
     /// [`StartError`] if the backend refuses its config or dies.
-    pub fn start(genesis: Genesis, factory: &dyn BackendFactory) -> Result<Self, StartError> {
-        let mut backend = factory.init(Moment::default(), &genesis.config)?;
-        let backend_version = backend.version()?;
+    pub fn start(genesis: Genesis, factory: &(impl Instantiate + ?Sized)) -> Result<Self, StartError> {
+        let mut instance = factory.new_instance(&genesis.config)?;
+        let backend_version = instance.version()?;
         Ok(Self {
             genesis,
             extended: ExtendedSettings::default(),
@@ -150,7 +131,7 @@ impl Machine {
             signatures: Arc::default(),
             level: FeatureLevel::FIRST,
             backend_version,
-            backend,
+            instance,
             postponed: Postponed::default(),
         })
     }
@@ -163,28 +144,26 @@ impl Machine {
     /// invalid.
     pub fn restore(
         head: SnapshotHead,
-        factory: &dyn BackendFactory,
-        chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
+        factory: &(impl Instantiate + ?Sized),
+        chunks: Chunks<'_>,
     ) -> Result<Self, StartError> {
-        Self::restore_by(head, |at, origin| factory.restore(at, origin, chunks))
+        Self::restore_by(head, |at, origin| factory.restore_instance(at, origin, chunks))
     }
 
-    /// The machine of a snapshot whose backend has this [state](Backend::state).
+    /// The machine of a service's checkpoint, whose state is already open.
     ///
     /// # Errors
-    /// As [`Self::restore`]; also if the backend keeps no such state.
-    pub fn restore_with(
-        head: SnapshotHead,
-        factory: &dyn BackendFactory,
-        state: Box<dyn Any>,
-    ) -> Result<Self, StartError> {
-        let other = || StartError::Refused("it keeps its state in another way".to_owned());
-        Self::restore_by(head, |at, origin| factory.take_over(at, origin, state).ok_or_else(other)?)
+    /// [`StartError`] if the component is not a service, or the host's part is invalid.
+    pub fn restore_service(head: SnapshotHead, factory: &Factory, state: State) -> Result<Self, StartError> {
+        let Factory::Service(factory) = factory else {
+            return Err(StartError::Refused("it is a backend, but the state is that of a service".to_owned()));
+        };
+        Self::restore_by(head, |_, origin| Ok(factory.start(origin.config.clone(), state).into()))
     }
 
     fn restore_by(
         head: SnapshotHead,
-        restore: impl FnOnce(Moment, &Origin) -> Result<Box<dyn Backend>, StartError>,
+        restore: impl FnOnce(Moment, &Origin) -> Result<Instance, StartError>,
     ) -> Result<Self, StartError> {
         let last = head.meta.position.index;
         if let Some(session) = head.host.sessions.find_invalid(last) {
@@ -202,12 +181,12 @@ impl Machine {
         access.list.check().map_err(|error| StartError::Source(error.to_string()))?;
         let level = head.host.level;
         if !level.is_supported() {
-            return Err(apply::unsupported("the snapshot", level).into());
+            return Err(command::unsupported("the snapshot", level).into());
         }
         let at = Moment { index: last.0, time_ms: head.meta.time_ms };
-        let mut backend = restore(at, &head.origin())?;
-        let backend_version = backend.version()?;
-        backend.set_level(level);
+        let mut instance = restore(at, &head.origin())?;
+        let backend_version = instance.version()?;
+        instance.set_level(level);
         Ok(Self {
             genesis: head.genesis(),
             extended: head.host.extended,
@@ -220,7 +199,7 @@ impl Machine {
             signatures: Arc::new(head.host.signatures),
             level,
             backend_version,
-            backend,
+            instance,
             postponed: Postponed::default(),
         })
     }
@@ -237,7 +216,7 @@ impl Machine {
     /// [`Fault`]: the machine is dead and must be restored.
     pub fn query(&mut self, request: &[u8]) -> Result<BackendAnswer, Fault> {
         let at = self.moment();
-        self.backend.query(at, request)
+        self.instance.query(at, request)
     }
 
     /// The head of a snapshot of the present state. `meta` must describe the last applied entry.
@@ -298,12 +277,30 @@ impl Machine {
         sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
     ) -> Result<(), SnapshotError> {
         let at = self.moment();
-        self.backend.snapshot(at, max_chunk_bytes, sink)
+        self.instance.snapshot(at, max_chunk_bytes, sink)
     }
 
-    /// The backend's state in place: see [`Backend::state_mut`].
-    pub fn state_mut(&mut self) -> Option<&mut dyn Any> {
-        self.backend.state_mut()
+    /// The kind of component that the machine runs.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        self.instance.kind()
+    }
+
+    /// The service that the machine runs, unless it runs a backend.
+    #[must_use]
+    pub fn service(&self) -> Option<&Service> {
+        match &self.instance {
+            Instance::Backend(_) => None,
+            Instance::Service(service) => Some(service),
+        }
+    }
+
+    /// The state of that service, for moving it between memory and disk. Its contents must not change.
+    pub fn service_state(&mut self) -> Option<&mut State> {
+        match &mut self.instance {
+            Instance::Backend(_) => None,
+            Instance::Service(service) => Some(service.state_mut()),
+        }
     }
 
     /// The open sessions, oldest first.
@@ -330,16 +327,13 @@ impl Machine {
         self.level
     }
 
-    /// The memory of the backend's instance. `None` for backends without metering.
+    /// The memory of the backend's instance. `None` for services, and for backends without metering.
     #[must_use]
     pub fn memory(&self) -> Option<MemoryUse> {
-        self.backend.memory()
-    }
-
-    /// What the state of a service holds. `None` for other backends.
-    #[must_use]
-    pub fn usage(&self) -> Option<StateUsage> {
-        self.backend.usage()
+        match &self.instance {
+            Instance::Backend(backend) => backend.memory(),
+            Instance::Service(_) => None,
+        }
     }
 
     /// The machine's cluster.

@@ -7,13 +7,16 @@
 //! To rebuild a large state takes seconds. So a backend that may soon exceed its memory budget gets its entries one at
 //! a time from the beginning, and [`Runner::try_apply`] leaves it to the caller when to rebuild the machine.
 
-use crate::machine::{Applied, BackendAnswer, BackendSource, Budget, Fault, Machine, MemoryUse, Ruling, Rulings};
+use crate::machine::{
+    Applied, BackendAnswer, Budget, ComponentSource, Fault, Kind, Machine, MemoryUse, Ruling, Rulings,
+};
 use crate::protocol::BackendFault;
 use crate::raft::{Entry, Payload};
+use crate::service::Service;
 use crate::types::{HashChain, Index};
 
 /// The snapshot and log from which a machine can be rebuilt, and the backends that upgrades in the log need.
-pub trait Rebuild: BackendSource {
+pub trait Rebuild: ComponentSource {
     /// Why it cannot be rebuilt.
     type Error;
 
@@ -122,6 +125,12 @@ pub struct ReplayTarget {
 }
 
 impl ReplayTarget {
+    /// The state of a snapshot itself, which needs no entry of the log.
+    #[must_use]
+    pub fn of_snapshot(index: Index, chain: HashChain) -> Self {
+        Self { at: (index, chain), rulings: Vec::new() }
+    }
+
     /// The last entry to apply.
     #[must_use]
     pub fn index(&self) -> Index {
@@ -160,7 +169,7 @@ impl ReplayTarget {
         while machine.applied().index < to {
             let Some(entries) = source.entries(machine.applied().index.next(), to)? else { return Ok(None) };
             // The outcomes of many transactions may not fit into memory.
-            for entries in entries.chunks(if machine.transaction_work().is_some() { 1 } else { usize::MAX }) {
+            for entries in entries.chunks(if machine.kind() == Kind::Service { 1 } else { usize::MAX }) {
                 if let Err(fault) = host_fault_as_error(machine.apply(entries, &rulings, source))? {
                     return Err(RunError::DiedAgain { to, fault });
                 }
@@ -268,7 +277,7 @@ impl Runner {
         rulings.retain(|(on, _)| on <= applied);
         rulings.extend(run.rulings.rulings.iter().cloned());
         let is_nearly_full = machine.memory().is_some_and(MemoryUse::is_nearly_full);
-        if run.entries.len() == 1 || is_nearly_full || machine.transaction_work().is_some() {
+        if run.entries.len() == 1 || is_nearly_full || machine.kind() == Kind::Service {
             return self.apply_one_by_one(run, source).map(Attempt::Known);
         }
         Ok(match self.apply_some(&run.entries, run, source)? {
@@ -289,10 +298,11 @@ impl Runner {
 
     fn apply_one_by_one<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
         let mut outcome = RunOutcome::default();
+        let work_of = |machine: &Machine| machine.service().map(Service::work);
         let mut work = 0;
         for entry in &run.entries {
             // Without a machine, the other entries are part of a snapshot that a later job restores.
-            let Some(before) = self.machine().map(Machine::transaction_work) else { break };
+            let Some(before) = self.machine().map(work_of) else { break };
             match self.apply_some(std::slice::from_ref(entry), run, source)? {
                 Ok(applied) => outcome.applied.extend(applied),
                 Err(fault) => {
@@ -300,7 +310,7 @@ impl Runner {
                     break;
                 }
             }
-            if let Some((before, after)) = before.zip(self.machine().and_then(Machine::transaction_work)) {
+            if let Some((before, after)) = before.zip(self.machine().and_then(work_of)) {
                 // An upgrade begins the count anew, and may have changed everything.
                 work +=
                     if matches!(entry.payload, Payload::Upgrade(_)) { Machine::MAX_BATCH_WORK } else { after - before };
@@ -321,7 +331,7 @@ impl Runner {
     ) -> Result<Result<Vec<Applied>, BackendFault>, RunError<P::Error>> {
         let Some(machine) = self.machine.as_mut() else { return Ok(Ok(Vec::new())) };
         let (applied, survives) = match entries {
-            [entry] if machine.transaction_work().is_some() => {
+            [entry] if machine.kind() == Kind::Service => {
                 (machine.apply_transaction(entry, &run.rulings, source), true)
             }
             entries => (machine.apply(entries, &run.rulings, source), false),

@@ -15,7 +15,9 @@
 
 use crate::machine::deadline::Postponed;
 use crate::machine::upgrade::refusal_as_value;
-use crate::machine::{BackendSource, Budget, Fault, GuestFault, Machine, Moment, Outcome};
+use crate::machine::{
+    Budget, ComponentSource, Fault, GuestFault, Instance, Instantiate as _, Machine, Moment, Outcome,
+};
 use crate::settings::{Budgets, ClusterSettings, Setting};
 
 impl Machine {
@@ -34,16 +36,16 @@ impl Machine {
         at: Moment,
         changes: Vec<Setting>,
         budget: Budget,
-        backends: &mut dyn BackendSource,
+        components: &mut dyn ComponentSource,
     ) -> Result<Outcome, Fault> {
         let settings = match self.settings().with(&changes) {
             Ok(settings) => settings,
             Err(error) => return Ok(Outcome::SettingsNotChanged(error.to_string())),
         };
         let budgets = settings.base.budgets;
-        if self.backend.memory().is_none() || only_raises_fuel(&self.genesis.settings.budgets, &budgets) {
-            self.backend.set_budgets(budgets);
-        } else if let Err(reason) = self.restart_backend(at, budgets, budget, backends)? {
+        if self.memory().is_none() || only_raises_fuel(&self.genesis.settings.budgets, &budgets) {
+            self.instance.set_budgets(budgets);
+        } else if let Err(reason) = self.restart_backend(at, budgets, budget, components)? {
             return Ok(Outcome::SettingsNotChanged(reason));
         }
         (self.genesis.settings, self.extended) = (settings.base, settings.extended);
@@ -58,23 +60,24 @@ impl Machine {
         at: Moment,
         budgets: Budgets,
         budget: Budget,
-        backends: &mut dyn BackendSource,
+        components: &mut dyn ComponentSource,
     ) -> Result<Result<(), String>, Fault> {
         if let Err(error) = budgets.check_linear_memory() {
             return Ok(Err(format!("{error} for a backend, which keeps its state in linear memory")));
         }
         let before = self.genesis.settings.budgets;
-        let factory = backends.factory_with_budgets(self.genesis.component, budgets)?;
+        let factory = components.factory(self.genesis.component, budgets)?;
         // Nodes try a component like this before they restore a backup.
-        if let Err(reason) = refusal_as_value(factory.init(Moment::default(), &self.genesis.config))? {
+        if let Err(reason) = refusal_as_value(factory.new_instance(&self.genesis.config))? {
             return Ok(Err(format!("the backend refuses to start with these budgets: {reason}")));
         }
         // The present instance writes its state with the new fuel, and keeps the memory that it has.
-        self.backend.set_budgets(Budgets { memory_bytes: before.memory_bytes.max(budgets.memory_bytes), ..budgets });
-        let mut backend = match self.hand_over(at, &*factory, None, budget)? {
-            Ok(backend) => backend,
+        self.instance.set_budgets(Budgets { memory_bytes: before.memory_bytes.max(budgets.memory_bytes), ..budgets });
+        let mut backend = match self.hand_over(at, &factory, None, budget)? {
+            Ok(Instance::Backend(backend)) => backend,
+            Ok(Instance::Service(_)) => return Err(Fault::Host("the component is no longer a backend".to_owned())),
             Err(reason) => {
-                self.backend.set_budgets(before);
+                self.instance.set_budgets(before);
                 return Ok(Err(format!("the backend refuses to restore its own state: {reason}")));
             }
         };
@@ -88,7 +91,7 @@ impl Machine {
         }
         backend.set_budget(budget);
         backend.set_level(self.level);
-        self.backend = backend;
+        self.instance = Instance::Backend(backend);
         Ok(Ok(()))
     }
 }

@@ -9,8 +9,9 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::request_ids::{RequestIdChanges, RequestIds};
 use crate::machine::session::Sessions;
 use crate::machine::signatures::FormerSignatures;
-use crate::machine::{Genesis, Key, Origin};
+use crate::machine::{Genesis, Key, Kind, Origin};
 use crate::raft::SnapshotMeta;
+use crate::service;
 use crate::settings::{ClusterSettings, ExtendedSettings, Setting, Settings};
 use crate::types::{ClusterId, Digest, HashChain, Index};
 
@@ -101,6 +102,12 @@ pub(super) struct HostPartRef<'a> {
 }
 
 impl HostPart {
+    /// The kind of component that wrote the snapshot.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        if self.backend_version == service::VERSION { Kind::Service } else { Kind::Backend }
+    }
+
     /// Encodes the host part for the snapshot's header.
     #[must_use]
     pub fn encode(&self) -> Bytes {

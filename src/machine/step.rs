@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::access::{AccessControl, AccessDenied, AccessRefusal};
 use crate::feature_level::FeatureLevel;
 use crate::machine::session::SessionCursor;
-use crate::machine::{Backend, BackendCommand, SessionTerms};
+use crate::machine::{BackendCommand, Kind, SessionTerms};
 use crate::protocol::{BackendFault, CommandReply, SessionEnd, SessionRefusal, TimerAction, UpgradeRefusal};
 use crate::raft::{Entry, Upgrade};
 use crate::settings::Setting;
@@ -55,7 +55,7 @@ pub(super) enum Step {
     RefuseId(&'static str),
     /// Refuse the command or the session.
     Refuse(SessionRefusal),
-    /// Report the opened session. The last step of its batch if the backend is told.
+    /// Report the opened session. For a service, the last step of its batch.
     Open(SessionTerms),
     /// Have the backend do what is due. Always the last step of its batch.
     AdvanceTime,
@@ -83,11 +83,11 @@ pub(super) enum Step {
 
 impl Step {
     /// Whether the step is the last of its batch, because later entries must find what it changes.
-    pub(super) fn ends_batch(&self, backend: &dyn Backend) -> bool {
+    pub(super) fn ends_batch(&self, kind: Kind) -> bool {
         match self {
             Self::End { .. } | Self::Orphan { .. } | Self::RunOnce { .. } => true,
             Self::AdvanceTime | Self::SkipDue(_) | Self::Level(_) | Self::ChangeTimer { .. } => true,
-            Self::Open(_) => backend.needs_callers(),
+            Self::Open(_) => kind == Kind::Service,
             _ => false,
         }
     }

@@ -1,6 +1,6 @@
 //! Tests of the machine with an in-process backend: a running total that refuses anything but numbers.
 
-mod clerk;
+mod kinds;
 mod upgrade;
 
 use super::*;
@@ -8,6 +8,7 @@ use crate::access::{Access, AccessList};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{CommandError, INTERFACE_CHANGED, REQUEST_ID_REUSED};
 use crate::raft::{Configuration, Entry, Payload, SnapshotMeta};
+use crate::settings::Settings;
 use crate::types::{HashChain, Index, Term};
 
 #[derive(Default)]

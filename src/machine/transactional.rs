@@ -1,29 +1,22 @@
-//! Machines whose entries are transactions: those of services ([`Backend::transaction_work`]).
+//! The entries of a service are transactions.
 //!
-//! They get one entry at a time. So a fault leaves the state from before its entry, and nothing is replayed. And a batch can
+//! A service gets one entry at a time. So a fault leaves the state from before its entry, and nothing is replayed. And a batch can
 //! end after any entry: a few bytes of log may change megabytes.
-//!
-//! [`Backend::transaction_work`]: super::Backend::transaction_work
 
-use crate::machine::{Applied, BackendSource, Command, Fault, Machine, Rulings};
+use crate::machine::{Applied, Command, ComponentSource, Fault, Machine, Rulings};
 use crate::raft::{Entry, Payload};
 
 impl Machine {
-    /// A batch of such a machine ends once it has done so much work. What its entries have changed and replied is in memory
+    /// A batch of a service ends once it has done so much work. What its entries have changed and replied is in memory
     /// until then, and queries wait.
     pub const MAX_BATCH_WORK: u64 = 8 << 20;
-
-    /// How much work its entries have done so far. `None` unless they are transactions.
-    pub(super) fn transaction_work(&self) -> Option<u64> {
-        self.backend.transaction_work()
-    }
 
     /// Applies the next entry. After a [`Fault::Guest`] the machine is alive, and that entry is still the next.
     pub(super) fn apply_transaction(
         &mut self,
         entry: &Entry,
         rulings: &Rulings,
-        backends: &mut dyn BackendSource,
+        components: &mut dyn ComponentSource,
     ) -> Result<Vec<Applied>, Fault> {
         // A session counts its command before the backend is called. Request IDs that are forgotten before that would be
         // forgotten again by the same entry.
@@ -32,7 +25,7 @@ impl Machine {
             _ => None,
         };
         let before = session.and_then(|session| self.sessions.cursor(session));
-        let applied = self.apply(std::slice::from_ref(entry), rulings, backends);
+        let applied = self.apply(std::slice::from_ref(entry), rulings, components);
         if let (Err(_), Some(before)) = (&applied, before) {
             self.sessions.rewind(before);
         }

@@ -1,5 +1,5 @@
-//! Upgrades: an instance of another backend takes over the state of the present one, at one entry of the log. If it
-//! cannot take it as it is, the state is read out and restored.
+//! Upgrades: an instance of another component takes over the state, at one entry of the log. A service takes the state as
+//! it is. A backend restores it from the chunks that the previous instance writes.
 //!
 //! Whether the new backend accepts the state depends only on the state, so it is the same on all replicas. A refusal is
 //! an outcome, and a fault is handled like that of any command (`replica/apply_control.rs`). In both cases the present
@@ -22,7 +22,8 @@ use bytes::Bytes;
 use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
 use crate::machine::{
-    Backend, BackendFactory, BackendSource, Budget, Fault, Key, Machine, Moment, Origin, Outcome, StartError,
+    Budget, ComponentSource, Factory, Fault, Instance, Instantiate as _, Key, Machine, Moment, Origin, Outcome,
+    StartError,
 };
 use crate::protocol::UpgradeRefusal;
 use crate::raft::Upgrade;
@@ -36,8 +37,8 @@ impl Machine {
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead.
-    pub fn try_upgrade(&mut self, upgrade: &Upgrade, backends: &mut dyn BackendSource) -> Result<Outcome, Fault> {
-        let (outcome, _) = self.upgrade(self.moment(), upgrade, Budget::Configured, backends)?;
+    pub fn try_upgrade(&mut self, upgrade: &Upgrade, components: &mut dyn ComponentSource) -> Result<Outcome, Fault> {
+        let (outcome, _) = self.upgrade(self.moment(), upgrade, Budget::Configured, components)?;
         Ok(outcome)
     }
 
@@ -51,30 +52,34 @@ impl Machine {
         at: Moment,
         upgrade: &Upgrade,
         budget: Budget,
-        backends: &mut dyn BackendSource,
+        components: &mut dyn ComponentSource,
     ) -> Result<(Outcome, Vec<Key>), Fault> {
-        let factory = backends.factory_with_budgets(upgrade.to, self.genesis.settings.budgets)?;
+        let factory = components.factory(upgrade.to, self.genesis.settings.budgets)?;
         // Always set, so that a backend can distinguish an upgrade from the restore of a snapshot.
         let migration = Some(upgrade.migration.clone().unwrap_or_default());
-        let mut backend = match self.hand_over(at, &*factory, migration, budget)? {
-            Ok(backend) => backend,
+        let mut instance = match self.hand_over(at, &factory, migration, budget)? {
+            Ok(instance) => instance,
             Err(reason) => return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)), Vec::new())),
         };
-        let version = backend.version()?;
-        backend.set_budget(budget);
-        backend.set_level(self.level);
-        let mut changed = Vec::new();
-        if backend.needs_callers() && !self.backend.needs_callers() {
-            self.sessions.iter().for_each(|(session, _)| backend.open_session(at, session.0));
+        let version = instance.version()?;
+        instance.set_budget(budget);
+        instance.set_level(self.level);
+        if let (Instance::Backend(_), Instance::Service(service)) = (&self.instance, &mut instance) {
+            self.sessions.iter().try_for_each(|(session, _)| service.open_session(session.0))?;
         }
+        let mut changed = Vec::new();
         for session in self.sessions.orphans() {
-            changed.append(&mut backend.expire_session(at, session.0)?);
+            changed.append(&mut instance.expire_session(at, session.0)?);
         }
         self.sessions.forget_orphans();
-        if let Some(old) = self.backend.interface().filter(|_| self.level >= FeatureLevel::FORMER_SIGNATURES) {
-            Arc::make_mut(&mut self.signatures).upgraded(at, &old, backend.interface().as_deref());
+        if let Instance::Service(old) = std::mem::replace(&mut self.instance, instance)
+            && self.level >= FeatureLevel::FORMER_SIGNATURES
+        {
+            let new = self.service().map(|service| Arc::clone(service.interface()));
+            Arc::make_mut(&mut self.signatures).upgraded(at, old.interface(), new.as_deref());
         }
-        (self.backend, self.backend_version, self.genesis.component) = (backend, version.clone(), upgrade.to);
+        self.backend_version = version.clone();
+        self.genesis.component = upgrade.to;
         self.postponed = Postponed::default();
         Ok((Outcome::Upgraded { component: upgrade.to, version }, changed))
     }
@@ -84,22 +89,20 @@ impl Machine {
     pub(super) fn hand_over(
         &mut self,
         at: Moment,
-        factory: &dyn BackendFactory,
+        factory: &Factory,
         migration: Option<Bytes>,
         budget: Budget,
-    ) -> Result<Result<Box<dyn Backend>, String>, Fault> {
-        let origin = Origin { version: self.backend_version.clone(), config: self.genesis.config.clone(), migration };
-        if let Some(state) = self.backend.state()
-            && let Some(taken_over) = factory.take_over(at, &origin, state)
-        {
-            return refusal_as_value(taken_over);
+    ) -> Result<Result<Instance, String>, Fault> {
+        if let (Instance::Service(previous), Factory::Service(factory)) = (&self.instance, factory) {
+            return refusal_as_value(factory.take_over(at, previous, migration.as_ref()).map(Instance::from));
         }
-        let mut reader = self.backend.read_state(at, budget)?;
+        let origin = Origin { version: self.backend_version.clone(), config: self.genesis.config.clone(), migration };
+        let mut reader = self.instance.read_state(at, budget)?;
         let mut died = None;
         let mut chunks = || -> Result<Option<Bytes>, String> {
             reader.next_chunk(Self::MAX_CHUNK_BYTES).map_err(|fault| died.insert(fault).to_string())
         };
-        let restored = factory.restore(at, &origin, &mut chunks);
+        let restored = factory.restore_instance(at, &origin, &mut chunks);
         if let Some(fault) = died {
             return Err(fault);
         }
@@ -109,11 +112,9 @@ impl Machine {
 }
 
 /// Separates refusals, which are outcomes, from faults.
-pub(super) fn refusal_as_value(
-    started: Result<Box<dyn Backend>, StartError>,
-) -> Result<Result<Box<dyn Backend>, String>, Fault> {
+pub(super) fn refusal_as_value(started: Result<Instance, StartError>) -> Result<Result<Instance, String>, Fault> {
     match started {
-        Ok(backend) => Ok(Ok(backend)),
+        Ok(instance) => Ok(Ok(instance)),
         Err(StartError::Refused(reason)) => Ok(Err(shorten(reason))),
         Err(StartError::Fault(fault)) => Err(fault),
         Err(StartError::Source(reason)) => Err(Fault::Host(reason)),

@@ -1,4 +1,4 @@
-//! What a node needs to answer queries beside a machine, on other threads.
+//! Everything needed to answer a service's queries on other threads, while the machine applies further entries.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,8 +8,9 @@ use bytes::Bytes;
 use crate::access::AccessControl;
 use crate::interface::Interface;
 use crate::machine::signatures::FormerSignatures;
-use crate::machine::{Caller, Fault, Machine, Moment, StateView, ViewAnswer};
+use crate::machine::{Caller, Fault, Machine, Moment, ViewAnswer};
 use crate::protocol::Signature;
+use crate::service::View;
 use crate::types::LogPosition;
 
 /// The state of a machine at one entry, which stays as it is. Cheap to make and to clone.
@@ -18,9 +19,9 @@ pub struct MachineView {
     applied: LogPosition,
     time_ms: u64,
     access: Arc<AccessControl>,
-    interface: Option<Arc<Interface>>,
+    interface: Arc<Interface>,
     signatures: Arc<FormerSignatures>,
-    state: Arc<dyn StateView>,
+    state: Arc<View>,
 }
 
 impl MachineView {
@@ -45,12 +46,12 @@ impl MachineView {
     /// The signatures that a function has had, oldest first.
     #[must_use]
     pub fn signatures(&self, function: &str) -> Vec<Signature> {
-        self.signatures.of(function, self.interface.as_deref())
+        self.signatures.of(function, Some(&self.interface))
     }
 
-    /// The backend's state.
+    /// The service's state.
     #[must_use]
-    pub fn state(&self) -> &Arc<dyn StateView> {
+    pub fn state(&self) -> &View {
         &self.state
     }
 
@@ -72,17 +73,17 @@ impl fmt::Debug for MachineView {
 }
 
 impl Machine {
-    /// The present state, for queries beside this machine. `None` if the backend has no [views](super::Backend::view).
+    /// The present state, for queries beside this machine. `None` if the machine runs a backend.
     #[must_use]
     pub fn view(&self) -> Option<MachineView> {
-        let state = self.backend.view()?;
+        let service = self.service()?;
         Some(MachineView {
             applied: self.applied,
             time_ms: self.time_ms,
             access: Arc::clone(&self.access),
-            interface: self.backend.interface(),
+            interface: Arc::clone(service.interface()),
             signatures: Arc::clone(&self.signatures),
-            state,
+            state: Arc::new(service.view()),
         })
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::interface::Interface;
-use crate::machine::{BackendFactory, Genesis, Machine, StartError};
+use crate::machine::{Factory, Genesis, Machine, StartError};
 use crate::settings::SettingsError;
 use crate::store::{Components, StoreError};
 use crate::types::Digest;
@@ -49,7 +49,7 @@ pub(super) struct Backends {
     files: Components,
     compiled: Mutex<BTreeMap<Digest, WasmComponent>>,
     /// Native code that runs in place of components.
-    native: BTreeMap<Digest, Arc<dyn BackendFactory>>,
+    native: BTreeMap<Digest, Factory>,
 }
 
 impl Backends {
@@ -58,19 +58,19 @@ impl Backends {
     }
 
     /// Runs these native backends in place of the components with their digests.
-    pub(super) fn with_native(self, native: BTreeMap<Digest, Arc<dyn BackendFactory>>) -> Self {
+    pub(super) fn with_native(self, native: BTreeMap<Digest, Factory>) -> Self {
         Self { native, ..self }
     }
 
     /// Compiles a component that was sent here, proves that a machine of the cluster starts with it, and stores it.
     /// Runs the component, so it needs a thread with a stack for that.
-    pub(super) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Arc<dyn BackendFactory>, BackendError> {
+    pub(super) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, BackendError> {
         let compiled = self.compile(bytes)?;
         if let WasmComponent::Backend(_) = compiled {
             genesis.settings.budgets.check_linear_memory().map_err(BackendError::Memory)?;
         }
         let factory = compiled.factory(genesis.cluster, genesis.settings.budgets, Arc::default());
-        Machine::start(genesis.clone(), &*factory)?;
+        Machine::start(genesis.clone(), &factory)?;
         self.files.put(genesis.component, bytes)?;
         self.remember(genesis.component, compiled);
         Ok(factory)
@@ -78,14 +78,14 @@ impl Backends {
 
     /// The backend of a cluster whose component is at hand. It need not be stored here: the node deletes components that no
     /// peer runs yet.
-    pub(super) fn factory(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Arc<dyn BackendFactory>, BackendError> {
+    pub(super) fn factory(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, BackendError> {
         Ok(self.compile(bytes)?.factory(genesis.cluster, genesis.settings.budgets, Arc::default()))
     }
 
     /// The backend of a cluster whose component is stored here. The meter records what its instances use.
-    pub(super) fn load(&self, genesis: &Genesis, meter: &Arc<Meter>) -> Result<Arc<dyn BackendFactory>, BackendError> {
+    pub(super) fn load(&self, genesis: &Genesis, meter: &Arc<Meter>) -> Result<Factory, BackendError> {
         if let Some(native) = self.native.get(&genesis.component) {
-            return Ok(Arc::clone(native));
+            return Ok(native.clone());
         }
         let component = self.compile_stored(genesis.component)?;
         Ok(component.factory(genesis.cluster, genesis.settings.budgets, Arc::clone(meter)))

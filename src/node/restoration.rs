@@ -17,13 +17,13 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::machine::{
-    BackendFactory, BackendSource, Budget, Fault, Genesis, HostPart, Machine, Rulings, SnapshotHead, StartError,
+    Budget, ComponentSource, Factory, Fault, Genesis, HostPart, Kind, Machine, Rulings, SnapshotHead, StartError,
 };
 use crate::node::components::{BackendError, Backends};
-use crate::node::service_state::{self, is_of_service, state_of};
+use crate::node::service_state;
 use crate::node::workers::backend::snapshot::{SnapshotFailure, write_machine};
-use crate::node::workers::host::MAX_CHANGES_BYTES;
 use crate::node::workers::rebuild::snapshot_header;
+use crate::node::workers::service::checkpoints::MAX_CHANGES_BYTES;
 use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
 use crate::settings::Budgets;
@@ -100,10 +100,10 @@ impl Restoration {
                 BackupPart::Component(component) => drop(components.add(component, machine.settings().base.budgets)?),
                 BackupPart::Entries(entries) => {
                     // A single small entry may change much of a service's state.
-                    let step = if state_of(&mut machine).is_some() { 1 } else { entries.len().max(1) };
+                    let step = if machine.kind() == Kind::Service { 1 } else { entries.len().max(1) };
                     for entries in entries.chunks(step) {
                         apply(&mut machine, entries, &rulings, &mut components)?;
-                        if state_of(&mut machine).is_some_and(|state| state.written_bytes() > MAX_CHANGES_BYTES) {
+                        if machine.service_state().is_some_and(|state| state.written_bytes() > MAX_CHANGES_BYTES) {
                             checkpoint = Some(self.commit(&mut machine, checkpoint)?);
                         }
                     }
@@ -139,7 +139,7 @@ impl Restoration {
         checkpoint: Option<Arc<Checkpoint>>,
     ) -> Result<SnapshotMeta, RestorationError> {
         let meta = self.meta(machine);
-        if state_of(machine).is_some() {
+        if machine.kind() == Kind::Service {
             self.commit(machine, checkpoint)?;
         } else {
             let header = SnapshotHeader { cluster: self.cluster, ..snapshot_header(machine, &meta) };
@@ -184,7 +184,7 @@ impl Restoration {
             next => {
                 let factory = components.add(component, components.genesis.settings.budgets)?;
                 let genesis = Genesis { component: digest, ..components.genesis.clone() };
-                return Ok((Machine::start(genesis, &*factory)?, None, next));
+                return Ok((Machine::start(genesis, &factory)?, None, next));
             }
         };
         let head = components.head(snapshot, digest)?;
@@ -201,12 +201,12 @@ impl Restoration {
                 Err(error) => Err(failure.insert(error).to_string()),
             },
         };
-        let restored = if is_of_service(&head.host) {
+        let restored = if head.host.kind() == Kind::Service {
             let imported = service_state::import(&self.snapshots, self.first, &head, &mut chunks);
             let imported = imported.map_err(StartError::from);
-            imported.and_then(|state| Ok((service_state::machine_at(&state, head, &*factory)?, Some(state))))
+            imported.and_then(|state| Ok((service_state::machine_at(&state, head, &factory)?, Some(state))))
         } else {
-            Machine::restore(head, &*factory, &mut chunks).map(|machine| (machine, None))
+            Machine::restore(head, &factory, &mut chunks).map(|machine| (machine, None))
         };
         if let Some(error) = failure {
             return Err(error.into());
@@ -237,7 +237,7 @@ struct Components<'a> {
 
 impl Components<'_> {
     /// Compiles a component, tries it within these budgets, and stores it.
-    fn add(&mut self, component: Bytes, budgets: Budgets) -> Result<Arc<dyn BackendFactory>, RestorationError> {
+    fn add(&mut self, component: Bytes, budgets: Budgets) -> Result<Factory, RestorationError> {
         let total_bytes = self.uploaded.values().map(Bytes::len).sum::<usize>() + component.len();
         if component.len() as u64 > MAX_COMPONENT_BYTES || total_bytes > MAX_COMPONENTS_BYTES {
             return Err(RestorationError::Invalid("its components are too large".to_owned()));
@@ -265,12 +265,8 @@ impl Components<'_> {
     }
 }
 
-impl BackendSource for Components<'_> {
-    fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
-        self.factory_with_budgets(component, self.genesis.settings.budgets)
-    }
-
-    fn factory_with_budgets(&mut self, component: Digest, budgets: Budgets) -> Result<Arc<dyn BackendFactory>, Fault> {
+impl ComponentSource for Components<'_> {
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
         let missing = || Fault::Host(format!("the backup lacks component {component}"));
         let bytes = self.uploaded.get(&component).ok_or_else(missing)?;
         let factory = self.backends.factory(&self.genesis.running(component, budgets), bytes);

@@ -4,21 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::{BackendFactory, HostPart, Machine, RequestIdChanges, SnapshotHead, StartError};
+use crate::machine::{Factory, Machine, RequestIdChanges, SnapshotHead, StartError};
 use crate::raft::{Configuration, SnapshotMeta};
-use crate::service::{self, Base, State, read_entries};
+use crate::service::{Base, State, read_entries};
 use crate::store::{Checkpoint, SnapshotHeader, Snapshots, StoreError};
 use crate::types::{ClusterId, Incarnation, Index};
-
-/// Whether a snapshot has the state of a service.
-pub(in crate::node) fn is_of_service(host: &HostPart) -> bool {
-    host.backend_version == service::VERSION
-}
-
-/// The state of a machine that runs a service.
-pub(in crate::node) fn state_of(machine: &mut Machine) -> Option<&mut State> {
-    machine.state_mut()?.downcast_mut()
-}
 
 /// The header for a checkpoint of a machine, and the changes to the rows of request IDs, which are those of entry `stored_at`.
 pub(in crate::node) fn checkpoint_header(
@@ -72,11 +62,11 @@ pub(in crate::node) fn import(
 pub(in crate::node) fn machine_at(
     checkpoint: &Arc<Checkpoint>,
     head: SnapshotHead,
-    factory: &dyn BackendFactory,
+    factory: &Factory,
 ) -> Result<Machine, StartError> {
     let state = State::of_base(Arc::clone(checkpoint) as Arc<dyn Base>);
     let state = state.map_err(|error| StartError::Source(error.to_string()))?;
-    Machine::restore_with(head, factory, Box::new(state))
+    Machine::restore_service(head, factory, state)
 }
 
 /// Creates the database for a new machine, and has it read its state from there. None if it runs no service.
@@ -88,7 +78,7 @@ pub(in crate::node) fn create(
     let (position, time_ms) = (machine.applied(), machine.time_ms());
     let meta = SnapshotMeta { position, time_ms, configuration: Configuration::default() };
     let (header, request_ids) = checkpoint_header(machine, meta, Index::ZERO);
-    let Some(state) = state_of(machine) else { return Ok(None) };
+    let Some(state) = machine.service_state() else { return Ok(None) };
     let mut loader = snapshots.load_state(peer)?;
     state.freeze();
     loader.insert_frozen(state)?;
@@ -107,7 +97,7 @@ pub(in crate::node) fn commit(
     meta: SnapshotMeta,
 ) -> Result<Arc<Checkpoint>, StoreError> {
     let (header, request_ids) = checkpoint_header(machine, meta, before.request_ids_stored_at());
-    let Some(state) = state_of(machine) else {
+    let Some(state) = machine.service_state() else {
         return Err(StoreError::State("the machine runs no service".to_owned()));
     };
     state.freeze();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::component::{BackendReply, Budget, Caller, Fault, Moment, ViewAnswer};
+use crate::component::{BackendAnswer, BackendReply, Budget, Caller, Fault, Moment, ReadSet};
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
 use crate::protocol::MAX_REPLY_BYTES;
@@ -29,6 +29,23 @@ pub(super) struct Called {
     /// None if it has failed.
     pub(super) writes: Option<Writes>,
     pub(super) fuel: u64,
+}
+
+/// The answer to a query of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ViewAnswer {
+    /// The reply for the client.
+    pub reply: BackendReply,
+    /// What the reply depends on.
+    pub reads: ReadSet,
+}
+
+impl ViewAnswer {
+    /// Reduces the read set to the keys that a session's trigger can watch.
+    #[must_use]
+    pub fn into_answer(self) -> BackendAnswer {
+        BackendAnswer { reply: self.reply, watched: self.reads.into_trigger_keys() }
+    }
 }
 
 impl Component {

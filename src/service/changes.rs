@@ -1,6 +1,6 @@
 //! What a service reports as changed at an entry.
 //!
-//! First come the keys of the component's data, each behind the byte 1; then, if anything was written, [`ANY_CHANGE`],
+//! First come the keys of the component's data, each behind the byte 1; then, if anything was written, [`ReadSet::ANY_CHANGE`],
 //! and last [`DIGEST`] with a digest of all that was written. With it the digest is part of the hash chain, which shows
 //! whether replicas have written the same.
 
@@ -9,9 +9,6 @@ use twox_hash::XxHash3_128;
 use crate::component::{Key, ReadSet};
 use crate::service::layout;
 use crate::service::overlay::Writes;
-
-/// The key that changes with every change. Whoever can only watch keys watches this one for a range.
-pub const ANY_CHANGE: &[u8] = &[2];
 
 /// The first byte of the key that ends in a digest.
 pub const DIGEST: u8 = 3;
@@ -41,14 +38,8 @@ impl Changed {
             self.keys.dedup();
             self.digests = XxHash3_128::oneshot(&self.digests).to_be_bytes().to_vec();
         }
-        self.keys.push(Key::from_static(ANY_CHANGE));
+        self.keys.push(ReadSet::ANY_CHANGE);
         self.keys.push(layout::named(DIGEST, &self.digests));
         self.keys
     }
-}
-
-/// The keys to watch for what a query has read.
-pub(super) fn watched(reads: ReadSet) -> Vec<Key> {
-    let range = (!reads.ranges.is_empty()).then_some(Key::from_static(ANY_CHANGE));
-    reads.keys.into_iter().chain(range).collect()
 }

@@ -4,13 +4,12 @@
 
 use crate::component::{Caller, Fault, Key, Moment};
 use crate::feature_level::FeatureLevel;
-use crate::service::Invocation;
-use crate::service::backend::Service;
 use crate::service::calls::written;
 use crate::service::changes::Changed;
 use crate::service::limits::{MAX_TIMER_ENTRY_FUEL, MAX_TIMERS_PER_ENTRY, MAX_WRITTEN_BYTES, TIMER_FUEL};
 use crate::service::overlay::Overlay;
 use crate::service::timers::Timer;
+use crate::service::{Invocation, Service};
 
 impl Service {
     /// Deletes the first keys whose time has come.
@@ -61,7 +60,10 @@ impl Service {
 
     /// Continues after one of the timers that are due has overflowed the stack. It is not known which, so the next ones are
     /// called one at each entry. When it happens again, the first one has failed.
-    pub(super) fn skip_timers(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node cannot read the state.
+    pub fn skip_due(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let mut changed = Changed::default();
         self.delete_expired(at, &mut changed)?;
         let limit = self.max_timers_per_entry();

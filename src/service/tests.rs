@@ -8,7 +8,6 @@ mod timers;
 mod transactions;
 mod upgrades;
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -16,8 +15,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::interface::Value;
-use crate::machine::{Backend, BackendCommand, BackendFactory, BackendOutcome, Key, Moment, Origin, StartError};
-use crate::service::backend::Handover;
+use crate::machine::{BackendCommand, BackendOutcome, Key, Moment, Origin, StartError};
+use crate::service::Service;
 use crate::service::testing::Seats;
 use crate::service::{Base, Change, KeyRange, Order, Scratch, ServiceFactory, State, VERSION};
 
@@ -75,8 +74,16 @@ fn factory() -> ServiceFactory {
     ServiceFactory::new(Arc::new(Seats::default()), MAX_STATE_BYTES)
 }
 
-fn new_service() -> Box<dyn Backend> {
-    factory().init(Moment::default(), b"config").unwrap()
+fn new_service() -> Service {
+    with_state(State::default())
+}
+
+fn with_state(state: State) -> Service {
+    factory().start(Bytes::from_static(b"config"), state)
+}
+
+fn upgrade(old: &Service, at: Moment, argument: &'static str) -> Result<Service, StartError> {
+    factory().take_over(at, old, Some(&argument.into()))
 }
 
 fn origin(migration: Option<&'static str>) -> Origin {
@@ -88,12 +95,12 @@ fn command(at: Moment, function: &str, arguments: &[Value]) -> BackendCommand {
     BackendCommand { at, session: None, caller: None, data: Seats::default().call(function, arguments) }
 }
 
-fn apply(service: &mut dyn Backend, at: Moment, function: &str, arguments: &[Value]) -> BackendOutcome {
+fn apply(service: &mut Service, at: Moment, function: &str, arguments: &[Value]) -> BackendOutcome {
     service.apply(&[command(at, function, arguments)]).unwrap().remove(0)
 }
 
 /// What a query returns.
-fn query(service: &mut dyn Backend, function: &str, arguments: &[Value]) -> Option<Value> {
+fn query(service: &mut Service, function: &str, arguments: &[Value]) -> Option<Value> {
     let seats = Seats::default();
     let answer = service.query(Moment::default(), &seats.call(function, arguments)).unwrap();
     seats.result(function, &answer.reply.unwrap())
@@ -103,23 +110,22 @@ fn text(text: &str) -> Value {
     Value::String(text.to_owned())
 }
 
-fn state_of(service: &dyn Backend) -> State {
-    let state: Box<dyn Any> = service.state().unwrap();
-    state.downcast::<Handover>().unwrap().state
+fn state_of(service: &Service) -> State {
+    service.state().clone()
 }
 
-fn snapshot(service: &mut dyn Backend, chunk_bytes: u32) -> Vec<Bytes> {
+fn snapshot(service: &mut Service, chunk_bytes: u32) -> Vec<Bytes> {
     let mut chunks = Vec::new();
     let mut sink = |chunk: Bytes| {
         assert!(!chunk.is_empty() && chunk.len() <= chunk_bytes as usize);
         chunks.push(chunk);
         Ok(())
     };
-    service.snapshot(Moment::default(), chunk_bytes, &mut sink).unwrap();
+    service.snapshot(chunk_bytes, &mut sink).unwrap();
     chunks
 }
 
-fn restore(chunks: Vec<Bytes>, migration: Option<&'static str>) -> Result<Box<dyn Backend>, StartError> {
+fn restore(chunks: Vec<Bytes>, migration: Option<&'static str>) -> Result<Service, StartError> {
     let mut chunks = chunks.into_iter();
     factory().restore(at(9, 9), &origin(migration), &mut || Ok(chunks.next()))
 }

@@ -9,7 +9,7 @@ use wasmtime::component::types::ComponentItem;
 use super::component::{ComponentError, WasmBackend, is_machine};
 use super::meter::Meter;
 use super::service::WasmService;
-use crate::machine::BackendFactory;
+use crate::machine::Factory;
 use crate::service::ServiceFactory;
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
@@ -34,13 +34,13 @@ impl WasmComponent {
         }
     }
 
-    /// Makes the backends of one cluster, within its budgets. The meter records what they use.
+    /// Returns the factory for the instances of one cluster, within its budgets. The meter records what they use.
     #[must_use]
-    pub fn factory(&self, cluster: ClusterId, budgets: Budgets, meter: Arc<Meter>) -> Arc<dyn BackendFactory> {
+    pub fn factory(&self, cluster: ClusterId, budgets: Budgets, meter: Arc<Meter>) -> Factory {
         match self {
-            Self::Backend(backend) => Arc::new(backend.factory(cluster, budgets).metered(meter)),
+            Self::Backend(backend) => Factory::Backend(Arc::new(backend.factory(cluster, budgets).metered(meter))),
             Self::Service(service) => {
-                Arc::new(ServiceFactory::new(service.functions(cluster, budgets, meter), budgets.memory_bytes))
+                Factory::Service(ServiceFactory::new(service.functions(cluster, budgets, meter), budgets.memory_bytes))
             }
         }
     }

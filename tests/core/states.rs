@@ -6,8 +6,9 @@ use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::interface::Value;
-use zraft::machine::{Backend, BackendCommand, BackendFactory, Moment, Origin, RequestIdChanges};
+use zraft::machine::{BackendCommand, Moment, Origin, RequestIdChanges};
 use zraft::raft::{Configuration, SnapshotMeta, Write};
+use zraft::service::Service;
 use zraft::service::testing::Seats;
 use zraft::service::{Base, ServiceFactory, State, VERSION};
 use zraft::store::{
@@ -47,29 +48,28 @@ fn header(index: u64) -> SnapshotHeader {
 }
 
 /// A service with the state of a checkpoint.
-fn service(checkpoint: Option<&Arc<Checkpoint>>) -> Box<dyn Backend> {
+fn service(checkpoint: Option<&Arc<Checkpoint>>) -> Service {
     let factory = ServiceFactory::new(Arc::new(Seats::default()), 1 << 30);
     let state = checkpoint.map(|checkpoint| State::of_base(Arc::clone(checkpoint) as Arc<dyn Base>).unwrap());
-    let origin = Origin { version: VERSION.to_owned(), config: Bytes::new(), migration: None };
-    factory.take_over(Moment::default(), &origin, Box::new(state.unwrap_or_default())).unwrap().unwrap()
+    factory.start(Bytes::new(), state.unwrap_or_default())
 }
 
-fn state(service: &mut dyn Backend) -> &mut State {
-    service.state_mut().unwrap().downcast_mut().unwrap()
+fn state(service: &mut Service) -> &mut State {
+    service.state_mut()
 }
 
-fn contents(service: &mut dyn Backend) -> Vec<u8> {
+fn contents(service: &mut Service) -> Vec<u8> {
     let mut contents = Vec::new();
     let mut sink = |chunk: Bytes| {
         contents.extend_from_slice(&chunk);
         Ok(())
     };
-    service.snapshot(Moment::default(), 1 << 16, &mut sink).unwrap();
+    service.snapshot(1 << 16, &mut sink).unwrap();
     contents
 }
 
 /// Adds names, and changes and deletes other keys.
-fn change(service: &mut dyn Backend, index: u64, rng: &mut ChaCha8Rng) {
+fn change(service: &mut Service, index: u64, rng: &mut ChaCha8Rng) {
     let text = |text: String| Value::String(text);
     for step in 0..rng.random_range(1..40) {
         let at = Moment { index: index * 1_000 + step, time_ms: 0 };
@@ -98,7 +98,7 @@ impl Expected {
         for expected in [self.in_doubt.take(), self.committed.take()].into_iter().flatten() {
             if let Some(checkpoint) = snapshots.checkpoint(PEER, header(expected.0).meta.position)? {
                 assert_eq!(checkpoint.header(), &header(expected.0));
-                assert!(contents(&mut *service(Some(&checkpoint))) == expected.1, "entry {}", expected.0);
+                assert!(contents(&mut service(Some(&checkpoint))) == expected.1, "entry {}", expected.0);
                 found = Some(checkpoint);
                 self.committed = Some(expected);
                 break;
@@ -121,9 +121,9 @@ fn run(disk: &SimDisk, expected: &mut Expected, next: &mut u64, rng: &mut ChaCha
     let mut service = service(checkpoint.as_ref());
     for _ in 0..rng.random_range(1..6) {
         *next += 1;
-        change(&mut *service, *next, rng);
-        let contents = contents(&mut *service);
-        let state = state(&mut *service);
+        change(&mut service, *next, rng);
+        let contents = contents(&mut service);
+        let state = state(&mut service);
         assert!(state.freeze());
         expected.in_doubt = Some((*next, contents));
         let committed = match &checkpoint {

@@ -231,7 +231,7 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
     let genesis = Genesis { cluster: ClusterId(1), component: digest, config, settings };
     let meter = Arc::new(Meter::default());
     let factory = compiled.factory(genesis.cluster, budgets, Arc::clone(&meter));
-    let context = CheckContext { factory: &*factory, meter: &meter, genesis, history };
+    let context = CheckContext { factory: &factory, meter: &meter, genesis, history };
     match run_all(&context, seed, &mut report.findings) {
         Ok((first, version)) => {
             report.run = Some(summarize(&context, &first, version, &compiled, plan.random_messages()));
@@ -239,7 +239,7 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
         Err(abort) => note_abort(abort, &mut report)?,
     }
     if let (Some((earlier, earlier_compiled)), true) = (earlier, report.run.is_some()) {
-        let factory = Arc::clone(&factory);
+        let factory = factory.clone();
         let successor = Successor { context: &context, factory, migration: earlier.migration.clone() };
         let history = plan.history(&earlier_compiled)?;
         match check_upgrades(&earlier_compiled, history, successor, seed, &mut report.findings) {
@@ -287,7 +287,7 @@ fn check_upgrades(
 ) -> Result<UpgradeSummary, CheckAbort> {
     let genesis = Genesis { component: earlier.digest(), ..successor.context.genesis.clone() };
     let factory = earlier.factory(genesis.cluster, genesis.settings.budgets, Arc::default());
-    let context = CheckContext { factory: &*factory, meter: &Meter::default(), genesis, history };
+    let context = CheckContext { factory: &factory, meter: &Meter::default(), genesis, history };
     upgrades::check(&context, successor, seed, findings)
 }
 

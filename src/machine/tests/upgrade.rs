@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::protocol::{BackendFault, UpgradeRefusal};
 use crate::raft::Upgrade;
+use crate::settings::Budgets;
 
 /// A total that puts its version before every reply, and ends sessions whose end kills other backends.
 struct Named {
@@ -24,10 +25,13 @@ fn trap(message: &str) -> Fault {
     Fault::Guest { kind: GuestFault::Trap, message: message.to_owned() }
 }
 
-impl BackendSource for AllTotals {
-    fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
+impl ComponentSource for AllTotals {
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
         let name = NAMES.into_iter().find(|name| Digest::of(name.as_bytes()) == component);
-        name.map_or_else(|| NoOtherBackends.factory(component), |name| Ok(Arc::new(NamedFactory(name))))
+        name.map_or_else(
+            || NoOtherBackends.factory(component, budgets),
+            |name| Ok(Factory::Backend(Arc::new(NamedFactory(name)))),
+        )
     }
 }
 

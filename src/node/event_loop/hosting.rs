@@ -50,7 +50,7 @@ impl EventLoop {
         let host = MachineHost::new(incarnation, record.genesis.clone(), backends, store, isolation, capture_budget);
         let (memory_bytes, state_usage, usage) =
             (host.memory_bytes(), host.state_usage(), PeerUsage::new(host.meter()));
-        let first_query_machine = host.first_query_machine(snapshot.as_ref());
+        let first_query_machine = snapshot.as_ref().and_then(|snapshot| host.first_query_machine(snapshot));
         self.parts.workers.add(incarnation, host);
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
         let name = record.peer.name().to_owned();

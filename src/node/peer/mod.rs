@@ -38,7 +38,7 @@ use crate::node::peer::live_clients::LiveClients;
 use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
-use crate::node::workers::host::first_query_machine::FirstQueryMachine;
+use crate::node::workers::backend::build::FirstQueryMachine;
 use crate::node::workers::service::usage::SharedUsage;
 use crate::protocol::RequestError;
 use crate::raft::WriteToken;

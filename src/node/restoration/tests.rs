@@ -92,7 +92,7 @@ impl Bench {
         let component = Digest::of(COUNTER);
         let genesis = Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() };
         let factory = backends.prepare(&genesis, &Bytes::from_static(COUNTER)).unwrap();
-        let mut old = Machine::start(genesis.clone(), &*factory).unwrap();
+        let mut old = Machine::start(genesis.clone(), &factory).unwrap();
         let log = log();
         apply_to(&mut old, &log[..SNAPSHOT]);
         let meta =
@@ -163,7 +163,7 @@ fn a_new_cluster_continues_with_the_state_and_the_hash_chain_of_the_old_one() {
         assert_eq!(host, bench.old.encode_host_part(), "sessions, access list and settings");
         let head = SnapshotHead { meta, cluster, backend, chain, host: HostPart::decode(&host).unwrap() };
         let factory = bench.backends.prepare(&restored.genesis, &restored.component).unwrap();
-        let mut new = Machine::restore(head, &*factory, &mut || snapshot.next().map_err(|e| e.to_string())).unwrap();
+        let mut new = Machine::restore(head, &factory, &mut || snapshot.next().map_err(|e| e.to_string())).unwrap();
         assert_eq!(new.query(b"null").unwrap(), bench.old.query(b"null").unwrap());
         bench.store.snapshots().remove(NEW_PEER).unwrap();
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use crate::machine::Factory;
 use crate::node::components::Backends;
 use crate::node::config::{Config, Isolation, Listen};
 use crate::node::coordinator::Coordinator;
@@ -109,6 +110,7 @@ fn start_parts(
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
+    let native = native.into_iter().map(|(digest, factory)| (digest, Factory::Backend(factory))).collect();
     let backends = open_backends(Backends::new(wasm, store.components()).with_native(native), peers);
 
     let limits =

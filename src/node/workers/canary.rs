@@ -86,7 +86,7 @@ impl CanaryFeed {
     pub(super) fn begin(target: ReplayTarget, source: &RebuildSource, order: CanaryOrder) -> Option<Self> {
         let (sender, batches) = channel();
         let shared = Arc::<CanaryQueue>::default();
-        let source = RebuildSource { is_background: true, ..source.clone() };
+        let source = source.in_background();
         let report = CanaryReport::without_commands(target.index(), CanaryEnd::Done);
         let canary = Canary { target, source, order, batches, shared: Arc::clone(&shared), report };
         let thread = std::thread::Builder::new().name("zraft-canary".to_owned());

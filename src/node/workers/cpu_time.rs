@@ -18,7 +18,7 @@ pub(super) fn lower_priority() {
 pub(super) fn lower_priority() {}
 
 /// Returns the processor time that the calling thread has used.
-pub(super) fn processor_time() -> Duration {
+pub(super) fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::try_from(time).unwrap_or_default()
 }

@@ -1,5 +1,8 @@
 //! The jobs of a peer's machine, and what it reports.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
@@ -11,6 +14,7 @@ use crate::node::workers::backend::query_batch::Returned;
 use crate::node::workers::backend::snapshot::SnapshotResult;
 use crate::node::workers::backup::BackupState;
 use crate::node::workers::canary::CanaryOrder;
+use crate::node::workers::service::commit::CommitResult;
 use crate::node::workers::service::live_queries::LiveJob;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};
@@ -33,7 +37,11 @@ pub(in crate::node) enum MachineJob {
     /// The end of a snapshot task. The replica learns of the snapshot only when the host can rebuild its machines from
     /// it, since the replica then deletes the log before it.
     SnapshotDone(SnapshotResult),
-    /// Another thread has made a machine.
+    /// The end of a service's commit, of which the same holds.
+    Committed(CommitResult),
+    /// The event loop has started to build the [first query machine](crate::node::workers::backend::build::FirstQueryMachine).
+    FirstQueryMachineOrdered,
+    /// Another thread has built a machine.
     Built(Built),
     /// Runs another component beside the machine. It replaces a canary that is running.
     Canary(CanaryOrder),
@@ -43,6 +51,40 @@ pub(in crate::node) enum MachineJob {
     Returned(Box<Returned>),
     /// Concerns live queries only.
     Live(LiveJob),
+}
+
+impl MachineJob {
+    /// Whether an unloaded machine must be rebuilt for this job.
+    pub(super) fn needs_state(&self) -> bool {
+        match self {
+            Self::Replica(job) => !matches!(job, Job::Restore(_) | Job::Rewind(..)),
+            job => matches!(job, Self::Backup(_)),
+        }
+    }
+}
+
+/// The result of queries that ran on another thread.
+pub(super) struct ReadResult {
+    /// For the event loop.
+    pub(super) event: Option<MachineEvent>,
+    /// For the host.
+    pub(super) job: Option<MachineJob>,
+}
+
+/// Shows a query on another thread whether its state was replaced meanwhile. That state may have been wrong.
+#[derive(Clone, Default)]
+pub(super) struct StateMark(Arc<AtomicBool>);
+
+impl StateMark {
+    /// Invalidates all clones, and becomes the mark of the next state.
+    pub(super) fn replace(&mut self) {
+        self.0.store(true, Ordering::Release);
+        *self = Self::default();
+    }
+
+    pub(super) fn is_replaced(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
 }
 
 /// What a host reports to the event loop.

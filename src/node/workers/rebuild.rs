@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::machine::{
-    BackendFactory, BackendSource, Fault, Genesis, HostPart, Machine, Rebuild, SnapshotHead, StartError,
+    ComponentSource, Factory, Fault, Genesis, HostPart, Machine, Rebuild, RunError, SnapshotHead, StartError,
 };
 use crate::node::components::{BackendError, Backends, MissingComponent};
-use crate::node::service_state::{self, ImportError};
-use crate::node::workers::backend::read_ahead::{self, read_ahead};
+use crate::node::service_state;
 use crate::raft::{Entry, LogRead, LogReadPurpose, SnapshotMeta};
 use crate::settings::Budgets;
 use crate::store::{Checkpoint, SnapshotHeader, Store, StoreError};
@@ -39,6 +36,9 @@ pub(in crate::node) enum RebuildError {
     MissingEntry(Index),
 }
 
+/// Why a host has lost its machine.
+pub(super) type HostError = RunError<RebuildError>;
+
 #[derive(Clone)]
 pub(super) struct RebuildSource {
     pub(super) incarnation: Incarnation,
@@ -60,19 +60,13 @@ impl Rebuild for RebuildSource {
     type Error = RebuildError;
 
     fn begin(&mut self) -> Result<Machine, RebuildError> {
-        let position = self.snapshot.as_ref().map_or(LogPosition::ZERO, |meta| meta.position);
-        if self.checkpoint.as_ref().is_none_or(|checkpoint| checkpoint.header().meta.position != position) {
-            self.checkpoint = self.snapshot.as_ref().map(|meta| self.find_checkpoint(meta)).transpose()?.flatten();
-        }
-        if let Some(checkpoint) = &self.checkpoint {
-            let (mut head, factory) = self.head(checkpoint.header().clone())?;
-            checkpoint.read_request_ids(&mut head.host)?;
-            return Ok(service_state::machine_at(checkpoint, head, &*factory)?);
+        if let Some(machine) = self.open_checkpoint()? {
+            return Ok(machine);
         }
         if let Some(meta) = &self.snapshot {
             return self.open_snapshot(meta);
         }
-        let mut machine = Machine::start(self.genesis.clone(), &*self.load_backend(&self.genesis)?)?;
+        let mut machine = Machine::start(self.genesis.clone(), &self.load_component(&self.genesis)?)?;
         // The database is that of the main machine.
         if !self.is_background {
             self.checkpoint = service_state::create(&self.store.snapshots(), self.incarnation, &mut machine)?;
@@ -92,87 +86,32 @@ impl Rebuild for RebuildSource {
     }
 }
 
-impl BackendSource for RebuildSource {
-    fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
-        self.factory_with_budgets(component, self.genesis.settings.budgets)
-    }
-
-    fn factory_with_budgets(&mut self, component: Digest, budgets: Budgets) -> Result<Arc<dyn BackendFactory>, Fault> {
+impl ComponentSource for RebuildSource {
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
         // The replica hands out an upgrade only once its component is here, so this is a fault of the node.
-        self.load_backend(&self.genesis.running(component, budgets))
+        self.load_component(&self.genesis.running(component, budgets))
             .map_err(|error| Fault::Host(format!("cannot load component {component}: {error}")))
     }
 }
 
 impl RebuildSource {
-    /// The state of a service at its snapshot, which is read into the database if it came from another node. None for other
-    /// backends.
-    fn find_checkpoint(&self, meta: &SnapshotMeta) -> Result<Option<Arc<Checkpoint>>, RebuildError> {
-        let snapshots = self.store.snapshots();
-        if let Some(checkpoint) = snapshots.checkpoint(self.incarnation, meta.position)? {
-            // A killed process may have left one.
-            snapshots.remove_export(self.incarnation, meta.position)?;
-            return Ok(Some(checkpoint));
-        }
-        let mut reader = snapshots.open(self.incarnation, meta.position)?;
-        let header = reader.full_header()?;
-        if !HostPart::decode(&header.host).is_ok_and(|host| service_state::is_of_service(&host)) {
-            return Ok(None);
-        }
-        // A snapshot that does not belong here must not take the place of the state.
-        let (head, _) = self.head(header)?;
-        let mut chunks = || reader.next().map_err(|error| error.to_string());
-        let checkpoint = match service_state::import(&snapshots, self.incarnation, &head, &mut chunks) {
-            Ok(checkpoint) => checkpoint,
-            Err(ImportError::Store(error @ StoreError::DiskFull { .. })) => return Err(error.into()),
-            Err(error) => {
-                snapshots.reject_state(self.incarnation, meta.position, &error.to_string());
-                return Err(StartError::from(error).into());
-            }
-        };
-        snapshots.remove_export(self.incarnation, meta.position)?;
-        Ok(Some(checkpoint))
+    pub(super) fn new(incarnation: Incarnation, genesis: Genesis, backends: Arc<Backends>, store: Store) -> Self {
+        let meter = Arc::default();
+        Self { incarnation, genesis, backends, store, meter, snapshot: None, checkpoint: None, is_background: false }
     }
 
-    /// Why the state of a service is not here any more though the log goes on from it; none if that is not so.
-    pub(super) fn lost_state(&self) -> Option<String> {
-        let snapshots = self.store.snapshots();
-        match &self.checkpoint {
-            Some(checkpoint) => checkpoint.damage().map(str::to_owned),
-            None => snapshots.lost_state(self.incarnation, self.snapshot.as_ref()?.position),
-        }
+    /// A copy for a thread of low priority.
+    pub(super) fn in_background(&self) -> Self {
+        Self { is_background: true, ..self.clone() }
     }
 
-    /// Restores the machine of a snapshot, with the component that wrote it.
-    pub(super) fn open_snapshot(&self, meta: &SnapshotMeta) -> Result<Machine, RebuildError> {
-        let open = || self.store.snapshots().open(self.incarnation, meta.position);
-        let mut reader = open()?;
-        let header = reader.full_header()?;
-        if !self.is_background && reader.left_bytes() > read_ahead::MIN_BYTES {
-            if let Ok(mut chunks) = read_ahead(move || reader.next().map_err(|error| error.to_string())) {
-                return self.restore(header, &mut chunks);
-            }
-            // There is no thread for it.
-            reader = open()?;
-        }
-        self.restore(header, &mut || {
-            self.yield_if_background();
-            reader.next().map_err(|error| error.to_string())
-        })
-    }
-
-    /// Restores a machine from the header and the chunks of a snapshot.
-    pub(super) fn restore(
-        &self,
-        header: SnapshotHeader,
-        chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
-    ) -> Result<Machine, RebuildError> {
-        let (head, factory) = self.head(header)?;
-        Ok(Machine::restore(head, &*factory, chunks)?)
+    pub(super) fn set_snapshot(&mut self, snapshot: Option<SnapshotMeta>) {
+        self.snapshot = snapshot;
+        self.checkpoint = None;
     }
 
     /// Checks that a snapshot belongs to this cluster, and loads its component.
-    fn head(&self, header: SnapshotHeader) -> Result<(SnapshotHead, Arc<dyn BackendFactory>), RebuildError> {
+    pub(super) fn head(&self, header: SnapshotHeader) -> Result<(SnapshotHead, Factory), RebuildError> {
         let SnapshotHeader { cluster, meta, backend, chain, host } = header;
         let position = meta.position;
         let foreign = |reason: String| RebuildError::ForeignSnapshot(position, reason);
@@ -184,7 +123,7 @@ impl RebuildSource {
         if !head.belongs_to(&self.genesis) {
             return Err(foreign("its cluster was created with another config or other settings".to_owned()));
         }
-        let factory = self.load_backend(&head.genesis())?;
+        let factory = self.load_component(&head.genesis())?;
         Ok((head, factory))
     }
 
@@ -203,7 +142,7 @@ impl RebuildSource {
         Ok(identity.size_bytes)
     }
 
-    fn load_backend(&self, genesis: &Genesis) -> Result<Arc<dyn BackendFactory>, RebuildError> {
+    fn load_component(&self, genesis: &Genesis) -> Result<Factory, RebuildError> {
         let component = genesis.component;
         self.backends.load(genesis, &self.meter).map_err(|error| match error {
             BackendError::Store(error) => {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::{TestBase, at, factory, new_service, next_base, origin, restore, snapshot, state_of, text};
+use super::{TestBase, at, new_service, next_base, restore, snapshot, state_of, text};
 use crate::interface::Value;
-use crate::machine::{Backend, BackendCommand, BackendFactory, BackendReply, Key, Moment};
+use crate::machine::{BackendCommand, BackendReply, Key, Moment};
+use crate::service::Service;
 use crate::service::testing::{HOLD_MS, Seats};
 
 const EVENTS: [&str; 2] = ["a", "b"];
@@ -150,10 +151,10 @@ fn plan(steps: Vec<(Step, u64)>, model: &mut Model) -> Vec<(Entry, Expected)> {
 type Outcome = (Option<BackendReply>, Vec<Key>);
 
 /// Applies entries, with so many commands at once.
-fn run(service: &mut dyn Backend, entries: &[Entry], batch: usize) -> Vec<Outcome> {
+fn run(service: &mut Service, entries: &[Entry], batch: usize) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     let mut commands = Vec::new();
-    let flush = |service: &mut dyn Backend, commands: &mut Vec<BackendCommand>, outcomes: &mut Vec<Outcome>| {
+    let flush = |service: &mut Service, commands: &mut Vec<BackendCommand>, outcomes: &mut Vec<Outcome>| {
         let applied = service.apply(commands).unwrap();
         outcomes.extend(applied.into_iter().map(|outcome| (Some(outcome.reply), outcome.changed)));
         commands.clear();
@@ -169,7 +170,7 @@ fn run(service: &mut dyn Backend, entries: &[Entry], batch: usize) -> Vec<Outcom
         flush(service, &mut commands, &mut outcomes);
         let changed = match entry {
             Entry::Open(at) => {
-                service.open_session(*at, at.index);
+                service.open_session(at.index).unwrap();
                 Vec::new()
             }
             Entry::End(at, session) => service.expire_session(*at, *session).unwrap(),
@@ -183,7 +184,7 @@ fn run(service: &mut dyn Backend, entries: &[Entry], batch: usize) -> Vec<Outcom
 }
 
 /// The component's data.
-fn data(service: &dyn Backend) -> BTreeMap<Key, Bytes> {
+fn data(service: &Service) -> BTreeMap<Key, Bytes> {
     let range = crate::service::layout::all(vec![crate::service::layout::DATA].into());
     state_of(service).entries(&range, crate::service::Order::Ascending).collect::<Result<_, _>>().unwrap()
 }
@@ -202,8 +203,8 @@ proptest! {
         let mut first = new_service();
         let mut outcomes = Vec::new();
         for (entry, expected) in &planned {
-            let before = data(&*first);
-            let (reply, changed) = run(&mut *first, std::slice::from_ref(entry), 1).remove(0);
+            let before = data(&first);
+            let (reply, changed) = run(&mut first, std::slice::from_ref(entry), 1).remove(0);
             match (&reply, expected) {
                 (Some(Ok(reply)), Some((function, result))) => {
                     prop_assert_eq!(&Seats::default().result(function, reply), result);
@@ -211,34 +212,34 @@ proptest! {
                 (Some(Err(_)), None) | (None, None) => {}
                 other => panic!("{other:?}"),
             }
-            let after = data(&*first);
+            let after = data(&first);
             let differs = |key: &&Key| before.get(*key) != after.get(*key);
             prop_assert!(before.keys().chain(after.keys()).filter(differs).all(|key| changed.contains(key)));
             outcomes.push((reply, changed));
         }
-        let free = EVENTS.map(|event| super::query(&mut *first, "free", &[text(event)]));
+        let free = EVENTS.map(|event| super::query(&mut first, "free", &[text(event)]));
         prop_assert_eq!(free, [0, 1].map(|event| Some(Value::U32(model.free(event).max(0) as u32))));
         let here = model.here.keys().map(|name| text(&name.to_string())).collect();
-        prop_assert_eq!(super::query(&mut *first, "here", &[]), Some(Value::List(here)));
+        prop_assert_eq!(super::query(&mut first, "here", &[]), Some(Value::List(here)));
 
         // The second one gets them in batches, and is restored, or moves its state to a base, in between.
         let (mut second, mut base, mut done) = (new_service(), BTreeMap::new(), 0);
         for (count, batch, chunk_bytes, commits) in cuts {
             let until = entries.len().min(done + count);
-            prop_assert_eq!(&run(&mut *second, &entries[done..until], batch)[..], &outcomes[done..until]);
+            prop_assert_eq!(&run(&mut second, &entries[done..until], batch)[..], &outcomes[done..until]);
             done = until;
             if let Some(chunk_bytes) = chunk_bytes {
-                second = restore(snapshot(&mut *second, chunk_bytes), None).unwrap();
+                second = restore(snapshot(&mut second, chunk_bytes), None).unwrap();
                 base = BTreeMap::new();
             }
-            let mut state = state_of(&*second);
+            let mut state = state_of(&second);
             if commits && !state.freeze() {
                 base = next_base(&base, &state);
                 state.committed(Arc::new(TestBase(base.clone())));
             }
-            second = factory().take_over(Moment::default(), &origin(None), Box::new(state)).unwrap().unwrap();
+            second = super::with_state(state);
         }
         prop_assert_eq!(done, entries.len());
-        prop_assert_eq!(snapshot(&mut *second, 500), snapshot(&mut *first, 500));
+        prop_assert_eq!(snapshot(&mut second, 500), snapshot(&mut first, 500));
     }
 }

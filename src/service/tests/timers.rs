@@ -1,30 +1,30 @@
 //! Timers that fail, and many that are due at once.
 
-use super::{apply, at, factory, new_service, origin, state_of, text};
+use super::{apply, at, new_service, state_of, text, upgrade};
 use crate::feature_level::FeatureLevel;
 use crate::interface::Value;
-use crate::machine::{Backend, BackendFactory};
 use crate::protocol::{TimerAction, TimerInfo};
+use crate::service::Service;
 use crate::service::limits::{MAX_TIMER_ENTRY_FUEL, MAX_TIMER_RETRY_MS, TIMER_FUEL};
 use crate::settings::Budgets;
 
 /// A service with a timer for each way to fail, all due at 10 ms.
-fn with_timers<'a>(ways: impl IntoIterator<Item = &'a str>) -> Box<dyn Backend> {
+fn with_timers<'a>(ways: impl IntoIterator<Item = &'a str>) -> Service {
     let mut service = new_service();
     service.set_level(FeatureLevel::NEWEST);
     for how in ways {
-        apply(&mut *service, at(1, 1), "fail-later", &[text(how), Value::U64(10)]).reply.unwrap();
+        apply(&mut service, at(1, 1), "fail-later", &[text(how), Value::U64(10)]).reply.unwrap();
     }
     service
 }
 
-fn failing(service: &dyn Backend) -> Vec<TimerInfo> {
-    let listed = service.view().unwrap().timers(None, true, 10).unwrap();
-    assert_eq!(service.usage().unwrap().failing_timers, listed.len() as u64);
+fn failing(service: &Service) -> Vec<TimerInfo> {
+    let listed = service.view().timers(None, true, 10).unwrap();
+    assert_eq!(service.usage().failing_timers, listed.len() as u64);
     listed
 }
 
-fn has_written(service: &dyn Backend) -> bool {
+fn has_written(service: &Service) -> bool {
     state_of(service).get(b"\x01failed").unwrap().is_some()
 }
 
@@ -39,9 +39,9 @@ fn a_timer_that_fails_is_retried_with_growing_pauses() {
     }
     assert_eq!(pauses_ms[..3], [1_000, 2_000, 4_000]);
     assert_eq!(pauses_ms[9..], [MAX_TIMER_RETRY_MS; 2]);
-    let [TimerInfo { name, failure: Some(failure), .. }] = &failing(&*service)[..] else { panic!("one is failing") };
+    let [TimerInfo { name, failure: Some(failure), .. }] = &failing(&service)[..] else { panic!("one is failing") };
     assert_eq!((&name[..], failure.attempts, failure.since_ms, &failure.reason[..]), ("fail/trap", 11, 10, "trapped"));
-    assert!(!has_written(&*service));
+    assert!(!has_written(&service));
 }
 
 #[test]
@@ -49,20 +49,20 @@ fn a_timer_that_finds_the_state_full_runs_once_there_is_room() {
     let mut service = with_timers(["not at all"]);
     service.set_budgets(Budgets { memory_bytes: 1, ..Budgets::default() });
     service.advance_time(at(2, 10)).unwrap();
-    assert!(failing(&*service)[0].failure.as_ref().unwrap().reason.contains("the state is full"));
+    assert!(failing(&service)[0].failure.as_ref().unwrap().reason.contains("the state is full"));
     service.set_budgets(Budgets::default());
     service.advance_time(at(3, 1_010)).unwrap();
-    assert!(has_written(&*service) && failing(&*service).is_empty());
+    assert!(has_written(&service) && failing(&service).is_empty());
     assert_eq!(service.next_deadline_ms(), None);
 }
 
 #[test]
 fn an_upgrade_retries_failing_timers_at_once() {
     let mut old = with_timers(["trap"]);
-    apply(&mut *old, at(2, 1), "fail-later", &[text("not yet"), Value::U64(900)]).reply.unwrap();
+    apply(&mut old, at(2, 1), "fail-later", &[text("not yet"), Value::U64(900)]).reply.unwrap();
     old.advance_time(at(3, 10)).unwrap();
-    let new = factory().take_over(at(4, 20), &origin(Some("")), old.state().unwrap()).unwrap().unwrap();
-    let times: Vec<_> = new.view().unwrap().timers(None, false, 10).unwrap().iter().map(|timer| timer.at_ms).collect();
+    let new = upgrade(&old, at(4, 20), "").unwrap();
+    let times: Vec<_> = new.view().timers(None, false, 10).unwrap().iter().map(|timer| timer.at_ms).collect();
     assert_eq!(times, [900, 20]);
 }
 
@@ -70,10 +70,10 @@ fn an_upgrade_retries_failing_timers_at_once() {
 fn a_failing_timer_that_is_dropped_or_set_again_is_no_longer_counted() {
     let mut service = with_timers(["refused", "trap"]);
     service.advance_time(at(2, 10)).unwrap();
-    assert_eq!(failing(&*service).len(), 2);
+    assert_eq!(failing(&service).len(), 2);
     assert!(service.change_timer(at(3, 10), "fail/trap", TimerAction::Drop).unwrap().is_some());
-    apply(&mut *service, at(4, 10), "fail-later", &[text("refused"), Value::U64(50)]).reply.unwrap();
-    assert_eq!((failing(&*service).len(), service.next_deadline_ms()), (0, Some(50)));
+    apply(&mut service, at(4, 10), "fail-later", &[text("refused"), Value::U64(50)]).reply.unwrap();
+    assert_eq!((failing(&service).len(), service.next_deadline_ms()), (0, Some(50)));
 }
 
 #[test]
@@ -81,11 +81,11 @@ fn a_timer_that_overflows_the_stack_is_retried_and_the_others_run() {
     let mut service = with_timers(["not at all", "overflow"]);
     for index in 2..5 {
         if service.advance_time(at(index, 10)).is_err() {
-            service.skip_due(at(index, 10));
+            service.skip_due(at(index, 10)).unwrap();
         }
     }
-    assert_eq!(failing(&*service).iter().map(|timer| &timer.name[..]).collect::<Vec<_>>(), ["fail/overflow"]);
-    assert!(has_written(&*service));
+    assert_eq!(failing(&service).iter().map(|timer| &timer.name[..]).collect::<Vec<_>>(), ["fail/overflow"]);
+    assert!(has_written(&service));
     assert_eq!(service.next_deadline_ms(), Some(1_010));
 }
 
@@ -94,9 +94,9 @@ fn an_entry_of_timers_ends_by_its_fuel() {
     let ways: Vec<_> = (0..MAX_TIMER_ENTRY_FUEL / TIMER_FUEL + 3).map(|number| format!("not {number}")).collect();
     let mut service = with_timers(ways.iter().map(String::as_str));
     service.advance_time(at(2, 10)).unwrap();
-    assert_eq!(service.usage().unwrap().timers, 3);
+    assert_eq!(service.usage().timers, 3);
 
     let mut service = with_timers(["costly 1", "costly 2", "costly 3"]);
     service.advance_time(at(2, 10)).unwrap();
-    assert_eq!(service.usage().unwrap().timers, 1, "two of them use up an entry's fuel");
+    assert_eq!(service.usage().timers, 1, "two of them use up an entry's fuel");
 }

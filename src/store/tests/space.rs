@@ -310,7 +310,7 @@ fn a_temporary_database_waits_for_space_and_is_removed_after_its_last_reader() {
 #[test]
 fn request_ids_need_room_for_their_commit() {
     let (component, config, settings) = (Digest::of(b"seats"), Bytes::new(), Settings::default());
-    let factory = ServiceFactory::new(Arc::new(Seats::default()), 1 << 30);
+    let factory = crate::machine::Factory::Service(ServiceFactory::new(Arc::new(Seats::default()), 1 << 30));
     let mut machine = Machine::start(Genesis { cluster: ClusterId(7), component, config, settings }, &factory).unwrap();
     let write = Command::WriteOnce { identity: "ann".to_owned(), id: "1".to_owned(), data: Bytes::new() };
     for (index, command) in (1..).zip([Command::RaiseLevel { level: FeatureLevel::REQUEST_ID_ROWS }, write]) {

@@ -4,12 +4,10 @@
 //! An empty snapshot is accepted, since a component may have an empty state; if that is wrong the hash chain shows it,
 //! because it does not depend on snapshots.
 
-use std::sync::Arc;
-
 use super::*;
 use crate::machine::{
-    BackendFactory, BackendSource, Command, Fault, Genesis, Machine, NoOtherBackends, Outcome, Rebuild, Ruling,
-    Rulings, Run, RunOutcome, Runner, SnapshotError,
+    BackendFactory, Command, ComponentSource, Factory, Fault, Genesis, Machine, NoOtherBackends, Outcome, Rebuild,
+    Ruling, Rulings, Run, RunOutcome, Runner, SnapshotError,
 };
 use crate::raft::{Entry, Payload};
 use crate::settings::Settings;
@@ -282,9 +280,9 @@ impl Log {
     }
 }
 
-impl BackendSource for Log {
-    fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
-        NoOtherBackends.factory(component)
+impl ComponentSource for Log {
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
+        NoOtherBackends.factory(component, budgets)
     }
 }
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use zraft::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Fault, GuestFault,
-    Key, Moment, Origin, StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Factory, Fault,
+    GuestFault, Key, Moment, Origin, StartError, StateReader,
 };
 use zraft::service::ServiceFactory;
 use zraft::types::Digest;
@@ -117,12 +117,12 @@ impl Factories {
     }
 
     /// Makes backends of one version for the same node.
-    pub fn of(&self, component: Digest) -> Arc<dyn BackendFactory> {
+    pub fn of(&self, component: Digest) -> Factory {
         let (factory, version) = (self.clone(), version_of(component));
         if self.runs_services {
-            Arc::new(ServiceFactory::new(Arc::new(Seats { version, factory }), MAX_STATE_BYTES))
+            Factory::Service(ServiceFactory::new(Arc::new(Seats { version, factory }), MAX_STATE_BYTES))
         } else {
-            Arc::new(VersionFactory { factory, version })
+            Factory::Backend(Arc::new(VersionFactory { factory, version }))
         }
     }
 

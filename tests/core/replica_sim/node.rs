@@ -10,11 +10,12 @@ use bytes::Bytes;
 use zraft::access::AccessControl;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{
-    Applied, ApplyFailure, BackendAnswer, BackendFactory, BackendSource, Fault, Genesis, HostPart, Machine,
-    MachineView, Rebuild, Ruling, Run, RunError, RunOutcome, Runner, SessionTerms, SnapshotHead, ViewAnswer,
+    Applied, ApplyFailure, BackendAnswer, ComponentSource, Factory, Fault, Genesis, HostPart, Machine, MachineView,
+    Rebuild, Ruling, Run, RunError, RunOutcome, Runner, SessionTerms, SnapshotHead, ViewAnswer,
 };
 use zraft::raft::{Config, Entry, LogRead, LogReadPurpose, MemStorage, Payload, SnapshotMeta, Write, WriteToken};
 use zraft::replica::{Effects, Job, Now, Query, QueryAnswer, Replica, Requester, Ticket};
+use zraft::settings::Budgets;
 use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId};
 
 use super::STEP_MS;
@@ -185,7 +186,7 @@ impl Node {
         let missing_backend = Some(base).filter(|base| !components.contains(base));
         let machine = match file {
             Some(file) => file.open(&factory, &BTreeSet::from([base])),
-            None => Machine::start(plan.genesis.clone(), &*factory.of(plan.genesis.component)).expect("numbers start"),
+            None => Machine::start(plan.genesis.clone(), &factory.of(plan.genesis.component)).expect("numbers start"),
         };
         let start = snapshot.as_ref().zip(file).map(|(meta, file)| Report::restored(meta, file, &machine));
         let (held_report, start) = if missing_backend.is_some() { (start, None) } else { (None, start) };
@@ -580,8 +581,8 @@ struct NodeFiles<'a> {
     from: &'a Option<SnapshotMeta>,
 }
 
-impl BackendSource for NodeFiles<'_> {
-    fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
+impl ComponentSource for NodeFiles<'_> {
+    fn factory(&mut self, component: Digest, _budgets: Budgets) -> Result<Factory, Fault> {
         assert!(self.components.contains(&component), "the machine is given an entry whose backend is missing");
         Ok(self.factory.of(component))
     }
@@ -593,7 +594,7 @@ impl Rebuild for NodeFiles<'_> {
     fn begin(&mut self) -> Result<Machine, Infallible> {
         Ok(match self.from {
             Some(meta) => self.files[&meta.position].open(self.factory, self.components),
-            None => Machine::start(self.plan.genesis.clone(), &*self.first()).expect("numbers start"),
+            None => Machine::start(self.plan.genesis.clone(), &self.first()).expect("numbers start"),
         })
     }
 
@@ -604,7 +605,7 @@ impl Rebuild for NodeFiles<'_> {
 }
 
 impl NodeFiles<'_> {
-    fn first(&self) -> Arc<dyn BackendFactory> {
+    fn first(&self) -> Factory {
         self.factory.of(self.plan.genesis.component)
     }
 }
@@ -641,6 +642,6 @@ impl File {
     fn open(&self, factory: &Factories, components: &BTreeSet<Digest>) -> Machine {
         assert!(components.contains(&self.head.backend), "a snapshot is kept and its backend is not");
         let (factory, mut chunks) = (factory.of(self.head.backend), self.chunks.iter().cloned());
-        Machine::restore(self.head.clone(), &*factory, &mut || Ok(chunks.next())).expect("numbers can be restored")
+        Machine::restore(self.head.clone(), &factory, &mut || Ok(chunks.next())).expect("numbers can be restored")
     }
 }

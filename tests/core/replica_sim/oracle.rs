@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use zraft::machine::{
-    Applied, BackendFactory, BackendSource, Budget, Caller, Command, Fault, Key, Machine, Outcome, Ruling, Rulings,
+    Applied, Budget, Caller, Command, ComponentSource, Factory, Fault, Key, Machine, Outcome, Ruling, Rulings,
 };
 use zraft::protocol::{BackendFault, CommandError, CommandReply};
 use zraft::raft::{Entry, Payload};
+use zraft::settings::Budgets;
 use zraft::types::{Digest, HashChain, Index, Term};
 
 use super::backend::{
@@ -58,7 +59,7 @@ impl Oracle {
     pub fn new(Plan { genesis, runs_service, .. }: &Plan) -> Self {
         let factories = Factories::new(*runs_service);
         Self {
-            machine: Machine::start(genesis.clone(), &*factories.of(genesis.component)).expect("numbers start"),
+            machine: Machine::start(genesis.clone(), &factories.of(genesis.component)).expect("numbers start"),
             versions: AllVersions(factories),
             seats: runs_service.then(seats::Model::default),
             component: genesis.component,
@@ -369,8 +370,8 @@ impl Oracle {
 /// Has every version of the backend.
 struct AllVersions(Factories);
 
-impl BackendSource for AllVersions {
-    fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
+impl ComponentSource for AllVersions {
+    fn factory(&mut self, component: Digest, _budgets: Budgets) -> Result<Factory, Fault> {
         Ok(self.0.of(component))
     }
 }

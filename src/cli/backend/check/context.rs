@@ -1,7 +1,5 @@
 //! Runs a history on instances of the component, and the reference run, with which the other runs are compared.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use rand::Rng;
 use rand_chacha::ChaCha12Rng;
@@ -9,11 +7,12 @@ use rand_chacha::ChaCha12Rng;
 use super::history::{History, order_hint, shorten, unordered_sum};
 use super::promises::{CheckAbort, Finding, Promise};
 use crate::machine::{
-    Applied, BackendAnswer, BackendFactory, BackendReply, BackendSource, Fault, Genesis, HostPart, Machine,
-    NoOtherBackends, Outcome, Rebuild, Ruling, Rulings, Run, RunError, Runner, StartError,
+    Applied, BackendAnswer, BackendReply, ComponentSource, Factory, Fault, Genesis, HostPart, Machine, NoOtherBackends,
+    Outcome, Rebuild, Ruling, Rulings, Run, RunError, Runner, StartError,
 };
 use crate::protocol::{BackendFault, CommandError, CommandReply};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
+use crate::settings::Budgets;
 use crate::types::{Digest, HashChain, Index};
 use crate::wasm::{Meter, Usage};
 
@@ -22,7 +21,7 @@ pub(super) const MAX_DEATHS: usize = 10;
 
 /// What all runs of a check share.
 pub(super) struct CheckContext<'a> {
-    pub(super) factory: &'a dyn BackendFactory,
+    pub(super) factory: &'a Factory,
     pub(super) meter: &'a Meter,
     pub(super) genesis: Genesis,
     pub(super) history: History,
@@ -256,9 +255,9 @@ impl AppliedEntry {
 /// Rebuilds a machine from the first entry, because there is no snapshot.
 struct Replay<'a>(&'a CheckContext<'a>);
 
-impl BackendSource for Replay<'_> {
-    fn factory(&mut self, component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
-        NoOtherBackends.factory(component)
+impl ComponentSource for Replay<'_> {
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
+        NoOtherBackends.factory(component, budgets)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Checks that a component takes over the state of an earlier one, as in an upgrade of a running cluster.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::SeedableRng;
@@ -10,9 +9,10 @@ use rand_chacha::ChaCha12Rng;
 use super::context::{CheckContext, ReferenceRun};
 use super::history::shorten;
 use super::promises::{CheckAbort, Finding, Promise};
-use crate::machine::{BackendAnswer, BackendFactory, BackendSource, Fault, Machine, Outcome, Runner};
+use crate::machine::{BackendAnswer, ComponentSource, Factory, Fault, Machine, Outcome, Runner};
 use crate::protocol::UpgradeRefusal;
 use crate::raft::Upgrade;
+use crate::settings::Budgets;
 use crate::types::Digest;
 
 /// How many times the state is handed over, at even distances in the history.
@@ -33,7 +33,7 @@ pub(super) struct UpgradeSummary {
 /// The component to which the earlier one is upgraded.
 pub(super) struct Successor<'a> {
     pub(super) context: &'a CheckContext<'a>,
-    pub(super) factory: Arc<dyn BackendFactory>,
+    pub(super) factory: Factory,
     /// The operator's argument.
     pub(super) migration: Option<Bytes>,
 }
@@ -111,9 +111,9 @@ impl Successor<'_> {
     }
 }
 
-impl BackendSource for Successor<'_> {
-    fn factory(&mut self, _component: Digest) -> Result<Arc<dyn BackendFactory>, Fault> {
-        Ok(Arc::clone(&self.factory))
+impl ComponentSource for Successor<'_> {
+    fn factory(&mut self, _component: Digest, _budgets: Budgets) -> Result<Factory, Fault> {
+        Ok(self.factory.clone())
     }
 }
 

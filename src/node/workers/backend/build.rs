@@ -1,59 +1,74 @@
-//! Makes machines on another thread than that of the peer's jobs, which go on meanwhile: those of large states, because it
-//! takes seconds (`machine/large_state.rs`), and spare query machines, because nobody waits for them.
+//! Builds machines on another thread while the peer's jobs continue.
 
-use crate::machine::{Machine, ReplayTarget, Run, RunError, RunOutcome, Runner};
-use crate::node::workers::rebuild::{RebuildError, RebuildSource};
+use crate::machine::{HostPart, Kind, Machine, ReplayTarget, Run, RunOutcome, Runner};
+use crate::node::workers::rebuild::{HostError, RebuildSource};
 use crate::raft::SnapshotMeta;
 
-/// A machine to be made.
+/// A machine to build.
 pub(in crate::node::workers) enum BuildTask {
-    /// The main machine, which has died. If one of several entries has killed it, those are applied one by one.
+    /// The main machine, which has died. If one of several entries killed it, they are applied one by one.
     Main { runner: Runner, suspects: Option<Run>, source: RebuildSource },
-    /// The query machine, with the state of the main machine at `target`. `machine` is what an earlier task has made.
+    /// A query machine with the state at `target`. `machine` is the result of an earlier task, and only has to catch up.
     Query { number: u64, machine: Option<Box<Machine>>, target: ReplayTarget, source: RebuildSource },
-    /// The query machine, with the state of the snapshot with which the peer starts.
-    FirstQuery { number: u64, snapshot: SnapshotMeta, source: RebuildSource, large_bytes: u64 },
-    /// A spare query machine, with the state of the main machine at `target`.
-    Spare { number: u64, target: ReplayTarget, source: RebuildSource },
 }
 
-/// What came of a [`BuildTask`], or why there is no machine.
+/// The result of a [`BuildTask`].
 pub(in crate::node) enum Built {
-    /// The main machine, and what has become of the suspects.
-    Main(Result<(Runner, Option<(Run, RunOutcome)>), String>),
-    /// The query machine. None if another snapshot has replaced the log, or if none is needed yet.
-    Query { number: u64, result: Result<Option<Box<Machine>>, String> },
-    /// A spare query machine, if it could be made. If not, the next long query leads to another attempt.
-    Spare { number: u64, copy: Option<Runner> },
+    Main(Result<Rebuilt, HostError>),
+    /// `None` if a snapshot has replaced the log.
+    Query {
+        number: u64,
+        result: Result<Option<Box<Machine>>, String>,
+    },
+}
+
+/// The main machine, and the outcome of the suspected entries.
+pub(in crate::node) struct Rebuilt {
+    pub(super) runner: Runner,
+    pub(super) suspects: Option<(Run, RunOutcome)>,
+}
+
+/// Builds a query machine while the main machine is restored at startup, so that the first query does not wait for two
+/// restores in a row. The host is busy then, so the event loop starts this task. It does so only if the peer will serve
+/// reads, because the copy doubles the memory.
+pub(in crate::node) struct FirstQueryMachine(pub(in crate::node::workers) BuildTask);
+
+impl FirstQueryMachine {
+    /// The host numbers its own query machines from 1.
+    pub(super) const NUMBER: u64 = 0;
+
+    /// `None` unless the snapshot is a backend's and has at least `large_bytes`. If it cannot be read, the main machine
+    /// reports why.
+    pub(super) fn of_large_snapshot(source: &RebuildSource, meta: &SnapshotMeta, large_bytes: u64) -> Option<Self> {
+        let snapshots = source.store.snapshots();
+        snapshots.file_bytes(source.incarnation, meta.position).ok()?.filter(|bytes| *bytes >= large_bytes)?;
+        let header = snapshots.open(source.incarnation, meta.position).ok()?.header().clone();
+        HostPart::decode(&header.host).ok().filter(|host| host.kind() == Kind::Backend)?;
+        let mut source = source.clone();
+        source.set_snapshot(Some(meta.clone()));
+        let target = ReplayTarget::of_snapshot(meta.position.index, header.chain);
+        Some(Self(BuildTask::Query { number: Self::NUMBER, machine: None, target, source }))
+    }
 }
 
 impl BuildTask {
-    /// Makes the machine. Takes as long as restoring its state.
+    /// Takes as long as restoring the state.
     pub(in crate::node::workers) fn run(self) -> Built {
-        let reason = |error: RunError<RebuildError>| error.to_string();
         match self {
             Self::Main { mut runner, suspects, mut source } => {
                 let result = match suspects {
                     Some(run) => runner.find_fatal(&run, &mut source).map(|outcome| Some((run, outcome))),
                     None => runner.reload(&mut source).map(|()| None),
                 };
-                Built::Main(result.map(|found| (runner, found)).map_err(reason))
+                Built::Main(result.map(|suspects| Rebuilt { runner, suspects }))
             }
             Self::Query { number, machine, target, mut source } => {
                 let result = match machine {
                     Some(machine) => target.advance(*machine, &mut source),
                     None => target.replay(&mut source),
                 };
-                Built::Query { number, result: result.map(|machine| machine.map(Box::new)).map_err(reason) }
-            }
-            Self::FirstQuery { number, snapshot, source, large_bytes } => {
-                let machine = source.restore_first_query_machine(&snapshot, large_bytes);
-                Built::Query { number, result: Ok(machine.map(Box::new)) }
-            }
-            Self::Spare { number, target, mut source } => {
-                let copy = Runner::replayed(target, &mut source);
-                let copy = copy.inspect_err(|error| tracing::debug!(%error, "a spare query machine cannot be made"));
-                Built::Spare { number, copy: copy.ok() }
+                let result = result.map(|machine| machine.map(Box::new)).map_err(|error| error.to_string());
+                Built::Query { number, result }
             }
         }
     }

@@ -13,9 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::machine::{Fault, Machine, RunError, Runner, SnapshotError};
-use crate::node::workers::cpu_time::processor_time;
-use crate::node::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
+use crate::machine::{Fault, Machine, Runner, SnapshotError};
+use crate::node::workers::cpu_time::cpu_time;
+use crate::node::workers::rebuild::{HostError, RebuildSource, snapshot_header};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::store::SnapshotHeader;
 
@@ -101,12 +101,12 @@ impl Capturer {
     /// Copies a machine by way of a captured state. None if that is not allowed or not fast.
     ///
     /// # Errors
-    /// [`RunError`]: there is no machine any more.
+    /// [`HostError`]: there is no machine any more.
     pub(in crate::node::workers) fn copy(
         &mut self,
         runner: &mut Runner,
         source: &mut RebuildSource,
-    ) -> Result<Option<Runner>, RunError<RebuildError>> {
+    ) -> Result<Option<Runner>, HostError> {
         let Some(machine) = runner.machine_mut() else { return Ok(None) };
         // The copy does not need the cluster's configuration, which a machine does not know.
         let configuration = Configuration::default();
@@ -128,9 +128,9 @@ impl Capturer {
             return Ok(None);
         }
         let Ok(slot) = Arc::clone(&self.budget.0).try_acquire_owned() else { return Ok(None) };
-        let start = processor_time();
+        let start = cpu_time();
         let captured = read_state(machine, meta, slot);
-        let read_time = processor_time().saturating_sub(start);
+        let read_time = cpu_time().saturating_sub(start);
         tracing::debug!(at = %meta.position, took = ?read_time, "captured the state");
         self.read_time = matches!(captured, Ok(Some(_))).then_some(read_time);
         captured

@@ -8,10 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::node::workers::backend::query_machine::QueryMachine;
-use crate::node::workers::cpu_time::processor_time;
-use crate::node::workers::job::{MachineEvent, MachineJob};
+use crate::node::workers::cpu_time::cpu_time;
+use crate::node::workers::job::{MachineEvent, MachineJob, ReadResult, StateMark};
 use crate::node::workers::rebuild::RebuildSource;
-use crate::node::workers::task::{StateMark, ViewResult};
 use crate::replica::{Query, QueryAnswer, SessionStreamId};
 use crate::types::{HashChain, Index};
 
@@ -62,7 +61,7 @@ impl QueryBatch {
 
     /// Has a machine answer queries until none is left or it dies. Returns the processor time of the longest, at least.
     fn answer_with(&self, machine: &mut QueryMachine) -> Duration {
-        let (begun, processor_before) = (Instant::now(), processor_time());
+        let (begun, cpu_before) = (Instant::now(), cpu_time());
         let (mut last, mut longest) = (begun, Duration::ZERO);
         let mut next = machine.is_made().then(|| self.lock().left.pop_front()).flatten();
         while let Some(query) = next {
@@ -74,7 +73,7 @@ impl QueryBatch {
             next = progress.left.pop_front_if(|_| machine.is_made());
         }
         // By the clock, a query is also long if its thread had to wait. The processor time of each would cost a system call.
-        processor_time().saturating_sub(processor_before).saturating_sub(last - begun - longest)
+        cpu_time().saturating_sub(cpu_before).saturating_sub(last - begun - longest)
     }
 
     fn lock(&self) -> MutexGuard<'_, Progress> {
@@ -84,7 +83,7 @@ impl QueryBatch {
 }
 
 impl BatchTask {
-    pub(in crate::node::workers) fn run(self) -> ViewResult {
+    pub(in crate::node::workers) fn run(self) -> ReadResult {
         let Self { number, mut machine, batch, at, mut source, state } = self;
         machine.reach(at, &mut source);
         let longest = batch.answer_with(&mut machine);
@@ -96,6 +95,6 @@ impl BatchTask {
             if state.is_replaced() { MachineEvent::Declined(queries) } else { MachineEvent::Answered(answers) }
         });
         let returned = Returned { number, machine, unanswered, streams, longest };
-        ViewResult { event, job: Some(MachineJob::Returned(Box::new(returned))) }
+        ReadResult { event, job: Some(MachineJob::Returned(Box::new(returned))) }
     }
 }

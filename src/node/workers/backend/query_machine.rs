@@ -5,14 +5,14 @@
 //! at a time. Its hash chain must then be that of the main machine: if it differs, or the component has died, the query
 //! machine is made again.
 //!
-//! It answers on another thread, while the main machine goes on (`machine/lending.rs`). The entries that it misses meanwhile
+//! It answers on another thread, while the main machine goes on (`queries`). The entries that it misses meanwhile
 //! are kept for it. Where queries take long, a peer has several ([`query_machines`](super::query_machines)).
 //!
 //! It needs as much memory as the main machine. If it can be copied from that quickly, it is dropped after many entries
-//! without a query. That of a large state is made on another thread (`machine/large_state.rs`).
+//! without a query. That of a large state is made on another thread.
 
 use crate::machine::{Budget, Fault, Ruling, Rulings, Run, RunError, RunOutcome, Runner};
-use crate::node::workers::rebuild::{RebuildError, RebuildSource};
+use crate::node::workers::rebuild::{HostError, RebuildError, RebuildSource};
 use crate::protocol::{BackendFault, RequestError};
 use crate::raft::Entry;
 use crate::replica::{Query, QueryAnswer};
@@ -53,11 +53,6 @@ impl QueryMachine {
         Self { runner: Some(copy), ..Self::default() }
     }
 
-    /// Stands for a machine with the state of the main machine that will come from another thread.
-    pub(in crate::node::workers) fn expected() -> Self {
-        Self { is_lent: true, ..Self::default() }
-    }
-
     /// The main machine has applied the first `count` entries of a run, and is now `at` this entry and hash chain.
     /// `can_copy`: whether this machine can be copied from it quickly.
     pub(in crate::node::workers) fn applied(
@@ -67,7 +62,7 @@ impl QueryMachine {
         at: (Index, HashChain),
         can_copy: bool,
         source: &mut RebuildSource,
-    ) -> Result<(), RunError<RebuildError>> {
+    ) -> Result<(), HostError> {
         self.idle_entries = self.idle_entries.saturating_add(count);
         let is_idle = can_copy && self.idle_entries > Self::MAX_IDLE_ENTRIES;
         if is_idle || self.pending_bytes > Self::MAX_MISSED_BYTES {
@@ -92,7 +87,7 @@ impl QueryMachine {
     /// Takes out the machine with its pending entries, to answer queries or only to catch up.
     pub(in crate::node::workers) fn lend(&mut self, has_queries: bool) -> Self {
         let idle_entries = if has_queries { 0 } else { self.idle_entries };
-        std::mem::replace(self, Self { idle_entries, ..Self::expected() })
+        std::mem::replace(self, Self { idle_entries, is_lent: true, ..Self::default() })
     }
 
     /// Takes the machine from the other thread, where it may have died.
@@ -155,13 +150,13 @@ impl QueryMachine {
             Fault::Guest { kind, message } => {
                 RequestError::BackendFault { message: BackendFault { kind, message }.to_string() }
             }
-            Fault::Host(_) => cannot_be_made(&fault.to_string()),
+            Fault::Host(_) => cannot_be_built(&fault.to_string()),
         }
     }
 
     /// Applies the pending entries. If the machine does not arrive at the hash chain of the main machine, it is
     /// dropped.
-    fn catch_up(&mut self, at: (Index, HashChain), source: &mut RebuildSource) -> Result<(), RunError<RebuildError>> {
+    fn catch_up(&mut self, at: (Index, HashChain), source: &mut RebuildSource) -> Result<(), HostError> {
         let Some(runner) = self.runner.as_mut().filter(|_| !self.pending.is_empty()) else { return Ok(()) };
         let (entries, rulings) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.rulings));
         self.pending_bytes = 0;
@@ -185,7 +180,7 @@ impl QueryMachine {
 }
 
 /// The answer to a query if this node can run none.
-pub(in crate::node::workers) fn cannot_be_made(reason: &str) -> RequestError {
+pub(in crate::node::workers) fn cannot_be_built(reason: &str) -> RequestError {
     let message = format!("this peer can make no instance for queries, whatever they ask: {reason}");
     RequestError::BackendFault { message }
 }
@@ -193,8 +188,8 @@ pub(in crate::node::workers) fn cannot_be_made(reason: &str) -> RequestError {
 /// Turns an error of the query machine into the failure of a query, since the main machine is alive. A missing
 /// component stays an error, so that the node gets it.
 pub(in crate::node::workers) fn as_query_failure<T>(
-    result: Result<T, RunError<RebuildError>>,
-) -> Result<Result<T, String>, RunError<RebuildError>> {
+    result: Result<T, HostError>,
+) -> Result<Result<T, String>, HostError> {
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(error @ RunError::Rebuild(RebuildError::MissingComponent(_))) => Err(error),

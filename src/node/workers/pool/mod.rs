@@ -20,14 +20,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::node::workers::backend::build::BuildTask;
-use crate::node::workers::backend::snapshot::SnapshotTask;
+use crate::node::workers::backend::build::{BuildTask, FirstQueryMachine};
 use crate::node::workers::cpu_time::lower_priority;
 use crate::node::workers::host::MachineHost;
-use crate::node::workers::host::first_query_machine::FirstQueryMachine;
-use crate::node::workers::job::{MachineEvent, MachineJob};
-use crate::node::workers::pool::scheduler::{Turn, Turns, ViewTasks};
-use crate::node::workers::task::{ViewResult, ViewTask};
+use crate::node::workers::job::{MachineEvent, MachineJob, ReadResult};
+use crate::node::workers::pool::scheduler::{ReadTasks, Turn, Turns};
+use crate::node::workers::task::{ReadTask, SnapshotTask, Tasks};
 use crate::replica::{Job, Query};
 use crate::types::Incarnation;
 use crate::util::histogram::Histogram;
@@ -92,7 +90,7 @@ struct Running {
     /// Since when it counts against the limit of the pool. None if it is known to be long.
     counted_since: Option<Instant>,
     /// Set if it answers a query of this peer from a view.
-    view_of: Option<Incarnation>,
+    read_of: Option<Incarnation>,
 }
 
 /// What a thread does next.
@@ -100,7 +98,7 @@ enum Work {
     /// The next job of a peer.
     Job(Incarnation),
     /// A query of a peer.
-    View(Incarnation, Box<ViewTask>),
+    Read(Incarnation, Box<ReadTask>),
     /// A machine for a peer.
     Build(Incarnation, Box<BuildTask>),
 }
@@ -108,9 +106,9 @@ enum Work {
 impl Running {
     fn of(work: &Work, now: Instant) -> Self {
         match work {
-            Work::Job(_) => Self { counted_since: Some(now), view_of: None },
-            Work::View(incarnation, _) => Self { counted_since: Some(now), view_of: Some(*incarnation) },
-            Work::Build(..) => Self { counted_since: None, view_of: None },
+            Work::Job(_) => Self { counted_since: Some(now), read_of: None },
+            Work::Read(incarnation, _) => Self { counted_since: Some(now), read_of: Some(*incarnation) },
+            Work::Build(..) => Self { counted_since: None, read_of: None },
         }
     }
 }
@@ -129,30 +127,30 @@ impl PoolState {
     }
 
     /// The peer of each query from a view that is running.
-    fn views(&self) -> Vec<Incarnation> {
-        self.running.values().filter_map(|running| running.view_of).collect()
+    fn reads(&self) -> Vec<Incarnation> {
+        self.running.values().filter_map(|running| running.read_of).collect()
     }
 
     fn has_work(&self) -> bool {
-        !self.build_tasks.is_empty() || self.ready.has_next(&self.views())
+        !self.build_tasks.is_empty() || self.ready.has_next(&self.reads())
     }
 
     fn next_work(&mut self) -> Option<Work> {
         if let Some((incarnation, task)) = self.build_tasks.pop_front() {
             return Some(Work::Build(incarnation, Box::new(task)));
         }
-        let views = self.views();
+        let reads = self.reads();
         loop {
-            match self.ready.next(&views)? {
+            match self.ready.next(&reads)? {
                 Turn::Job(incarnation) => return Some(Work::Job(incarnation)),
-                Turn::View(incarnation) => {
+                Turn::Read(incarnation) => {
                     // The peer may have been removed.
                     let Some(slot) = self.peers.get_mut(&incarnation) else { continue };
-                    let Some(task) = slot.view_tasks.pop() else { continue };
-                    if !slot.view_tasks.is_empty() {
-                        self.ready.push(Turn::View(incarnation));
+                    let Some(task) = slot.read_tasks.pop() else { continue };
+                    if !slot.read_tasks.is_empty() {
+                        self.ready.push(Turn::Read(incarnation));
                     }
-                    return Some(Work::View(incarnation, Box::new(task)));
+                    return Some(Work::Read(incarnation, Box::new(task)));
                 }
             }
         }
@@ -166,7 +164,7 @@ struct PeerSlot {
     /// None while a thread runs a job of the peer.
     host: Option<Box<MachineHost>>,
     /// Queries that run beside the jobs. While there are any, the peer waits for a thread.
-    view_tasks: ViewTasks,
+    read_tasks: ReadTasks,
 }
 
 impl WorkerPool {
@@ -209,7 +207,7 @@ impl WorkerPool {
 
     /// Adds a peer.
     pub(in crate::node) fn add(&self, incarnation: Incarnation, host: MachineHost) {
-        let slot = PeerSlot { jobs: VecDeque::new(), host: Some(Box::new(host)), view_tasks: ViewTasks::default() };
+        let slot = PeerSlot { jobs: VecDeque::new(), host: Some(Box::new(host)), read_tasks: ReadTasks::default() };
         self.shared.lock().peers.insert(incarnation, slot);
     }
 
@@ -226,8 +224,9 @@ impl WorkerPool {
 
     /// Has another thread make the first query machine of a peer, while its main machine is restored.
     pub(in crate::node) fn make_first_query_machine(&self, incarnation: Incarnation, machine: FirstQueryMachine) {
+        self.give(incarnation, MachineJob::FirstQueryMachineOrdered);
         let mut state = self.shared.lock();
-        state.build_tasks.push_back((incarnation, machine.order()));
+        state.build_tasks.push_back((incarnation, machine.0));
         self.shared.wake_one(state);
     }
 
@@ -241,9 +240,9 @@ impl WorkerPool {
                 queries.extend(waiting.extract_if(.., |query| is_wanted(query)));
             }
         }
-        let tasks = slot.view_tasks.take_if(is_wanted);
-        if !tasks.is_empty() && slot.view_tasks.is_empty() {
-            state.ready.remove(Turn::View(peer));
+        let tasks = slot.read_tasks.take_if(is_wanted);
+        if !tasks.is_empty() && slot.read_tasks.is_empty() {
+            state.ready.remove(Turn::Read(peer));
         }
         // A view may be the last that holds a large state: it is dropped without the lock.
         drop(state);
@@ -322,7 +321,7 @@ impl PoolShared {
         while let Some(work) = self.next_work(thread) {
             match work {
                 Work::Job(incarnation) => self.run_one_job(incarnation),
-                Work::View(incarnation, task) => self.run_view_task(incarnation, *task),
+                Work::Read(incarnation, task) => self.run_read_task(incarnation, *task),
                 Work::Build(incarnation, task) => self.build(incarnation, *task),
             }
         }
@@ -370,42 +369,41 @@ impl PoolShared {
             }
             Err(_) => return self.panicked(incarnation),
         }
-        let (task, build_tasks) = (host.take_snapshot_task(), host.take_build_tasks());
-        // What earlier jobs have reported is queued by now, so it comes before the answers.
-        let view_tasks = host.take_view_tasks();
+        // The events are queued by now, so they precede the answers to these queries.
+        let Tasks { reads, builds, snapshot } = host.take_tasks();
         self.put_back(incarnation, host);
-        if !view_tasks.is_empty() {
-            self.add_view_tasks(incarnation, view_tasks);
+        if !reads.is_empty() {
+            self.add_read_tasks(incarnation, reads);
         }
-        if !build_tasks.is_empty() {
+        if !builds.is_empty() {
             let mut state = self.lock();
-            state.build_tasks.extend(build_tasks.into_iter().map(|task| (incarnation, task)));
+            state.build_tasks.extend(builds.into_iter().map(|task| (incarnation, task)));
             self.wake_one(state);
         }
-        if let Some(task) = task {
+        if let Some(task) = snapshot {
             let wakeup = self.snapshot_wakeup(task.is_commit());
             self.lock().snapshot_tasks.push_back((incarnation, task));
             wakeup.notify_one();
         }
     }
 
-    fn add_view_tasks(&self, incarnation: Incarnation, tasks: Vec<ViewTask>) {
+    fn add_read_tasks(&self, incarnation: Incarnation, tasks: Vec<ReadTask>) {
         let mut state = self.lock();
         let Some(slot) = state.peers.get_mut(&incarnation) else {
-            // The peer was removed. Its views may be the last that hold a large state.
+            // The peer was removed. Its reads may be the last that hold a large state.
             drop(state);
             return drop(tasks);
         };
-        let is_waiting = !slot.view_tasks.is_empty();
-        tasks.into_iter().for_each(|task| slot.view_tasks.push(task));
+        let is_waiting = !slot.read_tasks.is_empty();
+        tasks.into_iter().for_each(|task| slot.read_tasks.push(task));
         if !is_waiting {
-            state.ready.push(Turn::View(incarnation));
+            state.ready.push(Turn::Read(incarnation));
         }
     }
 
-    fn run_view_task(&self, incarnation: Incarnation, task: ViewTask) {
+    fn run_read_task(&self, incarnation: Incarnation, task: ReadTask) {
         match catch_unwind(AssertUnwindSafe(|| task.run())) {
-            Ok(ViewResult { event, job }) => {
+            Ok(ReadResult { event, job }) => {
                 event.into_iter().for_each(|event| (self.sink)(incarnation, event));
                 // This thread looks for work next.
                 job.into_iter().for_each(|job| self.queue([(incarnation, job)], false));
@@ -456,8 +454,8 @@ impl PoolShared {
     fn make_snapshots(&self, commits: bool) {
         while let Some((incarnation, task)) = self.next_snapshot_task(commits) {
             let panicked = task.panicked();
-            let result = catch_unwind(AssertUnwindSafe(|| task.run())).unwrap_or(panicked);
-            self.give([(incarnation, MachineJob::SnapshotDone(result))]);
+            let job = catch_unwind(AssertUnwindSafe(|| task.run())).unwrap_or(panicked);
+            self.give([(incarnation, job)]);
         }
     }
 

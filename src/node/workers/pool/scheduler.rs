@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 
-use crate::node::workers::task::{QueryTask, ViewTask};
+use crate::node::workers::service::query::QueryTask;
+use crate::node::workers::task::ReadTask;
 use crate::replica::Query;
 use crate::types::Incarnation;
 
@@ -18,19 +19,19 @@ pub(in crate::node::workers) enum Turn {
     /// For its next job.
     Job(Incarnation),
     /// For its next query from a view.
-    View(Incarnation),
+    Read(Incarnation),
 }
 
 /// The peers that wait for a thread, in the order in which they get one.
 pub(in crate::node::workers) struct Turns {
     waiting: VecDeque<Turn>,
     /// Most queries from views that run at a time.
-    max_views: usize,
+    max_reads: usize,
 }
 
 impl Turns {
     pub(in crate::node::workers) fn new(threads: usize) -> Self {
-        Self { waiting: VecDeque::new(), max_views: threads.saturating_sub(RESERVED_THREADS).max(1) }
+        Self { waiting: VecDeque::new(), max_reads: threads.saturating_sub(RESERVED_THREADS).max(1) }
     }
 
     pub(in crate::node::workers) fn push(&mut self, turn: Turn) {
@@ -41,54 +42,54 @@ impl Turns {
         self.waiting.retain(|other| *other != turn);
     }
 
-    /// Whether a peer can have a thread now. `views` has the peer of each query from a view that is running.
-    pub(in crate::node::workers) fn has_next(&self, views: &[Incarnation]) -> bool {
-        self.waiting.iter().any(|turn| self.may_run(*turn, views))
+    /// Whether a peer can have a thread now. `reads` has the peer of each query from a view that is running.
+    pub(in crate::node::workers) fn has_next(&self, reads: &[Incarnation]) -> bool {
+        self.waiting.iter().any(|turn| self.may_run(*turn, reads))
     }
 
     /// Takes out the next peer that can have a thread now.
-    pub(in crate::node::workers) fn next(&mut self, views: &[Incarnation]) -> Option<Turn> {
-        let at = self.waiting.iter().position(|turn| self.may_run(*turn, views))?;
+    pub(in crate::node::workers) fn next(&mut self, reads: &[Incarnation]) -> Option<Turn> {
+        let at = self.waiting.iter().position(|turn| self.may_run(*turn, reads))?;
         self.waiting.remove(at)
     }
 
-    fn may_run(&self, turn: Turn, views: &[Incarnation]) -> bool {
-        let Turn::View(peer) = turn else { return true };
-        let of_peer = views.iter().filter(|other| **other == peer).count();
-        views.len() < self.max_views && of_peer < (self.max_views - 1).max(1)
+    fn may_run(&self, turn: Turn, reads: &[Incarnation]) -> bool {
+        let Turn::Read(peer) = turn else { return true };
+        let of_peer = reads.iter().filter(|other| **other == peer).count();
+        reads.len() < self.max_reads && of_peer < (self.max_reads - 1).max(1)
     }
 }
 
 /// The queries from views that a peer has for the pool. Replicas limit how many clients wait, and nodes how many live
 /// queries there are, and so their number.
 #[derive(Default)]
-pub(in crate::node::workers) struct ViewTasks {
-    queries: VecDeque<ViewTask>,
-    live: VecDeque<ViewTask>,
+pub(in crate::node::workers) struct ReadTasks {
+    queries: VecDeque<ReadTask>,
+    live: VecDeque<ReadTask>,
     /// A change may concern thousands of live queries, and clients who wait are not to wait for all of them.
     is_live_next: bool,
 }
 
-impl ViewTasks {
+impl ReadTasks {
     pub(in crate::node::workers) fn is_empty(&self) -> bool {
         self.queries.is_empty() && self.live.is_empty()
     }
 
-    pub(in crate::node::workers) fn push(&mut self, task: ViewTask) {
+    pub(in crate::node::workers) fn push(&mut self, task: ReadTask) {
         match task {
-            ViewTask::Query(_) | ViewTask::Batch(_) => self.queries.push_back(task),
-            ViewTask::Live(_) => self.live.push_back(task),
+            ReadTask::Query(_) | ReadTask::Batch(_) => self.queries.push_back(task),
+            ReadTask::Live(_) => self.live.push_back(task),
         }
     }
 
     /// Takes out the queries of clients that match.
     pub(in crate::node::workers) fn take_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<QueryTask> {
-        let matches = |task: &ViewTask| matches!(task, ViewTask::Query(task) if is_wanted(&task.query));
+        let matches = |task: &ReadTask| matches!(task, ReadTask::Query(task) if is_wanted(&task.query));
         let mut taken = Vec::new();
         if self.queries.iter().any(matches) {
             for task in std::mem::take(&mut self.queries) {
                 match task {
-                    ViewTask::Query(task) if is_wanted(&task.query) => taken.push(task),
+                    ReadTask::Query(task) if is_wanted(&task.query) => taken.push(task),
                     task => self.queries.push_back(task),
                 }
             }
@@ -96,7 +97,7 @@ impl ViewTasks {
         taken
     }
 
-    pub(in crate::node::workers) fn pop(&mut self) -> Option<ViewTask> {
+    pub(in crate::node::workers) fn pop(&mut self) -> Option<ReadTask> {
         let is_live = self.is_live_next;
         self.is_live_next = !is_live;
         let (first, second) =
@@ -116,18 +117,18 @@ mod tests {
     #[test]
     fn queries_from_views_leave_threads_to_others() {
         let mut turns = Turns::new(6);
-        [Turn::View(A), Turn::View(B), Turn::Job(C)].into_iter().for_each(|turn| turns.push(turn));
-        assert_eq!(turns.next(&[A, A, A]), Some(Turn::View(B)), "one peer cannot have all threads for queries");
+        [Turn::Read(A), Turn::Read(B), Turn::Job(C)].into_iter().for_each(|turn| turns.push(turn));
+        assert_eq!(turns.next(&[A, A, A]), Some(Turn::Read(B)), "one peer cannot have all threads for queries");
         assert_eq!(turns.next(&[A, A, B, B]), Some(Turn::Job(C)), "some threads are for jobs");
         assert!(!turns.has_next(&[A, A, B, B]) && turns.next(&[A, A, B, B]).is_none());
         assert!(turns.has_next(&[A, A, B]));
-        assert_eq!(turns.next(&[A, A, B]), Some(Turn::View(A)));
+        assert_eq!(turns.next(&[A, A, B]), Some(Turn::Read(A)));
     }
 
     #[test]
     fn peers_take_turns() {
         let mut turns = Turns::new(6);
-        let order = [Turn::Job(A), Turn::View(A), Turn::Job(B)];
+        let order = [Turn::Job(A), Turn::Read(A), Turn::Job(B)];
         order.into_iter().for_each(|turn| turns.push(turn));
         let taken: Vec<_> = std::iter::from_fn(|| turns.next(&[])).collect();
         assert_eq!(taken, order);

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use crate::access::Access;
 use crate::machine::{Applied, BackendReply, Caller, Fault, Key, MachineView, Outcome, ReadSet, ViewAnswer};
-use crate::node::workers::service::read_set_index::{ReadIndex, RecentChanges, to_watch};
+use crate::node::workers::service::read_set_index::{ReadSetIndex, RecentChanges, to_watch};
 use crate::protocol::BackendFault;
 use crate::types::Index;
 
@@ -66,12 +66,12 @@ pub(in crate::node) enum LiveJob {
 /// The live queries of a peer.
 #[derive(Default)]
 pub(in crate::node::workers) struct LiveQueries {
-    questions: BTreeMap<u64, Question>,
-    by_request: BTreeMap<Asked, u64>,
+    subscriptions: BTreeMap<u64, Subscription>,
+    by_request: BTreeMap<SubscriptionKey, u64>,
     by_id: BTreeMap<LiveQueryId, u64>,
-    last_question: u64,
-    reads: ReadIndex,
-    /// The questions that are to be answered again.
+    last_subscription: u64,
+    reads: ReadSetIndex,
+    /// The subscriptions that are to be answered again.
     outdated: BTreeSet<u64>,
     /// How many are being answered.
     running: usize,
@@ -80,7 +80,7 @@ pub(in crate::node::workers) struct LiveQueries {
     /// Counts how often all answers became void. Runs that began before do not count.
     generation: u64,
     answer_bytes: usize,
-    /// The questions whose latest run has read the clock, and when they run again.
+    /// The subscriptions whose latest run has read the clock, and when they run again.
     clock_readers: BTreeSet<u64>,
     clock_due_ms: Option<u64>,
     /// That time, as last reported.
@@ -90,11 +90,11 @@ pub(in crate::node::workers) struct LiveQueries {
 }
 
 /// Who asks, and what.
-type Asked = (Option<u64>, Option<String>, Bytes);
+type SubscriptionKey = (Option<u64>, Option<String>, Bytes);
 
 /// What one or more clients ask.
-struct Question {
-    asked: Asked,
+struct Subscription {
+    key: SubscriptionKey,
     clients: BTreeMap<LiveQueryId, watch::Sender<Option<LiveUpdate>>>,
     /// The latest answer; none before the first.
     answer: Option<LiveUpdate>,
@@ -103,9 +103,9 @@ struct Question {
     is_running: bool,
 }
 
-/// A question to be answered from a view of the machine.
+/// A subscription to be answered from a view of the machine.
 pub(in crate::node::workers) struct LiveRun {
-    question: u64,
+    subscription: u64,
     generation: u64,
     caller: Caller,
     request: Bytes,
@@ -114,7 +114,7 @@ pub(in crate::node::workers) struct LiveRun {
 
 /// What came of a [`LiveRun`].
 pub(in crate::node) struct Evaluated {
-    question: u64,
+    subscription: u64,
     generation: u64,
     index: Index,
     time_ms: u64,
@@ -129,6 +129,16 @@ enum QueryEnd {
     Unable,
 }
 
+impl LiveJob {
+    /// Answers a new live query of a cluster that runs a backend.
+    pub(in crate::node::workers) fn refuse(self) {
+        if let Self::Watch(query) = self {
+            let reason = "live queries need a service; this cluster runs a backend: use a session and its triggers";
+            query.latest.send_replace(Some(LiveUpdate { index: Index::ZERO, reply: Err(reason.to_owned()) }));
+        }
+    }
+}
+
 impl LiveQueries {
     pub(in crate::node::workers) fn take(&mut self, job: LiveJob) {
         match job {
@@ -139,14 +149,14 @@ impl LiveQueries {
         }
     }
 
-    /// Whether questions are to be answered, for which [`runs`](Self::runs) needs a view.
+    /// Whether subscriptions are to be answered, for which [`runs`](Self::runs) needs a view.
     pub(in crate::node::workers) fn has_outdated(&self) -> bool {
         !self.outdated.is_empty()
     }
 
     /// The machine has applied these entries.
     pub(in crate::node::workers) fn applied(&mut self, applied: &[Applied]) {
-        if self.questions.is_empty() {
+        if self.subscriptions.is_empty() {
             return;
         }
         // Another component or more fuel may answer differently, and some clients may have lost their access.
@@ -160,10 +170,10 @@ impl LiveQueries {
             applied.iter().for_each(|applied| self.recent.add(applied.position.index, &applied.changed));
         }
         let changed: BTreeSet<Key> = applied.iter().flat_map(|applied| &applied.changed).cloned().collect();
-        for question in self.reads.affected_by(&changed) {
+        for subscription in self.reads.affected_by(&changed) {
             // A run that is in progress is checked against `recent` when it ends.
-            if self.questions.get(&question).is_some_and(|question| !question.is_running) {
-                self.outdated.insert(question);
+            if self.subscriptions.get(&subscription).is_some_and(|subscription| !subscription.is_running) {
+                self.outdated.insert(subscription);
             }
         }
     }
@@ -173,7 +183,8 @@ impl LiveQueries {
         self.time_ms = time_ms;
         if self.clock_due_ms.take_if(|due_ms| *due_ms <= time_ms).is_some() {
             // One that is running sets the next time when it ends.
-            let is_idle = |number: &u64| self.questions.get(number).is_some_and(|question| !question.is_running);
+            let is_idle =
+                |number: &u64| self.subscriptions.get(number).is_some_and(|subscription| !subscription.is_running);
             self.outdated.extend(std::mem::take(&mut self.clock_readers).into_iter().filter(is_idle));
         }
     }
@@ -189,74 +200,69 @@ impl LiveQueries {
     pub(in crate::node::workers) fn state_replaced(&mut self) {
         self.generation += 1;
         self.answer_bytes = 0;
-        for (number, question) in &mut self.questions {
-            question.answer = None;
-            question.clients.values().for_each(|latest| drop(latest.send_replace(None)));
-            if !question.is_running {
+        for (number, subscription) in &mut self.subscriptions {
+            subscription.answer = None;
+            subscription.clients.values().for_each(|latest| drop(latest.send_replace(None)));
+            if !subscription.is_running {
                 self.outdated.insert(*number);
             }
         }
     }
 
-    /// Takes out the questions that are to be answered from this view of the present state.
+    /// Takes out the subscriptions that are to be answered from this view of the present state.
     pub(in crate::node::workers) fn runs(&mut self, view: &MachineView) -> Vec<LiveRun> {
         let run = |number: u64| {
-            let question = self.questions.get_mut(&number)?;
-            question.is_running = true;
+            let subscription = self.subscriptions.get_mut(&number)?;
+            subscription.is_running = true;
             self.running += 1;
-            let (session, client, request) = question.asked.clone();
+            let (session, client, request) = subscription.key.clone();
             let caller = Caller { session, client };
-            Some(LiveRun { question: number, generation: self.generation, caller, request, view: view.clone() })
+            Some(LiveRun { subscription: number, generation: self.generation, caller, request, view: view.clone() })
         };
         std::mem::take(&mut self.outdated).into_iter().filter_map(run).collect()
     }
 
-    /// Ends all queries for this reason.
-    pub(in crate::node::workers) fn refuse_all(&mut self, reason: &str) {
-        self.end_all(&QueryEnd::Refused(reason.to_owned()));
-    }
-
     fn watch(&mut self, LiveQuery { id, caller: Caller { session, client }, request, latest }: LiveQuery) {
-        let asked = (session, client, request);
-        let number = *self.by_request.entry(asked.clone()).or_insert_with(|| {
-            self.last_question += 1;
-            self.last_question
+        let key = (session, client, request);
+        let number = *self.by_request.entry(key.clone()).or_insert_with(|| {
+            self.last_subscription += 1;
+            self.last_subscription
         });
         self.by_id.insert(id, number);
-        let question = self.questions.entry(number).or_insert_with(|| {
+        let subscription = self.subscriptions.entry(number).or_insert_with(|| {
             self.outdated.insert(number);
             let (clients, reads) = (BTreeMap::new(), ReadSet::default());
-            Question { asked, clients, answer: None, reads, is_running: false }
+            Subscription { key, clients, answer: None, reads, is_running: false }
         });
-        let is_present = !question.is_running && !self.outdated.contains(&number);
-        if let Some(answer) = question.answer.as_ref().filter(|_| is_present) {
+        let is_present = !subscription.is_running && !self.outdated.contains(&number);
+        if let Some(answer) = subscription.answer.as_ref().filter(|_| is_present) {
             latest.send_replace(Some(answer.clone()));
         }
-        question.clients.insert(id, latest);
+        subscription.clients.insert(id, latest);
     }
 
     fn end(&mut self, id: LiveQueryId) {
         let Some(number) = self.by_id.remove(&id) else { return };
-        let Some(question) = self.questions.get_mut(&number) else { return };
-        question.clients.remove(&id);
-        if question.clients.is_empty() {
-            self.end_question(number, &QueryEnd::Unable);
+        let Some(subscription) = self.subscriptions.get_mut(&number) else { return };
+        subscription.clients.remove(&id);
+        if subscription.clients.is_empty() {
+            self.end_subscription(number, &QueryEnd::Unable);
         }
     }
 
     fn end_all(&mut self, end: &QueryEnd) {
-        let all: Vec<_> = self.questions.keys().copied().collect();
-        all.into_iter().for_each(|number| self.end_question(number, end));
+        let all: Vec<_> = self.subscriptions.keys().copied().collect();
+        all.into_iter().for_each(|number| self.end_subscription(number, end));
     }
 
-    fn end_question(&mut self, number: u64, end: &QueryEnd) {
-        let Some(question) = self.questions.remove(&number) else { return };
-        self.by_request.remove(&question.asked);
-        self.reads.remove(number, &question.reads);
+    fn end_subscription(&mut self, number: u64, end: &QueryEnd) {
+        let Some(subscription) = self.subscriptions.remove(&number) else { return };
+        self.by_request.remove(&subscription.key);
+        self.reads.remove(number, &subscription.reads);
         self.outdated.remove(&number);
         self.follow_clock(number, None);
-        self.answer_bytes -= size_of_answer(question.answer.as_ref());
-        for (id, latest) in question.clients {
+        self.answer_bytes -= size_of_answer(subscription.answer.as_ref());
+        for (id, latest) in subscription.clients {
             self.by_id.remove(&id);
             if let QueryEnd::Refused(reason) = end {
                 // This is no answer from any state, so nothing holds it up.
@@ -265,17 +271,17 @@ impl LiveQueries {
         }
     }
 
-    fn evaluated(&mut self, Evaluated { question: number, generation, index, time_ms, result }: Evaluated) {
+    fn evaluated(&mut self, Evaluated { subscription: number, generation, index, time_ms, result }: Evaluated) {
         // All its clients may have gone meanwhile.
-        if let Some(question) = self.questions.get_mut(&number) {
-            question.is_running = false;
+        if let Some(subscription) = self.subscriptions.get_mut(&number) {
+            subscription.is_running = false;
             match result {
                 _ if generation != self.generation => drop(self.outdated.insert(number)),
                 Ok(ViewAnswer { reply, reads }) => {
                     self.follow_clock(number, reads.clock.then_some(time_ms));
                     self.answered(number, (index, reply), reads);
                 }
-                Err(end) => self.end_question(number, &end),
+                Err(end) => self.end_subscription(number, &end),
             }
         }
         self.running -= 1;
@@ -284,7 +290,7 @@ impl LiveQueries {
         }
     }
 
-    /// Notes the time that a question has read, if any.
+    /// Notes the time that a subscription has read, if any.
     fn follow_clock(&mut self, number: u64, read_ms: Option<u64>) {
         let Some(read_ms) = read_ms else {
             self.clock_readers.remove(&number);
@@ -299,26 +305,26 @@ impl LiveQueries {
     }
 
     fn answered(&mut self, number: u64, (index, reply): (Index, BackendReply), reads: ReadSet) {
-        let Some(question) = self.questions.get_mut(&number) else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&number) else { return };
         let reads = to_watch(reads);
         if self.recent.may_concern(&reads, index) {
             self.outdated.insert(number);
         }
-        if question.reads != reads {
-            self.reads.remove(number, &question.reads);
+        if subscription.reads != reads {
+            self.reads.remove(number, &subscription.reads);
             self.reads.add(number, &reads);
-            question.reads = reads;
+            subscription.reads = reads;
         }
-        let has_changed = question.answer.as_ref().is_none_or(|last| last.reply != reply);
-        self.answer_bytes -= size_of_answer(question.answer.as_ref());
+        let has_changed = subscription.answer.as_ref().is_none_or(|last| last.reply != reply);
+        self.answer_bytes -= size_of_answer(subscription.answer.as_ref());
         let answer = LiveUpdate { index, reply };
-        question.answer = Some(answer.clone());
+        subscription.answer = Some(answer.clone());
         self.answer_bytes += size_of_answer(Some(&answer));
         if self.answer_bytes > MAX_ANSWER_BYTES {
             let reason = "the live queries of this cluster have too large answers for this node: ask for less";
-            return self.end_question(number, &QueryEnd::Refused(reason.to_owned()));
+            return self.end_subscription(number, &QueryEnd::Refused(reason.to_owned()));
         }
-        for latest in question.clients.values() {
+        for latest in subscription.clients.values() {
             // A client that has come during the run has got no answer.
             if has_changed || latest.borrow().is_none() {
                 latest.send_replace(Some(answer.clone()));
@@ -328,9 +334,9 @@ impl LiveQueries {
 }
 
 impl LiveRun {
-    /// Answers the question. Takes as long as the query.
+    /// Answers the subscription. Takes as long as the query.
     pub(in crate::node::workers) fn run(self) -> Evaluated {
-        let Self { question, generation, caller, request, view } = self;
+        let Self { subscription, generation, caller, request, view } = self;
         let allowed = caller.client.as_ref().map(|client| view.access().list.check_client(client, Access::Read));
         let result = match allowed {
             // The client asks again, and is then refused with a typed error, which an answer cannot carry.
@@ -347,7 +353,7 @@ impl LiveRun {
                 }
             }),
         };
-        Evaluated { question, generation, index: view.applied().index, time_ms: view.time_ms(), result }
+        Evaluated { subscription, generation, index: view.applied().index, time_ms: view.time_ms(), result }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Finds the questions whose answers a change may concern.
+//! Finds the subscriptions whose answers a change may concern.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -6,7 +6,7 @@ use std::ops::Bound;
 use crate::machine::{Key, ReadSet};
 use crate::types::Index;
 
-/// Most bytes that the reads of one question take. A question that has read more watches everything between its first
+/// Most bytes that the reads of one subscription take. A subscription that has read more watches everything between its first
 /// and its last key.
 const MAX_READ_BYTES: usize = 16 << 10;
 
@@ -16,31 +16,31 @@ const ENTRY_BYTES: usize = 64;
 /// Changes that are remembered while answers are computed.
 const MAX_RECENT: usize = 1024;
 
-/// The questions by what their latest answers depend on.
+/// The subscriptions by what their latest answers depend on.
 #[derive(Default)]
-pub(super) struct ReadIndex {
+pub(super) struct ReadSetIndex {
     by_key: BTreeMap<Key, BTreeSet<u64>>,
-    /// Many questions read the same ranges, such as a whole table.
+    /// Many subscriptions read the same ranges, such as a whole table.
     by_range: BTreeMap<(Key, Option<Key>), BTreeSet<u64>>,
 }
 
-impl ReadIndex {
-    pub(super) fn add(&mut self, question: u64, reads: &ReadSet) {
+impl ReadSetIndex {
+    pub(super) fn add(&mut self, subscription: u64, reads: &ReadSet) {
         for key in &reads.keys {
-            self.by_key.entry(key.clone()).or_default().insert(question);
+            self.by_key.entry(key.clone()).or_default().insert(subscription);
         }
         for range in &reads.ranges {
-            self.by_range.entry(range.clone()).or_default().insert(question);
+            self.by_range.entry(range.clone()).or_default().insert(subscription);
         }
     }
 
-    /// Removes a question that was added with these reads.
-    pub(super) fn remove(&mut self, question: u64, reads: &ReadSet) {
-        reads.keys.iter().for_each(|key| remove_from(&mut self.by_key, key, question));
-        reads.ranges.iter().for_each(|range| remove_from(&mut self.by_range, range, question));
+    /// Removes a subscription that was added with these reads.
+    pub(super) fn remove(&mut self, subscription: u64, reads: &ReadSet) {
+        reads.keys.iter().for_each(|key| remove_from(&mut self.by_key, key, subscription));
+        reads.ranges.iter().for_each(|range| remove_from(&mut self.by_range, range, subscription));
     }
 
-    /// The questions that have read one of these keys.
+    /// The subscriptions that have read one of these keys.
     pub(super) fn affected_by(&self, changed: &BTreeSet<Key>) -> BTreeSet<u64> {
         let (Some(first), Some(last)) = (changed.first(), changed.last()) else { return BTreeSet::new() };
         let of_keys = changed.iter().filter_map(|key| self.by_key.get(key));
@@ -51,14 +51,14 @@ impl ReadIndex {
             let end = end.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
             changed.range::<Key, _>((Bound::Included(start), end)).next().is_some()
         });
-        of_keys.chain(of_ranges.map(|(_, questions)| questions)).flatten().copied().collect()
+        of_keys.chain(of_ranges.map(|(_, subscriptions)| subscriptions)).flatten().copied().collect()
     }
 }
 
-fn remove_from<K: Ord>(map: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, question: u64) {
-    if let Some(questions) = map.get_mut(key) {
-        questions.remove(&question);
-        if questions.is_empty() {
+fn remove_from<K: Ord>(map: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, subscription: u64) {
+    if let Some(subscriptions) = map.get_mut(key) {
+        subscriptions.remove(&subscription);
+        if subscriptions.is_empty() {
             map.remove(key);
         }
     }
@@ -122,27 +122,27 @@ mod tests {
         ReadSet { keys: keys.iter().copied().map(key).collect(), ranges, clock: false }
     }
 
-    fn affected(index: &ReadIndex, changed: &[&str]) -> Vec<u64> {
+    fn affected(index: &ReadSetIndex, changed: &[&str]) -> Vec<u64> {
         index.affected_by(&changed.iter().copied().map(key).collect()).into_iter().collect()
     }
 
     #[test]
-    fn questions_are_found_by_key_and_by_range() {
+    fn subscriptions_are_found_by_key_and_by_range() {
         let all = [
             reads(&["a", "m"], &[]),
             reads(&["m"], &[("c", Some("e"))]),
             reads(&[], &[("c", Some("e"))]),
             reads(&[], &[("x", None)]),
         ];
-        let mut index = ReadIndex::default();
-        (0..).zip(&all).for_each(|(question, reads)| index.add(question, reads));
+        let mut index = ReadSetIndex::default();
+        (0..).zip(&all).for_each(|(subscription, reads)| index.add(subscription, reads));
         assert_eq!(affected(&index, &["a"]), [0]);
         assert_eq!(affected(&index, &["m"]), [0, 1]);
         assert_eq!(affected(&index, &["c"]), [1, 2]);
         assert_eq!(affected(&index, &["e"]), [0; 0], "a range does not have its end");
         assert_eq!(affected(&index, &["b", "f", "zz"]), [3], "no change is within the range between them");
         assert_eq!(affected(&index, &["b", "d", "zz"]), [1, 2, 3]);
-        (0..).zip(&all).for_each(|(question, reads)| index.remove(question, reads));
+        (0..).zip(&all).for_each(|(subscription, reads)| index.remove(subscription, reads));
         assert!(index.by_key.is_empty() && index.by_range.is_empty());
     }
 

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::*;
 use crate::interface::{Call, Value, encode_arguments};
-use crate::machine::{Backend, BackendCommand, Caller, Fault, GuestFault, Moment};
+use crate::machine::{BackendCommand, Caller, Fault, GuestFault, Moment};
+use crate::service::{Service, ServiceFactory, State};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use crate::wasm::engine::new_engine;
@@ -24,9 +25,9 @@ fn at(index: u64) -> Moment {
     Moment { index, time_ms: 1_000_000 + index }
 }
 
-fn start(service: &WasmService, meter: &Arc<Meter>) -> Box<dyn Backend> {
-    let component = WasmComponent::Service(service.clone());
-    component.factory(CLUSTER, SMALL, Arc::clone(meter)).init(at(0), b"config").unwrap()
+fn start(service: &WasmService, meter: &Arc<Meter>) -> Service {
+    let factory = ServiceFactory::new(service.functions(CLUSTER, SMALL, Arc::clone(meter)), SMALL.memory_bytes);
+    factory.start(Bytes::from_static(b"config"), State::default())
 }
 
 fn call(function: &str, arguments: &[Value]) -> Bytes {
@@ -39,7 +40,7 @@ fn value(function: &str, reply: Result<Bytes, String>) -> Result<Option<Value>, 
 }
 
 fn try_apply(
-    backend: &mut dyn Backend,
+    backend: &mut Service,
     index: u64,
     function: &str,
     arguments: &[Value],
@@ -50,11 +51,11 @@ fn try_apply(
     Ok(value(function, outcome.reply))
 }
 
-fn apply(backend: &mut dyn Backend, index: u64, function: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
+fn apply(backend: &mut Service, index: u64, function: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
     try_apply(backend, index, function, arguments).unwrap()
 }
 
-fn query(backend: &mut dyn Backend, function: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
+fn query(backend: &mut Service, function: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
     value(function, backend.query(at(100), &call(function, arguments)).unwrap().reply)
 }
 
@@ -103,7 +104,7 @@ fn values_of_all_types_come_through() {
         let mut backend = start(&SERVICE, &Arc::default());
         for number in 0..3 {
             let value = everything(number);
-            assert_eq!(apply(&mut *backend, 1, "echo", std::slice::from_ref(&value)), Ok(Some(value)));
+            assert_eq!(apply(&mut backend, 1, "echo", std::slice::from_ref(&value)), Ok(Some(value)));
         }
     });
 }
@@ -113,19 +114,19 @@ fn calls_share_the_store_and_nothing_else() {
     on_guest_thread(|| {
         let mut backend = start(&SERVICE, &Arc::default());
         for (index, key) in [(1, "a"), (2, "b"), (3, "c")] {
-            assert_eq!(apply(&mut *backend, index, "put", &[bytes(key), bytes("value")]), Ok(None));
+            assert_eq!(apply(&mut backend, index, "put", &[bytes(key), bytes("value")]), Ok(None));
         }
-        assert_eq!(query(&mut *backend, "get", &[bytes("b")]), Ok(Some(some(bytes("value")))));
-        assert_eq!(query(&mut *backend, "get", &[bytes("d")]), Ok(Some(Value::Option(None))));
+        assert_eq!(query(&mut backend, "get", &[bytes("b")]), Ok(Some(some(bytes("value")))));
+        assert_eq!(query(&mut backend, "get", &[bytes("d")]), Ok(Some(Value::Option(None))));
         let range = Value::Tuple(vec![bytes("b"), Value::Option(None)]);
         let entry = |key| Value::Tuple(vec![bytes(key), bytes("value")]);
         let page = Value::Tuple(vec![Value::List(vec![entry("c"), entry("b")]), Value::Option(None)]);
-        assert_eq!(query(&mut *backend, "scan", &[range, Value::Case(1, None), Value::U32(10)]), Ok(Some(page)));
+        assert_eq!(query(&mut backend, "scan", &[range, Value::Case(1, None), Value::U32(10)]), Ok(Some(page)));
         for index in 7..9 {
             let expected = Value::Tuple(vec![Value::U64(index), Value::U32(1)]);
-            assert_eq!(apply(&mut *backend, index, "index", &[]), Ok(Some(expected)), "an instance for each call");
+            assert_eq!(apply(&mut backend, index, "index", &[]), Ok(Some(expected)), "an instance for each call");
         }
-        assert!(query(&mut *backend, "put", &[bytes("d"), bytes("value")]).is_err(), "a query cannot write");
+        assert!(query(&mut backend, "put", &[bytes("d"), bytes("value")]).is_err(), "a query cannot write");
     });
 }
 
@@ -139,12 +140,12 @@ fn a_call_that_fails_says_why_and_writes_nothing() {
             (2, "out of memory: it asked for 268566528 bytes of memory and may have 268435456"),
             (4, "out of fuel: "),
         ] {
-            let reason = apply(&mut *backend, 1, "fail", &[Value::U32(how)]).unwrap_err();
+            let reason = apply(&mut backend, 1, "fail", &[Value::U32(how)]).unwrap_err();
             assert!(reason.starts_with(expected), "{how}: {reason}");
         }
-        assert_eq!(apply(&mut *backend, 2, "get", &[bytes("ended")]), Ok(Some(Value::Option(None))));
-        assert_eq!(apply(&mut *backend, 3, "fail", &[Value::U32(9)]), Ok(None));
-        assert_eq!(apply(&mut *backend, 4, "get", &[bytes("ended")]), Ok(Some(some(bytes("ended")))));
+        assert_eq!(apply(&mut backend, 2, "get", &[bytes("ended")]), Ok(Some(Value::Option(None))));
+        assert_eq!(apply(&mut backend, 3, "fail", &[Value::U32(9)]), Ok(None));
+        assert_eq!(apply(&mut backend, 4, "get", &[bytes("ended")]), Ok(Some(some(bytes("ended")))));
     });
 }
 
@@ -152,7 +153,7 @@ fn a_call_that_fails_says_why_and_writes_nothing() {
 fn a_stack_overflow_is_a_fault_about_which_replicas_must_agree() {
     on_guest_thread(|| {
         let mut backend = start(&SERVICE, &Arc::default());
-        let failed = try_apply(&mut *backend, 1, "fail", &[Value::U32(3)]);
+        let failed = try_apply(&mut backend, 1, "fail", &[Value::U32(3)]);
         assert!(matches!(failed, Err(Fault::Guest { kind: GuestFault::StackOverflow, .. })), "{failed:?}");
     });
 }
@@ -170,8 +171,8 @@ fn fuel_is_the_same_with_and_without_the_pool_and_in_every_call() {
             let mut backend = start(service, &meter);
             (1..9)
                 .map(|index| {
-                    apply(&mut *backend, index, "echo", &[everything(1)]).unwrap();
-                    apply(&mut *backend, index, "put", &[bytes("key"), bytes("value")]).unwrap();
+                    apply(&mut backend, index, "echo", &[everything(1)]).unwrap();
+                    apply(&mut backend, index, "put", &[bytes("key"), bytes("value")]).unwrap();
                     meter.total_fuel()
                 })
                 .collect::<Vec<_>>()

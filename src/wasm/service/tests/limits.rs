@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::*;
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, MAX_VALUES, Value, encode_arguments};
-use crate::machine::{Backend, BackendCommand, Caller, Moment};
+use crate::machine::{BackendCommand, Caller, Moment};
 use crate::protocol::MAX_REPLY_BYTES;
+use crate::service::{Service, ServiceFactory, State};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use crate::wasm::engine::new_engine;
@@ -56,14 +57,10 @@ fn in_both_engines(table: &str) -> Option<[WasmService; 2]> {
 }
 
 /// A new cluster of this level, and the data of a call with one number.
-fn prepare(
-    service: &WasmService,
-    level: FeatureLevel,
-    function: &str,
-    number: u32,
-) -> (Box<dyn Backend>, bytes::Bytes) {
-    let factory = WasmComponent::Service(service.clone()).factory(ClusterId(7), Budgets::default(), Arc::default());
-    let mut backend = factory.init(Moment::default(), b"").unwrap();
+fn prepare(service: &WasmService, level: FeatureLevel, function: &str, number: u32) -> (Service, bytes::Bytes) {
+    let budgets = Budgets::default();
+    let factory = ServiceFactory::new(service.functions(ClusterId(7), budgets, Arc::default()), budgets.memory_bytes);
+    let mut backend = factory.start(bytes::Bytes::new(), State::default());
     backend.set_level(level);
     let (digest, arguments) =
         (service.interface().functions[function].digest(), encode_arguments(&[Value::U32(number)]));
@@ -80,7 +77,7 @@ fn command(service: &WasmService, level: FeatureLevel, function: &str, number: u
 
 /// The same for a query.
 fn query(service: &WasmService, level: FeatureLevel, function: &str, number: u32) -> Result<usize, String> {
-    let (mut backend, data) = prepare(service, level, function, number);
+    let (backend, data) = prepare(service, level, function, number);
     backend.query(Moment::default(), &data).unwrap().reply.map(|reply| reply.len())
 }
 

@@ -3,7 +3,8 @@
 use tokio::sync::Semaphore;
 
 use super::*;
-use crate::protocol::{CanaryDifference, CanaryReport, UpgradeRefusal};
+use crate::node::workers::canary::CanaryOrder;
+use crate::protocol::{CanaryDifference, CanaryEnd, CanaryReport, UpgradeRefusal};
 use crate::raft::Upgrade;
 
 const MINIMAL: &str = include_str!("../../../../../tests/components/minimal.wat");
@@ -51,7 +52,7 @@ fn the_same_component_has_the_same_outcomes() {
 fn until_canary_is_gone(host: &mut MachineHost, from: u64) {
     let deadline = Instant::now() + LONG;
     for index in from.. {
-        if host.canary.is_none() {
+        if host.common.canary.is_none() {
             return;
         }
         assert!(Instant::now() < deadline, "the host does not notice that the canary has ended");

@@ -7,12 +7,19 @@ use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Fault, Key, Moment, Origin,
     StartError, StateReader,
 };
-use crate::node::workers::backend::capture::{MAX_CAPTURED, MAX_CAPTURED_BYTES, MAX_IN_A_ROW, MAX_READ_TIME};
+use crate::node::workers::backend::capture::{Capturer, MAX_CAPTURED, MAX_CAPTURED_BYTES, MAX_IN_A_ROW, MAX_READ_TIME};
+use crate::node::workers::backend::snapshot::{StateSource, WriteTask};
+
+impl SnapshotTask {
+    fn is_captured(&self) -> bool {
+        matches!(self, Self::Write(WriteTask { state: StateSource::Captured(_), .. }))
+    }
+}
 
 /// Returns a host that may capture its state, and has applied three entries.
 fn capturing_host(peer: &TestPeer) -> MachineHost {
     let mut host = peer.host(Isolation::Separate);
-    host.capturer.allow(Duration::ZERO);
+    host.backend().capturer.allow(Duration::ZERO);
     host
 }
 
@@ -31,8 +38,8 @@ fn snapshots(peer: &TestPeer, host: &mut MachineHost, indices: RangeInclusive<u6
         peer.append(vec![entry(index, "more")]);
         assert!(matches!(host.run(apply(vec![entry(index, "more")]))[..], [MachineEvent::Applied(_)]));
         let task = begin(host, index);
-        let is_captured = task.captured.is_some();
-        let events = host.run(MachineJob::SnapshotDone(task.run()));
+        let is_captured = task.is_captured();
+        let events = host.run(task.run());
         assert!(is_taken(&events, index), "{events:?}");
         is_captured
     };
@@ -50,7 +57,7 @@ fn most_snapshots_of_a_small_state_are_captured() {
     // The first snapshot is made from the log alone, and does not prove that a restored machine comes to the same.
     let last = 3 + expected.len() as u64;
     let found = snapshots(&peer, &mut host, 4..=last);
-    assert_eq!(found, expected, "{:?}", host.capturer.read_time());
+    assert_eq!(found, expected, "{:?}", host.backend().capturer.read_time());
 }
 
 #[test]
@@ -59,11 +66,11 @@ fn a_captured_state_is_that_of_its_entry() {
     let mut host = capturing_host(&peer);
     let chain = host.at().1;
     let task = begin(&mut host, 3);
-    assert!(task.captured.is_some());
+    assert!(task.is_captured());
     // Neither later entries nor those in the log matter.
     assert!(matches!(host.run(apply(vec![entry(4, "c")]))[..], [MachineEvent::Applied(_)]));
     peer.append(vec![entry(4, "another")]);
-    assert!(is_taken(&host.run(MachineJob::SnapshotDone(task.run())), 3));
+    assert!(is_taken(&host.run(task.run()), 3));
     let restored = peer.new_host(Isolation::Separate).run(MachineJob::Start(Some(meta(3))));
     assert!(
         matches!(&restored[..], [MachineEvent::Restored { chain: restored, .. }] if *restored == chain),
@@ -71,10 +78,10 @@ fn a_captured_state_is_that_of_its_entry() {
     );
 
     // A snapshot from that one and the log comes to another hash chain. After that, nothing is captured.
-    host.capturer.allow(Duration::MAX);
+    host.backend().capturer.allow(Duration::MAX);
     let events = take_snapshot_at(&mut host, 4);
     assert!(matches!(&events[..], [MachineEvent::SnapshotFailed(reason)] if reason.contains("differs")), "{events:?}");
-    assert_eq!(host.capturer.read_time(), None);
+    assert_eq!(host.backend().capturer.read_time(), None);
 }
 
 #[test]
@@ -82,8 +89,8 @@ fn a_state_that_is_slow_to_read_is_not_captured_again() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
     for (read_time, is_captured) in [(MAX_READ_TIME, true), (MAX_READ_TIME + Duration::from_nanos(1), false)] {
-        host.capturer.allow(read_time);
-        assert_eq!(begin(&mut host, 3).captured.is_some(), is_captured, "{read_time:?}");
+        host.backend().capturer.allow(read_time);
+        assert_eq!(begin(&mut host, 3).is_captured(), is_captured, "{read_time:?}");
     }
 }
 
@@ -92,7 +99,7 @@ fn after_a_restore_the_next_snapshot_is_made_from_the_log() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = capturing_host(&peer);
     let task = begin(&mut host, 3);
-    assert!(is_taken(&host.run(MachineJob::SnapshotDone(task.run())), 3));
+    assert!(is_taken(&host.run(task.run()), 3));
     assert!(matches!(host.run(MachineJob::Replica(Job::Restore(meta(3))))[..], [MachineEvent::Restored { .. }]));
     assert_eq!(snapshots(&peer, &mut host, 4..=4), [false]);
 }
@@ -105,11 +112,11 @@ fn a_machine_that_dies_while_it_is_captured_is_rebuilt() {
     let mut host = capturing_host(&peer);
     let before = host.at();
     let task = begin(&mut host, 3);
-    assert!(task.captured.is_none());
+    assert!(!task.is_captured());
     assert_eq!(host.at(), before);
-    assert!(matches!(host.run(MachineJob::SnapshotDone(task.run()))[..], [MachineEvent::SnapshotFailed(_)]));
+    assert!(matches!(host.run(task.run())[..], [MachineEvent::SnapshotFailed(_)]));
     assert!(matches!(host.run(apply(vec![entry(4, "c")]))[..], [MachineEvent::Applied(_)]), "the machine goes on");
-    assert_eq!(host.capturer.read_time(), None, "it is not captured again");
+    assert_eq!(host.backend().capturer.read_time(), None, "it is not captured again");
 }
 
 #[test]
@@ -118,16 +125,16 @@ fn captured_states_are_limited() {
     let budget = CaptureBudget::new();
     let new_host = |_| {
         let mut host = peer.host(Isolation::Separate);
-        host.capturer = Capturer::new(budget.clone());
-        host.capturer.allow(Duration::ZERO);
+        host.backend().capturer = Capturer::new(budget.clone());
+        host.backend().capturer.allow(Duration::ZERO);
         host
     };
     let mut hosts: Vec<MachineHost> = (0..=MAX_CAPTURED).map(new_host).collect();
     let mut tasks: Vec<SnapshotTask> = hosts.iter_mut().map(|host| begin(host, 3)).collect();
-    let found: Vec<bool> = tasks.iter().map(|task| task.captured.is_some()).collect();
+    let found: Vec<bool> = tasks.iter().map(|task| task.is_captured()).collect();
     assert_eq!(found, [[true; MAX_CAPTURED].as_slice(), &[false]].concat());
     drop(tasks.remove(0).run());
-    assert!(begin(hosts.last_mut().unwrap(), 3).captured.is_some(), "one of the captured states was written");
+    assert!(begin(hosts.last_mut().unwrap(), 3).is_captured(), "one of the captured states was written");
 }
 
 #[test]

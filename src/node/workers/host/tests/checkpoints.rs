@@ -6,12 +6,9 @@ mod request_ids;
 use std::io::Read as _;
 use std::path::PathBuf;
 
-use super::views::answered;
+use super::views::answer_of;
 use super::*;
 use crate::interface::Value;
-use crate::machine::BackendFactory;
-use crate::node::workers::backend::snapshot::SnapshotTask;
-use crate::service::ServiceFactory;
 use crate::service::testing::Seats;
 
 /// What a peer has while its state is nowhere else.
@@ -20,14 +17,7 @@ const STATE_FILES: [&str; 2] = ["service", "state.redb"];
 impl TestPeer {
     /// A peer whose log has only its first entry, and whose cluster runs the seats.
     fn with_seats() -> Self {
-        let mut peer = Self::with_log(&[]);
-        let component = Digest::of(b"seats");
-        let factory = ServiceFactory::new(Arc::new(Seats::default()), 1 << 30);
-        let native = BTreeMap::from([(component, Arc::new(factory) as Arc<dyn BackendFactory>)]);
-        let wasm = Wasm::in_process(&peer.folder.path().join("unused")).unwrap();
-        peer.backends = Arc::new(Backends::new(wasm, peer.store.components()).with_native(native));
-        peer.genesis.component = component;
-        peer
+        Self::with_log(&[]).with_service(Arc::new(Seats::default()))
     }
 
     /// A host that has applied the first entry.
@@ -62,6 +52,11 @@ impl TestPeer {
     }
 }
 
+fn service(host: &mut MachineHost) -> &mut ServiceHost {
+    let Runtime::Service(service) = &mut host.runtime else { panic!("it runs a backend") };
+    service
+}
+
 fn text(text: &str) -> Value {
     Value::String(text.to_owned())
 }
@@ -86,7 +81,7 @@ fn calls() -> Vec<Entry> {
 /// All that the machine's state has.
 fn contents(host: &mut MachineHost) -> Vec<u8> {
     let mut contents = Vec::new();
-    let machine = host.runner.as_mut().and_then(Runner::machine_mut).unwrap();
+    let machine = host.common.runner.as_mut().and_then(Runner::machine_mut).unwrap();
     let mut sink = |chunk: Bytes| {
         contents.extend_from_slice(&chunk);
         Ok(())
@@ -101,7 +96,7 @@ fn begin(host: &mut MachineHost, index: u64) -> SnapshotTask {
 }
 
 fn end(host: &mut MachineHost, task: SnapshotTask) {
-    let events = host.run(MachineJob::SnapshotDone(task.run()));
+    let events = host.run(task.run());
     assert!(matches!(events[..], [MachineEvent::SnapshotTaken(_, 1..)]), "{events:?}");
 }
 
@@ -110,8 +105,8 @@ fn free(host: &mut MachineHost) -> Value {
     let requester = Requester::Client(Ticket(1));
     let query = Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent };
     host.run(MachineJob::Replica(Job::Query(Index::ZERO, vec![query])));
-    let Some(event) = host.take_view_tasks().remove(0).run().event else { panic!() };
-    Seats::default().result("free", &answered(&event).1).unwrap()
+    let Some(event) = host.take_read_tasks().remove(0).run().event else { panic!() };
+    Seats::default().result("free", &answer_of(&event).1).unwrap()
 }
 
 #[test]
@@ -141,6 +136,22 @@ fn a_service_goes_on_from_its_checkpoint() {
     end(&mut host, task);
     assert_eq!((host.at(), contents(&mut host)), before);
     assert_eq!(peer.files(), STATE_FILES);
+}
+
+#[test]
+fn every_snapshot_of_a_service_is_a_commit() {
+    for isolation in [Isolation::Separate, Isolation::Shared] {
+        for job in [Job::Snapshot, Job::SnapshotAsIs] {
+            let peer = TestPeer::with_seats();
+            peer.append(calls());
+            let mut host = peer.new_host(isolation);
+            host.run(MachineJob::Start(None));
+            let read = LogRead { purpose: LogReadPurpose::Apply, from: Index(1), to: Index(6), max_bytes: usize::MAX };
+            host.run(apply(peer.store.read(PEER, &read).unwrap()));
+            assert!(host.run(MachineJob::Replica(job(meta(6)))).is_empty());
+            assert!(host.take_snapshot_task().unwrap().is_commit());
+        }
+    }
 }
 
 #[test]
@@ -195,11 +206,9 @@ fn a_checkpoint_that_is_ahead_of_the_log_is_the_snapshot() {
     let options = options(folder.path());
     let (store, stored) = Store::open(options, Box::new(Sink(sender))).unwrap();
     assert_eq!(stored[0].restored.snapshot, Some(meta(7)));
-    let wasm = Wasm::in_process(&folder.path().join("unused")).unwrap();
-    let factory = ServiceFactory::new(Arc::new(Seats::default()), 1 << 30);
-    let native = BTreeMap::from([(genesis.component, Arc::new(factory) as Arc<dyn BackendFactory>)]);
-    let backends = Arc::new(Backends::new(wasm, store.components()).with_native(native));
-    let peer = TestPeer { folder, store, durable, backends, genesis };
+    let backends =
+        Arc::new(Backends::new(Wasm::in_process(&folder.path().join("unused")).unwrap(), store.components()));
+    let peer = TestPeer { folder, store, durable, backends, genesis }.with_service(Arc::new(Seats::default()));
     let mut host = peer.new_host(Isolation::Separate);
     host.run(MachineJob::Start(Some(meta(7))));
     assert_eq!(host.at().0, Index(7));
@@ -247,7 +256,8 @@ fn a_follower_reads_an_exported_state_into_its_database() {
 fn many_changes_make_a_snapshot_due_and_then_wait_for_it() {
     let peer = TestPeer::with_seats();
     let mut host = peer.seats_host();
-    host.commits.limits_bytes = (1_500, 5_000);
+    service(&mut host).checkpoints.due_bytes = 1_500;
+    service(&mut host).checkpoints.max_bytes = 5_000;
     let long = "x".repeat(900);
     let present = |index: u64| call(index, "present", &[text(&format!("{index}{long}"))]);
     assert!(matches!(peer.call(&mut host, &[present(2)])[..], [MachineEvent::Applied(_)]));
@@ -258,7 +268,7 @@ fn many_changes_make_a_snapshot_due_and_then_wait_for_it() {
     assert!(matches!(peer.call(&mut host, &[present(5)])[..], [MachineEvent::Applied(_)]));
     let events = peer.call(&mut host, &[present(6)]);
     assert!(matches!(events[..], [MachineEvent::ChangesFull(true), MachineEvent::Applied(_)]), "{events:?}");
-    let events = host.run(MachineJob::SnapshotDone(task.run()));
+    let events = host.run(task.run());
     let [MachineEvent::SnapshotTaken(..), MachineEvent::SnapshotWanted, MachineEvent::ChangesFull(false)] = events[..]
     else {
         panic!("{events:?}")

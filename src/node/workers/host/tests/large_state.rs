@@ -5,7 +5,7 @@ use super::*;
 /// A host for which every state is large.
 fn large_host(peer: &TestPeer) -> MachineHost {
     let mut host = peer.host(Isolation::Separate);
-    host.large_state_bytes = 0;
+    host.backend().large_state_bytes = 0;
     host
 }
 
@@ -133,7 +133,7 @@ fn a_leader_makes_the_query_machine_before_the_first_query_unless_that_fails() {
     host.run(apply(vec![entry(5, "c")]));
 
     peer.store.snapshots().remove_one(PEER, meta(3).position).unwrap();
-    assert!(matches!(&build(&mut host)[..], [MachineEvent::Answered(answers)] if answers.is_empty()));
+    assert!(build(&mut host).is_empty());
     host.run(apply(vec![entry(6, "c")]));
     assert!(host.take_build_tasks().is_empty(), "it would fail again at every entry");
     assert!(host.run_with_queries(query_at(6)).is_empty());

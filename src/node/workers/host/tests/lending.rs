@@ -6,10 +6,10 @@ use crate::protocol::TriggerId;
 use crate::replica::{Replica, SessionStreamId};
 
 /// A host at entry 3, and its query that has not ended yet.
-fn with_long_query(peer: &TestPeer) -> (MachineHost, ViewTask) {
+fn with_long_query(peer: &TestPeer) -> (MachineHost, ReadTask) {
     let mut host = peer.host(Isolation::Separate);
     assert!(host.run(query_at(3)).is_empty());
-    let task = host.take_view_tasks().pop().unwrap();
+    let task = host.take_read_tasks().pop().unwrap();
     (host, task)
 }
 
@@ -46,10 +46,10 @@ fn a_state_that_was_replaced_during_a_query_answers_nobody() {
     peer.append(vec![entry(4, "c")]);
     host.run(apply(vec![entry(4, "c")]));
     host.run(query_at(4));
-    let long = host.take_view_tasks().pop().unwrap();
+    let long = host.take_read_tasks().pop().unwrap();
     host.run(query_at(4));
-    host.run(MachineJob::Replica(Job::Rewind(index, chain)));
-    let events = host.finish(long);
+    let mut events = host.run(MachineJob::Replica(Job::Rewind(index, chain)));
+    events.extend(host.finish(long));
     assert!(matches!(events[..], [MachineEvent::Declined(_), MachineEvent::Declined(_)]), "{events:?}");
     assert_eq!(host.query_machine_at(), None);
     assert_eq!(answered_at(&host.run_with_queries(query_at(3))), Some(Index(3)));
@@ -69,7 +69,7 @@ fn queries_of_sessions_run_on_the_other_thread_and_outlive_one_that_kills_the_ma
         time: QueryTime::Recent,
     };
     assert!(host.run(MachineJob::Replica(Job::Query(Index(3), ["x", "panic", "y"].map(query).into()))).is_empty());
-    let task = host.take_view_tasks().pop().unwrap();
+    let task = host.take_read_tasks().pop().unwrap();
     let answers = |event| if let MachineEvent::Answered(answers) = event { answers } else { panic!("{event:?}") };
     let are_ok: Vec<_> = host.finish(task).into_iter().flat_map(answers).map(|answer| answer.result.is_ok()).collect();
     assert_eq!(are_ok, [true, false, true]);

@@ -1,20 +1,21 @@
 //! Tests of live queries.
 
+use std::io::Read as _;
+
 use tokio::sync::watch;
 
+use super::notes::{note, reply_text, request};
 use super::*;
 use crate::access::{Access, AccessList};
 use crate::machine::Caller;
 use crate::node::workers::service::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
-use crate::node::workers::task::ViewTask;
 
 type Answers = watch::Receiver<Option<LiveUpdate>>;
 
 fn watch_as(host: &mut MachineHost, (id, client): (u64, Option<&str>), word: &'static str) -> Answers {
     let (latest, answers) = watch::channel(None);
     let caller = Caller { session: None, client: client.map(str::to_owned) };
-    let request = Bytes::from_static(word.as_bytes());
-    let query = LiveQuery { id: LiveQueryId(id), caller, request, latest };
+    let query = LiveQuery { id: LiveQueryId(id), caller, request: request(word), latest };
     assert!(host.run(MachineJob::Live(LiveJob::Watch(query))).is_empty());
     answers
 }
@@ -23,7 +24,7 @@ fn watch_as(host: &mut MachineHost, (id, client): (u64, Option<&str>), word: &'s
 fn run_queries(host: &mut MachineHost) -> usize {
     let mut count = 0;
     loop {
-        let tasks = host.take_view_tasks();
+        let tasks = host.take_read_tasks();
         if tasks.is_empty() {
             return count;
         }
@@ -32,39 +33,40 @@ fn run_queries(host: &mut MachineHost) -> usize {
     }
 }
 
-fn finish(host: &mut MachineHost, task: ViewTask) {
+fn finish(host: &mut MachineHost, task: ReadTask) {
     let Some(job) = task.run().job else { panic!("this is no live query") };
     assert!(host.run(job).is_empty());
 }
 
 /// The answer that came since the last look.
-fn news(answers: &mut Answers) -> Option<(u64, String)> {
+fn latest(answers: &mut Answers) -> Option<(u64, String)> {
     if !answers.has_changed().unwrap_or(true) {
         return None;
     }
     let LiveUpdate { index, reply } = answers.borrow_and_update().clone()?;
-    Some((index.0, reply.map_or_else(|error| error, |reply| String::from_utf8(reply.to_vec()).unwrap())))
+    Some((index.0, reply.map_or_else(|error| error, |reply| reply_text(&reply))))
 }
 
-fn told(index: u64, reply: &str) -> Option<(u64, String)> {
+fn answer(index: u64, reply: &str) -> Option<(u64, String)> {
     Some((index, reply.to_owned()))
 }
 
 #[test]
-fn an_answer_is_told_again_only_after_a_change_that_concerns_it() {
+fn an_answer_is_sent_again_only_after_a_change_that_concerns_it() {
     let (peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
     let mut host = peer.host(Isolation::Separate);
     let (mut a, mut between) = (watch_as(&mut host, (1, None), "a"), watch_as(&mut host, (2, None), "b..d"));
     assert_eq!(run_queries(&mut host), 2);
-    assert_eq!((news(&mut a), news(&mut between)), (told(3, "1"), told(3, "1")));
+    assert_eq!((latest(&mut a), latest(&mut between)), (answer(3, "1"), answer(3, "1")));
     let mut counts = Vec::new();
     for (index, word) in (4..).zip(["x=1", "a=1", "a=2", "c=1", "b=9", "d=1"]) {
-        host.run(apply(vec![entry(index, word)]));
-        counts.push((run_queries(&mut host), news(&mut a), news(&mut between)));
+        host.run(apply(vec![note(index, word)]));
+        counts.push((run_queries(&mut host), latest(&mut a), latest(&mut between)));
     }
     let none = || (0, None, None);
     // Entries 5 and 8 change something that was read, but not the answers.
-    let expected = [none(), (1, None, None), (1, told(6, "2"), None), (1, None, told(7, "2")), (1, None, None), none()];
+    let expected =
+        [none(), (1, None, None), (1, answer(6, "2"), None), (1, None, answer(7, "2")), (1, None, None), none()];
     assert_eq!(counts, expected);
 }
 
@@ -75,15 +77,15 @@ fn a_query_that_reads_the_clock_runs_again_as_time_passes() {
     let mut answers = watch_as(&mut host, (1, None), "now");
     let mut due_ms = 0;
     for index in [3, 5, 7] {
-        let [task] = <[_; 1]>::try_from(host.take_view_tasks()).ok().expect("it runs once");
+        let [task] = <[_; 1]>::try_from(host.take_read_tasks()).ok().expect("it runs once");
         let events = host.run(task.run().job.unwrap());
-        assert_eq!(news(&mut answers), told(index, &due_ms.to_string()));
+        assert_eq!(latest(&mut answers), answer(index, &due_ms.to_string()));
         let [MachineEvent::LiveDeadline(Some(next_ms))] = events[..] else { panic!("{events:?}") };
         assert!((due_ms + 1..=due_ms + 1_000).contains(&next_ms));
         due_ms = next_ms;
-        host.run(apply(vec![Entry { time_ms: due_ms - 1, ..entry(index + 1, "x=1") }]));
-        assert!(host.take_view_tasks().is_empty(), "not after each entry");
-        host.run(apply(vec![Entry { time_ms: due_ms, ..entry(index + 2, "x=1") }]));
+        host.run(apply(vec![Entry { time_ms: due_ms - 1, ..note(index + 1, "x=1") }]));
+        assert!(host.take_read_tasks().is_empty(), "not after each entry");
+        host.run(apply(vec![Entry { time_ms: due_ms, ..note(index + 2, "x=1") }]));
     }
 }
 
@@ -92,21 +94,25 @@ fn changes_during_a_run_cause_one_more() {
     let (peer, _) = TestPeer::with_notes(&["a=1", "b=a"]);
     let mut host = peer.host(Isolation::Separate);
     let mut answers = watch_as(&mut host, (1, None), "->b");
-    let first = host.take_view_tasks().remove(0);
+    let first = host.take_read_tasks().remove(0);
     for (index, word) in (4..).zip(["a=2", "a=3", "x=1"]) {
-        host.run(apply(vec![entry(index, word)]));
-        assert!(host.take_view_tasks().is_empty(), "one run at a time");
+        host.run(apply(vec![note(index, word)]));
+        assert!(host.take_read_tasks().is_empty(), "one run at a time");
     }
     // Only this run tells that the note named a matters.
     finish(&mut host, first);
-    assert_eq!(news(&mut answers), told(3, "1"));
-    assert_eq!((run_queries(&mut host), news(&mut answers)), (1, told(6, "3")));
+    assert_eq!(latest(&mut answers), answer(3, "1"));
+    assert_eq!((run_queries(&mut host), latest(&mut answers)), (1, answer(6, "3")));
 
-    host.run(apply(vec![entry(7, "a=4")]));
-    let run = host.take_view_tasks().remove(0);
-    host.run(apply(vec![entry(8, "x=2")]));
+    host.run(apply(vec![note(7, "a=4")]));
+    let run = host.take_read_tasks().remove(0);
+    host.run(apply(vec![note(8, "x=2")]));
     finish(&mut host, run);
-    assert_eq!((run_queries(&mut host), news(&mut answers)), (0, told(7, "4")), "nothing that it reads has changed");
+    assert_eq!(
+        (run_queries(&mut host), latest(&mut answers)),
+        (0, answer(7, "4")),
+        "nothing that it reads has changed"
+    );
 }
 
 #[test]
@@ -120,14 +126,14 @@ fn clients_who_ask_the_same_share_a_run() {
     let mut third = watch_as(&mut host, (4, None), "a");
     assert_eq!(run_queries(&mut host), 0, "the answer is known");
     for answers in [&mut first, &mut second, &mut ann, &mut third] {
-        assert_eq!(news(answers), told(3, "1"));
+        assert_eq!(latest(answers), answer(3, "1"));
     }
     host.run(MachineJob::Live(LiveJob::End(LiveQueryId(1))));
     assert!(first.has_changed().is_err(), "it has ended");
-    host.run(apply(vec![entry(4, "a=2")]));
-    assert_eq!((run_queries(&mut host), news(&mut second), news(&mut third)), (2, told(4, "2"), told(4, "2")));
+    host.run(apply(vec![note(4, "a=2")]));
+    assert_eq!((run_queries(&mut host), latest(&mut second), latest(&mut third)), (2, answer(4, "2"), answer(4, "2")));
     [2, 3, 4].into_iter().for_each(|id| drop(host.run(MachineJob::Live(LiveJob::End(LiveQueryId(id))))));
-    host.run(apply(vec![entry(5, "a=3")]));
+    host.run(apply(vec![note(5, "a=3")]));
     assert_eq!(run_queries(&mut host), 0);
 }
 
@@ -137,22 +143,28 @@ fn a_live_query_outlives_its_machine() {
     let mut host = peer.host(Isolation::Separate);
     let mut answers = watch_as(&mut host, (1, None), "a");
     run_queries(&mut host);
-    assert_eq!(news(&mut answers), told(3, "1"));
+    assert_eq!(latest(&mut answers), answer(3, "1"));
     host.run(MachineJob::Unload);
-    assert!(host.runner.as_ref().unwrap().machine().is_none(), "it needs no machine while nothing happens");
-    host.run(apply(vec![entry(4, "a=2")]));
-    assert_eq!((run_queries(&mut host), news(&mut answers)), (1, told(4, "2")));
+    assert!(host.common.runner.as_ref().unwrap().machine().is_none(), "it needs no machine while nothing happens");
+    host.run(apply(vec![note(4, "a=2")]));
+    assert_eq!((run_queries(&mut host), latest(&mut answers)), (1, answer(4, "2")));
 
     // Another replica's state comes, without the entries that led to it.
-    let mut other = peer.host(Isolation::Separate);
-    other.run(apply(vec![entry(4, "a=3")]));
+    let (leader, _) = TestPeer::with_notes(&["a=1", "b=2"]);
+    let mut other = leader.host(Isolation::Separate);
+    other.run(apply(vec![note(4, "a=3")]));
     assert!(matches!(take_snapshot_at(&mut other, 4)[..], [MachineEvent::SnapshotTaken(..)]));
-    host.run(apply(vec![entry(5, "a=9")]));
-    let stale = host.take_view_tasks().remove(0);
+    let (mut file, identity) = leader.store.snapshots().open_raw(PEER, meta(4).position).unwrap();
+    let (mut receiver, mut bytes) = (peer.store.snapshots().receive(PEER, identity).unwrap(), Vec::new());
+    file.read_to_end(&mut bytes).unwrap();
+    receiver.write(&bytes).unwrap();
+    receiver.finish().unwrap();
+    host.run(apply(vec![note(5, "a=9")]));
+    let stale = host.take_read_tasks().remove(0);
     host.run(MachineJob::Replica(Job::Restore(meta(4))));
     finish(&mut host, stale);
-    assert_eq!(news(&mut answers), None, "the old state does not count");
-    assert_eq!((run_queries(&mut host), news(&mut answers)), (1, told(4, "3")));
+    assert_eq!(latest(&mut answers), None, "the old state does not count");
+    assert_eq!((run_queries(&mut host), latest(&mut answers)), (1, answer(4, "3")));
 }
 
 #[test]
@@ -161,22 +173,21 @@ fn the_query_of_a_client_that_loses_access_ends() {
     let mut host = peer.host(Isolation::Separate);
     let [mut ann, mut bob] = [(1, "ann"), (2, "bob")].map(|(id, name)| watch_as(&mut host, (id, Some(name)), "a"));
     run_queries(&mut host);
-    assert_eq!((news(&mut ann), news(&mut bob)), (told(3, "1"), told(3, "1")));
+    assert_eq!((latest(&mut ann), latest(&mut bob)), (answer(3, "1"), answer(3, "1")));
     let list = AccessList { default: None, named: [("ann".to_owned(), Access::Read)].into() };
     let data = Command::SetAccess { by: None, expected: Index::ZERO, list }.encode();
-    host.run(apply(vec![Entry { payload: Payload::Data(data), ..entry(4, "") }]));
+    host.run(apply(vec![Entry { payload: Payload::Data(data), ..note(4, "") }]));
     run_queries(&mut host);
     assert!(bob.has_changed().is_err() && bob.borrow().is_none());
-    host.run(apply(vec![entry(5, "a=2")]));
-    assert_eq!((run_queries(&mut host), news(&mut ann)), (1, told(5, "2")));
+    host.run(apply(vec![note(5, "a=2")]));
+    assert_eq!((run_queries(&mut host), latest(&mut ann)), (1, answer(5, "2")));
 }
 
 #[test]
-fn a_backend_without_views_has_no_live_queries() {
-    let (mut peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
-    peer.genesis.config = Bytes::from_static(b"no views");
+fn a_backend_has_no_live_queries() {
+    let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
     let mut answers = watch_as(&mut host, (1, None), "a");
-    let (index, reason) = news(&mut answers).unwrap();
+    let (index, reason) = latest(&mut answers).unwrap();
     assert!(index == 0 && reason.contains("need a service") && answers.has_changed().is_err(), "{reason}");
 }

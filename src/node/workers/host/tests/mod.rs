@@ -26,16 +26,19 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::machine::{Budget, Command, GuestFault, Outcome, Ruling, Rulings};
+use crate::machine::{Budget, Command, Factory, GuestFault, Outcome, Ruling, Rulings, Run};
 use crate::node::components::MissingComponent;
+use crate::node::workers::backend::build::BuildTask;
 use crate::node::workers::backend::query_machine::QueryMachine;
-use crate::node::workers::task::ViewResult;
+use crate::node::workers::job::ReadResult;
+use crate::node::workers::task::{ReadTask, SnapshotTask};
 use crate::protocol::CommandError;
 use crate::raft::{Configuration, Entry, LogRead, LogReadPurpose, Payload, Write, WriteToken};
-use crate::replica::{QueryTime, Requester, Ticket, Wanted};
+use crate::replica::{QueryAnswer, QueryTime, Requester, Ticket, Wanted};
+use crate::service::{Functions, ServiceFactory};
 use crate::settings::Settings;
 use crate::store::{Completion, DurableSink, StoreError, StoreOptions};
-use crate::types::{ClusterId, Digest, HashChain, LogPosition, Term};
+use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, Term};
 use crate::wasm::Wasm;
 
 const HOSTILE: &[u8] = include_bytes!("../../../../../tests/components/hostile.wasm");
@@ -90,6 +93,16 @@ impl TestPeer {
         peer
     }
 
+    /// Runs a native service instead of the component.
+    fn with_service(mut self, functions: Arc<dyn Functions>) -> Self {
+        self.genesis.component = Digest::of(b"service");
+        let native =
+            BTreeMap::from([(self.genesis.component, Factory::Service(ServiceFactory::new(functions, 1 << 30)))]);
+        let wasm = Wasm::in_process(&self.folder.path().join("unused")).unwrap();
+        self.backends = Arc::new(Backends::new(wasm, self.store.components()).with_native(native));
+        self
+    }
+
     fn append(&self, entries: Vec<Entry>) {
         self.write(Write { entries, ..Write::new(WriteToken(1)) });
     }
@@ -103,14 +116,14 @@ impl TestPeer {
         let (genesis, backends, store) = (self.genesis.clone(), Arc::clone(&self.backends), self.store.clone());
         let mut host = MachineHost::new(PEER, genesis, backends, store, isolation, CaptureBudget::new());
         // On a busy processor, any query may be long.
-        host.query_machines.iter_mut().for_each(|machines| machines.long_query = Duration::MAX);
+        host.backend().query_machines.iter_mut().for_each(|machines| machines.long_query = Duration::MAX);
         host
     }
 
     /// Returns a host that has applied the whole log.
     fn host(&self, isolation: Isolation) -> MachineHost {
         let mut host = self.new_host(isolation);
-        assert!(matches!(host.run(MachineJob::Start(None))[..], [MachineEvent::Started]));
+        assert!(matches!(host.run(MachineJob::Start(None))[..], [MachineEvent::Started, ..]));
         let all = LogRead { purpose: LogReadPurpose::Apply, from: Index(1), to: Index(3), max_bytes: usize::MAX };
         let entries = self.store.read(PEER, &all).unwrap();
         assert!(matches!(host.run(apply(entries))[..], [MachineEvent::Applied(_)]));
@@ -130,27 +143,44 @@ fn options(folder: &Path) -> StoreOptions {
 }
 
 impl MachineHost {
+    fn backend(&mut self) -> &mut BackendHost {
+        let Runtime::Backend(backend) = &mut self.runtime else { panic!("it runs a service") };
+        backend
+    }
+
+    fn take_read_tasks(&mut self) -> Vec<ReadTask> {
+        std::mem::take(&mut self.common.tasks.reads)
+    }
+
+    fn take_build_tasks(&mut self) -> Vec<BuildTask> {
+        std::mem::take(&mut self.common.tasks.builds)
+    }
+
+    fn take_snapshot_task(&mut self) -> Option<SnapshotTask> {
+        self.common.tasks.snapshot.take()
+    }
+
     /// Does a job, and answers the queries that it leaves for other threads.
     fn run_with_queries(&mut self, job: MachineJob) -> Vec<MachineEvent> {
         let mut events = self.run(job);
-        for task in self.take_view_tasks() {
+        for task in self.take_read_tasks() {
             events.extend(self.finish(task));
         }
         events
     }
 
-    fn finish(&mut self, task: ViewTask) -> Vec<MachineEvent> {
-        let ViewResult { event, job } = task.run();
+    fn finish(&mut self, task: ReadTask) -> Vec<MachineEvent> {
+        let ReadResult { event, job } = task.run();
         event.into_iter().chain(job.into_iter().flat_map(|job| self.run_with_queries(job))).collect()
     }
 
     /// The entry and the hash chain of the query machine, if it is here.
-    fn query_machine_at(&self) -> Option<(Index, HashChain)> {
-        self.query_machines.as_ref().unwrap().states().pop()
+    fn query_machine_at(&mut self) -> Option<(Index, HashChain)> {
+        self.backend().query_machines.as_ref().unwrap().states().pop()
     }
 
     fn at(&self) -> (Index, HashChain) {
-        let machine = self.runner.as_ref().and_then(Runner::machine).unwrap();
+        let machine = self.common.machine().unwrap();
         (machine.applied().index, machine.chain())
     }
 }
@@ -163,7 +193,7 @@ fn apply(entries: Vec<Entry>) -> MachineJob {
 fn take_snapshot_at(host: &mut MachineHost, index: u64) -> Vec<MachineEvent> {
     let events = host.run(MachineJob::Replica(Job::Snapshot(meta(index))));
     match host.take_snapshot_task() {
-        Some(task) => host.run(MachineJob::SnapshotDone(task.run())),
+        Some(task) => host.run(task.run()),
         None => events,
     }
 }
@@ -210,7 +240,7 @@ fn an_unloaded_machine_is_rebuilt_when_it_is_needed() {
         assert_eq!(ask(&mut host, &["one"]), [Ok(())]);
         let before = host.at();
         assert!(host.run(MachineJob::Unload).is_empty());
-        assert!(host.runner.as_ref().unwrap().machine().is_none(), "the machine was dropped");
+        assert!(host.common.runner.as_ref().unwrap().machine().is_none(), "the machine was dropped");
         assert_eq!(ask(&mut host, &["one"]), [Ok(())]);
         assert_eq!(host.at(), before);
         host.run(MachineJob::Unload);
@@ -220,7 +250,7 @@ fn an_unloaded_machine_is_rebuilt_when_it_is_needed() {
         host.run(MachineJob::Unload);
         assert!(matches!(take_snapshot_at(&mut host, 4)[..], [MachineEvent::SnapshotTaken(..)]));
         host.run(MachineJob::Unload);
-        assert_eq!(host.runner.as_ref().unwrap().applied(), Index(4), "it still knows the last applied entry");
+        assert_eq!(host.common.runner.as_ref().unwrap().applied(), Index(4), "it still knows the last applied entry");
     }
 }
 

@@ -1,23 +1,23 @@
-//! A native backend that offers views: notes by their names.
+//! A native service that keeps notes by name. Its only function takes a word and returns a string:
+//!
+//! | word | effect |
+//! |---|---|
+//! | `name=text` | writes a note |
+//! | `due=ms`, `due=never` | sets or cancels a timer |
+//! | `name`, `->name` | reads a note, or the note that it names |
+//! | `a..b` | counts the notes in a range |
+//! | `now` | reads the clock |
+//! | `wait` | blocks until the [`Gate`] opens |
 
-use std::any::Any;
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
 
 use super::*;
-use crate::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Caller, Fault, Key, MemoryUse, Moment,
-    Origin, ReadSet, StartError, StateReader, StateView, ViewAnswer,
-};
+use crate::interface::{Call, Function, Interface, Type, Value, encode_arguments};
+use crate::machine::{Fault, Key};
+use crate::service::{self, Completed, Invocation, KeyRange, Order, Returned, Transaction};
 
-type Text = BTreeMap<Bytes, Bytes>;
-
-/// Makes the backends.
-#[derive(Default)]
-pub(super) struct NotesFactory {
-    /// How many were restored from a snapshot.
-    pub(super) restored: AtomicUsize,
+struct Notes {
+    interface: Arc<Interface>,
     gate: Arc<Gate>,
 }
 
@@ -26,14 +26,6 @@ pub(super) struct NotesFactory {
 pub(super) struct Gate {
     state: Mutex<(bool, bool)>,
     changed: Condvar,
-}
-
-#[derive(Clone, Default)]
-struct Notes {
-    text: Arc<Text>,
-    due_ms: Option<u64>,
-    is_viewless: bool,
-    gate: Arc<Gate>,
 }
 
 impl Gate {
@@ -56,161 +48,78 @@ impl Gate {
 }
 
 impl TestPeer {
-    /// As [`with_log`](Self::with_log), with notes in place of the component.
-    pub(super) fn with_notes(words: &[&'static str]) -> (Self, Arc<NotesFactory>) {
-        let mut peer = Self::with_log(words);
-        let (factory, component) = (Arc::<NotesFactory>::default(), Digest::of(b"notes"));
-        let wasm = Wasm::in_process(&peer.folder.path().join("unused")).unwrap();
-        let native = BTreeMap::from([(component, Arc::clone(&factory) as Arc<dyn BackendFactory>)]);
-        peer.backends = Arc::new(Backends::new(wasm, peer.store.components()).with_native(native));
-        peer.genesis.component = component;
-        (peer, factory)
+    /// Like [`with_log`](Self::with_log), but runs the notes.
+    pub(super) fn with_notes(words: &[&str]) -> (Self, Arc<Gate>) {
+        let functions = [("run".to_owned(), function())].into_iter().collect();
+        let interface = Arc::new(Interface { package: "test:notes".to_owned(), functions });
+        let gate = Arc::<Gate>::default();
+        let peer = Self::with_log(&[]).with_service(Arc::new(Notes { interface, gate: Arc::clone(&gate) }));
+        peer.append((2..).zip(words).map(|(index, word)| note(index, word)).collect());
+        (peer, gate)
     }
 }
 
-impl NotesFactory {
-    pub(super) fn gate(&self) -> Arc<Gate> {
-        Arc::clone(&self.gate)
-    }
-}
-
-impl BackendFactory for NotesFactory {
-    /// With the config `no views` they are as other backends.
-    fn init(&self, _at: Moment, config: &[u8]) -> Result<Box<dyn Backend>, StartError> {
-        let is_viewless = config == b"no views";
-        Ok(Box::new(Notes { is_viewless, gate: Arc::clone(&self.gate), ..Notes::default() }))
+impl Functions for Notes {
+    fn interface(&self) -> &Arc<Interface> {
+        &self.interface
     }
 
-    fn restore(
-        &self,
-        _at: Moment,
-        _origin: &Origin,
-        chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
-    ) -> Result<Box<dyn Backend>, StartError> {
-        self.restored.fetch_add(1, Ordering::Relaxed);
-        let mut all = Vec::new();
-        while let Some(chunk) = chunks().map_err(StartError::Source)? {
-            all.extend_from_slice(&chunk);
-        }
-        let text: Vec<(Vec<u8>, Vec<u8>)> = crate::codec::decode(&all).unwrap();
-        let text = text.into_iter().map(|(name, text)| (name.into(), text.into())).collect();
-        Ok(Box::new(Notes { text: Arc::new(text), gate: Arc::clone(&self.gate), ..Notes::default() }))
+    fn has_events(&self) -> bool {
+        false
     }
 
-    fn take_over(
-        &self,
-        _at: Moment,
-        _origin: &Origin,
-        state: Box<dyn Any>,
-    ) -> Option<Result<Box<dyn Backend>, StartError>> {
-        Some(Ok(state.downcast::<Notes>().ok()?))
-    }
-}
-
-impl Backend for Notes {
-    fn version(&mut self) -> Result<String, Fault> {
-        Ok("notes 1".to_owned())
+    fn has_migration(&self) -> bool {
+        false
     }
 
-    fn view(&self) -> Option<Arc<dyn StateView>> {
-        (!self.is_viewless).then(|| Arc::new(self.clone()) as Arc<dyn StateView>)
-    }
-
-    fn state(&self) -> Option<Box<dyn Any>> {
-        Some(Box::new(self.clone()))
-    }
-
-    fn memory(&self) -> Option<MemoryUse> {
-        Some(MemoryUse { used_bytes: 1, budget_bytes: 1 << 40 })
-    }
-
-    fn next_deadline_ms(&self) -> Option<u64> {
-        self.due_ms
-    }
-
-    /// `name=text` writes a note, `due=ms` sets the deadline, and `panic` kills the backend.
-    fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
-        let apply = |command: &BackendCommand| {
-            let at = command.data.iter().position(|byte| *byte == b'=').unwrap_or(command.data.len());
-            let (name, text) = (command.data.slice(..at), command.data.slice((at + 1).min(command.data.len())..));
-            if name == "due" {
-                self.due_ms = std::str::from_utf8(&text).unwrap().parse().ok();
-                return BackendOutcome { reply: Ok(Bytes::new()), changed: Vec::new() };
-            }
-            Arc::make_mut(&mut self.text).insert(name.clone(), text);
-            BackendOutcome { reply: Ok(Bytes::new()), changed: vec![name] }
-        };
-        if commands.iter().any(|command| command.data == "panic") {
-            return Err(Fault::Guest { kind: GuestFault::Trap, message: "told to panic".to_owned() });
-        }
-        Ok(commands.iter().map(apply).collect())
-    }
-
-    fn query(&mut self, _at: Moment, _request: &[u8]) -> Result<BackendAnswer, Fault> {
-        Err(Fault::Host("queries are answered from views".to_owned()))
-    }
-
-    fn expire_session(&mut self, _at: Moment, _session: u64) -> Result<Vec<Key>, Fault> {
-        Ok(Vec::new())
-    }
-
-    fn read_state(&mut self, _at: Moment, _budget: Budget) -> Result<Box<dyn StateReader + '_>, Fault> {
-        Err(Fault::Host("snapshots are written from views".to_owned()))
-    }
-}
-
-impl StateView for Notes {
-    /// `name` reads a note, `->name` the note that it names, and `a..b` counts those between. `wait` takes long, and
-    /// `now` reads the clock.
-    fn query(&self, at: Moment, _caller: &Caller, request: &Bytes) -> Result<ViewAnswer, Fault> {
-        let mut keys = BTreeSet::new();
-        let mut read = |name: Bytes| {
-            keys.insert(name.clone());
-            self.text.get(&name).cloned().unwrap_or_default()
-        };
-        let request = std::str::from_utf8(request).unwrap();
-        if request == "wait" {
+    fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+        let Invocation::Call { arguments, .. } = invocation else { panic!("{invocation:?}") };
+        let [Value::String(word)] = &arguments[..] else { panic!("{arguments:?}") };
+        if word == "wait" {
             self.gate.pass();
         }
-        if request == "now" {
-            let reads = ReadSet { clock: true, ..ReadSet::default() };
-            return Ok(ViewAnswer { reply: Ok(at.time_ms.to_string().into()), reads });
-        }
-        if let Some((start, end)) = request.split_once("..") {
-            let [start, end] = [start, end].map(|name| Key::copy_from_slice(name.as_bytes()));
-            let count = self.text.range(start.clone()..end.clone()).count();
-            let reads = ReadSet { ranges: vec![(start, Some(end))], ..ReadSet::default() };
-            return Ok(ViewAnswer { reply: Ok(count.to_string().into()), reads });
-        }
-        let reply = match request.strip_prefix("->") {
-            Some(name) => {
-                let next = read(Bytes::copy_from_slice(name.as_bytes()));
-                read(next)
-            }
-            None => read(Bytes::copy_from_slice(request.as_bytes())),
-        };
-        Ok(ViewAnswer { reply: Ok(reply), reads: ReadSet { keys, ..ReadSet::default() } })
-    }
-
-    fn read_state(&self) -> Result<Box<dyn StateReader + '_>, Fault> {
-        let text: Vec<(Vec<u8>, Vec<u8>)> =
-            self.text.iter().map(|(name, text)| (name.to_vec(), text.to_vec())).collect();
-        let state = Bytes::from(crate::codec::encode(&text));
-        let size = Machine::MAX_CHUNK_BYTES as usize;
-        let chunks: Vec<Bytes> =
-            (0..state.len()).step_by(size).map(|from| state.slice(from..state.len().min(from + size))).collect();
-        Ok(Box::new(chunks.into_iter()))
+        let result = Ok(Returned::Value(Some(Value::String(run(&mut transaction, word).unwrap()))));
+        Ok(Completed { transaction, result, fuel: 0 })
     }
 }
 
-pub(super) fn query(word: &'static str) -> Query {
-    let wanted = Wanted::Answer(Bytes::from_static(word.as_bytes()));
-    Query {
-        requester: Requester::Client(Ticket(1)),
-        client: None,
-        session: None,
-        wanted,
-        deadline_ms: 0,
-        time: QueryTime::Recent,
+fn run(store: &mut Transaction, word: &str) -> Result<String, service::StoreError> {
+    let key = |name: &str| Key::copy_from_slice(name.as_bytes());
+    if let Some((start, end)) = word.split_once("..") {
+        let page = store.scan(&KeyRange { start: key(start), end: Some(key(end)) }, Order::Ascending, 100)?;
+        return Ok(page.entries.len().to_string());
     }
+    let mut read = |name: &str| Ok(String::from_utf8(store.get(&key(name))?.unwrap_or_default().into()).unwrap());
+    match (word.strip_prefix("->"), word.split_once('=')) {
+        (Some(name), _) => return read(name).and_then(|next: String| read(&next)),
+        (_, None) if word == "now" => return Ok(store.now_ms().to_string()),
+        (_, None) => return read(word),
+        (_, Some(("due", "never"))) => store.cancel_timer("due")?,
+        (_, Some(("due", at_ms))) => store.set_timer("due", at_ms.parse().unwrap(), Bytes::new())?,
+        (_, Some((name, text))) => store.put(key(name), key(text))?,
+    }
+    Ok(String::new())
+}
+
+fn function() -> Function {
+    Function { docs: None, params: vec![("word".to_owned(), Type::String)], result: Some(Type::String) }
+}
+
+pub(super) fn request(word: &str) -> Bytes {
+    let arguments = encode_arguments(&[Value::String(word.to_owned())]);
+    Call { window: 1, function: "run".to_owned(), digest: function().digest(), arguments }.encode()
+}
+
+pub(super) fn reply_text(reply: &[u8]) -> String {
+    let Ok(Some(Value::String(text))) = function().decode_result(reply) else { panic!("{reply:?}") };
+    text
+}
+
+pub(super) fn note(index: u64, word: &str) -> Entry {
+    Entry { payload: Payload::Data(Command::Write { data: request(word) }.encode()), ..entry(index, "") }
+}
+
+pub(super) fn query(word: &str) -> Query {
+    let (requester, wanted) = (Requester::Client(Ticket(1)), Wanted::Answer(request(word)));
+    Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent }
 }

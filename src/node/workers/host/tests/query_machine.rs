@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns the entry and the hash chain at which the query machine is. It must exist.
-fn query_machine_at(host: &MachineHost) -> (Index, HashChain) {
+fn query_machine_at(host: &mut MachineHost) -> (Index, HashChain) {
     host.query_machine_at().unwrap()
 }
 
@@ -36,7 +36,7 @@ fn only_queries_fail_if_the_query_machine_cannot_be_made() {
     let mut host = peer.host(Isolation::Separate);
     assert!(matches!(take_snapshot_at(&mut host, 3)[..], [MachineEvent::SnapshotTaken(..)]));
     // Otherwise it would be copied from the main machine.
-    host.capturer.forbid();
+    host.backend().capturer.forbid();
     let [snapshots, moved] = ["snapshots", "moved"].map(|name| peer.folder.path().join(name));
     std::fs::rename(&snapshots, &moved).unwrap();
     let answers = ask(&mut host, &["x", "y"]);
@@ -53,7 +53,7 @@ fn the_query_machine_follows_the_main_machine() {
     let mut host = peer.host(Isolation::Separate);
     assert!(host.query_machine_at().is_none(), "there was no query");
     ask_at(&mut host, 3, "x").unwrap();
-    assert_eq!(query_machine_at(&host), host.at());
+    assert_eq!(query_machine_at(&mut host), host.at());
 
     peer.append(vec![entry(4, "c"), entry(5, "panic"), entry(6, "d")]);
     let events = host.run(apply(vec![entry(4, "c"), entry(5, "panic"), entry(6, "d")]));
@@ -61,12 +61,12 @@ fn the_query_machine_follows_the_main_machine() {
     let rulings = Rulings { budget: Budget::Relaxed, rulings: vec![(Index(5), Ruling::Skip(died.fault.clone()))] };
     let entries = vec![entry(5, "panic"), entry(6, "d")];
     host.run(MachineJob::Replica(Job::Apply(Run { entries, rulings })));
-    assert_eq!(query_machine_at(&host).0, Index(3), "it waits for the next query");
+    assert_eq!(query_machine_at(&mut host).0, Index(3), "it waits for the next query");
     ask_at(&mut host, 6, "x").unwrap();
-    assert_eq!(query_machine_at(&host), host.at());
+    assert_eq!(query_machine_at(&mut host), host.at());
     assert!(is_fault(&ask_at(&mut host, 6, "panic")));
     ask_at(&mut host, 6, "x").unwrap();
-    assert_eq!(query_machine_at(&host), host.at(), "it is made again with the same rulings");
+    assert_eq!(query_machine_at(&mut host), host.at(), "it is made again with the same rulings");
 }
 
 #[test]
@@ -76,11 +76,12 @@ fn a_query_machine_that_differs_is_made_again() {
     ask_at(&mut host, 3, "x").unwrap();
     peer.append(vec![entry(4, "c")]);
     let run = |word| Run { entries: vec![entry(4, word)], rulings: Rulings::default() };
-    let MachineHost { runner: Some(runner), query_machines: Some(machines), source, .. } = &mut host else { panic!() };
+    let Common { runner: Some(runner), source, .. } = &mut host.common else { panic!() };
+    let Runtime::Backend(BackendHost { query_machines: Some(machines), .. }) = &mut host.runtime else { panic!() };
     runner.apply(&run("c"), source).unwrap();
     machines.applied(&run("another"), 1, runner.at(), false, source).unwrap();
     ask_at(&mut host, 4, "x").unwrap();
-    assert_eq!(query_machine_at(&host), host.at());
+    assert_eq!(query_machine_at(&mut host), host.at());
 }
 
 #[test]
@@ -92,17 +93,17 @@ fn the_query_machine_is_never_far_behind_nor_ahead() {
     let before = host.at();
     let last = 3 + QueryMachine::MAX_PENDING as u64;
     host.run(apply((4..last).map(|index| entry(index, "c")).collect()));
-    assert_eq!(query_machine_at(&host), before);
+    assert_eq!(query_machine_at(&mut host), before);
     host.run(apply(vec![entry(last, "c")]));
-    assert_eq!(query_machine_at(&host), host.at());
+    assert_eq!(query_machine_at(&mut host), host.at());
     host.run(apply(vec![entry(last + 1, std::str::from_utf8(&LARGE).unwrap())]));
-    assert_eq!(query_machine_at(&host), host.at(), "large entries do not wait, however few they are");
+    assert_eq!(query_machine_at(&mut host), host.at(), "large entries do not wait, however few they are");
     host.run(MachineJob::Replica(Job::Rewind(before.0, before.1)));
     assert_eq!(host.query_machine_at(), None, "it was dropped, since it was ahead");
     host.run(apply(vec![entry(4, "d")]));
     host.run(MachineJob::Replica(Job::Rewind(before.0, before.1)));
     ask_at(&mut host, 3, "x").unwrap();
-    assert_eq!(query_machine_at(&host), before);
+    assert_eq!(query_machine_at(&mut host), before);
 }
 
 #[test]
@@ -112,17 +113,17 @@ fn an_idle_query_machine_is_dropped_if_it_can_be_copied_quickly() {
         let mut host = peer.host(Isolation::Separate);
         ask_at(&mut host, 3, "x").unwrap();
         if can_copy {
-            host.capturer.allow(Duration::ZERO);
+            host.backend().capturer.allow(Duration::ZERO);
         }
         let last = 3 + QueryMachine::MAX_IDLE_ENTRIES as u64;
         host.run(apply((4..=last).map(|index| entry(index, "c")).collect()));
-        assert_eq!(query_machine_at(&host), host.at(), "it is kept so far");
+        assert_eq!(query_machine_at(&mut host), host.at(), "it is kept so far");
         host.run(apply(vec![entry(last + 1, "c")]));
         assert_eq!(host.query_machine_at().is_none(), can_copy);
         // These entries are in no log: the machine can only be copied from the main machine.
         ask_at(&mut host, last + 1, "x").unwrap();
-        assert_eq!(query_machine_at(&host), host.at());
+        assert_eq!(query_machine_at(&mut host), host.at());
         host.run(apply((last + 2..last + 99).map(|index| entry(index, "c")).collect()));
-        assert_eq!(query_machine_at(&host), host.at(), "the copy comes to the same hash chain");
+        assert_eq!(query_machine_at(&mut host), host.at(), "the copy comes to the same hash chain");
     }
 }

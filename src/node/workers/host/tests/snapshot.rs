@@ -20,7 +20,7 @@ fn the_machine_goes_on_while_a_snapshot_is_made() {
     let first = begin(&mut host, 3);
     assert!(matches!(host.run(apply(vec![entry(4, "c")]))[..], [MachineEvent::Applied(_)]));
     peer.append(vec![entry(4, "c")]);
-    let events = host.run(MachineJob::SnapshotDone(first.run()));
+    let events = host.run(first.run());
     assert!(matches!(&events[..], [MachineEvent::SnapshotTaken(taken, _)] if *taken == meta(3)), "{events:?}");
 
     // The next snapshot is made from this one.
@@ -42,7 +42,7 @@ fn a_snapshot_of_a_state_that_was_replaced_does_not_count() {
     let mut host = peer.host(Isolation::Separate);
     let result = begin(&mut host, 3).run();
     assert!(matches!(host.run(MachineJob::Replica(Job::Restore(meta(3))))[..], [MachineEvent::Restored { .. }]));
-    assert!(matches!(host.run(MachineJob::SnapshotDone(result))[..], [MachineEvent::SnapshotDeclined]));
+    assert!(matches!(host.run(result)[..], [MachineEvent::SnapshotDeclined]));
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_received_snapshot_is_not_overwritten() {
     let mut host = peer.host(Isolation::Separate);
     let task = begin(&mut host, 3);
     assert!(matches!(take_snapshot_at(&mut peer.host(Isolation::Shared), 3)[..], [MachineEvent::SnapshotTaken(..)]));
-    assert!(failure(&host.run(MachineJob::SnapshotDone(task.run()))).contains("another snapshot"));
+    assert!(failure(&host.run(task.run())).contains("another snapshot"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests of spare query machines.
 
 use super::*;
-use crate::node::workers::backend::query_machines::MAX_SPARE_BYTES;
+use crate::node::workers::backend::query_machines::{MAX_SPARE_BYTES, QueryMachines};
 use crate::protocol::TriggerId;
 use crate::replica::SessionStreamId;
 
@@ -29,7 +29,7 @@ fn answered(events: Vec<MachineEvent>) -> Vec<(u64, u64)> {
 }
 
 fn machines(host: &mut MachineHost) -> &mut QueryMachines {
-    host.query_machines.as_mut().unwrap()
+    host.backend().query_machines.as_mut().unwrap()
 }
 
 fn build(host: &mut MachineHost, tasks: Vec<BuildTask>) -> Vec<MachineEvent> {
@@ -53,9 +53,9 @@ fn with_spares(peer: &TestPeer) -> MachineHost {
 }
 
 /// Gives the host a query, and returns the task that would answer it.
-fn begin(host: &mut MachineHost, job: MachineJob) -> ViewTask {
+fn begin(host: &mut MachineHost, job: MachineJob) -> ReadTask {
     assert!(host.run(job).is_empty());
-    host.take_view_tasks().pop().unwrap()
+    host.take_read_tasks().pop().unwrap()
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn either_of_two_machines_answers_a_whole_batch_while_the_other_is_held_up() {
     let mut host = with_spares(&peer);
     for quick in [0, 1] {
         host.run(queries(3, &[(1, "x"), (2, "x"), (3, "x")]));
-        let mut tasks = host.take_view_tasks();
+        let mut tasks = host.take_read_tasks();
         assert_eq!(answered(host.finish(tasks.remove(quick))), [(1, 3), (2, 3), (3, 3)]);
         assert_eq!(answered(host.finish(tasks.remove(0))), []);
     }
@@ -104,7 +104,7 @@ fn a_lone_machine_takes_no_batch_while_another_may_be_back_at_once() {
     let _lent = [1, 2].map(|stream| begin(&mut host, queries(3, &[(stream, "x")])));
     for (long_query, taken) in [(Duration::MAX, 1), (Duration::ZERO, 3)] {
         machines(&mut host).long_query = long_query;
-        let ViewResult { event, job } = begin(&mut host, queries(3, &[(3, "x"), (4, "x"), (5, "x")])).run();
+        let ReadResult { event, job } = begin(&mut host, queries(3, &[(3, "x"), (4, "x"), (5, "x")])).run();
         assert_eq!(answered(event.into_iter().collect()).len(), taken);
         host.run_with_queries(job.unwrap());
     }
@@ -124,6 +124,7 @@ fn a_new_spare_gets_the_entries_that_it_has_missed_and_the_queries_that_wait() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let (mut host, tasks) = after_long_query(&peer);
     let _long = begin(&mut host, queries(3, &[(1, "x")]));
+    peer.append(vec![entry(4, "c")]);
     host.run(apply(vec![entry(4, "c")]));
     assert!(host.run_with_queries(queries(4, &[(2, "x")])).is_empty());
     assert_eq!(answered(build(&mut host, tasks)), [(2, 4)]);
@@ -144,7 +145,7 @@ fn larger_states_get_fewer_spares() {
     for (memory_bytes, spares) in [(MAX_SPARE_BYTES / 2, 2), (MAX_SPARE_BYTES, 1), (MAX_SPARE_BYTES + 1, 0)] {
         let mut host = peer.host(Isolation::Separate);
         ask(&mut host, &["x"]);
-        assert_eq!(machines(&mut host).order_spares(memory_bytes).len(), spares);
+        assert_eq!(machines(&mut host).want_spares(memory_bytes), spares);
     }
 }
 

@@ -119,7 +119,7 @@ fn damage_that_a_call_meets_takes_the_machine_until_there_is_another_state() {
             host.run(MachineJob::Replica(Job::Query(Index::ZERO, vec![query()])));
             damage(&peer);
             scrub(&peer);
-            let Some(MachineEvent::Answered(answers)) = host.take_view_tasks().remove(0).run().event else {
+            let Some(MachineEvent::Answered(answers)) = host.take_read_tasks().remove(0).run().event else {
                 panic!("it is answered")
             };
             assert!(matches!(answers[0].result, Err(RequestError::Quarantined)), "{answers:?}");
@@ -142,10 +142,11 @@ fn a_commit_that_is_under_way_when_the_state_is_lost_becomes_no_snapshot() {
     let mut host = peer.seats_host();
     leader.send(0, &peer, &mut host);
     let task = begin(&mut host, 4);
-    let reason = "a test".to_owned();
-    assert!(matches!(host.lose_state(reason), MachineEvent::StateLost(_)));
-    let events = host.run(MachineJob::SnapshotDone(task.run()));
-    assert!(matches!(events[..], [MachineEvent::SnapshotDeclined]), "{events:?}");
+    let committed = task.run();
+    let Runtime::Service(service) = &mut host.runtime else { panic!("it runs a backend") };
+    service.lose_state(&mut host.common, "a test".to_owned());
+    let events = host.run(committed);
+    assert!(matches!(events[..], [MachineEvent::StateLost(_), MachineEvent::SnapshotDeclined]), "{events:?}");
     leader.send(1, &peer, &mut host);
     assert_eq!((host.at(), contents(&mut host)), leader.last);
 }

@@ -8,6 +8,7 @@ use redb::{ReadableDatabase as _, TableDefinition};
 
 use super::*;
 use crate::feature_level::FeatureLevel;
+use crate::node::workers::service::commit::CommitError;
 use crate::protocol::REQUEST_ID_KEPT_MS;
 use crate::store::{Scrub, SnapshotReader};
 
@@ -47,7 +48,7 @@ fn checkpoint(host: &mut MachineHost) {
 
 /// The host part of a snapshot, with all request IDs.
 fn host_part(host: &MachineHost) -> Bytes {
-    host.runner.as_ref().and_then(Runner::machine).unwrap().encode_host_part()
+    host.common.runner.as_ref().and_then(Runner::machine).unwrap().encode_host_part()
 }
 
 /// Starts again from a checkpoint of the present state, and returns the version of the tables too.
@@ -67,7 +68,7 @@ fn restart(peer: &TestPeer, host: MachineHost) -> (MachineHost, u8) {
 
 /// The size of the header that the open checkpoint holds.
 fn header_bytes(host: &MachineHost) -> usize {
-    host.source.checkpoint.as_ref().unwrap().header().host.len()
+    host.common.source.checkpoint.as_ref().unwrap().header().host.len()
 }
 
 #[test]
@@ -84,7 +85,7 @@ fn a_checkpoint_writes_only_the_request_ids_that_have_changed() {
     // One is added, and two are forgotten.
     write(&peer, &mut host, 1_000..1_001, REQUEST_ID_KEPT_MS, 1_000);
     let task = begin(&mut host, 1_000);
-    assert_eq!(task.frozen.as_ref().unwrap().request_ids.added().count(), 1);
+    assert!(matches!(&task, SnapshotTask::Commit(commit) if commit.request_ids.added().count() == 1));
     end(&mut host, task);
     let mut before = before.chunks(PAGE_BYTES);
     let is_written = |page: &&[u8]| before.next().unwrap_or(&[0; PAGE_BYTES]) != *page;
@@ -102,9 +103,8 @@ fn the_changes_of_a_failed_commit_are_in_the_next() {
     checkpoint(&mut host);
     write(&peer, &mut host, 9..12, REQUEST_ID_KEPT_MS, 100);
     // As when the disk has no room.
-    let mut failed = begin(&mut host, 11).panicked();
-    failed.has_failed_database = false;
-    let events = host.run(MachineJob::SnapshotDone(failed));
+    let SnapshotTask::Commit(task) = begin(&mut host, 11) else { panic!("it is a commit") };
+    let events = host.run(MachineJob::Committed(task.failed(CommitError::NotStarted("no room".to_owned()))));
     assert!(matches!(events[..], [MachineEvent::SnapshotFailed(_)]), "{events:?}");
 
     // More are added and forgotten while the next commit runs.

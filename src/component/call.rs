@@ -1,0 +1,122 @@
+//! The arguments, results and failures of calls into a component of either kind.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::GuestFault;
+
+/// Identifies a piece of a backend's data for triggers. Only the backend knows its meaning.
+pub type Key = Bytes;
+
+/// A backend's answer to a command or a query: a reply, or a refusal. A refusal is a normal answer, the same on every
+/// replica; it is not a fault.
+pub type BackendReply = Result<Bytes, String>;
+
+/// The log position of a call: the only index and time that a backend may see.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Moment {
+    /// The entry being applied; for a query, the last one applied.
+    pub index: u64,
+    /// That entry's time in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+}
+
+/// Who sends a command or a query.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Caller {
+    /// The client's session, if it uses one.
+    pub session: Option<u64>,
+    /// The client's name in access lists. None for nodes and administrators.
+    pub client: Option<String>,
+}
+
+/// One committed command, as a backend sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackendCommand {
+    /// Its position in the log.
+    pub at: Moment,
+    /// Set for an ephemeral command: the data that it writes is removed with this session.
+    pub session: Option<u64>,
+    /// The sender. Set for services only: the lookup would be a large part of what the host adds to a command of a backend.
+    pub caller: Option<Box<Caller>>,
+    /// The client's data.
+    pub data: Bytes,
+}
+
+/// The outcome of one command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackendOutcome {
+    /// What the client is told.
+    pub reply: BackendReply,
+    /// The keys whose data changed.
+    pub changed: Vec<Key>,
+}
+
+/// The answer to a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackendAnswer {
+    /// What the client is told.
+    pub reply: BackendReply,
+    /// The keys that the reply depends on.
+    pub watched: Vec<Key>,
+}
+
+/// The budget of a call into a backend, relative to the configured one.
+///
+/// Only the first run of an entry, by the leader that proposed it, is limited to the configured budget. Every other run
+/// must be able to repeat it on an instance with another history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Budget {
+    /// The configured budget.
+    #[default]
+    Configured,
+    /// The configured fuel and twice the memory. A restored instance may need more memory than the one before it, since
+    /// it has other gaps between its data.
+    Repeated,
+    /// Ten times the fuel and four times the memory. The stack stays the same: it belongs to the engine.
+    Relaxed,
+    /// No fuel limit, and the memory of `Relaxed`.
+    Unlimited,
+}
+
+/// The origin of the state that is being restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The `version` of the backend that wrote the snapshot.
+    pub version: String,
+    /// The configuration given when the cluster was created.
+    pub config: Bytes,
+    /// Set when a running cluster moves to this backend: the operator's migration argument.
+    pub migration: Option<Bytes>,
+}
+
+/// A call into a backend did not return. The instance is dead and must not be used again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Fault {
+    /// The backend is to blame: the call would fail on any node with the same budget and history.
+    #[error("the backend failed ({kind}): {message}")]
+    Guest {
+        /// The kind of failure.
+        kind: GuestFault,
+        /// A message from the engine or the backend.
+        message: String,
+    },
+    /// This node is to blame, for example because it is out of memory or address space. Never an outcome: the replica
+    /// stops.
+    #[error("this node could not run the backend: {0}")]
+    Host(String),
+}
+
+/// Why a backend could not be started from a config or a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StartError {
+    /// The backend refused the config or the snapshot.
+    #[error("the backend refused to start: {0}")]
+    Refused(String),
+    /// The backend died.
+    #[error(transparent)]
+    Fault(#[from] Fault),
+    /// The snapshot could not be read.
+    #[error("the snapshot could not be read: {0}")]
+    Source(String),
+}

@@ -1,0 +1,187 @@
+//! The two kinds of component, as the machine starts and calls them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::component::{
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Fault, Key, Moment, Origin,
+    SnapshotError, StartError, StateReader,
+};
+use crate::feature_level::FeatureLevel;
+use crate::service::{self, Service, ServiceFactory, State};
+use crate::settings::Budgets;
+use crate::types::Digest;
+
+/// The kind of a component.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A state machine that keeps its own state.
+    Backend,
+    /// Functions over a state that the host keeps.
+    Service,
+}
+
+/// Starts instances of one component. Cheap to clone.
+#[derive(Clone)]
+pub enum Factory {
+    /// The component is a backend.
+    Backend(Arc<dyn BackendFactory>),
+    /// The component is a service.
+    Service(ServiceFactory),
+}
+
+/// A running component.
+pub enum Instance {
+    /// After a [`Fault`] it is dead.
+    Backend(Box<dyn Backend>),
+    /// It survives a [`Fault::Guest`].
+    Service(Box<Service>),
+}
+
+/// A [`Factory`], or just a [`BackendFactory`].
+pub trait Instantiate {
+    /// Starts an instance with an empty state.
+    ///
+    /// # Errors
+    /// [`StartError`] if the component refuses the config or dies.
+    fn new_instance(&self, config: &Bytes) -> Result<Instance, StartError>;
+
+    /// Starts an instance from the chunks of a snapshot. `chunks` returns `None` after the last one.
+    ///
+    /// # Errors
+    /// [`StartError`] if the component refuses the snapshot or dies, or `chunks` fails.
+    fn restore_instance(&self, at: Moment, origin: &Origin, chunks: Chunks<'_>) -> Result<Instance, StartError>;
+}
+
+/// Returns the next chunk of a snapshot, or `None` at its end.
+pub type Chunks<'a> = &'a mut dyn FnMut() -> Result<Option<Bytes>, String>;
+
+/// Provides the components that upgrades and changes of settings in the log need.
+pub trait ComponentSource {
+    /// The factory for instances of this component with these budgets.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node does not have the component.
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault>;
+}
+
+/// A source without components, for logs without upgrades.
+#[derive(Clone, Copy, Debug)]
+pub struct NoOtherBackends;
+
+impl ComponentSource for NoOtherBackends {
+    fn factory(&mut self, component: Digest, _budgets: Budgets) -> Result<Factory, Fault> {
+        Err(Fault::Host(format!("this node has no other backend, but needs component {component}")))
+    }
+}
+
+impl<F: BackendFactory + ?Sized> Instantiate for F {
+    fn new_instance(&self, config: &Bytes) -> Result<Instance, StartError> {
+        self.init(Moment::default(), config).map(Instance::Backend)
+    }
+
+    fn restore_instance(&self, at: Moment, origin: &Origin, chunks: Chunks<'_>) -> Result<Instance, StartError> {
+        self.restore(at, origin, chunks).map(Instance::Backend)
+    }
+}
+
+impl Instantiate for Factory {
+    fn new_instance(&self, config: &Bytes) -> Result<Instance, StartError> {
+        match self {
+            Self::Backend(factory) => factory.new_instance(config),
+            Self::Service(factory) => Ok(factory.start(config.clone(), State::default()).into()),
+        }
+    }
+
+    fn restore_instance(&self, at: Moment, origin: &Origin, chunks: Chunks<'_>) -> Result<Instance, StartError> {
+        match self {
+            Self::Backend(factory) => factory.restore_instance(at, origin, chunks),
+            Self::Service(factory) => factory.restore(at, origin, chunks).map(Instance::from),
+        }
+    }
+}
+
+impl From<Service> for Instance {
+    fn from(service: Service) -> Self {
+        Self::Service(Box::new(service))
+    }
+}
+
+/// Evaluates an expression that is written alike for both kinds.
+macro_rules! either {
+    ($instance:expr, $it:ident => $call:expr) => {
+        match $instance {
+            Instance::Backend($it) => $call,
+            Instance::Service($it) => $call,
+        }
+    };
+}
+
+/// The operations that both kinds have. [`Backend`] documents them.
+impl Instance {
+    pub(super) fn kind(&self) -> Kind {
+        match self {
+            Self::Backend(_) => Kind::Backend,
+            Self::Service(_) => Kind::Service,
+        }
+    }
+
+    pub(super) fn version(&mut self) -> Result<String, Fault> {
+        match self {
+            Self::Backend(backend) => backend.version(),
+            Self::Service(_) => Ok(service::VERSION.to_owned()),
+        }
+    }
+
+    pub(super) fn set_budget(&mut self, budget: Budget) {
+        either!(self, it => it.set_budget(budget));
+    }
+
+    pub(super) fn set_budgets(&mut self, budgets: Budgets) {
+        either!(self, it => it.set_budgets(budgets));
+    }
+
+    pub(super) fn set_level(&mut self, level: FeatureLevel) {
+        either!(self, it => it.set_level(level));
+    }
+
+    pub(super) fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
+        either!(self, it => it.apply(commands))
+    }
+
+    pub(super) fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        either!(self, it => it.query(at, request))
+    }
+
+    pub(super) fn expire_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault> {
+        either!(self, it => it.expire_session(at, session))
+    }
+
+    pub(super) fn next_deadline_ms(&self) -> Option<u64> {
+        either!(self, it => it.next_deadline_ms())
+    }
+
+    pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+        either!(self, it => it.advance_time(at))
+    }
+
+    pub(super) fn read_state(&mut self, at: Moment, budget: Budget) -> Result<Box<dyn StateReader + '_>, Fault> {
+        match self {
+            Self::Backend(backend) => backend.read_state(at, budget),
+            Self::Service(service) => Ok(service.read_state()),
+        }
+    }
+
+    pub(super) fn snapshot(
+        &mut self,
+        at: Moment,
+        max_chunk_bytes: u32,
+        sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
+    ) -> Result<(), SnapshotError> {
+        match self {
+            Self::Backend(backend) => backend.snapshot(at, max_chunk_bytes, sink),
+            Self::Service(service) => service.snapshot(max_chunk_bytes, sink),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Restores a service's machine from the checkpoint in its database.
+
+use std::sync::Arc;
+
+use crate::machine::{HostPart, Kind, Machine, StartError};
+use crate::node::service_state::{self, ImportError};
+use crate::node::workers::rebuild::{RebuildError, RebuildSource};
+use crate::raft::SnapshotMeta;
+use crate::store::{Checkpoint, StoreError};
+
+impl RebuildSource {
+    /// The machine of the latest checkpoint. `None` if the database does not exist yet, or the snapshot is a backend's.
+    pub(in crate::node::workers) fn open_checkpoint(&mut self) -> Result<Option<Machine>, RebuildError> {
+        if let (None, Some(meta)) = (&self.checkpoint, &self.snapshot) {
+            self.checkpoint = self.find_checkpoint(meta)?;
+        }
+        let Some(checkpoint) = &self.checkpoint else { return Ok(None) };
+        let (mut head, factory) = self.head(checkpoint.header().clone())?;
+        checkpoint.read_request_ids(&mut head.host)?;
+        Ok(Some(service_state::machine_at(checkpoint, head, &factory)?))
+    }
+
+    /// The state of a service at its snapshot, which is read into the database if it came from another node. None for other
+    /// backends.
+    fn find_checkpoint(&self, meta: &SnapshotMeta) -> Result<Option<Arc<Checkpoint>>, RebuildError> {
+        let snapshots = self.store.snapshots();
+        if let Some(checkpoint) = snapshots.checkpoint(self.incarnation, meta.position)? {
+            // A killed process may have left one.
+            snapshots.remove_export(self.incarnation, meta.position)?;
+            return Ok(Some(checkpoint));
+        }
+        let mut reader = snapshots.open(self.incarnation, meta.position)?;
+        let header = reader.full_header()?;
+        if !HostPart::decode(&header.host).is_ok_and(|host| host.kind() == Kind::Service) {
+            return Ok(None);
+        }
+        // A snapshot that does not belong here must not take the place of the state.
+        let (head, _) = self.head(header)?;
+        let mut chunks = || reader.next().map_err(|error| error.to_string());
+        let checkpoint = match service_state::import(&snapshots, self.incarnation, &head, &mut chunks) {
+            Ok(checkpoint) => checkpoint,
+            Err(ImportError::Store(error @ StoreError::DiskFull { .. })) => return Err(error.into()),
+            Err(error) => {
+                snapshots.reject_state(self.incarnation, meta.position, &error.to_string());
+                return Err(StartError::from(error).into());
+            }
+        };
+        snapshots.remove_export(self.incarnation, meta.position)?;
+        Ok(Some(checkpoint))
+    }
+
+    /// Why the state of a service is not here any more though the log goes on from it; none if that is not so.
+    pub(in crate::node::workers) fn lost_state(&self) -> Option<String> {
+        let snapshots = self.store.snapshots();
+        match &self.checkpoint {
+            Some(checkpoint) => checkpoint.damage().map(str::to_owned),
+            None => snapshots.lost_state(self.incarnation, self.snapshot.as_ref()?.position),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Starts services: empty, from a snapshot or a checkpoint, or from the service that they replace.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::component::{Moment, Origin, StartError};
+use crate::feature_level::FeatureLevel;
+use crate::service::calls::Component;
+use crate::service::{Functions, Service, State, migration, snapshot};
+
+/// Names the format of the state. It is the same for all services, so each can take over the state of any other.
+pub const VERSION: &str = "zraft service 1";
+
+/// Starts the instances of one cluster's service. Cheap to clone.
+#[derive(Clone)]
+pub struct ServiceFactory {
+    functions: Arc<dyn Functions>,
+    max_state_bytes: u64,
+}
+
+impl ServiceFactory {
+    /// `max_state_bytes` is the cluster's quota for keys and values.
+    #[must_use]
+    pub fn new(functions: Arc<dyn Functions>, max_state_bytes: u64) -> Self {
+        Self { functions, max_state_bytes }
+    }
+
+    /// Starts a service with this state, which is empty for a new cluster.
+    #[must_use]
+    pub fn start(&self, config: Bytes, state: State) -> Service {
+        let Self { functions, max_state_bytes } = self.clone();
+        Service::new(Component { functions, config, max_state_bytes, level: FeatureLevel::FIRST }, state)
+    }
+
+    /// Starts a service from the chunks of a snapshot. `chunks` returns `None` after the last one.
+    ///
+    /// # Errors
+    /// [`StartError`] if the snapshot is a backend's or cannot be read, or if the migration that `origin` asks for fails.
+    pub fn restore(
+        &self,
+        at: Moment,
+        origin: &Origin,
+        chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
+    ) -> Result<Service, StartError> {
+        if origin.version != VERSION {
+            return Err(StartError::Refused(format!(
+                "the state is that of \"{}\", a component that keeps it itself, and a service cannot read it: create a \
+                 new cluster for the service",
+                origin.version
+            )));
+        }
+        migrate(self.start(origin.config.clone(), snapshot::restore(chunks)?), at, origin.migration.as_ref())
+    }
+
+    /// Starts a service on a copy-on-write clone of another one's state, and migrates it with `argument`, if there is one.
+    /// The migration runs at the feature level and within the budgets of the previous service.
+    ///
+    /// # Errors
+    /// [`StartError`] if the migration fails. The previous service is unchanged.
+    pub fn take_over(&self, at: Moment, previous: &Service, argument: Option<&Bytes>) -> Result<Service, StartError> {
+        let mut service = self.start(previous.component.config.clone(), previous.state.clone());
+        service.set_level(previous.component.level);
+        if let Some(budgets) = previous.budgets {
+            service.set_budgets(budgets);
+        }
+        migrate(service, at, argument)
+    }
+}
+
+fn migrate(mut service: Service, at: Moment, argument: Option<&Bytes>) -> Result<Service, StartError> {
+    if let Some(argument) = argument {
+        service.state = migration::upgrade(&service.component, at, argument, service.state)?;
+    }
+    Ok(service)
+}

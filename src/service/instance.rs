@@ -1,0 +1,248 @@
+//! A running service: its component and its state.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::component::{
+    BackendAnswer, BackendCommand, BackendOutcome, Budget, Caller, Fault, Key, Moment, SnapshotError, StateReader,
+    copy_state,
+};
+use crate::feature_level::FeatureLevel;
+use crate::interface::Interface;
+use crate::protocol::TimerAction;
+use crate::service::calls::{Called, Component};
+use crate::service::changes::Changed;
+use crate::service::overlay::{Overlay, Writes};
+use crate::service::snapshot::Reader;
+use crate::service::{State, StoreError, View, ViewAnswer};
+use crate::settings::Budgets;
+
+/// This much fuel takes about as long as writing one byte.
+const FUEL_PER_BYTE: u64 = 16;
+
+/// A running service.
+///
+/// Each entry is a transaction: after a [`Fault::Guest`] the service is still usable, and has the state from before that
+/// entry. After a [`Fault::Host`] it must be dropped.
+pub struct Service {
+    pub(super) component: Component,
+    pub(super) state: State,
+    pub(super) budget: Budget,
+    /// Set once they have replaced the budgets of the factory.
+    pub(super) budgets: Option<Budgets>,
+    work: u64,
+}
+
+/// The size of a service's state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StateUsage {
+    /// The bytes of its keys and values, which count against its quota.
+    pub bytes: u64,
+    /// The number of timers.
+    pub timers: u64,
+    /// The number of timers that have failed and await a retry.
+    pub failing_timers: u64,
+}
+
+impl Service {
+    pub(super) fn new(component: Component, state: State) -> Self {
+        Self { component, state, budget: Budget::Configured, budgets: None, work: 0 }
+    }
+
+    /// The functions that clients can call.
+    #[must_use]
+    pub fn interface(&self) -> &Arc<Interface> {
+        self.component.functions.interface()
+    }
+
+    /// The current state.
+    #[must_use]
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// The state, for moving it between memory and disk. Its contents must not change.
+    pub fn state_mut(&mut self) -> &mut State {
+        &mut self.state
+    }
+
+    /// An immutable view of the current state. Takes constant time.
+    #[must_use]
+    pub fn view(&self) -> View {
+        View::new(self.component.clone(), self.state.clone())
+    }
+
+    /// The size of the state.
+    #[must_use]
+    pub fn usage(&self) -> StateUsage {
+        let (counters, failing_timers) = (self.state.counters(), self.state.summary().failing_timers);
+        StateUsage { bytes: counters.bytes, timers: counters.timers, failing_timers }
+    }
+
+    /// The work of all entries so far, as the number of bytes that would take as long to write.
+    #[must_use]
+    pub fn work(&self) -> u64 {
+        self.work
+    }
+
+    /// Sets the budget of later commands and events.
+    pub fn set_budget(&mut self, budget: Budget) {
+        self.budget = budget;
+    }
+
+    /// Replaces the configured budgets, including the quota.
+    pub fn set_budgets(&mut self, budgets: Budgets) {
+        if let Some(functions) = self.component.functions.with_budgets(budgets) {
+            self.component.functions = functions;
+        }
+        self.component.max_state_bytes = budgets.memory_bytes;
+        self.budgets = Some(budgets);
+    }
+
+    /// Sets the cluster's feature level.
+    pub fn set_level(&mut self, level: FeatureLevel) {
+        self.component.level = level;
+    }
+
+    /// Runs committed commands in order, and returns one outcome for each.
+    ///
+    /// # Errors
+    /// [`Fault`] if a call did not return.
+    pub fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
+        commands.iter().map(|command| self.run(command)).collect()
+    }
+
+    /// Answers a query as an administrator. `at` is the last applied entry.
+    ///
+    /// # Errors
+    /// [`Fault`] if the call did not return.
+    pub fn query(&self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        self.view().query(at, &Caller::default(), &Bytes::copy_from_slice(request)).map(ViewAnswer::into_answer)
+    }
+
+    /// Registers a session, so that keys can end with it.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node cannot read the state.
+    pub fn open_session(&mut self, session: u64) -> Result<(), Fault> {
+        self.change(&mut Changed::default(), |overlay| overlay.open_session(session))
+    }
+
+    /// Deletes the keys of a session, notifies the component, and returns the changed keys.
+    ///
+    /// # Errors
+    /// [`Fault`] if the call did not return.
+    pub fn expire_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault> {
+        self.atomically(|service| service.end_session(at, session))
+    }
+
+    /// When the next key expires or the next timer is due, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn next_deadline_ms(&self) -> Option<u64> {
+        let summary = self.state.summary();
+        summary.expiry_ms.into_iter().chain(summary.timer_ms).min()
+    }
+
+    /// Deletes expired keys, runs due timers, and returns the changed keys.
+    ///
+    /// # Errors
+    /// [`Fault`] if a call did not return.
+    pub fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+        self.atomically(|service| service.run_timers(at))
+    }
+
+    /// Makes a timer due now, or drops it. Returns the changed keys, or `None` if there is no such timer.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node cannot read the state.
+    pub fn change_timer(&mut self, at: Moment, name: &str, action: TimerAction) -> Result<Option<Vec<Key>>, Fault> {
+        let mut changed = Changed::default();
+        let exists = self.change(&mut changed, |overlay| match action {
+            TimerAction::Run => overlay.reschedule_timer(name, at.time_ms),
+            TimerAction::Drop => overlay.remove_timer(name).map(|timer| timer.is_some()),
+        })?;
+        Ok(exists.then(|| changed.into_keys()))
+    }
+
+    /// Reads the whole state in the format of snapshots.
+    #[must_use]
+    pub fn read_state(&self) -> Box<dyn StateReader + '_> {
+        Box::new(Reader::new(&self.state))
+    }
+
+    /// Writes the whole state to `sink`, in chunks of at most `max_chunk_bytes`.
+    ///
+    /// # Errors
+    /// [`SnapshotError`] if this node cannot read the state, or the sink fails.
+    pub fn snapshot(
+        &self,
+        max_chunk_bytes: u32,
+        sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
+    ) -> Result<(), SnapshotError> {
+        copy_state(self.read_state(), max_chunk_bytes, sink)
+    }
+
+    /// Lets changes take effect.
+    pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
+        changed.add(&writes);
+        let before_bytes = self.state.written_bytes();
+        writes.apply(&mut self.state)?;
+        self.work += self.state.written_bytes() - before_bytes;
+        Ok(())
+    }
+
+    pub(super) fn count_fuel(&mut self, fuel: u64) {
+        self.work += fuel / FUEL_PER_BYTE;
+    }
+
+    /// Makes a change of the host itself.
+    pub(super) fn change<T>(
+        &mut self,
+        changed: &mut Changed,
+        make: impl FnOnce(&mut Overlay) -> Result<T, StoreError>,
+    ) -> Result<T, Fault> {
+        let mut overlay = Overlay::new(self.state.clone());
+        let result = make(&mut overlay)?;
+        self.commit(overlay.into_writes(), changed)?;
+        Ok(result)
+    }
+
+    /// Runs an entry that commits more than once, and takes all of it back if it fails.
+    fn atomically<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
+        let before = self.state.clone();
+        run(self).inspect_err(|_| self.state = before)
+    }
+
+    /// Runs one command.
+    fn run(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
+        if self.hides_expired_keys() || !self.has_expired_keys(command.at) {
+            return self.call(command, Changed::default());
+        }
+        self.atomically(|service| {
+            let mut changed = Changed::default();
+            service.delete_expired(command.at, &mut changed)?;
+            service.call(command, changed)
+        })
+    }
+
+    fn call(&mut self, command: &BackendCommand, mut changed: Changed) -> Result<BackendOutcome, Fault> {
+        let caller = command.caller.as_deref().cloned().unwrap_or_default();
+        let transaction = self.component.command(&self.state, command.at, caller, command.session);
+        let Called { reply, writes, fuel } = self.component.call(&command.data, transaction, self.budget)?;
+        self.count_fuel(fuel);
+        // Replies stay in memory until their batch has ended.
+        self.work += reply.as_ref().map_or(0, Bytes::len) as u64;
+        if let Some(writes) = writes {
+            self.commit(writes, &mut changed)?;
+        }
+        Ok(BackendOutcome { reply, changed: changed.into_keys() })
+    }
+}
+
+/// The host's own changes have no limits, so what fails there is this node's state.
+impl From<StoreError> for Fault {
+    fn from(error: StoreError) -> Self {
+        Self::Host(error.to_string())
+    }
+}
