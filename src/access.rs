@@ -1,9 +1,9 @@
-//! Access control: what each client may do on a cluster. The list is part of the machine's state; backends do not see
+//! Access control: what each client may do on a cluster. The list is part of the machine's state; components do not see
 //! it.
 //!
-//! A client's name has one of two forms. A *plain name* is that of a certificate. A *qualified name*, `ISSUER#SUBJECT`, is
-//! that of a token's owner. Neither a plain name nor an issuer's name can contain `#`, so no subject can pass for the owner of
-//! a certificate or for a subject of another issuer.
+//! A client's name has one of two forms. A *plain name* comes from a certificate. A *qualified name*, `ISSUER#SUBJECT`,
+//! comes from a token. Neither a plain name nor an issuer's name can contain `#`, so a subject cannot impersonate the
+//! owner of a certificate or a subject of another issuer.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,24 +21,24 @@ pub const ADMIN_PREFIX: &str = "zraft://admin/";
 /// The prefix of a node's identity.
 pub const NODE_PREFIX: &str = "zraft://node/";
 
-/// Stands between the issuer and the subject in a qualified name.
+/// Separates the issuer from the subject in a qualified name.
 pub(crate) const ISSUER_SEPARATOR: char = '#';
 
-/// The longest subject of a token, in bytes (OpenID Connect Core, section 2).
+/// Maximum length of a token's subject, in bytes (OpenID Connect Core, section 2).
 pub const MAX_SUBJECT_BYTES: usize = 255;
 
-/// Whether this is a plain name: that of a client or an administrator in a certificate, or that of an issuer of tokens.
+/// Whether this is a valid plain name, as used for clients and administrators in certificates, and for token issuers.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     (1..=AccessList::MAX_NAME_LEN).contains(&name.len()) && name.bytes().all(allowed)
 }
 
-/// Whether a token may have this subject: printable text of 1 to [`MAX_SUBJECT_BYTES`] bytes.
+/// Whether this is a valid token subject: a printable string of 1 to [`MAX_SUBJECT_BYTES`] bytes.
 #[must_use]
 pub fn is_subject(subject: &str) -> bool {
-    // Control characters, and those that hide or reorder text. The machine decides by this list, so it must not depend on a
-    // version of Unicode.
+    // Control characters, and characters that hide or reorder text. This list affects replicated decisions, so it must
+    // not depend on the Unicode version.
     let is_unprintable = |c| {
         matches!(c, '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{ad}' | '\u{61c}' | '\u{feff}')
             || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
@@ -46,7 +46,7 @@ pub fn is_subject(subject: &str) -> bool {
     (1..=MAX_SUBJECT_BYTES).contains(&subject.len()) && !subject.contains(is_unprintable)
 }
 
-/// Whether a client may have this name: a plain name, or `ISSUER#SUBJECT`.
+/// Whether this is a valid client name: a plain name, or `ISSUER#SUBJECT`.
 #[must_use]
 pub fn is_client_name(name: &str) -> bool {
     match name.split_once(ISSUER_SEPARATOR) {
@@ -55,13 +55,13 @@ pub fn is_client_name(name: &str) -> bool {
     }
 }
 
-/// The feature level that a cluster needs to know the client with this valid name.
+/// The feature level that a cluster needs to support a client with this name, which must be valid.
 pub(crate) fn level_of_client(name: &str) -> FeatureLevel {
     if name.contains(ISSUER_SEPARATOR) { FeatureLevel::TOKEN_SUBJECTS } else { FeatureLevel::FIRST }
 }
 
-/// The client's name in access lists. None for nodes and administrators, which may do everything. A malformed identity
-/// is returned as it is: no list contains such a name.
+/// Returns the client's name in access lists, or `None` for nodes and administrators, which have unrestricted access. A
+/// malformed identity is returned unchanged; no list can contain such a name.
 #[must_use]
 pub fn client_of(identity: &str) -> Option<&str> {
     let may_do_everything = identity.starts_with(ADMIN_PREFIX) || identity.starts_with(NODE_PREFIX);
@@ -89,7 +89,7 @@ impl fmt::Display for Access {
     }
 }
 
-/// The text is not an access level.
+/// The string is not an access level.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not an access level: write read, write or admin")]
 pub struct AccessParseError(String);
@@ -124,9 +124,9 @@ impl Default for AccessList {
 }
 
 impl AccessList {
-    /// The most clients that a list may name.
+    /// Maximum number of clients that a list can name.
     pub const MAX_NAMED: usize = 1_000;
-    /// The longest plain name of a client, in bytes.
+    /// Maximum length of a client's plain name, in bytes.
     pub const MAX_NAME_LEN: usize = 64;
 
     /// Checks whether the list is valid.
@@ -137,7 +137,7 @@ impl AccessList {
         self.check_at(FeatureLevel::NEWEST)
     }
 
-    /// Checks whether a cluster at this feature level can have the list.
+    /// Checks whether the list is valid for a cluster at this feature level.
     pub(crate) fn check_at(&self, level: FeatureLevel) -> Result<(), AccessListError> {
         if self.named.len() > Self::MAX_NAMED {
             return Err(AccessListError::TooMany { count: self.named.len() });
@@ -211,12 +211,12 @@ pub struct AccessDenied {
     pub needed: Access,
 }
 
-/// Quotes a client's name for a shell. Administrators copy it from messages, and a subject may be a stranger's choice.
+/// Quotes a client's name for a shell. Administrators copy it from error messages, and a subject is untrusted input.
 fn shell_word(name: &str) -> String {
     if is_name(name) { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }
 
-/// No cluster can have such a list.
+/// Why an access list is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AccessListError {
     /// It names too many clients.
@@ -244,10 +244,10 @@ pub enum AccessRefusal {
     /// The list has changed since the caller read it.
     #[error("the access list was not changed: somebody else has changed it meanwhile; look at it and try again")]
     Changed {
-        /// The entry that set the present list; zero if none did.
+        /// The entry that set the current list; zero if none did.
         now: Index,
     },
-    /// No cluster can have such a list.
+    /// The list is invalid.
     #[error("the access list was not changed: {0}")]
     Invalid(AccessListError),
 }

@@ -48,11 +48,11 @@ thread_local! {
     static SHARED: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
 }
 
-/// Decodes a field that may hold a value of the type that it belongs to, by `#[serde(deserialize_with = …)]`. The inner
-/// value must not hold another one. Otherwise a short input could nest so many that the decoder overflows the stack.
+/// Decodes a recursive field; use it with `#[serde(deserialize_with = …)]`. Only one level of nesting is accepted,
+/// because a short input could otherwise nest deeply enough to overflow the stack.
 ///
 /// # Errors
-/// That of the decoder.
+/// If decoding fails or the value is nested more than once.
 pub fn nested_once<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
     if IS_NESTED.replace(true) {
         return Err(D::Error::custom("a value is nested twice"));
@@ -65,7 +65,7 @@ pub fn nested_once<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer:
 /// Encodes a value.
 ///
 /// # Panics
-/// If the type's `Serialize` fails, which it does for none of this package's types.
+/// If the type's `Serialize` fails. That never happens for this crate's types.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut scratch = SCRATCH.take();
@@ -81,7 +81,7 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// Encodes a value into a reused buffer, and passes the bytes to `look`.
 ///
 /// # Panics
-/// As [`encode`].
+/// If the type's `Serialize` fails.
 pub fn with_encoded<T: Serialize, R>(value: &T, look: impl FnOnce(&[u8]) -> R) -> R {
     let mut scratch = SCRATCH.take();
     encode_into(value, &mut scratch);
@@ -97,11 +97,11 @@ fn put_back(mut scratch: Vec<u8>) {
     }
 }
 
-/// Encodes a value that ends in a byte string of `length` bytes, but without these bytes, so that the sender of a large
-/// byte string need not copy it. In `value` the byte string must be empty.
+/// Encodes a value that ends in a byte string of `length` bytes, omitting the bytes themselves so that the sender need
+/// not copy them. The byte string in `value` must be empty.
 ///
 /// # Panics
-/// As [`encode`], and if `value` does not end in an empty byte string.
+/// If the type's `Serialize` fails, or `value` does not end in an empty byte string.
 #[must_use]
 pub fn encode_up_to_bytes<T: Serialize>(value: &T, length: usize) -> Vec<u8> {
     let mut bytes = encode(value);
@@ -110,10 +110,10 @@ pub fn encode_up_to_bytes<T: Serialize>(value: &T, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a value of a type from outside this package.
+/// Encodes a value of a type from outside this crate.
 ///
 /// # Errors
-/// The error of its `Serialize`.
+/// If the type's `Serialize` fails.
 pub fn try_encode<T: Serialize>(value: &T) -> Result<Vec<u8>, impl std::fmt::Display> {
     bincode::serde::encode_to_vec(value, CONFIG)
 }
@@ -121,7 +121,7 @@ pub fn try_encode<T: Serialize>(value: &T) -> Result<Vec<u8>, impl std::fmt::Dis
 /// Appends the encoding of a value to `buffer`.
 ///
 /// # Panics
-/// As [`encode`].
+/// If the type's `Serialize` fails.
 pub fn encode_into<T: Serialize>(value: &T, buffer: &mut Vec<u8>) {
     bincode::serde::encode_into_std_write(value, buffer, CONFIG).expect("encoding to memory cannot fail");
 }
@@ -143,7 +143,7 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError>
 /// memory of `bytes` instead of being copied, and keep all of it alive.
 ///
 /// # Errors
-/// As [`decode`].
+/// [`DecodeError`] if the bytes are not exactly one value of the type.
 pub fn decode_shared<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, DecodeError> {
     let outer = SHARED.replace(bytes.clone());
     let decoded = decode(bytes);
@@ -181,7 +181,7 @@ pub(crate) mod shared {
                 let (whole, part) = (whole.as_ptr_range(), part.as_ptr_range());
                 whole.start <= part.start && part.end <= whole.end
             };
-            // The decoded bytes may be a copy of a part of these, as in nested values.
+            // `part` might come from a copy of the shared buffer, as it does in nested values.
             Ok(super::SHARED.with_borrow(|whole| match is_part(whole) {
                 true => whole.slice_ref(part),
                 false => Bytes::copy_from_slice(part),
@@ -204,8 +204,8 @@ pub(crate) mod shared {
 /// [`DecodeError::Malformed`] when `bytes` does not begin with a value of the type.
 pub fn decode_prefix<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, usize), DecodeError> {
     // The decoder reserves memory for a whole byte string before it reads it, bounded only by the decoder's limit,
-    // which must be a constant. The limit counts integers by their size in memory, up to 16 times their encoding. Hence
-    // the smallest of these constants that is at least 16 times the input.
+    // which must be a constant. The limit counts integers by their size in memory, up to 16 times their encoding. So
+    // use the smallest of these constants that is at least 16 times the input.
     let decoded = match bytes.len() {
         0..=0x100 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x1000>()),
         0x101..=0x1000 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x1_0000>()),

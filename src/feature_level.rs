@@ -1,23 +1,23 @@
 //! Feature levels: which entries a cluster's log may contain while its nodes run different versions of zraft.
 //!
 //! A change that adds entries or outcomes which older versions cannot apply (a variant of `Payload`, `Command` or
-//! `Outcome`, or another decision of the machine) needs a new level, and may be proposed only if `Replica::check_level`
-//! allows it.
+//! `Outcome`, or a change in the machine's behavior) needs a new level, and may be proposed only if
+//! `Replica::check_level` allows it.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A level of supported entries. Every version of zraft supports all levels up to its newest. A cluster begins with the
-/// first, and is raised by a log entry once all its peers support a higher one. Before that entry a node can return to
-/// its former version; after it, no node meets an entry that it cannot apply.
+/// A set of supported entries. Every version of zraft supports all levels up to its newest. A cluster starts at the
+/// first level, and a log entry raises it once all peers support a higher one. Until that entry a node can be
+/// downgraded; after it, no node encounters an entry that it cannot apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FeatureLevel(pub u16);
 
 impl FeatureLevel {
     /// The level that every version supports.
     pub const FIRST: Self = Self(1);
-    /// Running clusters can be upgraded to another backend.
+    /// Running clusters can be upgraded to another component.
     pub const UPGRADES: Self = Self(2);
     /// Idle clusters can quiesce.
     pub const SLEEP: Self = Self(2);
@@ -25,17 +25,17 @@ impl FeatureLevel {
     pub const CLOCKS: Self = Self(3);
     /// Writes can have a request ID.
     pub const REQUEST_IDS: Self = Self(4);
-    /// A backend is told the cluster's memory budget.
+    /// A backend receives the cluster's memory budget.
     pub const MEMORY_BUDGET: Self = Self(4);
     /// Clusters can run services, and backends can have timers.
     pub const SERVICES: Self = Self(5);
-    /// A backend's calls of WASI cost fuel.
+    /// A backend's WASI calls cost fuel.
     pub const WASI_FUEL: Self = Self(5);
     /// The settings of a running cluster can change.
     pub const SETTINGS: Self = Self(6);
-    /// A service's timer that fails is retried, and an entry of timers ends by their fuel.
+    /// A service's failed timers are retried, and fuel limits how many timers one entry runs.
     pub const TIMER_RETRIES: Self = Self(6);
-    /// Reads of a service hide expired keys, and its queries have the present time.
+    /// A service's reads hide expired keys, and its queries see the current time.
     pub const PRESENT_TIME: Self = Self(6);
     /// Neither ephemeral calls nor migrations change the lifetime of a service's existing keys.
     pub const KEPT_LIFETIMES: Self = Self(6);
@@ -43,11 +43,11 @@ impl FeatureLevel {
     pub const STORE_FUEL: Self = Self(6);
     /// A service's tables have the same limit on every node, and its results can have the full size of a reply.
     pub const SERVICE_LIMITS: Self = Self(6);
-    /// The checkpoint of a service has its request IDs in rows, which older versions cannot read.
+    /// A service's checkpoint stores request IDs in rows, which older versions cannot read.
     pub const REQUEST_ID_ROWS: Self = Self(6);
-    /// A call with a request ID can be repeated after an upgrade has changed or removed its function.
+    /// A call with a request ID can be retried after an upgrade has changed or removed its function.
     pub const FORMER_SIGNATURES: Self = Self(6);
-    /// Access lists can name clients as `ISSUER#SUBJECT`, and nodes pass on the requests of such clients.
+    /// Access lists can name clients as `ISSUER#SUBJECT`, and nodes forward the requests of such clients.
     pub const TOKEN_SUBJECTS: Self = Self(6);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self::SETTINGS;

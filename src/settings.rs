@@ -1,5 +1,5 @@
-//! The settings of a cluster, equal on all its replicas. A cluster is created with [`Settings`]. A log entry changes any
-//! [`Setting`] later, and [`ClusterSettings`] has them all.
+//! The settings of a cluster, which are the same on all its replicas. A cluster is created with [`Settings`]. A log
+//! entry can later change any [`Setting`], and [`ClusterSettings`] holds the current values.
 
 mod change;
 
@@ -13,20 +13,20 @@ pub struct Settings {
     /// The number of entries after which a new snapshot is due; 64 MiB of log have the same effect. The snapshot also
     /// waits for [`Settings::min_log_percent`].
     pub max_log_count: u64,
-    /// A snapshot waits until the log since the last one has this size, in percent of that snapshot. A snapshot costs
-    /// as much as the state is large, so this bounds its share in the cost of a write. At 1 GiB of log it waits no
-    /// longer.
+    /// A snapshot waits until the log since the last snapshot has reached this percentage of that snapshot's size, or 1
+    /// GiB. The cost of a snapshot is proportional to the size of the state, so this bounds its amortized cost per
+    /// write.
     pub min_log_percent: u64,
-    /// The number of entries covered by a snapshot that stay in the log, for followers that are a little behind. Large
-    /// entries are fewer: about 64 MiB stay.
+    /// The number of entries that stay in the log although a snapshot covers them, for slightly lagging followers. At
+    /// most about 64 MiB of entries are kept.
     pub kept_log_count: u64,
-    /// The most open sessions.
+    /// Maximum number of open sessions.
     pub max_sessions: u64,
-    /// The most open sessions of one client identity.
+    /// Maximum number of open sessions per client identity.
     pub max_sessions_per_identity: u64,
-    /// The most replies of a session that the client has not acknowledged.
+    /// Maximum number of unacknowledged replies per session.
     pub max_unacknowledged: u64,
-    /// The budgets of calls into the backend.
+    /// The budgets of calls into the component.
     pub budgets: Budgets,
 }
 
@@ -85,7 +85,7 @@ pub struct SettingsError {
     pub most: u64,
 }
 
-/// The budgets of one call into a backend.
+/// The budgets of one call into a component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budgets {
     /// Fuel for each command of a batch, and for each end of a session.
@@ -94,13 +94,13 @@ pub struct Budgets {
     pub query_fuel: u64,
     /// Fuel for each chunk of a snapshot read or written, and for `init`.
     pub chunk_fuel: u64,
-    /// The linear memory of an instance, in bytes. For a service, the keys and values of its state.
+    /// Maximum size of an instance's linear memory, in bytes. For a service, the maximum size of its keys and values.
     pub memory_bytes: u64,
 }
 
 impl Budgets {
-    /// The largest configurable linear memory, in bytes. wasm's own limit of 4 GiB leaves four times as much to
-    /// replicas that must repeat what the leader could apply.
+    /// The largest configurable linear memory, in bytes. WebAssembly's own limit of 4 GiB leaves four times as much for
+    /// replicas that must replay what the leader applied.
     pub const MAX_MEMORY_BYTES: u64 = 1 << 30;
     /// The largest configurable state of a service, in bytes.
     pub const MAX_STATE_BYTES: u64 = 1 << 40;
@@ -108,11 +108,11 @@ impl Budgets {
     pub const MIN_MEMORY_BYTES: u64 = 1 << 20;
     /// The smallest configurable fuel.
     pub const MIN_FUEL: u64 = 100_000;
-    /// The largest configurable fuel. Multiplied by the largest batch it still fits 64 bits.
+    /// The largest configurable fuel. Multiplied by the largest batch size, it still fits in 64 bits.
     pub const MAX_FUEL: u64 = 1 << 40;
 
-    /// Checks whether a backend of the first contract can have such budgets. It keeps its state in linear memory, which
-    /// cannot be as large as the state of a service.
+    /// Checks whether these budgets are valid for a backend. A backend keeps its state in linear memory, which has a
+    /// lower limit than the state of a service.
     ///
     /// # Errors
     /// [`SettingsError`] naming the setting that is out of bounds.

@@ -13,13 +13,14 @@ macro_rules! counter {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The value before every real one.
+            /// The initial value, which precedes all real ones.
             pub const ZERO: Self = Self(0);
 
             /// The value after this one.
             ///
             /// # Panics
-            /// If the counter is exhausted, which takes 2^64 steps. Numbers from other machines must be bounded first.
+            /// If the counter is exhausted, which takes 2^64 steps. Callers must range-check values that come from the
+            /// network.
             #[must_use]
             pub fn next(self) -> Self {
                 Self(self.0.checked_add(1).expect("a 64-bit counter does not run out"))
@@ -49,7 +50,7 @@ counter! {
     Index
 }
 counter! {
-    /// A client session, identified by the index of the entry that opened it, so ids are unique in a cluster.
+    /// A client session, identified by the index of the entry that opened it, so IDs are unique in a cluster.
     SessionId
 }
 
@@ -162,8 +163,8 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The hash chain over all applied entries and their outcomes: equal on two replicas exactly if they have applied the
-/// same entries with the same outcomes. Zero for a new cluster. Printed as 32 hexadecimal digits.
+/// The hash chain over all applied entries and their outcomes: equal on two replicas if and only if they have applied
+/// the same entries with the same outcomes. Zero for a new cluster. Printed as 32 hexadecimal digits.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashChain(pub u128);
 
@@ -179,7 +180,7 @@ impl fmt::Debug for HashChain {
     }
 }
 
-/// Why a text is not a name or an address.
+/// Why a string is not a valid name or address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     /// Not `host:port`.
@@ -188,7 +189,7 @@ pub enum ParseError {
     /// Not `name@host:port`.
     #[error("'{0}' is not a peer: write name@host:port, for example kv@10.0.0.1:7400")]
     Peer(String),
-    /// The name is empty, too long, or has other characters than a name may have.
+    /// The name is empty, too long, or contains invalid characters.
     #[error(
         "'{0}' is not a peer name: use 1 to {max} letters, digits, '-', '_' or '.', starting with a letter or digit",
         max = PeerId::MAX_NAME_LEN
@@ -196,8 +197,8 @@ pub enum ParseError {
     Name(String),
 }
 
-/// A node's advertised address, `host:port`: where peers and clients connect to, and the node's identity. The host is a
-/// DNS name or an IP address (IPv6 in brackets).
+/// A node's advertised address, `host:port`: the address that peers and clients connect to, which is also the node's
+/// identity. The host is a DNS name or an IP address (IPv6 in brackets).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeAddr {
@@ -207,7 +208,7 @@ pub struct NodeAddr {
 }
 
 impl NodeAddr {
-    /// The longest address in bytes: the longest DNS name, a colon, five digits.
+    /// Maximum length of an address, in bytes: the longest DNS name, a colon, and five digits.
     pub const MAX_LEN: usize = 253 + 1 + 5;
 
     /// The host without brackets, as in certificates.
@@ -286,13 +287,13 @@ pub struct PeerId {
 }
 
 impl PeerId {
-    /// The longest name in bytes.
+    /// Maximum length of a name, in bytes.
     pub const MAX_NAME_LEN: usize = 64;
 
     /// The peer `name` on `node`.
     ///
     /// # Errors
-    /// [`ParseError::Name`] when the name is empty, too long or has other characters than a name may have.
+    /// [`ParseError::Name`] if the name is empty, too long, or contains invalid characters.
     pub fn new(name: &str, node: NodeAddr) -> Result<Self, ParseError> {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         let starts_well = name.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());

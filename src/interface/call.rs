@@ -1,22 +1,22 @@
-//! What a command or a query of a service consists of.
+//! The payload of a service's commands and queries.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
 
-/// Longest name of a function, in bytes.
+/// Maximum length of a function name, in bytes.
 pub const MAX_FUNCTION_NAME_BYTES: usize = 256;
 
-/// A call of a function. It is in log entries, so changes of its encoding need a new feature level.
+/// A function call. Calls are stored in log entries, so changing their encoding requires a new feature level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
     /// How many entries share an instance of the component. Only 1 is supported: each call has its own.
     pub window: u32,
     /// The name of the function.
     pub function: String,
-    /// The digest of its type as the caller knows it ([`Function::digest`](super::Function::digest)). An upgrade may
-    /// have changed the type meanwhile, and then the call is refused.
+    /// The digest of the function's type as the caller knows it ([`Function::digest`](super::Function::digest)). The
+    /// call is refused if an upgrade has since changed the type.
     pub digest: u64,
     /// The encoded arguments.
     #[serde(with = "codec::shared")]

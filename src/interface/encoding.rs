@@ -1,4 +1,4 @@
-//! The compact encoding of values. It contains no types: whoever decodes knows them.
+//! The compact encoding of values. It is not self-describing: the decoder must know the types.
 //!
 //! | type | bytes |
 //! |---|---|
@@ -15,21 +15,22 @@
 //! | `variant`, `enum` | the position of the case as a varint, then the value if it has one |
 //! | `flags` | a bit each, the lowest first, in as few bytes as possible, but at least one |
 //!
-//! It is canonical: a value has one encoding, and no other bytes are accepted. So varints are as short as possible, there
-//! is one NaN, and unused bits are 0. The two zeros of a float are different values here.
+//! It is canonical: a value has one encoding, and no other bytes are accepted. So varints are as short as possible,
+//! there is one NaN, and unused bits are 0. The two zeros of a float are different values here.
 //!
-//! The bytes are in log entries, so they must never change.
+//! Log entries contain this encoding, so it must never change.
 
 use bytes::Bytes;
 
 use super::{Function, MAX_TYPE_DEPTH, Type, Value, ValueError};
 
-/// Most values in one call or one answer, counted with those inside of others. A string or a `list<u8>` is one.
+/// Maximum number of values in one call or answer, including nested ones. A string or a `list<u8>` counts as one.
 ///
-/// A value needs up to 50 times its encoding in memory, and more if it is inside of others that take no byte themselves.
+/// A decoded value takes up to 50 times the size of its encoding, and more if it is nested in values whose own encoding
+/// is empty.
 pub const MAX_VALUES: usize = 4 << 20;
 
-/// The values of a list for which memory is reserved before they are decoded.
+/// Maximum number of list elements to allocate before decoding them.
 const MAX_RESERVED_ELEMENTS: usize = 1024;
 
 const NAN_32: u32 = 0x7fc0_0000;
@@ -158,7 +159,7 @@ impl Type {
     }
 }
 
-/// Decodes others' bytes, so it neither panics nor reserves memory for what they only claim.
+/// A decoder for untrusted bytes. It never panics, and does not allocate memory based on a claimed length.
 pub(super) struct Decoder<'a> {
     left: &'a [u8],
     /// How many more values may follow.
@@ -258,7 +259,7 @@ impl<'a> Decoder<'a> {
 
     fn elements(&mut self, ty: &Type, depth: usize) -> Result<Vec<Value>, ValueError> {
         let count: u64 = self.unsigned()?;
-        // Each value takes a byte at least.
+        // Each value takes at least one byte.
         check(count <= self.left.len() as u64, "a list that is longer than the bytes that follow")?;
         let mut elements = Vec::with_capacity((count as usize).min(MAX_RESERVED_ELEMENTS));
         for at in 0..count as usize {
@@ -267,7 +268,7 @@ impl<'a> Decoder<'a> {
         Ok(elements)
     }
 
-    /// The byte of a tuple without items.
+    /// Consumes the placeholder byte of an empty tuple or record.
     fn nothing(&mut self, is_empty: bool) -> Result<(), ValueError> {
         match is_empty {
             true => check(self.byte()? == 0, "something where nothing was expected"),

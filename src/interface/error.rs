@@ -1,8 +1,8 @@
-//! Why bytes or JSON are no value of a type.
+//! Errors from decoding bytes or JSON as a value of a type.
 
 use std::fmt;
 
-/// Why something is no value of a type: where in it, what was expected, and what came.
+/// Why the input is not a value of the expected type: the location, what was expected, and what was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueError {
     path: String,
@@ -19,24 +19,24 @@ impl ValueError {
         Self::new(format!("expected {expected}, but got {found}"))
     }
 
-    /// Where the value is, such as `order.lines[2].count`. Empty if it is the whole.
+    /// The location of the invalid value, such as `order.lines[2].count`. Empty for the top-level value.
     #[must_use]
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// What is wrong there.
+    /// A description of the problem.
     #[must_use]
     pub fn problem(&self) -> &str {
         &self.problem
     }
 
-    /// The same error, seen from the value that has the field.
+    /// Prefixes the path with a field name.
     pub(super) fn in_field(self, name: &str) -> Self {
         self.inside(name.to_owned())
     }
 
-    /// The same error, seen from the list that has the element.
+    /// Prefixes the path with a list index.
     pub(super) fn in_element(self, position: usize) -> Self {
         self.inside(format!("[{position}]"))
     }

@@ -1,10 +1,10 @@
-//! Values as JSON.
+//! Converts values to and from JSON.
 //!
 //! | type | JSON |
 //! |---|---|
 //! | `bool` | `true` or `false` |
 //! | integers up to 32 bits | a number |
-//! | `s64`, `u64` | a number up to 2^53 - 1 in size, above a string, since JavaScript would lose digits; both are read |
+//! | `s64`, `u64` | a number, or a string beyond ±(2^53 - 1), where JavaScript loses digits; both are accepted |
 //! | `f32`, `f64` | a number, or `"NaN"`, `"Infinity"`, `"-Infinity"` |
 //! | `char`, `string` | a string |
 //! | `list<u8>` | a string in base64 |
@@ -16,7 +16,7 @@
 //! | `enum` | the case as a string |
 //! | `flags` | an array with the names of those that are set |
 //!
-//! Names are those in WIT.
+//! Names are spelled as in WIT.
 
 mod query_style;
 mod read;
@@ -28,15 +28,16 @@ use super::{Function, Type, Value, ValueError};
 
 pub(crate) use query_style::QueryStyle;
 
-/// Largest integer that every reader of JSON keeps exactly.
+/// The largest integer that every JSON parser represents exactly.
 pub(super) const MAX_EXACT_INTEGER: u64 = (1 << 53) - 1;
 
-/// Largest number that is rounded to a finite `f32`. It is above `f32::MAX`, and so is the shortest decimal form of that.
+/// The largest number that rounds to a finite `f32`. It exceeds `f32::MAX`, as does the shortest decimal form of
+/// `f32::MAX`.
 pub(super) const MAX_F32: f64 = (f32::MAX as f64 + (1_u128 << 103) as f64).next_down();
 
 impl Function {
-    /// Reads the arguments of a call: an array of them, or an object by the names of the parameters. Those that are
-    /// optional may be left out.
+    /// Parses the arguments of a call from an array, or from an object keyed by parameter name. Optional arguments can
+    /// be omitted.
     ///
     /// # Errors
     /// [`ValueError`] if they do not fit the parameters.
@@ -51,8 +52,8 @@ impl Function {
         }
     }
 
-    /// Converts the answer of a call to JSON: null if the function returns nothing. If it returns a `result`, that is
-    /// its value, or the error.
+    /// Converts the answer of a call to JSON, or to `null` if the function returns nothing. If the function returns a
+    /// `result`, the inner `Result` holds its value or its error.
     ///
     /// # Errors
     /// [`ValueError`] if the bytes are not an answer of this function.

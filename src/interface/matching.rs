@@ -1,12 +1,13 @@
-//! Whether a value has a type.
+//! Checks values against types.
 
 use super::{Function, Interface, Type, Value};
 
-/// Deepest nesting of a type, counted in types. Values of deeper ones cannot be decoded. A node sends its interface as JSON, whose readers have such limits too.
+/// Maximum nesting depth of a type. Values of deeper types cannot be decoded. A node sends its interface as JSON, and
+/// JSON parsers limit nesting too.
 pub const MAX_TYPE_DEPTH: usize = 24;
 
 impl Interface {
-    /// The function of this name.
+    /// Looks up a function by name.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&Function> {
         self.functions.get(name)
@@ -14,7 +15,7 @@ impl Interface {
 }
 
 impl Type {
-    /// The types that it consists of, without those within them.
+    /// The types that this type directly contains.
     #[cfg(feature = "client")]
     pub(super) fn inner(&self) -> Vec<&Self> {
         match self {

@@ -1,15 +1,15 @@
 //! The functions of a service: their types, and values of these types.
 //!
-//! A service is a component whose author writes functions ([`service`](crate::service)). Whoever calls one needs its type:
-//! a node when it checks a call, a client when it encodes one, and the tools that describe a service to other languages.
-//! None of them needs a WebAssembly engine for that.
+//! A service is a component whose author writes functions ([`service`](crate::service)). Nodes need a function's type
+//! to validate a call, clients to encode one, and code generators to describe the service in other languages. None of
+//! them needs a WebAssembly engine for that.
 //!
 //! - [`Interface`] describes all functions that can be called.
 //! - [`Value`] is an argument or a result.
-//! - [`Call`] is what a command or a query of a service consists of.
-//! - `encoding` has the bytes of values in calls and answers, and `json` their JSON.
-//! - `signature`: the type of a function as bytes, by whose digest a call tells for which type of a function it was made.
-//! - `describe` writes an interface for other languages and tools.
+//! - [`Call`] is the payload of a service's command or query.
+//! - `encoding` defines the binary form of values in calls and answers, and `json` their JSON form.
+//! - `signature` encodes a function's type. A call carries its digest to identify the type that the caller expects.
+//! - `describe` describes an interface for other languages and tools.
 
 mod call;
 #[cfg(feature = "client")]
@@ -48,16 +48,16 @@ pub struct Interface {
 /// A function of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Function {
-    /// What its author has written about it.
+    /// The author's documentation comment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub docs: Option<String>,
     /// The parameters in order, with their names.
     pub params: Vec<(String, Type)>,
-    /// What it returns. If that is a [`Type::Result`], its error refuses the call, and nothing is written.
+    /// The return type. If it is a [`Type::Result`], an error fails the call and rolls back its writes.
     pub result: Option<Type>,
 }
 
-/// A type of WIT whose values can leave a component.
+/// A WIT type whose values can be passed into and out of a component.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Type {
@@ -91,11 +91,11 @@ pub enum Type {
     List(Box<Type>),
     /// `option<T>`
     Option(Box<Type>),
-    /// `result<T, E>`, each of which may be missing.
+    /// `result<T, E>`, where both types are optional.
     Result {
-        /// T
+        /// The success type, `T`.
         ok: Option<Box<Type>>,
-        /// E
+        /// The error type, `E`.
         err: Option<Box<Type>>,
     },
     /// `tuple<…>`
@@ -171,6 +171,6 @@ pub enum Value {
     Tuple(Vec<Value>),
     /// The position of the case of a `variant` or `enum`, and its value if it has one.
     Case(u32, Option<Box<Value>>),
-    /// For each of the `flags` in order whether it is set.
+    /// Whether each of the `flags` is set, in order.
     Flags(Vec<bool>),
 }

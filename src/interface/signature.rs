@@ -1,7 +1,8 @@
-//! The signature of a function: its type as bytes. By its digest a call tells for which type it was made.
+//! The signature of a function: its type, encoded as bytes. A call carries the signature's digest to identify the type
+//! that the caller expects.
 //!
-//! Log entries and snapshots contain them, so they must never change for a type that exists: neither the numbers below nor
-//! their order.
+//! Log entries and snapshots contain signatures and their digests, so the encoding of an existing type must never
+//! change. That includes the numbers below and their order.
 
 use twox_hash::XxHash3_64;
 
@@ -15,21 +16,21 @@ impl Function {
         XxHash3_64::oneshot(&self.signature())
     }
 
-    /// The names and types of its parameters and of its result. Comments and the names of types are left out, since calls
+    /// Encodes the names and types of the parameters and the result. Comments and type names are omitted, because calls
     /// do not depend on them.
     #[must_use]
     pub fn signature(&self) -> Vec<u8> {
-        // Each call needs it, and most types fit.
+        // This runs for every call, and most signatures fit without reallocation.
         let mut bytes = Vec::with_capacity(128);
         put_fields(&self.params, &mut bytes);
         put_optional(self.result.as_ref(), &mut bytes);
         bytes
     }
 
-    /// The function with this [signature](Self::signature).
+    /// Decodes a function from its [signature](Self::signature).
     ///
     /// # Errors
-    /// [`ValueError`] if the bytes are none.
+    /// [`ValueError`] if the bytes are not a signature.
     pub fn from_signature(signature: &[u8]) -> Result<Self, ValueError> {
         let mut bytes = Decoder::new(signature);
         let (params, result) = (read_fields(&mut bytes, 0)?, read_optional(&mut bytes, 0)?);
@@ -97,7 +98,7 @@ fn put_fields(fields: &[(String, Type)], out: &mut Vec<u8>) {
     }
 }
 
-/// No type has the number 0.
+/// Writes 0 for a missing type; no type has that number.
 fn put_optional(ty: Option<&Type>, out: &mut Vec<u8>) {
     match ty {
         Some(ty) => put_type(ty, out),
@@ -114,7 +115,7 @@ fn put_length(length: usize, out: &mut Vec<u8>) {
     put_varint(length as u64, out);
 }
 
-/// `depth` counts the types around this one.
+/// `depth` is the number of enclosing types.
 fn read_optional(bytes: &mut Decoder<'_>, depth: usize) -> Result<Option<Type>, ValueError> {
     let kind = bytes.byte()?;
     if kind != 0 && depth >= MAX_TYPE_DEPTH {
@@ -166,7 +167,7 @@ fn read_name(bytes: &mut Decoder<'_>) -> Result<String, ValueError> {
     str::from_utf8(bytes.bytes()?).map(str::to_owned).map_err(|_| malformed("a name that is not UTF-8"))
 }
 
-/// Each element takes a byte at least, so a wrong length ends with the bytes.
+/// Each element takes at least one byte, so a bogus length fails as soon as the input is exhausted.
 fn read_list<'a, T>(
     bytes: &mut Decoder<'a>,
     read: impl Fn(&mut Decoder<'a>) -> Result<T, ValueError>,

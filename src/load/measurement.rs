@@ -19,7 +19,7 @@ pub struct Measurement {
 }
 
 impl Measurement {
-    /// Most reasons that are counted separately. Further ones count as [`Measurement::OTHERS`].
+    /// Maximum number of reasons that are counted separately. Further ones count as [`Measurement::OTHERS`].
     const MAX_REASONS: usize = 16;
     const OTHERS: &str = "other reasons";
 

@@ -1,4 +1,4 @@
-//! A load generator: many clients send requests to a service, and their latencies are measured.
+//! A load generator that sends requests to a service from many clients and measures their latencies.
 //!
 //! - *Closed loop*: each client sends its next request when the last one is answered. This measures the highest
 //!   throughput.
@@ -48,7 +48,7 @@ pub struct Plan {
 
 /// A client of the service.
 pub trait LoadClient {
-    /// Writes a value. Errors are counted by their text.
+    /// Writes a value. Errors are counted by their message.
     fn write(&mut self, key: u64, value: &[u8]) -> impl Future<Output = Result<(), String>>;
 
     /// Reads a value.
@@ -64,8 +64,8 @@ pub trait Service: Sync {
     fn connect(&self, thread: usize, count: usize) -> impl Future<Output = Result<Vec<Self::Client>, String>>;
 }
 
-/// Returns the name of a key. Names sort like their numbers, up to a trillion keys. `format!` would take a tenth of a
-/// client's work for a request.
+/// Returns the name of a key. Names sort like their numbers, up to a trillion keys. This avoids `format!`, which would
+/// account for a tenth of a client's work per request.
 #[must_use]
 pub fn key_name(mut key: u64) -> String {
     let mut name = *b"key-000000000000";

@@ -1,4 +1,4 @@
-//! Runs the clients, on threads of their own, and collects what they measure.
+//! Runs the clients on dedicated threads and collects their measurements.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -73,7 +73,7 @@ pub fn run<S: Service>(
         // A thread ends when its `stop` is dropped.
         let (mut stats, mut stops) = (Vec::new(), Vec::new());
         for (thread_stats, start, stop) in threads {
-            // The thread is ready, so it waits for this.
+            // The thread has reported that it is ready, so it is waiting for this message.
             let _ = start.send(started);
             stats.push(thread_stats);
             stops.push(stop);
@@ -174,13 +174,13 @@ impl<S: Service> ClientThread<'_, S> {
                 let (plan, stats) = (self.plan.clone(), self.stats.clone());
                 tokio::task::spawn_local(run_client(client, plan, number, start, stats));
             }
-            // An error, because the sender is dropped to stop the thread.
+            // This always returns an error, because dropping the sender is the signal to stop.
             let _ = stopped.await;
         });
     }
 }
 
-/// Sends requests by one client, for ever.
+/// Sends one client's requests in an endless loop.
 async fn run_client(mut client: impl LoadClient, plan: Plan, number: usize, start: Instant, stats: ThreadStats) {
     let mut random = ChaCha8Rng::seed_from_u64(plan.seed.wrapping_add(number as u64));
     let mut value = vec![0; plan.value_bytes];
@@ -198,7 +198,7 @@ async fn run_client(mut client: impl LoadClient, plan: Plan, number: usize, star
         let result = if is_read {
             client.read(key).await
         } else {
-            // Different values, so that they cannot be compressed.
+            // Vary the value so that it cannot be compressed.
             let head = plan.value_bytes.min(8);
             random.fill_bytes(&mut value[..head]);
             client.write(key, &value).await

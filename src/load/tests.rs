@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::*;
 
-/// Answers at once, but stalls once for the given time. Every fifth read fails.
+/// A service that answers immediately, except for one stall of the given length. Every fifth read fails.
 struct StallingService(Duration);
 
 struct Client {

@@ -1,7 +1,7 @@
 //! Hands committed entries to the machine and tracks how far it has applied them.
 //!
-//! Only entries that are durable here are handed out. Earlier application would help a leader with a slow disk, but a
-//! snapshot could then be ahead of the log.
+//! Only entries that are durable locally are handed out. Applying them earlier would help a leader with a slow disk,
+//! but a snapshot could then be ahead of the log.
 
 use crate::raft::cache::within;
 use crate::raft::inflights::Inflights;
@@ -9,7 +9,7 @@ use crate::raft::log::Log;
 use crate::raft::{Entry, LogRead, LogReadPurpose};
 use crate::types::Index;
 
-/// The position up to which the machine was given entries, and up to which it has applied them.
+/// Tracks which entries have been handed to the machine, and which of them it has applied.
 ///
 /// Invariants: `given <= log.may_apply()` and `applied <= given`; entries are given once, in order and without gaps;
 /// the bytes given and not yet applied stay within `max_bytes`, except for a single entry that is larger.
@@ -21,7 +21,7 @@ pub(super) struct ApplyCursor {
     max_bytes: usize,
     /// The outstanding read from the store.
     reading: Option<LogRead>,
-    /// Entries that a read has returned and that were not given yet.
+    /// Entries that were read from the store but not yet handed to the machine.
     fetched: Vec<Entry>,
 }
 
@@ -46,7 +46,7 @@ impl ApplyCursor {
         self.applied
     }
 
-    /// The machine has applied up to `index`.
+    /// Records that the machine has applied all entries up to `index`.
     pub(super) fn set_applied(&mut self, index: Index) {
         self.applied = self.applied.max(index.min(self.given));
         self.unapplied.release_through(self.applied);
@@ -98,7 +98,7 @@ impl ApplyCursor {
         entries
     }
 
-    /// Takes the entries of a finished read. Drops them if another read, or none, is outstanding.
+    /// Accepts the result of a read from the store. Drops it unless it belongs to the outstanding read.
     pub(super) fn log_read(&mut self, log: &Log, read: LogRead, entries: Vec<Entry>) {
         if self.reading != Some(read) {
             return;

@@ -24,7 +24,7 @@ impl Cache {
         self.entries.push_back(entry);
     }
 
-    /// Removes the entries from `from` on.
+    /// Removes the entry at `from` and all later ones.
     pub(super) fn truncate_from(&mut self, from: Index) {
         while let Some(entry) = self.entries.pop_back_if(|entry| entry.index >= from) {
             self.bytes -= entry.size_bytes();
@@ -46,8 +46,8 @@ impl Cache {
         }
     }
 
-    /// The entries `from..=to`, limited to `max_bytes` but at least one if there is any. None if `from` is older than
-    /// the first cached entry.
+    /// Returns the entries `from..=to`, limited to `max_bytes` but always including the first. Returns `None` if `from`
+    /// is older than the first cached entry.
     pub(super) fn range(&self, from: Index, to: Index, max_bytes: usize) -> Option<Vec<Entry>> {
         let skip = usize::try_from(from.0.checked_sub(self.first()?.0)?).ok()?;
         let wanted = self.entries.iter().skip(skip).take_while(|entry| entry.index <= to);
@@ -57,7 +57,7 @@ impl Cache {
     }
 }
 
-/// The leading entries that together fit `max_bytes`, but at least one if there is any.
+/// Returns the longest prefix of `entries` that fits in `max_bytes`. The first entry is always included.
 pub(super) fn within<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     max_bytes: usize,

@@ -8,8 +8,8 @@ use crate::types::{Incarnation, LogPosition, Term};
 /// A learner campaigns after this many election timeouts without a leader.
 const LEARNER_CAMPAIGN_TIMEOUTS: u32 = 10;
 
-/// A peer that has just lost its leader repeats its unanswered pre-vote requests for this many ticks. The others ignore
-/// them until they miss the leader as well, and may have heard it a little later.
+/// A peer that has just lost its leader resends its unanswered pre-vote requests for this many ticks. Other peers
+/// ignore the requests until their own leader timeout expires, which can be slightly later.
 const PRE_VOTE_REPEATS: u32 = 5;
 
 impl Raft {
@@ -24,16 +24,16 @@ impl Raft {
         }
     }
 
-    /// Reports that the leader's process has ended. A follower forgets the leader, so that it votes for another one. It
-    /// runs for election itself after the election timeout.
+    /// Reports that the leader's process has exited. A follower forgets the leader so that it can vote for another one,
+    /// and campaigns itself after the election timeout.
     pub fn forget_leader(&mut self) {
         let Role::Follower(Follower { leader: ended_leader @ Some(_), .. }) = self.role else { return };
         let timeout_ticks = self.election_timeout();
         self.change_role(Role::Follower(Follower { ended_leader, timeout_ticks, ..Follower::default() }));
     }
 
-    /// Starts an election at once if no leader is known, instead of after the election timeout. Lets a new cluster
-    /// elect its first leader without waiting.
+    /// Starts an election immediately if no leader is known. This lets a new cluster elect its first leader without
+    /// waiting for an election timeout.
     pub fn campaign_if_leaderless(&mut self) {
         if matches!(&self.role, Role::Follower(_)) && self.leader().is_none() {
             self.pre_campaign();
@@ -42,7 +42,7 @@ impl Raft {
 
     /// Starts a pre-vote: asks the voters whether they would vote for this peer. No term changes, so a peer that was
     /// cut off does not depose a healthy leader when it reconnects. A peer that may not campaign, whose disk is
-    /// stalled, or whose machine is not made yet, only forgets its leader.
+    /// stalled, or whose machine is still starting, only forgets its leader.
     pub(super) fn pre_campaign(&mut self) {
         if self.waits_for_other_leaders() {
             return;
@@ -73,12 +73,12 @@ impl Raft {
         self.out.messages.extend(unanswered.map(request));
     }
 
-    /// Whether this peer may campaign. Voters may. So may a leaving voter until it knows that its removal is committed:
-    /// it may be the only peer left whose log the others can vote for (thesis section 4.2.2).
+    /// Whether this peer is allowed to campaign. Voters are, and so is a leaving voter until it knows that its removal
+    /// is committed: it might be the only remaining peer whose log the others can vote for (thesis section 4.2.2).
     ///
-    /// A learner may as well, but late: a voter that holds a joint configuration may need this learner's vote, and does
-    /// not get it if a later leader, now gone, sent entries to learners only. Leaving voters and learners do not count
-    /// their own vote.
+    /// A learner campaigns too, as a last resort. A voter that holds a joint configuration might need this learner's
+    /// vote, and cannot get it if a later leader, now gone, sent entries only to learners. Leaving voters and learners
+    /// do not count their own vote.
     fn may_campaign(&self) -> bool {
         let (configuration, index) = (self.log.configuration(), self.log.configuration_index());
         let is_leaving = || index > self.log.commit() && self.log.configuration_at(index.prev()).is_voter(self.id);
@@ -89,8 +89,8 @@ impl Raft {
         configuration.is_voter(self.id) || is_leaving() || is_last_resort()
     }
 
-    /// Starts an election. The vote for itself is a message to itself, so that it counts only once it is durable.
-    /// `appointed`: the leader has asked this peer to campaign.
+    /// Starts an election. The peer sends its own vote to itself as a message, so that the vote counts only once it is
+    /// durable. `appointed` is set if the leader asked this peer to campaign.
     pub(super) fn campaign(&mut self, appointed: bool) {
         self.enter_term(self.term().next(), Some(self.id));
         let candidacy = self.candidacy();

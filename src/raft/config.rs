@@ -1,35 +1,35 @@
-//! Tunable values. An existing [`Config`] is valid.
+//! Tunable parameters. A [`Config`] is validated when it is constructed.
 
-/// The tunable values, not checked yet. The driver decides how long a tick is.
+/// The tunable parameters, before validation. The driver decides how long a tick is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigValues {
     /// A follower that has not heard from a leader for this many ticks, or a random number up to twice as many, starts
     /// an election; a leader that has not heard from a quorum for this long steps down.
     pub election_ticks: u32,
-    /// A leader sends heartbeats every this many ticks.
+    /// The interval between a leader's heartbeats, in ticks.
     pub heartbeat_ticks: u32,
-    /// A cluster quiesces after its leader had no work for this many ticks, if all peers have the whole log. 0, the
-    /// default, disables this. A driver that sets it must tell quiesced peers when their leader may be gone
-    /// ([`Raft::suspect_leader`](crate::raft::Raft::suspect_leader)).
+    /// A cluster quiesces once its leader has been idle for this many ticks and all peers have the whole log. The
+    /// default, 0, disables quiescence. A driver that enables it must notify quiesced peers when their leader might be
+    /// down ([`Raft::suspect_leader`](crate::raft::Raft::suspect_leader)).
     pub quiesce_ticks: u32,
-    /// Defers and batches work that no client waits for. A leader sends entries at once only to the followers that it
-    /// needs for a quorum, and to the others on [`Raft::send_deferred`](crate::raft::Raft::send_deferred) or the next
-    /// tick. A follower that serves no reads applies committed entries at ticks. Off by default.
+    /// Defers and batches work that no client waits for. A leader sends entries immediately only to the followers that
+    /// it needs for a quorum, and to the others on [`Raft::send_deferred`](crate::raft::Raft::send_deferred) or the
+    /// next tick. A follower that serves no reads applies committed entries at ticks. Off by default.
     pub is_quorum_first: bool,
-    /// The most bytes of entries in one append message. A larger entry is sent alone.
+    /// Maximum size of the entries in one append message, in bytes. A larger entry is sent alone.
     pub max_append_bytes: usize,
-    /// The most appends in flight to one follower.
+    /// Maximum number of appends in flight to one follower.
     pub max_inflight_messages: usize,
-    /// The leader sends no more to a follower while this many bytes of entries are in flight to it.
+    /// The leader stops sending to a follower while this many bytes of entries are in flight to it.
     pub max_inflight_bytes: usize,
     /// A leader refuses proposals while this many bytes of proposals are uncommitted.
     pub max_uncommitted_bytes: usize,
-    /// The machine is given no more entries while it has this many bytes not yet applied.
+    /// The machine receives no more entries while this many bytes are waiting to be applied.
     pub max_apply_bytes: usize,
-    /// The bytes of recent entries kept in memory. Entries that are not durable yet are kept in addition.
+    /// Size of the cache of recent entries, in bytes. Entries that are not yet durable are kept beyond this limit.
     pub cached_log_bytes: usize,
-    /// A learner becomes a voter once it is at most this many entries behind the commit index. With a large value
-    /// commits may wait for the new voter; with a small one a membership change of a busy cluster may wait long.
+    /// A learner becomes a voter once it is at most this many entries behind the commit index. A large value can make
+    /// commits wait for the new voter; a small one can delay membership changes in a busy cluster.
     pub max_promotion_lag: u64,
 }
 
@@ -51,7 +51,7 @@ impl Default for ConfigValues {
     }
 }
 
-/// Checked values.
+/// A validated set of [`ConfigValues`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
     values: ConfigValues,
@@ -60,7 +60,7 @@ pub struct Config {
 /// Why the operator's values are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// Followers would ask for elections between two heartbeats of a healthy leader.
+    /// Followers would start elections between two heartbeats of a healthy leader.
     #[error(
         "election_ticks is {election} and heartbeat_ticks {heartbeat}: give an election at least twice the ticks of a \
          heartbeat, so that one lost heartbeat does not depose a leader"
@@ -83,7 +83,7 @@ impl Config {
     /// The largest election timeout, in ticks.
     pub const MAX_ELECTION_TICKS: u32 = 1_000_000;
 
-    /// Checks the values.
+    /// Validates the values.
     ///
     /// # Errors
     /// [`ConfigError`] names the invalid value.
@@ -109,7 +109,7 @@ impl Config {
         Ok(Self { values })
     }
 
-    /// The values.
+    /// Returns the validated values.
     #[must_use]
     pub fn values(&self) -> &ConfigValues {
         &self.values

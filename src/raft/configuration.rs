@@ -32,7 +32,7 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// The most voters that a change may lead to. Every entry needs more than half of them.
+    /// Maximum number of voters after a membership change. Every entry must reach more than half of them.
     pub const MAX_VOTERS: usize = 64;
 
     /// The configuration of a peer that has not received its cluster's log yet.
@@ -49,7 +49,7 @@ impl Configuration {
         Self { voters, ..Self::EMPTY }
     }
 
-    /// Whether no change is under way.
+    /// Whether no membership change is in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         !self.is_joint() && !self.is_waiting()
@@ -104,7 +104,7 @@ impl Configuration {
         self.voters.keys().chain(self.outgoing.keys()).chain(self.learners.keys()).copied().collect()
     }
 
-    /// Gives members the addresses that their nodes have now.
+    /// Updates the addresses of members whose nodes have moved.
     pub(super) fn move_members(&mut self, moved: &BTreeMap<Incarnation, NodeAddr>) {
         for (id, peer) in self.voters.iter_mut().chain(&mut self.outgoing).chain(&mut self.learners) {
             if let Some(node) = moved.get(id) {
@@ -113,8 +113,8 @@ impl Configuration {
         }
     }
 
-    /// The first step from a settled configuration to these voters. Changed addresses take effect at once; if only
-    /// addresses change, this is the whole change.
+    /// Returns the first step from a settled configuration to the voters in `new`. Changed addresses take effect
+    /// immediately; if only addresses change, this is the only step.
     pub(super) fn begin(&self, new: &BTreeMap<Incarnation, PeerId>) -> Self {
         let is_new = |(id, _): &(&Incarnation, &PeerId)| !self.voters.contains_key(id);
         let entry = |(id, address): (&Incarnation, &PeerId)| (*id, address.clone());
@@ -128,14 +128,15 @@ impl Configuration {
         Self { voters, outgoing: BTreeMap::new(), learners, leaving }
     }
 
-    /// From waiting to joint: the learners become voters, and the leaving voters decide for the last time.
+    /// Returns the step from waiting to joint: the learners become voters, and the leaving voters remain only in the
+    /// outgoing set.
     pub(super) fn joined(&self) -> Self {
         let stays = self.voters.iter().filter(|(id, _)| !self.leaving.contains(id));
         let voters = stays.chain(&self.learners).map(|(id, address)| (*id, address.clone())).collect();
         Self { voters, outgoing: self.voters.clone(), ..Self::EMPTY }
     }
 
-    /// From joint to settled, or from waiting back to the voters before the change.
+    /// Returns the step from joint to settled, or from waiting back to the voters before the change.
     pub(super) fn settled(&self) -> Self {
         Self::of(self.voters.clone())
     }
@@ -149,7 +150,7 @@ impl Configuration {
         !self.voters.is_empty() && has_one_purpose && learners_are_new && leavers_are_voters && leaves_while_waiting
     }
 
-    /// Estimates the encoded size, and never less than that.
+    /// Returns an upper bound on the encoded size of the members.
     pub(super) fn size_bytes(&self) -> usize {
         /// An encoded incarnation.
         const ID_BYTES: usize = 9;

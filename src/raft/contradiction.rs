@@ -1,15 +1,15 @@
-//! A peer that has committed entries where its leader has different ones.
+//! Handles a leader whose log conflicts with entries that this peer has committed.
 //!
 //! Raft rules this out as long as every peer keeps what it has acknowledged. But if the files of several peers were
-//! rolled back to older copies, and no peer present knows of it, they may elect a leader without those entries. The
-//! cluster then continues from what is left, and this peer may have the last copy of the rest. So it keeps its log: it
-//! accepts no snapshot in its place, and does not vote for candidates that lack the entries. An operator decides how to
-//! go on.
+//! rolled back to older copies, and no reachable peer knows it, they can elect a leader that lacks those entries. The
+//! cluster then continues without them, and this peer might hold the last copy. It therefore preserves its log: it
+//! accepts no snapshot, and does not vote for candidates that lack the entries. An operator must decide how to proceed.
 //!
-//! A malicious peer can claim the same. The state therefore ends as soon as a leader shows that it has what is
-//! committed here, and candidates whose last entry is of an earlier term than the contradicting one still get votes.
+//! A malicious peer could fake such a conflict. The contradiction therefore ends as soon as a leader proves that it has
+//! the entries committed here, and candidates whose last entry is from an earlier term than the conflicting one still
+//! get votes.
 //!
-//! A restarted peer may not know that its last entries were committed, since the commit index is only written along
+//! A restarted peer might not know that its last entries were committed, since the commit index is only written along
 //! with other changes. Such entries are overwritten like any others.
 
 use crate::raft::validate::InvalidMessage;
@@ -21,9 +21,9 @@ use crate::types::{Incarnation, LogPosition, Term};
 pub struct Contradiction {
     /// The committed entry. Those after it are lost as well, and possibly some before it.
     pub committed: LogPosition,
-    /// The term of the leader's entry at that index. None if the contradiction was found before this peer restarted.
+    /// The term of the leader's entry at that index. `None` if the contradiction was found before this peer restarted.
     pub(super) leader_entry_term: Option<Term>,
-    /// The term of the leader that has the other entry.
+    /// The term of the leader that has the conflicting entry.
     pub(super) leader_term: Term,
 }
 
@@ -34,7 +34,7 @@ impl Raft {
         self.contradiction
     }
 
-    /// Records that the leader has another entry where one is committed here.
+    /// Records that the leader's entry at `other` conflicts with a committed entry.
     pub(super) fn contradicted(&mut self, leader: Incarnation, other: LogPosition) {
         self.refuse(leader, InvalidMessage::ContradictsCommitted(other.index));
         let committed = LogPosition::new(self.log.term_at(other.index).unwrap_or_default(), other.index);
@@ -49,7 +49,7 @@ impl Raft {
         }
     }
 
-    /// Restores the contradiction after a restart, from the mark in place of the vote.
+    /// Restores the contradiction after a restart, from the marker that is stored in place of the vote.
     pub(super) fn remember_contradiction(&mut self) {
         if self.log.vote() == Some(HardState::CONTRADICTED) {
             let (committed, leader_term) = (self.committed(), self.term());
@@ -57,12 +57,12 @@ impl Raft {
         }
     }
 
-    /// Whether the leader of this term lacks what is committed here.
+    /// Whether the leader of the current term lacks entries that this peer has committed.
     pub(super) fn is_contradicted_in_term(&self) -> bool {
         self.contradiction.is_some_and(|contradiction| contradiction.leader_term == self.term())
     }
 
-    /// Whether a candidate with this last entry may lack what is committed here.
+    /// Whether a candidate whose log ends at `last` might lack entries that this peer has committed.
     pub(super) fn lacks_committed(&self, last: LogPosition) -> bool {
         self.contradiction.is_some_and(|contradiction| {
             contradiction.leader_term == self.term()
@@ -70,8 +70,8 @@ impl Raft {
         })
     }
 
-    /// Ends the contradiction: the leader of a later term has the last entry that is committed here, and so all of
-    /// them.
+    /// Ends the contradiction. Called when the leader of a later term has this peer's last committed entry, and
+    /// therefore all earlier ones.
     pub(super) fn settle_contradiction(&mut self) {
         if self.contradiction.take().is_some() {
             tracing::info!(me = %self.id, "the contradiction has ended: the leader has all that is committed here");

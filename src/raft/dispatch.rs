@@ -43,7 +43,7 @@ impl Raft {
             Some(_) => self.leader_heard(),
             None => {
                 if matches!(self.role, Role::PreCandidate(_)) {
-                    // This peer has given up a leader that lives.
+                    // This peer gave up on a leader that was still alive.
                     self.longest_silence.observe(self.leader_silent_ticks, self.config.election_ticks);
                 }
                 self.become_follower(term, Some(from));
@@ -61,8 +61,8 @@ impl Raft {
         }
     }
 
-    /// Whether to ignore a vote request because this peer hears its leader (thesis sections 4.2.3 and 6.2). Requests on
-    /// behalf of the leader itself are exempt.
+    /// Whether to ignore a vote request because this peer still hears from its leader (thesis sections 4.2.3 and 6.2).
+    /// Requests from a candidate that the leader appointed are exempt.
     fn is_disruption(&self, message: &Message) -> bool {
         let leader_is_alive = match &self.role {
             Role::Follower(follower) => follower.leader.is_some() && follower.silent_ticks < self.leader_timeout(),
@@ -72,8 +72,8 @@ impl Raft {
         leader_is_alive && asks_for_a_vote(message)
     }
 
-    /// Tells a sender with an older term the current one. A deposed leader that does not know it yet learns it from
-    /// this reply; without the reply, a candidate with a later term could neither win nor follow.
+    /// Replies to a message from an older term with the current term. This is how a deposed leader learns of the new
+    /// term; without the reply, a candidate with a later term could neither win nor follow.
     fn reply_to_old_term(&mut self, from: Incarnation, message: &Message) {
         match message {
             Message::PreVote { .. } => self.send(from, Message::PreVoteReply { granted: false }),
@@ -86,12 +86,12 @@ impl Raft {
     }
 }
 
-/// Whether the message asks for a vote without being appointed by the leader.
+/// Whether the message is a vote request from a candidate that the leader did not appoint.
 fn asks_for_a_vote(message: &Message) -> bool {
     matches!(message, Message::PreVote { .. } | Message::Vote { appointed: false, .. })
 }
 
-/// Whether the sender has entered the message's term. Pre-votes and their grants carry the term after it.
+/// Whether the sender has entered the message's term. Pre-votes and their grants carry the sender's next term.
 fn carries_entered_term(message: &Message) -> bool {
     !matches!(message, Message::PreVote { .. } | Message::PreVoteReply { granted: true })
 }

@@ -15,7 +15,7 @@ pub struct Entry {
     /// Its position in the log.
     pub index: Index,
     /// Milliseconds since the Unix epoch by the leader's clock, never less than the previous entry's. Replicated state
-    /// may depend on no other time.
+    /// must not depend on any other clock.
     pub time_ms: u64,
     /// Its content.
     pub payload: Payload,
@@ -25,21 +25,21 @@ impl Entry {
     /// Added to the data size of an entry when bytes are budgeted; roughly its encoded header.
     pub const OVERHEAD_BYTES: usize = 32;
 
-    /// Where the entry stands.
+    /// The entry's term and index.
     #[must_use]
     pub fn position(&self) -> LogPosition {
         LogPosition::new(self.term, self.index)
     }
 
-    /// The size that budgets count, in bytes.
+    /// The size of the entry for the purpose of byte limits.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.payload.size_bytes()
     }
 }
 
-/// The content of an entry. Rare variants are boxed: entries are copied often, and take 64 bytes this way, one cache
-/// line.
+/// The content of an entry. Entries are copied often, so rare variants are boxed to keep an entry within one 64-byte
+/// cache line.
 ///
 /// Only add variants at the end: logs outlive the program version that wrote them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,12 +52,12 @@ pub enum Payload {
     Data(#[serde(with = "codec::shared")] Bytes),
     /// Tells the machine how to apply an earlier entry.
     Verdict(Box<Verdict>),
-    /// Moves the machine to another backend.
+    /// Upgrades the machine to another component.
     Upgrade(Box<Upgrade>),
 }
 
 impl Payload {
-    /// The size in bytes that budgets count for an entry with this payload.
+    /// The size of an entry with this payload for the purpose of byte limits.
     pub(super) fn size_bytes(&self) -> usize {
         Entry::OVERHEAD_BYTES
             + match self {
@@ -70,22 +70,23 @@ impl Payload {
     }
 }
 
-/// The leader's decision about an entry that kills the backend or exceeds its budget. It follows that entry in the log
-/// but must be known before the entry is applied, so the log keeps all verdicts in memory, as it does configurations.
+/// The leader's decision about an entry that crashes the component or exceeds its budget. It follows that entry in the
+/// log but must be known before the entry is applied, so the log keeps all verdicts in memory, as it does
+/// configurations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// The entry that it concerns.
+    /// The entry that the verdict applies to.
     pub on: Index,
     /// The instruction for the machine, opaque to Raft.
     pub ruling: Bytes,
 }
 
-/// Moves the machine from one backend to another. A node must have the new component before it applies the entry, so
-/// this is not an opaque command: the log keeps the components that it needs in memory.
+/// Upgrades the machine from one component to another. A node must have the new component before it applies the entry,
+/// so this is not an opaque command: the log tracks the components that it needs in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
-    /// The component that the machine must run at this entry; otherwise the entry changes nothing. So only one of two
-    /// concurrent upgrades takes effect, and repeating one is harmless.
+    /// The component that the machine must be running when it applies this entry; otherwise the entry has no effect.
+    /// This makes retries harmless, and lets only one of two concurrent upgrades succeed.
     pub from: Digest,
     /// The new component.
     pub to: Digest,
@@ -98,24 +99,25 @@ pub struct Upgrade {
 pub struct HardState {
     /// The latest term the peer has seen.
     pub term: Term,
-    /// The candidate that it voted for in that term, or a mark: [`HardState::ROLLED_BACK`],
+    /// The candidate that it voted for in that term, or a marker: [`HardState::ROLLED_BACK`],
     /// [`HardState::CONTRADICTED`], [`HardState::FORKED`], [`HardState::EXCLUDED`].
     pub vote: Option<Incarnation>,
-    /// A lower bound of the commit index. Written only along with a change of the other fields or of the log. It lets a
-    /// restarted peer apply these entries at once.
+    /// A lower bound of the commit index. Written only along with a change to the other fields or of the log. It lets a
+    /// restarted peer apply these entries immediately.
     pub commit: Index,
 }
 
 impl HardState {
-    /// Stands in place of the vote of a peer whose files were rolled back to an older copy: it never votes again. No
-    /// peer has this incarnation. As it is stored as a vote, every version of zraft can open the files; versions that
-    /// do not know the mark give no other vote in this term.
+    /// Stored in place of the vote of a peer whose files were rolled back to an older copy; the peer never votes again.
+    /// No real peer has this incarnation. Storing the marker as a vote lets every version of zraft open the files, and
+    /// keeps versions that do not know it from voting again in this term.
     pub const ROLLED_BACK: Incarnation = Incarnation(u64::MAX);
-    /// The same for a peer with committed entries that its cluster has lost.
+    /// Stored in place of the vote of a peer that has committed entries which its cluster has lost.
     pub const CONTRADICTED: Incarnation = Incarnation(u64::MAX - 1);
-    /// As [`ROLLED_BACK`](Self::ROLLED_BACK), for a peer that may have acknowledged entries alone since then.
+    /// Stored in place of the vote of a [rolled-back](Self::ROLLED_BACK) peer that might have acknowledged entries on
+    /// its own since the rollback.
     pub const FORKED: Incarnation = Incarnation(u64::MAX - 3);
-    /// As [`ROLLED_BACK`](Self::ROLLED_BACK), for a peer whose cluster was recovered without it.
+    /// Stored in place of the vote of a peer whose cluster was recovered without it; the peer never votes again.
     pub const EXCLUDED: Incarnation = Incarnation(u64::MAX - 2);
 }
 

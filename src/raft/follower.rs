@@ -43,7 +43,7 @@ impl Raft {
         if append_end >= committed {
             self.settle_contradiction();
         }
-        // Entries committed here are equal on the leader (Leader Completeness), also if this log no longer holds them.
+        // The leader has every entry that is committed here (Leader Completeness), including compacted ones.
         let matched = if self.contradiction.is_none() { append_end.max(committed) } else { append_end };
         self.append_missing(entries);
         self.log.commit_to(commit.min(matched));
@@ -83,19 +83,20 @@ impl Raft {
         if self.is_contradicted_in_term() {
             return;
         }
-        // The index counts on what this peer has acknowledged. But files that were rolled back before its start may have
-        // other entries there. A log that ends in this term is the leader's; until then appends bring the commit index.
+        // The leader's commit index assumes that this peer still has what it acknowledged, but files that were rolled
+        // back before startup might hold other entries. A log that ends in the current term is known to match the
+        // leader's. Until then, only appends advance the commit index.
         if self.first_leader_term != Some(self.term()) || self.log.last_position().term == self.term() {
             self.log.commit_to(commit);
         }
         self.send(leader, Message::HeartbeatReply { round });
     }
 
-    /// Replaces the log by the snapshot, unless the log already holds what the snapshot covers (thesis section 5.3).
+    /// Replaces the log with the snapshot, unless the log already holds what the snapshot covers (thesis section 5.3).
     pub(super) fn on_snapshot(&mut self, leader: Incarnation, meta: SnapshotMeta) {
         let position = meta.position;
         if self.contradiction.is_some() {
-            // This log may be the last copy of what the others have lost.
+            // This log might be the last copy of entries that the other peers have lost.
             return;
         }
         if self.replace_state(&meta) {

@@ -10,7 +10,8 @@ use crate::raft::role::{Leader, Role};
 use crate::raft::{Entry, Envelope, Message, Payload, Raft};
 use crate::types::{Incarnation, Index};
 
-/// A wall clock that has moved by more than this since the last tick, message or proposal was set.
+/// If the wall clock moves by more than this between two ticks, messages or proposals, it is assumed to have been
+/// reset.
 const MAX_CLOCK_STEP_MS: u64 = 10_000;
 
 /// While the log's time is ahead of the leader's clock, the log's time advances this many times slower than the clock.
@@ -49,8 +50,8 @@ impl Raft {
         self.log.append(Entry { term: self.term(), index: self.log.last().next(), time_ms, payload });
     }
 
-    /// Takes the time of the wall clock. A clock that leaps was set: the time before says nothing of how long the log has
-    /// been ahead of it.
+    /// Records the current wall-clock time. A jump means that the clock was reset, which invalidates the record of how
+    /// long the log has been ahead of it.
     pub(super) fn set_clock(&mut self, now_ms: u64) {
         if now_ms.abs_diff(self.clock_ms) > MAX_CLOCK_STEP_MS
             && let Role::Leader(leader) = &mut self.role
@@ -60,13 +61,13 @@ impl Raft {
         self.clock_ms = now_ms;
     }
 
-    /// The time that an entry would have now, if this peer leads.
+    /// Returns the timestamp that this peer would give an entry if it appended one now as leader.
     #[must_use]
     pub fn log_time_ms(&mut self) -> u64 {
         self.next_time_ms()
     }
 
-    /// When the wall clock will show that the log's time has come to `log_ms`, unless the clock is set meanwhile.
+    /// Returns the wall-clock time at which the log's time will reach `log_ms`, assuming that the clock is not reset.
     #[must_use]
     pub fn clock_at_log_time_ms(&self, log_ms: u64) -> u64 {
         let (clock_ms, last_ms) = (self.clock_ms, self.log.last_time_ms());
@@ -79,8 +80,8 @@ impl Raft {
         log_ms.min(slowly_ms)
     }
 
-    /// The time of the next entry. It never goes back, whatever the leaders' clocks say. Nor does it stand still until
-    /// the clock has caught up with an earlier leader's: state that expires by time would wait for that.
+    /// Returns the timestamp for the next entry. Log time never goes backwards, whatever the leaders' clocks say. It
+    /// also keeps advancing while this clock is behind an earlier leader's, because expiry would otherwise stall.
     fn next_time_ms(&mut self) -> u64 {
         let (clock_ms, last_ms) = (self.clock_ms, self.log.last_time_ms());
         let Role::Leader(leader) = &mut self.role else { return clock_ms.max(last_ms) };
@@ -88,7 +89,7 @@ impl Raft {
             leader.log_ahead_since = None;
             return clock_ms;
         }
-        // Counted from the beginning of the lag: less than a millisecond may pass between two entries.
+        // Measure from the start of the lag, because less than a millisecond can pass between two entries.
         let since = leader.log_ahead_since.filter(|(since_ms, _)| *since_ms <= clock_ms);
         let (since_clock_ms, since_log_ms) = since.unwrap_or((clock_ms, last_ms));
         leader.log_ahead_since = Some((since_clock_ms, since_log_ms));
@@ -118,7 +119,7 @@ impl Raft {
         self.tick_transfer();
     }
 
-    /// Whether a quorum was heard since the last check.
+    /// Whether this leader has heard from a quorum since the last check.
     fn check_quorum(&mut self) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
         leader.quorum_ticks = 0;
@@ -128,8 +129,8 @@ impl Raft {
         tally == Tally::Won
     }
 
-    /// The members that this leader has not heard from in the last two quorum checks. Empty on other peers. On a quiesced
-    /// leader it is what was known before.
+    /// The members that this leader has not heard from in the last two quorum checks. Empty on other peers. On a
+    /// quiesced leader the result dates from before it quiesced.
     pub fn silent_members(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };
         let progress = leader.into_iter().flat_map(|leader| &leader.progress);
@@ -173,7 +174,7 @@ impl Raft {
         }
     }
 
-    /// Sends what is due. Called once for all inputs since the last call, so that entries, reads and the commit index
+    /// Sends pending messages. It runs once for a whole batch of inputs, so that entries, reads and the commit index
     /// share messages.
     pub(super) fn flush(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };

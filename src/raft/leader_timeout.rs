@@ -1,32 +1,32 @@
-//! When a follower takes a silent leader for lost, and who campaigns first.
+//! Decides when a follower gives up on a silent leader, and which follower campaigns first.
 //!
-//! A follower waits for the longest silence that it has lately seen of living leaders, and for a pause of half an
-//! election timeout on top, but never longer than the election timeout. So it waits less where heartbeats come
-//! regularly, and no pause of up to 40 % of the election timeout causes an election.
+//! A follower waits for the longest gap that it has recently observed between messages from a live leader, plus half an
+//! election timeout, but never longer than the election timeout. Failover is therefore faster when heartbeats arrive
+//! regularly, and a pause of up to 40% of the election timeout never causes an election.
 //!
-//! Then the voters campaign in turns instead of after random times. The first is the one that a leader prefers with
-//! quorum-first replication, since it probably has the most complete log. If it has not, the voter that refuses to vote
-//! for it for that reason campaigns at once.
+//! The voters then campaign in turn instead of after random delays. The follower that the leader prefers for
+//! quorum-first replication goes first, since it probably has the most complete log. If it does not, the voter that
+//! refuses it for that reason campaigns immediately.
 //!
-//! Followers without a leader, and candidates, wait for a random time as in the thesis (section 3.4). That resolves
-//! what the turns do not: they are a guess, and safety does not depend on them.
+//! Candidates, and followers without a leader, wait for a random time as in the thesis (section 3.4). This resolves any
+//! election that the turns do not. The turns are a heuristic, and safety does not depend on them.
 
 use crate::raft::quorum_first::preference;
 use crate::raft::role::Role;
 use crate::raft::{ConfigValues, Raft};
 use crate::types::{Incarnation, PeerId};
 
-/// After this many election timeouts without a silence as long as the longest, that counts as one tick shorter.
+/// The longest silence decays by one tick after this many election timeouts without an equally long one.
 const CALM_TIMEOUTS: u32 = 50;
 
-/// Voters from this turn on campaign in the same turn, so that nobody waits for more than two election timeouts.
+/// All voters from this turn on share one turn, so that none waits for more than two election timeouts.
 const LAST_TURN: u32 = 3;
 
-/// The longest silence of leaders that were alive.
+/// The longest recent gap between two messages from a live leader.
 #[derive(Clone, Debug)]
 pub(super) struct LongestSilence {
     longest_ticks: u32,
-    /// Ticks since there was one as long as that.
+    /// Ticks since a gap of that length was last observed.
     calm_ticks: u32,
 }
 
@@ -36,7 +36,7 @@ impl LongestSilence {
         Self { longest_ticks: config.election_ticks.div_ceil(2), calm_ticks: 0 }
     }
 
-    /// A leader was heard after this many ticks. More than an election timeout makes no difference.
+    /// Records a gap of `silent_ticks` between two messages from the leader, capped at the election timeout.
     pub(super) fn observe(&mut self, silent_ticks: u32, election_ticks: u32) {
         let silent_ticks = silent_ticks.min(election_ticks);
         if silent_ticks >= self.longest_ticks {
@@ -54,10 +54,11 @@ impl LongestSilence {
 }
 
 impl Raft {
-    /// A follower takes its leader for lost after so many ticks without a message: it may campaign, and votes for others.
+    /// The number of ticks without a message after which a follower considers its leader lost. It can then campaign,
+    /// and vote for other peers.
     pub(super) fn leader_timeout(&self) -> u32 {
         let election_ticks = self.config.election_ticks;
-        // A heartbeat interval may touch one tick more than it lasts.
+        // A heartbeat interval can span one more tick boundary than its length.
         let longest_ticks = self.longest_silence.longest_ticks.max(self.config.heartbeat_ticks + 1);
         longest_ticks.saturating_add(election_ticks / 2).min(election_ticks)
     }
@@ -74,11 +75,11 @@ impl Raft {
         }
         let Some(turn) = self.turn(self.id, leader) else { return follower.silent_ticks >= follower.timeout_ticks };
         let turn_ticks = self.config.election_ticks / 3;
-        // The ticks of the peers are not simultaneous: one tick later, the others miss the leader as well.
+        // Peers do not tick in step. Waiting one more tick lets the others time out as well.
         follower.silent_ticks > leader_timeout + turn.min(LAST_TURN) * turn_ticks
     }
 
-    /// Campaigns at once if the candidate, which lacks entries, has had its turn before this follower.
+    /// Campaigns immediately if `candidate`, whose log is behind, had its turn before this follower.
     pub(super) fn campaign_instead_of(&mut self, candidate: Incarnation) {
         let Role::Follower(follower) = &self.role else { return };
         let silent_leader = follower.leader.filter(|_| follower.silent_ticks >= self.leader_timeout());
@@ -90,9 +91,9 @@ impl Raft {
         }
     }
 
-    /// How many voters campaign before this one when the leader is lost. None if it does not vote. The follower
-    /// that the leader preferred is first: it most likely has all entries, without which it gets no majority. Voters
-    /// that a change of members removes are last.
+    /// Returns how many voters campaign before `candidate` when `leader` is lost, or `None` if it is not a voter. The
+    /// follower that the leader preferred goes first, because it most likely has all the entries that it needs to win.
+    /// Voters that a membership change is removing go last.
     #[must_use]
     pub fn turn(&self, candidate: Incarnation, leader: Incarnation) -> Option<u32> {
         let configuration = self.log.configuration();
@@ -114,7 +115,7 @@ mod tests {
     const ME: Incarnation = Incarnation(1);
     const LEADER: Incarnation = Incarnation(2);
 
-    /// A follower that hears its leader.
+    /// Returns a follower that has heard from its leader.
     fn follower() -> Raft {
         follower_in(Configuration::of(peers(&[1, 2, 3])))
     }
@@ -136,7 +137,7 @@ mod tests {
         raft.step(Envelope { from: LEADER, to: ME, term: Term(1), message }, 0);
     }
 
-    /// Hears the leader several times, each time after so many ticks.
+    /// Delivers `times` heartbeats, each after `ticks` ticks.
     fn hear_after(raft: &mut Raft, ticks: u32, times: u32) {
         for _ in 0..times {
             (0..ticks).for_each(|_| raft.tick(0));

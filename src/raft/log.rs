@@ -1,5 +1,4 @@
-//! A peer's persistent state (Figure 2 of the Raft paper) as it will be after all writes, and how much of it is
-//! durable.
+//! A peer's persistent state (Figure 2 of the Raft paper), including pending writes, and how much of it is durable.
 //!
 //! The terms and configurations of the log stay in memory, as runs; only entries are read from disk. So consistency
 //! checks never wait for the disk.
@@ -32,7 +31,7 @@ pub(super) struct Log {
     submitted: Index,
     /// The last entry known to be durable.
     stable: Index,
-    /// What the next write contains besides hard state and entries.
+    /// Changes that the next write must include besides the hard state and new entries.
     snapshot_changed: bool,
     base_changed: bool,
     truncate_from: Option<Index>,
@@ -49,8 +48,9 @@ struct PendingWrite {
 }
 
 impl Log {
-    /// The most bytes of cached entries that no follower is known to need. They serve peers that reconnect after a
-    /// moment. Keeping more costs processor caches: a node's clusters write to this memory in turn.
+    /// Maximum size of the cached entries that no follower is known to need, in bytes. They serve peers that reconnect
+    /// after a brief outage. Keeping more would pollute the CPU caches, because a node's clusters write to this memory
+    /// in turn.
     const MAX_UNNEEDED_BYTES: usize = 2 << 10;
 
     pub(super) fn new(restored: PersistentState, max_cached_bytes: usize) -> Self {
@@ -166,12 +166,12 @@ impl Log {
         self.cache.first().unwrap_or(self.last().next())
     }
 
-    /// Cached entries `from..=to`, limited to `max_bytes` but at least one. None if they must be read from the store.
+    /// Cached entries `from..=to`, limited to `max_bytes` but at least one. `None` if they must be read from the store.
     pub(super) fn cached(&self, from: Index, to: Index, max_bytes: usize) -> Option<Vec<Entry>> {
         self.cache.range(from, to, max_bytes)
     }
 
-    /// Whether the entries are those of the log from `from` on.
+    /// Whether `entries` match the log, starting at `from`.
     pub(super) fn holds_all(&self, from: Index, entries: &[Entry]) -> bool {
         (from.0..).zip(entries).all(|(index, entry)| entry.index.0 == index && self.holds(entry.position()))
     }
@@ -184,7 +184,7 @@ impl Log {
         self.state.hard_state.vote = vote;
     }
 
-    /// Writes a mark in place of the vote: see [`HardState::ROLLED_BACK`] and [`HardState::CONTRADICTED`].
+    /// Writes a marker in place of the vote: see [`HardState::ROLLED_BACK`] and [`HardState::CONTRADICTED`].
     pub(super) fn mark_vote(&mut self, mark: Option<Incarnation>) {
         self.state.hard_state.vote = mark;
     }
@@ -229,8 +229,8 @@ impl Log {
         self.commit_to(base.index);
     }
 
-    /// Replaces the own machine's snapshot, and discards the prefix that it covers, except for the last `keep` entries
-    /// (thesis section 5.1).
+    /// Records a snapshot of the local machine, and discards the prefix that it covers except for the last `keep`
+    /// entries (thesis section 5.1).
     pub(super) fn compact(&mut self, meta: SnapshotMeta, keep: u64) {
         self.state.snapshot = Some(meta);
         self.snapshot_changed = true;
@@ -263,7 +263,7 @@ impl Log {
             || self.base_changed
     }
 
-    /// All changes since the last write. None if nothing changed, or only the commit index.
+    /// Returns all changes since the last write, or `None` if at most the commit index has changed.
     pub(super) fn take_write(&mut self) -> Option<Write> {
         if !self.has_write() {
             return None;
@@ -285,7 +285,7 @@ impl Log {
         Some(write)
     }
 
-    /// The write after which the present state is durable. None if it is durable already.
+    /// Returns the write that makes the current state durable, or `None` if it already is.
     pub(super) fn durable_after(&self) -> Option<WriteToken> {
         let last_submitted = self.writes.back().map(|write| write.token);
         if self.has_write() { Some(self.next_token) } else { last_submitted }

@@ -50,7 +50,7 @@ impl MemStorage {
         self.restored.clone()
     }
 
-    /// The same by reference.
+    /// Borrows the state that a peer restarts from.
     #[must_use]
     pub fn state(&self) -> &PersistentState {
         &self.restored

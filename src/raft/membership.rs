@@ -19,7 +19,7 @@ pub enum MembershipError {
         /// The leader, if known.
         leader: Option<Incarnation>,
     },
-    /// Another change is in progress. While it waits for its learners, proposing the present voters withdraws it.
+    /// Another change is in progress. While it waits for its learners, proposing the current voters withdraws it.
     #[error("another change of the peers is under way: wait for its end")]
     InProgress,
     /// A new leader does not know yet what is committed.
@@ -28,13 +28,14 @@ pub enum MembershipError {
     /// A leadership transfer is in progress.
     #[error("leadership is being handed over: ask the next leader")]
     Transferring,
-    /// The cluster has these voters already.
+    /// The cluster already has exactly these voters.
     #[error("the cluster consists of these peers already")]
     Same,
     /// More than [`Configuration::MAX_VOTERS`] voters.
     #[error("{0} peers are too many: give at most {max}", max = Configuration::MAX_VOTERS)]
     TooMany(usize),
-    /// The machines of some of these peers have diverged or are behind an upgrade, and the others are no majority.
+    /// The machines of some of these peers have diverged or are behind an upgrade, and the others do not form a
+    /// majority.
     #[error("too many of these peers have a diverged state or are behind an upgrade: wait until they have recovered")]
     Diverged,
     /// No voter would be left.
@@ -43,11 +44,11 @@ pub enum MembershipError {
 }
 
 impl Raft {
-    /// Begins to change the voters to exactly these, and returns the index of the change's first entry. The remaining
-    /// steps follow automatically, also under later leaders. The change is complete when the configuration is settled
-    /// ([`Configuration::is_settled`]) and the entry at [`Raft::configuration_index`] committed.
+    /// Starts changing the set of voters to `voters`, and returns the index of the change's first entry. The remaining
+    /// steps follow automatically, even under later leaders. The change is complete when the configuration is settled
+    /// ([`Configuration::is_settled`]) and the entry at [`Raft::configuration_index`] is committed.
     ///
-    /// While the change waits for new peers to catch up, proposing the present voters withdraws it.
+    /// While the change waits for new peers to catch up, proposing the current voters withdraws it.
     ///
     /// # Errors
     /// [`MembershipError`].
@@ -58,7 +59,7 @@ impl Raft {
     ) -> Result<Index, MembershipError> {
         self.set_clock(now_ms);
         let next = self.first_step_to(&voters)?;
-        // An operator builds on this peer's state.
+        // By changing the members, the operator accepts this peer's state as current.
         self.doubted_configuration = None;
         Ok(self.append_configuration(next))
     }
@@ -119,7 +120,7 @@ impl Raft {
         })
     }
 
-    /// Appends a configuration, which takes effect at once (thesis section 4.1).
+    /// Appends a configuration, which takes effect immediately (thesis section 4.1).
     fn append_configuration(&mut self, configuration: Configuration) -> Index {
         let members = configuration.members();
         self.append_own(Payload::Membership(configuration.into()));
@@ -133,9 +134,9 @@ impl Raft {
         index
     }
 
-    /// Stops replicating to removed peers, once their removal is committed: until then they receive the log and so
-    /// learn of it. A removed leader steps down (thesis section 4.2.2), as does a learner that leads, once the voters
-    /// have its entries.
+    /// Stops replicating to removed peers once their removal is committed. Until then they receive the log, which is
+    /// how they learn of the removal. A leader that was removed (thesis section 4.2.2) or is a learner steps down once
+    /// the voters have its entries.
     pub(super) fn finish_membership(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let configuration = self.log.configuration();

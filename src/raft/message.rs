@@ -35,7 +35,7 @@ pub enum Message {
     Vote {
         /// The last entry of the candidate's log.
         last: LogPosition,
-        /// The leader has asked the candidate to campaign: peers that hear the leader vote as well.
+        /// Set if the leader asked the candidate to campaign. Peers then vote even if they still hear from the leader.
         appointed: bool,
     },
     /// The answer to a vote request. Sent only after the vote is durable.
@@ -47,62 +47,62 @@ pub enum Message {
     Append {
         /// The entry before the first of `entries`.
         prev: LogPosition,
-        /// The entries, without gaps; none for a probe or a mere commit update.
+        /// The entries, without gaps. Empty for a probe or a commit index update.
         entries: Vec<Entry>,
         /// The leader's commit index.
         commit: Index,
     },
     /// The answer to an append or a snapshot. An acceptance is sent only after the entries are durable.
     AppendReply(AppendReply),
-    /// Announces the leader (thesis section 3.4) and asks for a sign that the receiver still follows it (section 6.4).
+    /// Asserts leadership (thesis section 3.4) and asks the receiver to confirm that it still follows (section 6.4).
     Heartbeat {
         /// The leader's commit index, but at most the last entry that the receiver is known to have.
         commit: Index,
-        /// The number of the heartbeat round in the leader's term. The answer repeats it.
+        /// The number of the heartbeat round in the leader's term. The reply echoes it.
         round: u64,
     },
-    /// Asks the receiver to campaign at once: a leadership transfer (thesis section 3.10).
+    /// Asks the receiver to campaign immediately, for a leadership transfer (thesis section 3.10).
     TimeoutNow,
     /// The answer to a heartbeat.
     HeartbeatReply {
-        /// The round that is answered.
+        /// The round of the heartbeat.
         round: u64,
     },
     /// Asks at which index reads may be served (thesis section 6.4, "leader's role in processing reads").
     ReadIndex {
-        /// Identifies the attempt. A peer never uses an id twice while its process runs.
+        /// Identifies the attempt. A peer never reuses an ID while its process runs.
         id: ReadId,
     },
     /// The answer to a read-index request.
     ReadIndexReply {
-        /// The attempt that is answered.
+        /// The ID of the request.
         id: ReadId,
         /// A state that has applied this index is current as of the request.
         index: Index,
     },
-    /// Replaces entries that the leader no longer has by a snapshot (InstallSnapshot, thesis section 5.3). The
-    /// snapshot's bytes are transferred separately; Raft gets the message once they are complete and checked.
+    /// Sends a snapshot in place of entries that the leader has compacted (InstallSnapshot, thesis section 5.3). The
+    /// snapshot's bytes are transferred separately; Raft gets the message once they are complete and verified.
     Snapshot {
         /// The snapshot's metadata.
         meta: SnapshotMeta,
     },
-    /// A heartbeat of an idle leader: the receiver is to quiesce if its log ends with the same entry.
+    /// The heartbeat of an idle leader. It asks the receiver to quiesce if its log ends with the same entry.
     Quiesce {
         /// The last entry of the leader's log. It is committed, and the receiver is known to have it.
         last: LogPosition,
-        /// As in [`Heartbeat`](Self::Heartbeat).
+        /// The number of the heartbeat round in the leader's term. The reply echoes it.
         round: u64,
     },
     /// The answer of a follower that has quiesced. One that has not sends a heartbeat reply.
     QuiesceReply {
-        /// The round that is answered.
+        /// The round of the request.
         round: u64,
     },
 }
 
 impl Message {
-    /// Merges another message of the same term to the same peer into this one, if one message can stand for both.
-    /// Returns whether it could.
+    /// Tries to merge `other`, a message of the same term to the same peer, into this one. Returns whether it
+    /// succeeded.
     pub(super) fn merge(&mut self, other: &Self) -> bool {
         match (&mut *self, other) {
             (
@@ -133,9 +133,9 @@ impl AppendReply {
 /// The answer to [`Message::Append`] and [`Message::Snapshot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendReply {
-    /// The follower's log equals the leader's up to `matched`.
+    /// The follower's log matches the leader's up to `matched`.
     Accepted {
-        /// The last index known to be equal.
+        /// The last index known to match.
         matched: Index,
     },
     /// The follower's log does not hold `prev`.

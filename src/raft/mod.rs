@@ -8,7 +8,7 @@
 //! | 3.3 terms and roles | `role`: the state of each role; `dispatch`: terms first, then message types; `message` |
 //! | 3.4 leader election, 9.6 pre-vote | `candidate` |
 //! | 3.5 log replication | `replication` on the leader, `follower`; `progress`: the leader's view of one follower |
-//! | 3.6 safety: who may be elected, what is committed | `candidate`, `leader`, `quorum` |
+//! | 3.6 safety: election restriction, commit rule | `candidate`, `leader`, `quorum` |
 //! | 3.8 persisted state | `entry`; `log`: what is durable; `storage`; `outbox`; `ready`: the order of effects |
 //! | 3.10 leadership transfer | `transfer` |
 //! | 4.1 configurations take effect when appended | `log`, `storage` |
@@ -21,17 +21,20 @@
 //! Extensions of the thesis:
 //!
 //! - `verdict`: entries that tell the machine how to apply an earlier entry.
-//! - `upgrade`: entries that move the machine to another backend.
+//! - `upgrade`: entries that upgrade the machine to another component.
 //! - `quarantine`: a peer whose machine has diverged.
-//! - `starting`: a peer whose machine is not made yet.
-//! - `rollback`: a peer whose files were rolled back to an older copy. `outgrown`: one that was alone in that copy.
+//! - `starting`: a peer whose machine is still starting.
+//! - `rollback`: a peer whose files were rolled back to an older copy. `outgrown`: a rolled-back peer that was the only
+//!   member in that copy.
 //! - `contradiction`: a peer with committed entries that the rest of the cluster has lost through such a rollback.
-//! - `recovery`: a peer that goes on alone after its cluster has lost the majority for good.
+//! - `recovery`: a peer that continues alone after its cluster has lost its majority permanently.
 //! - `quiesce`: idle clusters stop sending heartbeats.
 //! - `quorum_first`: a leader sends entries to a bare quorum first.
-//! - `leader_timeout`: followers wait for a silent leader as long as its heartbeats suggest, and campaign in turns.
+//! - `leader_timeout`: followers adapt their timeout to the leader's heartbeats (`longest_silence`), and campaign in
+//!   turn.
 //!
-//! `node` has the public methods, `config` the tunable values, `status` what operators see.
+//! `node` defines [`Raft`] and its main public methods, `config` the tunable parameters, and `status` the state that
+//! operators see.
 //!
 //! A message is sent only after the state that it promises is durable: until then the core holds it back and waits for
 //! [`Raft::persisted`]. Incoming messages are not trusted: `validate` checks them.

@@ -36,7 +36,7 @@ pub enum ProposeError {
         /// The next leader.
         to: Incarnation,
     },
-    /// Proposals come faster than entries are committed.
+    /// Proposals arrive faster than entries are committed.
     #[error("too many bytes wait to be committed: try again later")]
     TooMuchUncommitted,
 }
@@ -47,7 +47,7 @@ pub enum ReadError {
     /// Reads need a leader.
     #[error("no leader is known: try again later")]
     NoLeader,
-    /// Reads come faster than they are confirmed.
+    /// Reads arrive faster than they are confirmed.
     #[error("too many reads wait to be confirmed: try again later")]
     TooManyReads,
 }
@@ -74,25 +74,25 @@ pub struct Raft {
     pub(super) next_read: u64,
     /// Ticks since the last finished write, or since the first pending one. Zero while no write is pending.
     disk_silent_ticks: u32,
-    /// Ticks since any leader was heard, or since this peer was started.
+    /// Ticks since this peer last heard from any leader, or since it started.
     pub(super) leader_silent_ticks: u32,
     pub(super) longest_silence: LongestSilence,
-    /// The term of the first leader, possibly this peer itself, since this peer was started.
+    /// The term of the first leader, possibly this peer itself, that this peer has seen since it started.
     pub(super) first_leader_term: Option<Term>,
     reported: SoftState,
     refused: u64,
     refusal_log_limit: LogRateLimit<(Incarnation, Discriminant<InvalidMessage>)>,
     /// The machine has diverged: see `quarantine`.
     pub(super) is_quarantined: bool,
-    /// The machine is not made yet: see `starting`.
+    /// The machine is still starting: see `starting`.
     pub(super) is_starting: bool,
     /// The cluster has lost entries that are committed here: see `contradiction`.
     pub(super) contradiction: Option<Contradiction>,
-    /// A configuration after which the cluster may have grown, unknown to this peer: see `outgrown`.
+    /// A configuration that the cluster might have outgrown without this peer's knowledge: see `outgrown`.
     pub(super) doubted_configuration: Option<Configuration>,
     /// How long this peer, if it is the only voter, waits for another leader before it campaigns.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer has led and taken proposals since it was started.
+    /// Whether this peer has accepted proposals as leader since it started.
     pub(super) has_proposed: bool,
 }
 
@@ -195,8 +195,8 @@ impl Raft {
         }
     }
 
-    /// Appends commands to the log if this peer leads: all of them or none. They will be committed unless the leader
-    /// changes. The returned indexes identify them when they come back in [`Ready::apply`].
+    /// Appends all of the commands to the log, or none of them. Only a leader accepts proposals. They will be committed
+    /// unless the leader changes. The returned indexes identify them when they come back in [`Ready::apply`].
     ///
     /// # Errors
     /// [`ProposeError`].
@@ -217,7 +217,7 @@ impl Raft {
         }
         let bytes: usize = payloads.iter().map(Payload::size_bytes).sum();
         let pending = state.uncommitted.bytes();
-        // A batch above the limit passes if no other proposal is uncommitted: otherwise it could never be proposed.
+        // Accept an oversized batch if no other proposal is uncommitted; otherwise it could never be proposed.
         if pending > 0 && pending + bytes > self.config.max_uncommitted_bytes {
             return Err(ProposeError::TooMuchUncommitted);
         }
@@ -256,7 +256,7 @@ impl Raft {
         self.advance_commit();
     }
 
-    /// The last entry that the machine was given and that all followers have.
+    /// The last entry that has been handed to the machine and replicated to all followers.
     fn unneeded_through(&self) -> Index {
         let given = self.apply_cursor.given();
         match &self.role {
@@ -270,8 +270,8 @@ impl Raft {
         self.apply_cursor.set_applied(index);
     }
 
-    /// Returns the entries that [`Ready::log_reads`] asked for; none if they are gone. An answer that is no longer
-    /// needed is dropped.
+    /// Delivers the entries that [`Ready::log_reads`] asked for. `entries` is empty if they were compacted. A result
+    /// that is no longer needed is dropped.
     pub fn log_read(&mut self, read: LogRead, entries: Vec<Entry>) {
         match read.purpose {
             LogReadPurpose::Apply => self.apply_cursor.log_read(&self.log, read, entries),
@@ -279,9 +279,9 @@ impl Raft {
         }
     }
 
-    /// Reports that a snapshot of the own machine is durable. The log that it covers is discarded, except for the last
-    /// `keep` entries, which spare followers that are a little behind the snapshot. A snapshot that is not newer than
-    /// the current one, or not of this peer's log, is ignored.
+    /// Reports that a snapshot of the local machine is durable. The log that it covers is discarded, except for the
+    /// last `keep` entries, which let slightly lagging followers catch up without a snapshot. A snapshot is ignored if
+    /// it is not newer than the current one or does not match this peer's log.
     pub fn snapshot_taken(&mut self, meta: SnapshotMeta, keep: u64) {
         let position = meta.position;
         let is_newer = self.log.snapshot().map_or(Index::ZERO, |old| old.position.index) < position.index;
@@ -292,14 +292,14 @@ impl Raft {
         }
     }
 
-    /// Discards the log that the own snapshot covers, except for its last `keep` entries.
+    /// Discards the log that the local snapshot covers, except for its last `keep` entries.
     pub fn discard_covered_log(&mut self, keep: u64) {
         self.log.discard_covered(keep);
     }
 
-    /// The index after which followers still need the log, not before `floor`. They are followers that are receiving a
-    /// snapshot and will continue from there, and followers that are behind and were heard lately. Followers that need
-    /// older entries than `floor` are ignored.
+    /// Returns the index after which followers still need the log. This considers followers that are receiving a
+    /// snapshot and will resume from it, and lagging followers that have responded recently. Followers that need
+    /// entries before `floor` are ignored.
     #[must_use]
     pub fn log_needed_after(&self, floor: Index) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
@@ -307,7 +307,7 @@ impl Raft {
         leader.progress.values().filter_map(Progress::needs_log_after).filter(|index| *index >= floor).min()
     }
 
-    /// Reports the end of a snapshot transfer to a follower. `ok`: it succeeded.
+    /// Reports that a snapshot transfer to a follower has ended. `ok` is set if it succeeded.
     pub fn snapshot_sent(&mut self, to: Incarnation, ok: bool) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&to)
@@ -327,7 +327,7 @@ impl Raft {
             || self.soft_state() != self.reported
     }
 
-    /// Returns everything to be done since the last call.
+    /// Returns all effects that have accumulated since the last call.
     #[must_use]
     pub fn ready(&mut self) -> Ready {
         self.flush();
@@ -385,8 +385,8 @@ impl Raft {
         self.log.configuration()
     }
 
-    /// A peer's name and node, also of one that has just been removed: it is sent the log until its removal is
-    /// committed. None on a peer that has not received its cluster's log yet.
+    /// Returns a peer's name and node. This includes a peer that was just removed, which receives the log until its
+    /// removal is committed. Returns `None` if this peer has not received its cluster's log yet.
     #[must_use]
     pub fn address(&self, peer: Incarnation) -> Option<&PeerId> {
         self.log.address(peer)

@@ -1,4 +1,4 @@
-//! Sends messages, none before the state that it promises is durable (thesis section 3.8).
+//! Sends messages, holding each back until the state that it promises is durable (thesis section 3.8).
 
 use crate::raft::{Envelope, Message, Raft};
 use crate::types::Incarnation;
@@ -8,8 +8,8 @@ impl Raft {
         self.out.messages.push(Envelope { from: self.id, to, term: self.term(), message });
     }
 
-    /// Sends a message once the present state is durable. Messages that wait for the same write and go to the same peer
-    /// are merged where possible, so that a sender that repeats its requests cannot fill the memory of a peer with a
+    /// Sends a message once the current state is durable. Messages that wait for the same write and go to the same peer
+    /// are merged where possible, so that a sender that retries its requests cannot fill the memory of a peer with a
     /// slow disk.
     pub(super) fn send_durable(&mut self, to: Incarnation, message: Message) {
         let envelope = Envelope { from: self.id, to, term: self.term(), message };

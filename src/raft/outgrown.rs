@@ -1,20 +1,20 @@
-//! A peer that was alone in its cluster when the copy was made to which its files were rolled back.
+//! Handles a peer whose files were rolled back to a time when it was the only member of its cluster.
 //!
-//! Other rolled-back peers count as crashed for good (see `rollback`). That would end a cluster which still has one
-//! peer, as nobody else has its state. But if the cluster has grown since, the other peers have acknowledged entries
-//! that this one lacks, and it must not lead by its own vote. Its log cannot tell the two cases apart, so its driver
-//! has it *doubt its configuration*:
+//! Other rolled-back peers count as permanently crashed (see `rollback`). That would destroy a cluster that still has
+//! only one peer, because no other peer has its state. But if the cluster has grown since, the other peers have
+//! acknowledged entries that this one lacks, and it must not elect itself. Its log cannot distinguish the two cases, so
+//! the driver makes it *doubt its configuration*:
 //!
-//! - It campaigns only after a while, in which the others can be heard.
-//! - A message of a peer that the configuration does not name shows that the cluster has grown. From then on this peer
-//!   counts as rolled back like any other.
+//! - It delays its campaign, to give other members time to contact it.
+//! - A message from a peer outside its configuration shows that the cluster has grown. From then on this peer is
+//!   treated like any other rolled-back peer.
 //!
-//! A malicious peer could send such a message to end a cluster of one. So only a peer that doubts its configuration
-//! believes it, and the driver first needs a proof that the files were rolled back.
+//! A malicious peer could send such a message to destroy a single-member cluster. So a peer trusts the message only
+//! while it doubts its configuration, and the driver causes that only with proof of a rollback.
 //!
-//! Before it learns any of this, the peer may have led alone and acknowledged entries that nobody else has. It then
-//! does not ask to be replaced, which would delete its files: an operator decides about them, as with a
-//! `contradiction`.
+//! Before it learns any of this, the peer might have led alone and acknowledged entries that no other peer has. In that
+//! case it does not ask to be replaced, which would delete its files. An operator decides what to do with them, as with
+//! a `contradiction`.
 
 use std::cmp::Ordering;
 
@@ -23,16 +23,16 @@ use crate::raft::{Envelope, HardState, Message, Raft};
 use crate::types::LogPosition;
 
 impl Raft {
-    /// Has this peer wait for so many ticks before it campaigns, as long as it is the only voter: the leader of a
-    /// cluster that has grown may be heard meanwhile.
+    /// Delays this peer's campaign by `ticks` while it is the only voter. If the cluster has grown, this gives its
+    /// leader time to make contact.
     pub fn wait_for_other_leaders(&mut self, ticks: u32) {
         self.leader_wait_ticks = ticks;
         self.leader_silent_ticks = 0;
     }
 
-    /// Has this peer doubt its configuration, and wait as [`wait_for_other_leaders`](Self::wait_for_other_leaders)
-    /// does. A leader steps down. `has_led` says whether the peer may have led before this start, but after its files
-    /// were rolled back. The doubt ends when the members change.
+    /// Makes this peer doubt its configuration and [wait for other leaders](Self::wait_for_other_leaders). A leader
+    /// steps down. `has_led` says whether the peer might have led between the rollback of its files and this start. The
+    /// doubt ends with the next membership change.
     pub fn doubt_configuration(&mut self, wait_ticks: u32, has_led: bool) {
         self.doubted_configuration = Some(self.log.configuration().clone());
         self.has_proposed |= has_led;
@@ -42,13 +42,13 @@ impl Raft {
         }
     }
 
-    /// Whether this peer leaves the cluster to others for a while.
+    /// Whether this peer is delaying its campaign in case the cluster has another leader.
     pub(super) fn waits_for_other_leaders(&self) -> bool {
         let is_only_voter = || self.log.configuration().all_voters().iter().all(|voter| *voter == self.id);
         self.leader_silent_ticks < self.leader_wait_ticks && is_only_voter()
     }
 
-    /// Whether the cluster may have grown without this peer's knowledge.
+    /// Whether the cluster might have grown without this peer's knowledge.
     #[must_use]
     pub fn doubts_configuration(&self) -> bool {
         self.doubted_configuration.as_ref().is_some_and(|doubted| doubted == self.log.configuration())
@@ -61,7 +61,7 @@ impl Raft {
         }
     }
 
-    /// Marks this peer as rolled back: its cluster has gone on without its knowledge.
+    /// Marks this peer as rolled back because its cluster has grown without its knowledge.
     pub fn mark_outgrown(&mut self) {
         if self.is_rolled_back() {
             return;
@@ -76,8 +76,9 @@ impl Raft {
 
     /// Whether a message can only come from a member of a later configuration.
     ///
-    /// Peers that had left when this one became alone may still send as well. But their logs lack the entry by which it
-    /// did, and they lead only in the term of that entry, until it is committed, or by this peer's vote.
+    /// Former members, which had already left when this peer became the only member, can send messages too. But their
+    /// logs lack the entry that removed them. They can lead only in that entry's term, until it is committed, or with
+    /// this peer's vote.
     fn shows_growth(&self, Envelope { from, term, message, .. }: &Envelope) -> bool {
         let index = self.log.configuration_index();
         let alone_since = LogPosition::new(self.log.term_at(index).unwrap_or_default(), index);
@@ -88,7 +89,7 @@ impl Raft {
             | Message::Quiesce { .. }
             | Message::TimeoutNow
             | Message::Snapshot { .. } => match term.cmp(&self.term()) {
-                // Its sender will enter this peer's term, and then perhaps lead in a later one.
+                // The sender will enter this peer's term, and might then lead in a later one.
                 Ordering::Less => false,
                 Ordering::Equal if self.is_leader() => true,
                 Ordering::Equal => *term > alone_since.term && self.log.vote() != Some(*from),
@@ -99,7 +100,7 @@ impl Raft {
         is_of_later_member && !self.log.configuration().contains(*from)
     }
 
-    /// Whether this peer, which was rolled back, may have the last copy of entries that it has acknowledged.
+    /// Whether this peer was rolled back and might hold the only copy of entries that it has acknowledged.
     #[must_use]
     pub fn has_forked(&self) -> bool {
         self.log.vote() == Some(HardState::FORKED)

@@ -23,14 +23,14 @@ pub(super) enum ProgressState {
 /// Invariants: `matched < next`; `matched` never decreases, because it counts only durable entries.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
-    /// The last entry known to be durable and equal on the follower.
+    /// The last entry known to be durable on the follower and to match the leader's log.
     pub(super) matched: Index,
     /// The next entry to send.
     pub(super) next: Index,
     pub(super) state: ProgressState,
-    /// Whether the follower was heard since the last quorum check.
+    /// Whether the follower has responded since the last quorum check.
     pub(super) heard: bool,
-    /// Whether it was heard between the last quorum check and the one before.
+    /// Whether the follower responded between the last two quorum checks.
     pub(super) was_heard: bool,
     /// The latest heartbeat round that the follower has answered.
     pub(super) round: u64,
@@ -38,21 +38,22 @@ pub(super) struct Progress {
     pub(super) sent_commit: Index,
     /// The outstanding read of entries for this follower.
     pub(super) reading: Option<LogRead>,
-    /// Entries and commit updates for it must not be deferred.
+    /// Whether entries and commit updates for this follower must be sent without deferral.
     pub(super) is_urgent: bool,
-    /// Entries were sent to it since the last [`Raft::send_deferred`](crate::raft::Raft::send_deferred).
+    /// Whether entries were sent to the follower since the last
+    /// [`Raft::send_deferred`](crate::raft::Raft::send_deferred).
     pub(super) was_sent_entries: bool,
-    /// Ticks since it was sent anything that shows that its leader is alive.
+    /// Ticks since the leader last sent the follower an append or a heartbeat.
     pub(super) ticks_since_sent: u32,
-    /// Its last reply rejected entries that it had acknowledged. Either the reply is old, or the follower has lost
-    /// entries: until it accepts an append again, it does not count for quorums.
+    /// Whether the follower's last reply rejected entries that it had acknowledged. Either the reply is stale, or the
+    /// follower has lost entries. It does not count toward quorums until it accepts an append again.
     pub(super) may_have_lost_entries: bool,
-    /// Its files were rolled back or are gone, as reported by the peer or its node.
+    /// Whether the follower or its node has reported that its files were rolled back or lost.
     pub(super) is_rolled_back: bool,
 }
 
 impl Progress {
-    /// A follower whose log is unknown: probing begins at `next`.
+    /// Creates the progress of a follower whose log is unknown. Probing begins at `next`.
     pub(super) fn new(next: Index) -> Self {
         Self {
             matched: Index::ZERO,
@@ -71,7 +72,7 @@ impl Progress {
         }
     }
 
-    /// Records that the follower has lost entries that it had acknowledged. It is sent nothing any more.
+    /// Records that the follower has lost entries that it had acknowledged. The leader stops replicating to it.
     pub(super) fn rolled_back(&mut self, follower: Incarnation) {
         if !std::mem::replace(&mut self.is_rolled_back, true) {
             tracing::error!(peer = %follower, acknowledged = %self.matched,
@@ -86,13 +87,13 @@ impl Progress {
         if self.may_have_lost_entries { Index::ZERO } else { self.matched }
     }
 
-    /// Whether it needs a heartbeat.
+    /// Whether the follower needs a heartbeat.
     pub(super) fn is_due(&self, heartbeat_ticks: u32) -> bool {
         // Only a heartbeat shows a follower that it has lost entries which it had acknowledged; an append does not.
         self.may_have_lost_entries || self.is_rolled_back || self.ticks_since_sent >= heartbeat_ticks
     }
 
-    /// The appends in flight, if more than one may be.
+    /// Returns the appends in flight, if they are being pipelined.
     pub(super) fn inflights(&self) -> Option<&Inflights> {
         match &self.state {
             ProgressState::Replicate(inflights) => Some(inflights),
@@ -158,7 +159,8 @@ impl Progress {
         }
     }
 
-    /// Probes again after the last matched entry: what was sent may be lost, and is no longer in the log.
+    /// Restarts probing after the last matched entry, because the entries in flight might be lost and have since been
+    /// compacted.
     pub(super) fn restart(&mut self) {
         self.probe(self.matched.next(), false);
     }
@@ -169,14 +171,15 @@ impl Progress {
         self.state = ProgressState::Probe { waiting };
     }
 
-    /// Allows another probe after a sign of life: the last one may be lost.
+    /// Allows another probe after the follower has responded, in case the last probe was lost.
     pub(super) fn resume(&mut self) {
         if let ProgressState::Probe { waiting } = &mut self.state {
             *waiting = false;
         }
     }
 
-    /// The log after this index may be needed for the follower. None if it is silent, since it is sent nothing then.
+    /// Returns the index after which the follower might need the log. Returns `None` for an unresponsive follower,
+    /// which is not sent entries.
     pub(super) fn needs_log_after(&self) -> Option<Index> {
         match &self.state {
             // The end of the transfer is always reported, even if the follower dies.
@@ -192,8 +195,8 @@ impl Progress {
         self.state = ProgressState::Snapshot(index);
     }
 
-    /// Ends a snapshot transfer. The next append waits for a sign of life, so that a dead follower is not sent one
-    /// snapshot after another.
+    /// Ends a snapshot transfer. The next append waits for a response from the follower, so that a dead follower is not
+    /// sent one snapshot after another.
     pub(super) fn snapshot_ended(&mut self, ok: bool) {
         if let ProgressState::Snapshot(index) = self.state {
             let known = if ok { index.max(self.matched) } else { self.matched };

@@ -1,5 +1,5 @@
 //! Quarantine of a peer whose machine has diverged from the majority's. Its log is intact, so it stores entries and
-//! votes. It does not lead, and replaces its state by the leader's next snapshot, even if its log does not need one.
+//! votes. It does not lead, and replaces its state with the leader's next snapshot, even if its log does not need one.
 
 use crate::raft::role::Role;
 use crate::raft::{Raft, SnapshotMeta};
@@ -14,7 +14,7 @@ impl Raft {
         }
     }
 
-    /// Ends the quarantine: the state need not be replaced any more.
+    /// Ends the quarantine without replacing the state.
     pub fn end_quarantine(&mut self) {
         self.is_quarantined = false;
     }
@@ -31,9 +31,9 @@ impl Raft {
         self.log.snapshot()
     }
 
-    /// Replaces the machine's state by a snapshot if this peer is in quarantine. The snapshot must be newer than the
-    /// peer's own, which may contain the diverged state too, and may cover only entries that are durable here. Returns
-    /// whether it was taken.
+    /// Replaces the machine's state with a snapshot if this peer is in quarantine, and returns whether it did. The
+    /// snapshot must be newer than the peer's own, which might contain the diverged state too, and must cover only
+    /// entries that are durable here.
     pub(super) fn replace_state(&mut self, meta: &SnapshotMeta) -> bool {
         let position = meta.position;
         let is_usable = self.snapshot_index() < position.index && position.index <= self.log.stable();

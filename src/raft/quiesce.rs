@@ -1,8 +1,9 @@
 //! Quiescence: the peers of an idle cluster stop sending messages and counting time.
 //!
-//! - A leader without requests for [`ConfigValues::quiesce_ticks`](crate::raft::ConfigValues::quiesce_ticks), whose
-//!   followers have the whole log and know that it is committed, sends [`Message::Quiesce`] in place of heartbeats.
-//!   Each follower whose log ends with the same entry quiesces and says so. Once all have, the leader quiesces too.
+//! - Once a leader has had no requests for [`ConfigValues::quiesce_ticks`](crate::raft::ConfigValues::quiesce_ticks),
+//!   and its followers have the whole log and know that it is committed, it sends [`Message::Quiesce`] in place of
+//!   heartbeats. Each follower whose log ends with the same entry quiesces and replies. Once all have, the leader
+//!   quiesces too.
 //! - Every request and every message wakes a peer. If the message is not from its leader, the peer wakes its leader,
 //!   whose heartbeats wake the rest.
 //! - A quiesced follower does not notice the loss of its leader. The driver watches the leaders of all peers on a node,
@@ -27,7 +28,7 @@ use crate::types::{Incarnation, LogPosition};
 pub(super) struct Quiescence {
     /// Ticks since the leader's last work.
     idle_ticks: u32,
-    /// The first round in which it asked its followers to quiesce.
+    /// The first round in which the leader asked its followers to quiesce.
     asked_round: Option<u64>,
     /// The followers that have quiesced since.
     agreed: BTreeSet<Incarnation>,
@@ -45,7 +46,7 @@ impl Raft {
         }
     }
 
-    /// Wakes this peer and its leader, for a request that has come or will come. On a leader the idle time begins anew.
+    /// Wakes this peer and its leader for a pending or expected request. On a leader, this resets the idle timer.
     pub fn wake(&mut self) {
         match &mut self.role {
             Role::Follower(follower) if follower.is_quiescent => {
@@ -65,9 +66,9 @@ impl Raft {
         }
     }
 
-    /// Reports that the leader may be gone. A quiesced follower wakes as if it had not heard its leader for the minimum
-    /// election timeout, and waits for a random remainder. So followers that lose their leaders at the same time do not
-    /// all campaign at once.
+    /// Reports that the leader might be down. A quiesced follower wakes as if it had not heard from its leader for the
+    /// minimum election timeout, and waits for a random remainder. This keeps followers that lose their leaders
+    /// together from campaigning simultaneously.
     pub fn suspect_leader(&mut self) {
         if !matches!(&self.role, Role::Follower(follower) if follower.is_quiescent) {
             return;
@@ -80,8 +81,9 @@ impl Raft {
         }
     }
 
-    /// Wakes the other voters, for a peer in quarantine that misses a leader. It needs one for its snapshot, but sends no
-    /// pre-votes: a quiesced leader would not learn that it was restarted, nor quiesced followers that it has stepped down.
+    /// Wakes the other voters when a quarantined peer has no leader. The peer needs a leader to get a snapshot, but it
+    /// sends no pre-votes. Without this, a quiesced leader would not learn that the peer has restarted, and quiesced
+    /// followers would not learn that it has stepped down.
     pub(super) fn wake_voters(&mut self) {
         for to in self.log.configuration().all_voters() {
             if to != self.id {
@@ -102,9 +104,9 @@ impl Raft {
         match (&self.role, &envelope.message) {
             _ if !self.is_quiescent() => {}
             (Role::Leader(_), Message::QuiesceReply { .. }) | (Role::Follower(_), Message::Quiesce { .. }) => {}
-            // The leader is awake itself.
+            // The leader is already awake.
             (Role::Follower(follower), _) if follower.leader == Some(envelope.from) => self.wake_follower(),
-            // A peer that was removed and does not know it misses every leader.
+            // Only voters count: a removed peer that has not learned of its removal never hears from a leader.
             (Role::Follower(_), Message::PreVote { .. }) if self.log.configuration().is_voter(envelope.from) => {
                 self.wake();
                 self.expect_sign_of_leader();
@@ -113,8 +115,8 @@ impl Raft {
         }
     }
 
-    /// Another peer has missed the leader for long, and this one has just asked it to wake. If it is alive, a heartbeat
-    /// comes soon. Otherwise this peer votes while the other still asks.
+    /// Shortens the leader timeout after another voter has timed out and this peer has asked the leader to wake. A live
+    /// leader soon sends a heartbeat. Otherwise this peer becomes ready to vote while the other is still asking.
     fn expect_sign_of_leader(&mut self) {
         let silent_ticks = self.leader_timeout().saturating_sub(2 * self.config.heartbeat_ticks);
         if let Role::Follower(follower) = &mut self.role {
@@ -122,7 +124,7 @@ impl Raft {
         }
     }
 
-    /// Counts a leader's tick. Returns whether heartbeats are to ask the followers to quiesce.
+    /// Counts a leader's tick. Returns whether heartbeats should ask the followers to quiesce.
     pub(super) fn tick_quiescence(&mut self) -> bool {
         if self.config.quiesce_ticks == 0 {
             return false;
@@ -196,7 +198,7 @@ impl Raft {
         self.on_heartbeat_reply(from, round);
         let may_quiesce = self.may_quiesce();
         let Role::Leader(leader) = &mut self.role else { return };
-        // A reply from before the last wake-up does not count: its sender may have been woken since.
+        // A reply from before the last wake-up does not count: its sender might have been woken since.
         if may_quiesce
             && leader.quiescence.asked_round.is_some_and(|asked| (asked..=leader.reads.started()).contains(&round))
         {

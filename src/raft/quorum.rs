@@ -9,11 +9,11 @@ use crate::types::{Incarnation, PeerId};
 /// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tally {
-    /// Missing votes will decide.
+    /// The outcome depends on votes that have not arrived.
     Open,
-    /// A quorum said yes.
+    /// A quorum has granted its vote.
     Won,
-    /// No quorum can say yes any more.
+    /// Too many voters have refused for a quorum to be possible.
     Lost,
 }
 
@@ -28,8 +28,8 @@ pub(super) fn tally(configuration: &Configuration, vote: impl Fn(Incarnation) ->
     }
 }
 
-/// The largest value that a quorum has reached; none without voters. In a joint configuration both majorities must have
-/// reached it.
+/// The largest value that a quorum has reached; `None` without voters. In a joint configuration both majorities must
+/// have reached it.
 pub(super) fn reached<T: Ord>(configuration: &Configuration, value: impl Fn(Incarnation) -> T) -> Option<T> {
     let incoming = majority_reached(&configuration.voters, &value)?;
     let outgoing = majority_reached(&configuration.outgoing, &value);

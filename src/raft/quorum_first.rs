@@ -1,14 +1,14 @@
-//! Quorum-first replication: a leader sends entries at once only to the followers that it needs for a quorum. (The
+//! Quorum-first replication: a leader sends entries immediately only to the followers that it needs for a quorum. (The
 //! Paxos literature calls such leaders thrifty.)
 //!
-//! An append costs every node a packet, wake-ups, a disk sync and a call into the component, also where the commit does
-//! not depend on it. So the leader begins with the followers that are furthest ahead, just enough of them for a quorum,
-//! and sends to the others several batches at a time: when the driver calls [`Raft::send_deferred`], and at each tick.
-//! The leader need not detect that a follower is slow or gone: another one is ahead of it after the next deferred
-//! batch, and takes its place.
+//! An append costs each node a packet, wake-ups, a disk sync and a call into the component, even if the commit does not
+//! depend on that node. So the leader first sends to the followers that are furthest ahead, just enough of them for a
+//! quorum. The others get several batches at a time, when the driver calls [`Raft::send_deferred`] and at each tick.
+//! The leader does not need to detect a slow or failed follower: another one overtakes it with the next deferred batch,
+//! and takes its place.
 //!
-//! The price: when a leader dies, fewer followers have all committed entries, so an election may need a second attempt.
-//! A follower that serves reads gets its entries at once.
+//! The cost is that fewer followers have all committed entries when a leader dies, so an election might need a second
+//! attempt. A follower that serves reads gets its entries immediately.
 //!
 //! - Updates of the commit index are deferred for all followers, as the next entries carry them.
 //! - Entries also show that the leader is alive, so followers that receive them regularly get no heartbeats.
@@ -21,7 +21,7 @@ use crate::raft::progress::{Progress, ProgressState};
 use crate::raft::role::Role;
 use crate::types::{Incarnation, PeerId};
 
-/// The most entries that are deferred for a follower. So many small ones still fit into one append, and into one sync.
+/// Maximum number of entries deferred for a follower. This many small entries still fit in one append and one sync.
 const MAX_DEFERRED_ENTRIES: u64 = 1024;
 
 impl Raft {
@@ -37,9 +37,8 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.has_deferred) || self.has_unanswered_round()
     }
 
-    /// Sends all followers what was deferred for them. With
-    /// [`is_quorum_first`](crate::raft::ConfigValues::is_quorum_first) the driver must call this some milliseconds
-    /// after [`Raft::has_deferred`] returns true.
+    /// Sends all deferred messages. With [`is_quorum_first`](crate::raft::ConfigValues::is_quorum_first), the driver
+    /// must call this a few milliseconds after [`Raft::has_deferred`] returns true.
     pub fn send_deferred(&mut self) {
         if self.has_unanswered_round() {
             self.broadcast_heartbeat();
@@ -48,7 +47,7 @@ impl Raft {
             && leader.has_deferred
         {
             for progress in leader.progress.values_mut() {
-                // A follower that is sent entries all the time gets the commit index with the next ones.
+                // A follower that receives a steady stream of entries gets the commit index with the next append.
                 progress.is_urgent |= !std::mem::take(&mut progress.was_sent_entries);
             }
             leader.flush = true;
@@ -60,8 +59,8 @@ impl Raft {
         self.config.is_quorum_first && matches!(&self.role, Role::Leader(leader) if leader.reads.is_waiting())
     }
 
-    /// Sends heartbeats, except to followers that were sent entries lately. Each follower hears from its leader at
-    /// least every second heartbeat interval, which is before any election timeout.
+    /// Sends heartbeats, except to followers that were sent entries recently. Each follower hears from its leader at
+    /// least every second heartbeat interval, which is shorter than any election timeout.
     pub(super) fn send_due_heartbeats(&mut self) {
         if !self.config.is_quorum_first {
             return self.broadcast_heartbeat();
@@ -85,7 +84,7 @@ impl Raft {
         self.begin_round(followers);
     }
 
-    /// Sends each follower what it needs, or defers that.
+    /// Sends each follower its pending messages, or defers them.
     pub(super) fn send_to_all(&mut self) {
         let mut has_deferred = false;
         for to in self.followers() {
@@ -103,7 +102,7 @@ impl Raft {
         }
     }
 
-    /// Whether a follower has something to receive that can be deferred.
+    /// Whether a follower has pending messages that can be deferred.
     fn may_defer(&self, to: Incarnation) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let Some(progress) = leader.progress.get(&to).filter(|progress| !progress.is_urgent) else { return false };
@@ -119,7 +118,7 @@ impl Raft {
         self.config.is_quorum_first && is_steady && has_pending && can_wait()
     }
 
-    /// Whether a follower is one of those that are furthest ahead and just suffice for a quorum with the leader.
+    /// Whether `follower` is among the most advanced followers that, with the leader, form a minimal quorum.
     fn is_needed_for_quorum<T: Ord>(&self, follower: Incarnation, measure: impl Fn(&Progress) -> T) -> bool {
         let Role::Leader(leader) = &self.role else { return true };
         let configuration = self.log.configuration();
@@ -138,8 +137,8 @@ impl Raft {
     }
 }
 
-/// Orders followers that are equally far: the one with the next address after the leader's is the greatest. So all
-/// clusters led by a node prefer the same followers, which share packets and disk syncs.
+/// Breaks ties between equally advanced followers: the one whose address follows the leader's ranks highest. All
+/// clusters that a node leads thus prefer the same followers, and share packets and disk syncs.
 pub(super) fn preference<T: Ord>(leader: T, follower: T) -> (bool, Reverse<T>) {
     (follower > leader, Reverse(follower))
 }

@@ -8,11 +8,11 @@ use crate::raft::{Message, Raft, ReadError, ReadId, ReadReady};
 use crate::types::{Incarnation, Index};
 use crate::util::fault_injection::{self, Bug};
 
-/// The most reads that may wait on a leader, and on a follower for its leader's answer.
+/// Maximum number of reads that can wait on a leader, or on a follower for its leader's reply.
 pub const MAX_WAITING_READS: usize = 16_384;
 
-/// Reads on a leader. They wait for a heartbeat round that begins after them: a quorum that answers it proves that no
-/// later leader had committed anything when they came. All reads that come while one round runs share the next.
+/// The pending reads of a leader. Each waits for a heartbeat round that starts after it arrived: a quorum of replies
+/// proves that no later leader had committed anything by then. All reads that arrive during one round share the next.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReadRounds {
     started: u64,
@@ -22,7 +22,7 @@ pub(super) struct ReadRounds {
 /// A read that waits for its round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct WaitingRead {
-    /// The follower that asked; none for the leader's own reads.
+    /// The follower that asked; `None` for the leader's own reads.
     pub(super) requester: Option<Incarnation>,
     pub(super) id: ReadId,
     /// The index that the machine must have applied.
@@ -35,7 +35,7 @@ impl ReadRounds {
         self.waiting.len() >= MAX_WAITING_READS
     }
 
-    /// Whether reads wait.
+    /// Whether any read is waiting.
     pub(super) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -45,7 +45,7 @@ impl ReadRounds {
         self.waiting.push_back(WaitingRead { requester, id, index, round: self.started + 1 });
     }
 
-    /// Whether reads wait, but none for a running round.
+    /// Whether reads are waiting and all of them need a new round.
     pub(super) fn is_round_due(&self) -> bool {
         self.waiting.front().is_some_and(|read| read.round > self.started)
     }
@@ -56,7 +56,7 @@ impl ReadRounds {
         self.started
     }
 
-    /// The latest round that was begun.
+    /// The most recently started round.
     pub(super) fn started(&self) -> u64 {
         self.started
     }
@@ -96,7 +96,7 @@ impl ForwardedReads {
         self.waited.remove(&id).is_some()
     }
 
-    /// Counts a tick. Removes and returns the reads that have waited `max_ticks`.
+    /// Advances the timers by one tick. Removes and returns the reads that have waited for `max_ticks`.
     pub(super) fn tick(&mut self, max_ticks: u32) -> Vec<ReadId> {
         self.waited.values_mut().for_each(|ticks| *ticks += 1);
         let late: Vec<_> = self.waited.iter().filter(|(_, ticks)| **ticks >= max_ticks).map(|(id, _)| *id).collect();

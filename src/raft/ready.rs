@@ -11,14 +11,14 @@ use crate::types::{Incarnation, Index, LogPosition, RoleName, Term};
 /// 1. `write` is passed to the store before any later `Ready`'s. Writes become durable in that order, and each is then
 ///    reported by [`Raft::persisted`](crate::raft::Raft::persisted). Nothing else has to wait for it: messages that
 ///    promise durable state are held back in the core and come out of a later `Ready`.
-/// 2. `messages` may be sent at once, in order. Losing, repeating or reordering them is safe.
+/// 2. `messages` can be sent immediately, in order. Losing, duplicating or reordering them is safe.
 /// 3. `install` is carried out before `apply`.
 /// 4. `apply` is applied in order, after the `apply` of earlier `Ready`s, and reported by
 ///    [`Raft::applied`](crate::raft::Raft::applied).
 /// 5. The rest may be done in any order, also concurrently.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ready {
-    /// What must become durable.
+    /// The change to make durable.
     pub write: Option<Write>,
     /// Messages to other peers.
     pub messages: Vec<Envelope>,
@@ -28,14 +28,14 @@ pub struct Ready {
     pub apply: Vec<Entry>,
     /// Reads whose index is known. Each may be served once the machine has applied that index.
     pub reads: Vec<ReadReady>,
-    /// Reads that will not be answered: the leader or the term changed, or the request or its answer was lost. Asking
-    /// again is safe.
+    /// Reads that will not be answered: the leader or the term changed, or the request or its answer was lost. It is
+    /// safe to retry them.
     pub reads_lost: Vec<ReadId>,
     /// Reads of entries that are no longer in memory. Each is answered by
     /// [`Raft::log_read`](crate::raft::Raft::log_read).
     pub log_reads: Vec<LogRead>,
-    /// Followers that need entries which are gone from the log. Each is sent this peer's latest snapshot along with the
-    /// message; the end of the transfer is reported by [`Raft::snapshot_sent`](crate::raft::Raft::snapshot_sent).
+    /// Messages for followers that need compacted entries. The driver sends each along with this peer's latest
+    /// snapshot, and reports the end of the transfer with [`Raft::snapshot_sent`](crate::raft::Raft::snapshot_sent).
     pub snapshots: Vec<Envelope>,
     /// The new role, term and leader, if one of them has changed.
     pub status: Option<SoftState>,
@@ -51,7 +51,7 @@ impl Ready {
     }
 }
 
-/// Identifies a [`Write`]; each is one more than the last.
+/// Identifies a [`Write`]. Tokens are consecutive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteToken(pub u64);
 
@@ -86,8 +86,8 @@ impl Write {
         }
     }
 
-    /// The first write of a new cluster's peers, equal on all of them: the configuration at index 1 of term 1, as
-    /// committed. Its token comes before those of [`Raft`](crate::raft::Raft).
+    /// Returns the first write of a new cluster, which is identical on all its peers: the configuration as a committed
+    /// entry at index 1 of term 1. Its token precedes those that [`Raft`](crate::raft::Raft) issues.
     #[must_use]
     pub fn bootstrap(configuration: Configuration, time_ms: u64) -> Self {
         let position = LogPosition::new(Term(1), Index(1));
@@ -104,7 +104,7 @@ impl Write {
     }
 
     /// The first write of a peer that begins with a snapshot, whose file is already durable. Its log is empty, and
-    /// continues behind the snapshot.
+    /// continues after the snapshot.
     #[must_use]
     pub fn from_snapshot(meta: SnapshotMeta) -> Self {
         let position = meta.position;
@@ -116,7 +116,7 @@ impl Write {
         }
     }
 
-    /// Adds a command after the configuration, also as committed.
+    /// Adds a committed command after the configuration.
     #[must_use]
     pub fn and_command(mut self, data: Bytes) -> Self {
         if let (Some(last), Some(hard_state)) = (self.entries.last(), &mut self.hard_state) {
@@ -132,7 +132,7 @@ impl Write {
 /// A read that may be served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadReady {
-    /// What [`Raft::read_index`](crate::raft::Raft::read_index) returned.
+    /// The ID that [`Raft::read_index`](crate::raft::Raft::read_index) returned.
     pub id: ReadId,
     /// The machine must have applied this index.
     pub index: Index,
@@ -141,7 +141,7 @@ pub struct ReadReady {
 /// A request for entries from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogRead {
-    /// Why they are needed.
+    /// What the entries are for.
     pub purpose: LogReadPurpose,
     /// The first entry wanted. It is durable.
     pub from: Index,
@@ -154,13 +154,13 @@ pub struct LogRead {
 /// The purpose of a [`LogRead`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogReadPurpose {
-    /// The machine is to apply them.
+    /// The entries will be applied to the machine.
     Apply,
-    /// They are to be sent to this follower.
+    /// The entries will be sent to this follower.
     Replicate(Incarnation),
 }
 
-/// The volatile state that observers are told of.
+/// The volatile state that is reported to observers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SoftState {
     /// The role.

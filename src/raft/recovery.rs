@@ -1,14 +1,14 @@
-//! Recovery of a cluster that has lost its majority for good: one peer goes on alone, with the log that it has.
+//! Recovery of a cluster that has permanently lost its majority: one peer continues alone with the log that it has.
 //!
-//! That log may lack acknowledged entries, which only the lost peers had, and its last entries may never have been
-//! acknowledged. Raft does not allow this, so an operator decides it, while the peer is stopped.
+//! That log might lack acknowledged entries that only the lost peers had, and its last entries might never have been
+//! acknowledged. This violates Raft's guarantees, so an operator must request it while the peer is stopped.
 //!
-//! The lost peers may come back. They must neither disturb the recovered cluster nor serve beside it:
+//! The lost peers might come back. They must neither disrupt the recovered cluster nor serve clients alongside it:
 //!
-//! - The recovered peer has a new [`Incarnation`], so their messages reach nobody. Its first entry has a term that they
-//!   never get to, so each peer of the recovered cluster can tell that theirs are older.
-//! - They are told that the cluster went on without them. They then take part in nothing any more ([`Raft::exclude`]).
-//! - One of them may have the last copy of acknowledged entries. It finds out by comparing its log with an outline of
+//! - The recovered peer has a new [`Incarnation`], so their messages are not delivered to it. Its first entry has a
+//!   term that they never reach, so every peer of the recovered cluster can tell that their terms are older.
+//! - They are notified that the cluster was recovered without them, and stop participating ([`Raft::exclude`]).
+//! - One of them might have the last copy of acknowledged entries. It finds out by comparing its log with an outline of
 //!   the log that was recovered ([`Raft::first_missing_in`]).
 
 use serde::{Deserialize, Serialize};
@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use crate::raft::{Configuration, Entry, HardState, Payload, PersistentState, Raft, Write, WriteToken};
 use crate::types::{Incarnation, Index, LogPosition, PeerId, Term};
 
-/// How far the term of a recovered cluster is ahead. Elections do not bridge this: each takes an election timeout.
+/// How many terms a recovery skips. Elections cannot close this gap, because each takes an election timeout.
 const RECOVERY_TERMS: u64 = 1 << 20;
 
-/// What the former members of a recovered cluster need to know of its log.
+/// A summary of a recovered cluster's log, which former members compare with their own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogOutline {
     /// The last entry that was known to be committed.
@@ -31,7 +31,8 @@ pub struct LogOutline {
 }
 
 impl LogOutline {
-    /// The most terms in an outline. Entries of earlier terms count as missing, unless they are known to be committed.
+    /// Maximum number of terms in an outline. Entries of earlier terms count as missing, unless they are known to be
+    /// committed.
     const MAX_TERMS: usize = 64;
 
     /// The outline of a stopped peer's log.
@@ -58,8 +59,8 @@ impl PersistentState {
 }
 
 impl Write {
-    /// Makes a stopped peer the only member of its cluster, as `peer` with a new ID. All entries in its log are
-    /// committed by this.
+    /// Returns the write that makes a stopped peer the only member of its cluster, as `peer` with the new ID `id`. It
+    /// commits all entries in the peer's log.
     #[must_use]
     pub fn recovery(state: &PersistentState, id: Incarnation, peer: PeerId) -> Self {
         let before = state.hard_state.term.max(state.last_position().term);
@@ -75,15 +76,15 @@ impl Write {
 }
 
 impl Raft {
-    /// Whether the cluster was recovered between two terms. Former members may have gone on for some terms.
+    /// Whether the cluster was recovered between two terms. This allows for former members having held further
+    /// elections.
     #[must_use]
     pub fn is_recovered_between(earlier: Term, later: Term) -> bool {
         later.0.saturating_sub(earlier.0) >= RECOVERY_TERMS / 2
     }
 
-    /// Marks this peer as excluded: its cluster was recovered without it. It neither votes, leads nor follows any more.
-    /// The mark is written with the next [`Ready`](crate::raft::Ready) and outlasts restarts. Repeating the call changes
-    /// nothing.
+    /// Marks this peer as excluded because its cluster was recovered without it. It no longer votes, leads or follows.
+    /// The marker is written with the next [`Ready`](crate::raft::Ready) and survives restarts. The call is idempotent.
     pub fn exclude(&mut self) {
         if self.is_excluded() {
             return;
@@ -97,13 +98,13 @@ impl Raft {
         self.out.snapshots.clear();
     }
 
-    /// Whether this peer takes no part any more because its cluster was recovered without it.
+    /// Whether this peer has stopped participating because its cluster was recovered without it.
     #[must_use]
     pub fn is_excluded(&self) -> bool {
         self.log.vote() == Some(HardState::EXCLUDED)
     }
 
-    /// The first entry here that a recovered log lacks and that may have been acknowledged. None if there is none.
+    /// Returns the first local entry, if any, that the recovered log lacks and that might have been acknowledged.
     #[must_use]
     pub fn first_missing_in(&self, recovered: &LogOutline) -> Option<Index> {
         let (base, last) = (self.log.base().index, self.log.last());
@@ -113,7 +114,7 @@ impl Raft {
         if last <= equal {
             return None;
         }
-        // Entries behind one that differs from a committed one were never committed themselves.
+        // Entries that follow a conflict with a committed entry cannot have been committed.
         if matches!(terms_at(equal), (Some(here), Some(there)) if here != there) {
             return None;
         }
@@ -142,7 +143,7 @@ mod tests {
         format!("p{}@h:1", id.0).parse().unwrap()
     }
 
-    /// A log whose entries have these terms, of which so many are committed.
+    /// Returns a log with a bootstrap entry and one entry for each of `terms`, committed up to `committed`.
     fn disk(terms: &[u64], committed: u64) -> MemStorage {
         let voters = Configuration::of([ME, OTHER].map(|id| (id, peer(id))).into());
         let mut disk = MemStorage::default();

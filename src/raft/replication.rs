@@ -43,7 +43,7 @@ impl Raft {
         progress.round = progress.round.max(round);
         progress.resume();
         leader.flush = true;
-        // Appends in flight may be lost. An empty append after them detects that: the follower rejects it then.
+        // Appends in flight might have been lost. If so, the follower rejects an empty append that follows them.
         let lags = matches!(progress.state, ProgressState::Replicate(_)) && progress.matched < last;
         if !lags || (progress.next <= last && progress.may_send(max_messages, max_bytes)) {
             return;
@@ -116,7 +116,7 @@ impl Raft {
         };
         progress.reading = None;
         leader.flush = true;
-        // A read from before this peer led may have returned entries that are overwritten.
+        // A read that started before this peer became leader might return entries that were since overwritten.
         let fits = progress.next == read.from && self.log.holds_all(read.from, &entries);
         if fits && !entries.is_empty() {
             entries.truncate(within(entries.iter(), read.max_bytes).count());
@@ -124,7 +124,7 @@ impl Raft {
         }
     }
 
-    /// Sends a snapshot to a follower that needs entries which are gone from the log. A silent follower gets none.
+    /// Sends a snapshot to a follower that needs compacted entries, unless the follower is unresponsive.
     fn send_snapshot(&mut self, to: Incarnation) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&to).filter(|progress| progress.heard) else { return };

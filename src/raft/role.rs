@@ -26,15 +26,15 @@ pub(super) enum Role {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Follower {
     pub(super) leader: Option<Incarnation>,
-    /// The leader that was forgotten because its process has ended.
+    /// The previous leader, if it was forgotten because its process exited.
     pub(super) ended_leader: Option<Incarnation>,
-    /// Ticks since the leader was heard, a vote was granted, or this role began.
+    /// Ticks since the last message from the leader, the last granted vote, or the start of this role.
     pub(super) silent_ticks: u32,
     /// The random election timeout. With a leader, `leader_timeout` decides instead.
     pub(super) timeout_ticks: u32,
-    /// The leader was quiescent and may be gone, so `silent_ticks` is a guess: see `quiesce`.
+    /// Whether the leader was quiescent and might be down, so that `silent_ticks` is an estimate: see `quiesce`.
     pub(super) is_leader_suspect: bool,
-    /// Ignores ticks: see `quiesce`.
+    /// Whether this follower ignores ticks: see `quiesce`.
     pub(super) is_quiescent: bool,
     /// Reads that were forwarded to the leader.
     pub(super) reads: ForwardedReads,
@@ -48,7 +48,7 @@ pub(super) struct Candidacy {
     pub(super) elapsed_ticks: u32,
     /// A new election starts after this time.
     pub(super) timeout_ticks: u32,
-    /// This peer has just lost its leader: see `candidate::PRE_VOTE_REPEATS`.
+    /// Whether this peer has just lost its leader: see `candidate::PRE_VOTE_RETRY_TICKS`.
     pub(super) has_lost_leader: bool,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct Leader {
     pub(super) quorum_ticks: u32,
     pub(super) transfer: Option<Transfer>,
     pub(super) quiescence: Quiescence,
-    /// Something has changed that may require appends, heartbeats or read answers: see `Raft::flush`.
+    /// Set when a change might require appends, heartbeats or read replies: see `Raft::flush`.
     pub(super) flush: bool,
     /// Messages to some followers are deferred: see `quorum_first`.
     pub(super) has_deferred: bool,

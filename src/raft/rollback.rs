@@ -1,13 +1,13 @@
-//! A peer whose files were rolled back: an older copy was put in their place, or a snapshot of the virtual machine was
-//! restored.
+//! Handles a peer whose files were rolled back, because they were replaced with an older copy or a virtual machine
+//! snapshot was restored.
 //!
-//! Such a peer has forgotten entries that it acknowledged and votes that it gave, so quorums that counted it no longer
-//! intersect. The peers present need not know all that it has forgotten: it may have voted in a term that only an
-//! absent peer has heard of. So it counts as crashed for good, which Raft allows for: it never again sends anything
-//! that could count. A new peer, with another [`Incarnation`], takes its place.
+//! Such a peer has forgotten entries that it acknowledged and votes that it cast, so quorums that counted it no longer
+//! intersect. The reachable peers might not know everything that it forgot: it could have voted in a term that only an
+//! absent peer has seen. It is therefore treated as permanently crashed, which Raft tolerates, and never again sends
+//! anything that could count toward a quorum. A new peer with another [`Incarnation`] replaces it.
 //!
 //! A rollback is detected by the other nodes, which remember each opening of this node's store, or by the leader, which
-//! never tells a follower of a commit index beyond what that follower has acknowledged.
+//! never sends a follower a commit index beyond what that follower has acknowledged.
 
 use crate::raft::role::Role;
 use crate::raft::validate::InvalidMessage;
@@ -15,9 +15,9 @@ use crate::raft::{AppendReply, Envelope, HardState, Message, Raft};
 use crate::types::{Incarnation, LogPosition};
 
 impl Raft {
-    /// Marks this peer as rolled back. It neither votes nor campaigns any more, counts in no quorum for entries or
-    /// reads, and ignores all messages. The mark is written with the next [`Ready`](crate::raft::Ready), so it outlasts
-    /// restarts and holds as long as this incarnation. Repeating the call changes nothing.
+    /// Marks this peer as rolled back. It no longer votes, campaigns or counts toward any quorum, and ignores all
+    /// messages. The marker is written with the next [`Ready`](crate::raft::Ready), so it survives restarts and lasts
+    /// as long as this incarnation. The call is idempotent.
     pub fn mark_rolled_back(&mut self) {
         if self.is_rolled_back() {
             return;
@@ -27,13 +27,13 @@ impl Raft {
              replace it");
         self.become_follower(self.term(), None);
         self.log.mark_vote(Some(HardState::ROLLED_BACK));
-        // Unsent messages may contradict what this peer sent before the rollback.
+        // Unsent messages might contradict what this peer sent before the rollback.
         self.held.clear();
         self.out.messages.clear();
         self.out.snapshots.clear();
     }
 
-    /// Whether this peer takes no part any more because its files were rolled back.
+    /// Whether this peer has stopped participating because its files were rolled back.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {
         matches!(self.log.vote(), Some(HardState::ROLLED_BACK | HardState::FORKED))
@@ -49,10 +49,10 @@ impl Raft {
         lost.filter(|id| self.log.configuration().is_voter(*id))
     }
 
-    /// Handles a message of a leader that counts entries as acknowledged which this peer does not have.
+    /// Handles a message that shows that the leader counts entries as acknowledged which this peer does not have.
     ///
-    /// Only the first leader since this peer was started is believed, since files are rolled back only while no process
-    /// has them open. So a malicious peer cannot take the vote of peers that have led or followed another leader since.
+    /// Only the first leader since startup is trusted, because files are rolled back only while no process has them
+    /// open. A malicious peer therefore cannot disable a peer that has since led or followed another leader.
     pub(super) fn on_lost_entries(&mut self, leader: Incarnation) {
         if self.first_leader_term != Some(self.term()) {
             return self.refuse(leader, InvalidMessage::CommitBeyondLog);
@@ -61,16 +61,16 @@ impl Raft {
         self.send(leader, Message::AppendReply(AppendReply::rolled_back(self.log.last_position())));
     }
 
-    /// Answers a leader that does not know yet that this peer was rolled back. It then replaces this peer, whose files
-    /// are deleted. So a peer that may have the last copy of some entries is silent.
+    /// Notifies a leader that this peer was rolled back. The leader then replaces this peer, which deletes its files,
+    /// so a peer that might hold the only copy of some entries does not reply.
     pub(super) fn reply_rolled_back(&mut self, envelope: &Envelope) {
         if !self.has_forked() {
             self.out.messages.extend(Self::rolled_back_reply(envelope, self.log.last_position()));
         }
     }
 
-    /// The reply to a message for a peer that was rolled back and whose log ends at `last`. A node sends the same for a
-    /// peer whose files are gone. Only messages of a leader are answered.
+    /// Returns the reply of a rolled-back peer whose log ends at `last`. A node sends the same reply for a peer whose
+    /// files are lost. Only messages from a leader get a reply.
     #[must_use]
     pub fn rolled_back_reply(envelope: &Envelope, last: LogPosition) -> Option<Envelope> {
         let Envelope { from, to, term, message } = envelope;
@@ -78,7 +78,7 @@ impl Raft {
             message,
             Message::Append { .. } | Message::Heartbeat { .. } | Message::Quiesce { .. } | Message::Snapshot { .. }
         );
-        // The reply has the leader's term, since this peer enters no terms any more.
+        // The reply carries the leader's term, because this peer no longer enters new terms.
         let message = Message::AppendReply(AppendReply::rolled_back(last));
         is_from_leader.then_some(Envelope { from: *to, to: *from, term: *term, message })
     }

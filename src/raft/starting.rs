@@ -1,31 +1,34 @@
-//! A peer whose machine is not made yet, because its component is compiled or its state restored. It stores entries and
-//! votes. As a leader it would answer nobody, so it leaves that to the others for a while.
+//! Handles a peer whose machine is still starting, because its component is being compiled or its state restored. The
+//! peer stores entries and votes. It could not serve clients as a leader, so it gives other peers time to win elections
+//! first.
 
 use crate::raft::Raft;
 
-/// Such a peer campaigns after this many election timeouts without a leader: perhaps no other peer can lead.
+/// A starting peer campaigns anyway after this many election timeouts without a leader, in case no other peer can lead.
 const CAMPAIGN_TIMEOUTS: u32 = 5;
 
 impl Raft {
-    /// The machine is being made. Until then this peer neither campaigns nor accepts leadership, while another could.
+    /// Reports that the machine is starting. Until it has started, this peer neither campaigns nor accepts a leadership
+    /// transfer while another peer could lead.
     pub fn machine_starts(&mut self) {
         self.is_starting = true;
     }
 
-    /// The machine is made. If this peer has left an election to others and there is still no leader, it campaigns.
+    /// Reports that the machine has started. If this peer held back from an election and there is still no leader, it
+    /// campaigns.
     pub fn machine_started(&mut self) {
         if std::mem::take(&mut self.is_starting) && self.leader_silent_ticks >= self.config.election_ticks {
             self.campaign_if_leaderless();
         }
     }
 
-    /// Whether the machine is being made.
+    /// Whether the machine is still starting.
     #[must_use]
     pub fn is_starting(&self) -> bool {
         self.is_starting
     }
 
-    /// Whether this peer should not campaign now, because its machine is being made.
+    /// Whether this peer should not campaign now, because its machine is still starting.
     pub(super) fn leaves_election_to_others(&self) -> bool {
         let patience_ticks = self.config.election_ticks.saturating_mul(CAMPAIGN_TIMEOUTS);
         let has_others = || self.log.configuration().all_voters().into_iter().any(|voter| voter != self.id);

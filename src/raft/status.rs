@@ -21,7 +21,7 @@ pub struct Status {
     pub commit: Index,
     /// The last entry that the machine has applied.
     pub applied: Index,
-    /// The first index of the log, also if the log is empty.
+    /// The first index of the log, even if the log is empty.
     pub first: Index,
     /// The last entry in the log.
     pub last: LogPosition,
@@ -50,7 +50,7 @@ pub struct FollowerStatus {
     pub state: FollowerState,
     /// The number of appends with entries in flight to it.
     pub inflight_messages: usize,
-    /// The bytes of those entries.
+    /// The size of the entries in flight, in bytes.
     pub inflight_bytes: usize,
     /// Whether its files were rolled back or are gone: a new peer has to replace it.
     pub is_rolled_back: bool,

@@ -1,4 +1,4 @@
-//! The durable state of a peer: what a store returns at start, and what writes mean.
+//! The durable state of a peer: what a store returns at startup, and how writes change it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,13 +30,13 @@ pub struct PersistentState {
     pub verdicts: Vec<(Index, Verdict)>,
     /// The upgrades in the log: the index of each, and the component that it needs, oldest first.
     pub upgrades: Vec<(Index, Digest)>,
-    /// The present nodes of peers whose node was given another address. The configurations here have these addresses.
-    /// The entries of the log keep the old ones, since the hash chain covers them.
+    /// The current addresses of peers whose nodes have moved. The configurations here have these addresses. The entries
+    /// of the log keep the old ones, since the hash chain covers them.
     pub moved: Arc<BTreeMap<Incarnation, NodeAddr>>,
 }
 
-/// A write that does not fit the present state. If a store finds one while it opens, it is damaged; if it is asked for
-/// one, its caller is wrong.
+/// A write that is inconsistent with the current state. During recovery this means that the store is corrupt; at any
+/// other time it is a bug in the caller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidWrite {
     /// The entries do not follow the last one.
@@ -81,7 +81,7 @@ impl PersistentState {
         write.entries.iter().try_for_each(|entry| self.append(entry))
     }
 
-    /// Takes note of peers whose node has another address than the log says.
+    /// Overrides the addresses in the log for peers whose nodes have moved.
     #[must_use]
     pub fn with_moved(mut self, moved: Arc<BTreeMap<Incarnation, NodeAddr>>) -> Self {
         self.configurations.iter_mut().for_each(|(_, configuration)| configuration.move_members(&moved));
@@ -90,7 +90,7 @@ impl PersistentState {
         self
     }
 
-    /// A snapshot's metadata with the present addresses of the members.
+    /// Returns a snapshot's metadata with the members' current addresses.
     #[must_use]
     pub fn at_present_nodes(&self, mut meta: SnapshotMeta) -> SnapshotMeta {
         meta.configuration.move_members(&self.moved);
@@ -184,7 +184,7 @@ impl PersistentState {
     }
 
     /// The configuration in effect at `index`, which must not be before the snapshot: the newest in the log up to
-    /// there, or else the snapshot's (thesis section 4.1). None on a peer that has received none yet.
+    /// there, or else the snapshot's (thesis section 4.1). `None` on a peer that has received none yet.
     #[must_use]
     pub fn configuration_at(&self, index: Index) -> Option<&Configuration> {
         let in_log = self.configurations.iter().rev().find(|(at, _)| *at <= index);

@@ -1,5 +1,5 @@
 //! Leadership transfer (thesis section 3.10): the leader accepts no more proposals, waits until the successor has its
-//! whole log, and asks it to campaign at once.
+//! whole log, and asks it to campaign immediately.
 
 use crate::raft::role::Role;
 use crate::raft::{Message, Raft};
@@ -14,7 +14,7 @@ pub enum TransferError {
         /// The leader, if known.
         leader: Option<Incarnation>,
     },
-    /// The peer is a learner, about to be removed, or no member.
+    /// The peer is a learner, about to be removed, or not a member.
     #[error("{0} cannot lead: name a peer that votes")]
     NotAVoter(Incarnation),
     /// A transfer to another peer is in progress.
@@ -27,14 +27,14 @@ pub enum TransferError {
 pub(super) struct Transfer {
     to: Incarnation,
     elapsed_ticks: u32,
-    /// The successor was asked to campaign since the last heartbeat.
+    /// Whether the successor was asked to campaign since the last heartbeat.
     asked: bool,
 }
 
 impl Raft {
     /// Begins to transfer leadership to a voter. The transfer ends when this peer no longer leads, or after an election
-    /// timeout; until then proposals are refused. Repeating the call changes nothing. Naming this peer withdraws the
-    /// transfer, though a successor that was already asked may still campaign.
+    /// timeout; until then proposals are refused. The call is idempotent. Naming this peer withdraws the transfer,
+    /// though a successor that was already asked might still campaign.
     ///
     /// # Errors
     /// [`TransferError`].
@@ -73,7 +73,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
         transfer.elapsed_ticks += 1;
-        // The request may be lost, so it is repeated with the heartbeats.
+        // The request might be lost, so resend it with each heartbeat.
         transfer.asked &= leader.heartbeat_ticks > 0;
         leader.flush = true;
         if transfer.elapsed_ticks >= self.config.election_ticks {
@@ -95,7 +95,8 @@ impl Raft {
         }
     }
 
-    /// Asks the voter with the longest matching log to campaign at once, when this leader leaves the cluster.
+    /// Asks the voter with the longest matching log to campaign immediately. Called when this leader leaves the
+    /// cluster.
     pub(super) fn appoint_successor(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let voters = self.log.configuration().voters.keys();
@@ -105,8 +106,8 @@ impl Raft {
         }
     }
 
-    /// Campaigns at the leader's request, without a pre-vote: the others would refuse it, as they hear the leader
-    /// (thesis section 9.6).
+    /// Campaigns at the leader's request, without a pre-vote: the others would refuse it, because they still hear from
+    /// the leader (thesis section 9.6).
     pub(super) fn on_timeout_now(&mut self) {
         if self.log.configuration().is_voter(self.id) && !self.is_quarantined && !self.leaves_election_to_others() {
             self.campaign(true);

@@ -1,4 +1,4 @@
-//! Upgrades: entries that move the machine to another backend. The machine carries them out; Raft only knows which
+//! Upgrades: entries that switch the machine to another component. The machine carries them out; Raft only knows which
 //! components the log needs.
 
 use crate::raft::{Payload, ProposeError, Raft, Upgrade};

@@ -7,7 +7,7 @@
 use crate::raft::{Entry, Envelope, Message, Payload, SnapshotMeta};
 use crate::types::{Incarnation, Index, LogPosition, Term};
 
-/// The largest accepted term and index: no cluster gets there, and arithmetic below it cannot overflow.
+/// The largest accepted term or index. No cluster reaches it, and arithmetic below it cannot overflow.
 const MAX_COUNTER: u64 = u64::MAX / 2;
 
 /// Why a message is invalid. The sender is to blame.
@@ -33,7 +33,7 @@ pub(super) enum InvalidMessage {
     SecondLeader(Incarnation),
 }
 
-/// Checks what can be checked without the peer's state.
+/// Performs the checks that do not depend on the peer's state.
 pub(super) fn check(envelope: &Envelope) -> Result<(), InvalidMessage> {
     let term = envelope.term;
     let fits = |value: u64| if value <= MAX_COUNTER { Ok(()) } else { Err(InvalidMessage::TooLarge) };

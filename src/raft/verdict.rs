@@ -10,8 +10,8 @@ use crate::raft::{Payload, ProposeError, Raft, Verdict};
 use crate::types::Index;
 
 impl Raft {
-    /// Appends a verdict on an earlier entry. The limit of uncommitted bytes does not apply: the entries after the one
-    /// concerned wait for the verdict.
+    /// Appends a verdict on an earlier entry. The limit of uncommitted bytes does not apply: all entries after the
+    /// affected one are waiting for the verdict.
     ///
     /// # Errors
     /// [`ProposeError::NotLeader`] and [`ProposeError::Transferring`].
@@ -46,8 +46,9 @@ impl Raft {
         committed.map(|(_, verdict)| (verdict.on, &verdict.ruling))
     }
 
-    /// The index of the last committed verdict on the entries up to `on`, which are applied here; the start of the log
-    /// if it holds none. A peer whose log is committed up to this index knows all committed verdicts on those entries.
+    /// Returns the index of the last committed verdict on the locally applied entries up to `on`, or the start of the
+    /// log if there is none. A peer whose log is committed up to this index knows all committed verdicts on those
+    /// entries.
     #[must_use]
     pub fn last_verdict(&self, on: Index) -> Index {
         let verdicts = self.committed_verdicts().filter(|(_, verdict)| verdict.on <= on);

@@ -1,4 +1,4 @@
-//! How far machines may apply the log, and what happens to entries on which a backend dies.
+//! Controls how far machines may apply the log, and handles entries that crash a component.
 //!
 //! The fuel and memory that a call needs depend on an instance's history. So replicas must not decide independently
 //! that an entry cannot be applied: the leader decides, and the log carries its verdict.
@@ -7,20 +7,20 @@
 //!   [`Directive`], with the index of the last verdict on entries up to there. It does so once it knows all verdicts,
 //!   which is when an entry of its own term is committed. A follower applies up to the limit once that verdict is
 //!   committed here as well.
-//! - The leader applies entries within the configured budget. If its backend dies on an entry of the leader's own term,
-//!   no other replica can have applied that entry, so the leader proposes to skip it. It applies nothing after the
-//!   entry until the verdict is committed. Then it answers the client, though its machine may still be rebuilt.
-//! - An entry of an earlier term may have been applied by a previous leader, or by this replica before a restart. An
-//!   instance that is near its memory budget may need more than that to repeat it, so the leader gives it twice as
-//!   much.
-//! - If the backend dies on such an entry all the same, the leader retries it within a relaxed budget. If the retry
-//!   passes, the leader proposes to keep the entry, and reports its outcome to nobody until that is committed. If the
-//!   retry fails, the leader asks the followers to retry the entry (`retry`), and they send the result in a [`Report`].
-//!   A follower that passed takes over leadership and proposes to keep the entry; if a majority failed, the leader
+//! - The leader applies entries within the configured budget. If its component crashes on an entry of the leader's own
+//!   term, no other replica can have applied that entry, so the leader proposes to skip it. It applies nothing after
+//!   the entry until the verdict is committed. Then it answers the client, even if its machine is still being rebuilt.
+//! - An entry of an earlier term might have been applied by a previous leader, or by this replica before a restart. An
+//!   instance that is near its memory budget might exceed it when it replays the entry, so the leader doubles the
+//!   budget.
+//! - If the component still crashes on such an entry, the leader retries it within a relaxed budget. If the retry
+//!   passes, the leader proposes to keep the entry, and withholds its outcome until that is committed. If the retry
+//!   fails, the leader asks the followers to retry the entry (`retry`), and they send the result in a [`Report`]. A
+//!   follower that passed takes over leadership and proposes to keep the entry; if a majority failed, the leader
 //!   proposes to skip it.
 //! - Followers apply entries up to the limit within the relaxed budget, and kept entries without any budget. If a
-//!   backend dies on one of these, its replica gets a snapshot from the leader. If it then dies on the same entry
-//!   again, it stops.
+//!   component crashes on one of these, its replica gets a snapshot from the leader. If it then crashes on the same
+//!   entry again, the replica stops.
 
 use std::collections::BTreeSet;
 
@@ -34,10 +34,11 @@ use crate::replica::quarantine::Majority;
 use crate::replica::{Answer, Job, Replica};
 use crate::types::{HashChain, Incarnation, Index, Term};
 
-/// Most entries that a service is given at a time. Those that its batch leaves are copied again.
+/// Maximum number of entries in one batch for a service. Entries that the batch does not reach are copied again for the
+/// next one.
 const MAX_TRANSACTIONS: u64 = 1_024;
 
-/// A Raft message, with what replicas tell each other besides.
+/// A Raft message, with optional information from the replica layer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerMessage {
     /// The Raft message.
@@ -53,7 +54,7 @@ pub enum Piggyback {
     Directive(Directive),
     /// To the leader.
     Report(Report),
-    /// To the leader, with a request for a read index: time must advance first (`present`). It needs
+    /// To the leader, with a ReadIndex request: the log's time must advance first (see `present`). Requires
     /// [`FeatureLevel::PRESENT_TIME`].
     NeedsTime,
 }
@@ -66,7 +67,7 @@ pub struct Directive {
     /// The index of the last verdict on entries up to `apply_limit`. A follower that has committed it knows all of
     /// them.
     pub verdict: Index,
-    /// The entry after `apply_limit`, if the leader's backend died on it and the followers are to retry it.
+    /// The entry after `apply_limit`, if it crashed the leader's component and the followers should retry it.
     pub retry: Option<Index>,
     /// Set for a replica whose state differs from the majority's: the correct hash chain at an entry.
     pub diverged: Option<(Index, HashChain)>,
@@ -79,7 +80,8 @@ pub struct Report {
     pub applied: Option<(Index, HashChain)>,
     /// An earlier entry and its hash chain, for a leader that does not know its own chain at the last one.
     pub mark: Option<(Index, HashChain)>,
-    /// The entry that the leader has asked to retry, and whether the retry passed, or the entry is applied already.
+    /// The entry that the leader asked this follower to retry, and whether it passed. An entry that was already applied
+    /// counts as passed.
     pub retry: Option<(Index, bool)>,
     /// Set in quarantine: the replica needs a snapshot that is later than this entry.
     pub needs_after: Option<Index>,
@@ -94,7 +96,7 @@ pub(super) struct ApplyControl {
     apply_limit: Index,
     /// The latest directive from a leader, with its term.
     directive: Option<(Term, Directive)>,
-    /// The entry on which this leader's machine has died.
+    /// The entry on which this leader's machine crashed.
     failed_entry: Option<FailedEntry>,
     /// The entry that the machine is retrying.
     retrying: Option<Retry>,
@@ -111,11 +113,11 @@ pub(super) struct ApplyControl {
 #[derive(Clone, Copy)]
 struct Retry {
     on: Index,
-    /// A snapshot replaces the machine meanwhile, so the result is ignored.
+    /// Set if a snapshot is replacing the machine, in which case the result is ignored.
     is_stale: bool,
 }
 
-/// An entry on which a leader's machine has died.
+/// An entry on which a leader's machine crashed.
 struct FailedEntry {
     on: Index,
     /// The leader's term at that time.
@@ -124,11 +126,11 @@ struct FailedEntry {
 }
 
 enum Remedy {
-    /// The entry is to be skipped.
+    /// Skip the entry.
     Skip(BackendFault),
-    /// The leader is to retry the entry within the relaxed budget.
+    /// Retry the entry on the leader, within the relaxed budget.
     RetryHere,
-    /// The followers are to retry the entry. `failed` and `passed` have the replicas that have done so.
+    /// Ask the followers to retry the entry. `failed` and `passed` hold the replicas that have reported a result.
     RetryElsewhere { fault: BackendFault, failed: BTreeSet<Incarnation>, passed: BTreeSet<Incarnation> },
 }
 
@@ -144,14 +146,14 @@ impl ApplyControl {
         Self { apply_limit: snapshot, ..Self::default() }
     }
 
-    /// The machine is to be restored from a snapshot.
+    /// Prepares for the machine to be restored from a snapshot.
     pub(super) fn install(&mut self, snapshot: Index) {
         self.apply_limit = self.apply_limit.max(snapshot);
         (self.failed_entry, self.passed_retry) = (None, None);
         self.retrying = self.retrying.map(|retry| Retry { is_stale: true, ..retry });
     }
 
-    /// The machine was restored from a snapshot. It has reported the results of all earlier jobs, or never will.
+    /// Records that the machine was restored from a snapshot. No more results of earlier jobs will arrive.
     pub(super) fn restored(&mut self) {
         self.retrying.take_if(|retry| retry.is_stale);
     }
@@ -161,7 +163,7 @@ impl ApplyControl {
         self.apply_limit
     }
 
-    /// Whether the machine's state may be read. During a retry, and until its verdict, nobody may see it.
+    /// Whether the machine's state may be read. It must stay hidden from the start of a retry until its verdict.
     pub(super) fn has_no_retry(&self) -> bool {
         self.retrying.is_none() && self.passed_retry.is_none()
     }
@@ -196,7 +198,7 @@ impl ApplyControl {
 }
 
 impl Replica {
-    /// The information for a message that is sent now.
+    /// Returns the information to attach to an outgoing message.
     pub(super) fn piggyback(&self, to: Incarnation) -> Option<Piggyback> {
         if self.raft.is_leader() {
             let failed_entry = self
@@ -215,7 +217,7 @@ impl Replica {
         // The snapshot must also be later than one that this replica is writing.
         let needs_after = self.quarantine().map(|_| self.raft.snapshot_index().max(self.snapshots.latest_index));
         let retry = self.apply_control.requested_retry(&self.raft).and_then(|on| Some((on, self.retry_result(on)?)));
-        // A stalled machine is reported like one that is being made, so that it is not chosen to lead.
+        // Report a stalled machine as starting, so that this replica is not chosen to lead.
         let [applied, mark] = if self.is_stalled() { [None; 2] } else { self.divergence.reported_chains() };
         Some(Piggyback::Report(Report { applied, mark, retry, needs_after, level: self.levels.own }))
     }
@@ -264,7 +266,7 @@ impl Replica {
         }
     }
 
-    /// Reports that the machine has died on an entry. All entries before it are reported as applied.
+    /// Reports that the machine crashed on an entry. All earlier entries must already have been reported as applied.
     pub fn apply_failed(&mut self, failure: ApplyFailure) {
         let ApplyFailure { on, budget, fault } = failure;
         let retry = self.apply_control.retrying.take_if(|retry| retry.on == on);
@@ -298,10 +300,10 @@ impl Replica {
         }
     }
 
-    /// Reports that the machine has ended a batch early, before the entry `next`. All entries before it are reported as
-    /// applied.
+    /// Reports that the machine ended a batch early, before the entry `next`. All earlier entries must already have
+    /// been reported as applied.
     pub fn apply_paused(&mut self, next: Index) {
-        // Otherwise a snapshot replaces the state.
+        // Nothing needs to be requeued if a snapshot is replacing the state.
         if !self.divergence.is_suspect() && self.apply_queue.first().is_some_and(|entry| entry.index == next) {
             self.apply_queue.requeue();
         }
@@ -333,8 +335,8 @@ impl Replica {
         if self.apply_queue.may_defer() && !self.is_machine_wanted() {
             return;
         }
-        // All replicas take snapshots at the same entries, however their entries are batched. So a transfer that breaks
-        // off can continue with another replica's snapshot.
+        // All replicas take snapshots at the same entries, however their entries are batched. An interrupted transfer
+        // can therefore resume from another replica's snapshot.
         if self.snapshots.is_of_service() {
             self.schedule_transactions(limit, jobs);
         } else {
@@ -355,8 +357,8 @@ impl Replica {
         }
     }
 
-    /// A service gets one batch at a time, since only its machine knows what the entries cost. Queries and checkpoints have
-    /// their turn between batches.
+    /// Gives a service one batch at a time, because only its machine knows what the entries cost. Queries and
+    /// checkpoints run between batches.
     fn schedule_transactions(&mut self, limit: Index, jobs: &mut Vec<Job>) {
         if !self.apply_queue.is_idle() {
             return;
@@ -370,8 +372,8 @@ impl Replica {
         }
     }
 
-    /// Whether anyone waits for the machine. With quorum-first replication, a follower that nobody reads from applies
-    /// at ticks, many entries at a time, because a call into a component costs as much as several commands.
+    /// Whether any request is waiting for the machine. With quorum-first replication, a follower that serves no reads
+    /// applies entries in large batches at ticks, because a call into a component costs as much as several commands.
     fn is_machine_wanted(&self) -> bool {
         !self.raft.is_quorum_first()
             || self.raft.is_leader()
@@ -398,8 +400,8 @@ impl Replica {
         false
     }
 
-    /// The last entry that the machine may apply. If the machine has died on an entry, takes the next step to resolve
-    /// that.
+    /// Returns the last entry that the machine may apply. If the machine has crashed on an entry, also takes the next
+    /// step to resolve the failure.
     fn limit(&mut self, wall_ms: u64, jobs: &mut Vec<Job>) -> Index {
         if !self.raft.knows_all_verdicts() {
             self.apply_control.failed_entry = None;
@@ -430,10 +432,10 @@ impl Replica {
             }
             Remedy::RetryElsewhere { fault, failed, passed } => {
                 let has_quorum = self.raft.configuration().has_quorum(|voter| failed.contains(&voter));
-                // A follower that does not take over, and is still there, reports again that it has passed.
+                // If the follower is alive but does not take over, it will report its result again.
                 match passed.pop_first() {
                     Some(successor) => {
-                        // If the transfer fails, it is repeated while this replica leads.
+                        // If the transfer fails, it is retried while this replica leads.
                         let _ = self.transfer(successor);
                         None
                     }
@@ -447,8 +449,9 @@ impl Replica {
         on.prev()
     }
 
-    /// Answers the client of a write once it is certain that all replicas skip it. To rebuild the machine may take
-    /// longer than clients wait. Those of sessions get the reply that the machine remembers for them.
+    /// Answers the client of a write as soon as it is certain that all replicas will skip it, because rebuilding the
+    /// machine can take longer than the client waits. Clients with a session instead get the reply that the machine
+    /// records for them.
     fn answer_if_skipped(&mut self, on: Index) {
         let ruling = self.raft.rulings(on..=on).next().map(|(_, ruling)| Ruling::decode(ruling));
         let is_command = |entry: &&Entry| entry.index == on && matches!(entry.payload, Payload::Data(_));
@@ -470,7 +473,7 @@ impl Replica {
         }
     }
 
-    /// Has the machine retry an entry, once it has applied all entries before it.
+    /// Schedules the retry of an entry, once the machine has applied all earlier ones.
     fn retry_entry(&mut self, on: Index, jobs: &mut Vec<Job>) {
         let is_next = self.apply_queue.is_idle() && self.apply_queue.first().is_some_and(|entry| entry.index == on);
         if is_next && self.before_missing_component(on) == on {
@@ -480,7 +483,7 @@ impl Replica {
         }
     }
 
-    /// Has the machine apply committed entries. The budget depends on who may have applied them before.
+    /// Schedules committed entries. Their budget depends on whether they might have been applied before.
     fn run_committed(&mut self, mut entries: Vec<Entry>, jobs: &mut Vec<Job>) {
         if !self.raft.is_leader() {
             return self.run(entries, Budget::Relaxed, jobs);
@@ -495,7 +498,7 @@ impl Replica {
         self.run(entries, Budget::Configured, jobs);
     }
 
-    /// Has the machine apply entries, with the rulings on them.
+    /// Schedules entries together with their rulings.
     fn run(&mut self, entries: Vec<Entry>, budget: Budget, jobs: &mut Vec<Job>) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         let of_entries = self.raft.rulings(first.index..=last.index);

@@ -7,12 +7,12 @@ use crate::types::{Index, LogPosition};
 
 /// The entries that the machine has not reported as applied, and the position that it will have after its current jobs.
 ///
-/// The entries are in order, without gaps, and follow the last one reported. Their size is bounded by Raft, which gives
-/// out only so much before it learns that entries are applied.
+/// The entries are in order, without gaps, and follow the last one reported. Their size is bounded by Raft, which
+/// limits the bytes that it hands out before they are reported as applied.
 pub(super) struct ApplyQueue {
     /// Committed entries that are not reported as applied, oldest first.
     entries: VecDeque<Entry>,
-    /// How many of them were given to the machine.
+    /// The number of those entries that have been handed to the machine.
     given: usize,
     /// The last entry reported as applied, and its time.
     reported: (LogPosition, u64),
@@ -20,14 +20,15 @@ pub(super) struct ApplyQueue {
     reported_bytes: u64,
     /// The log size of the entries that were given to the machine.
     given_bytes: u64,
-    /// The log size of the entries that wait here.
+    /// The log size of the entries that have not been handed to the machine.
     waiting_bytes: u64,
-    /// A tick has passed since the machine was last given entries.
+    /// Whether a tick has passed since the machine was last given entries.
     is_due: bool,
 }
 
 impl ApplyQueue {
-    /// Most log that waits here for the next tick. It takes a few milliseconds to apply, which the first read here waits for.
+    /// Maximum size of the entries that wait for the next tick, in bytes. Applying this much takes a few milliseconds,
+    /// which delays the first read on this replica.
     const MAX_WAITING_BYTES: u64 = 256 << 10;
 
     pub(super) fn new(snapshot: Option<&SnapshotMeta>) -> Self {
@@ -36,7 +37,7 @@ impl ApplyQueue {
         Self { entries, given: 0, reported, reported_bytes: 0, given_bytes: 0, waiting_bytes: 0, is_due: true }
     }
 
-    /// The machine is to be restored from a snapshot.
+    /// Resets the queue because the machine will be restored from a snapshot.
     pub(super) fn install(&mut self, meta: &SnapshotMeta) {
         *self = Self::new(Some(meta));
     }
@@ -51,8 +52,8 @@ impl ApplyQueue {
         self.is_due = true;
     }
 
-    /// Whether waiting entries may wait for the next tick, if nobody needs them sooner. One large batch costs the
-    /// machine little more than each of several small ones.
+    /// Whether the queued entries can wait for the next tick, provided that no request needs them sooner. A large batch
+    /// costs the machine little more than a small one.
     pub(super) fn may_defer(&self) -> bool {
         !self.is_due && self.waiting_bytes < Self::MAX_WAITING_BYTES
     }
@@ -68,7 +69,7 @@ impl ApplyQueue {
         self.reported.0
     }
 
-    /// The time of that entry.
+    /// The timestamp of the last entry that the machine has reported as applied.
     pub(super) fn reported_time_ms(&self) -> u64 {
         self.reported.1
     }
@@ -101,7 +102,7 @@ impl ApplyQueue {
         entries
     }
 
-    /// The machine has applied all entries up to this one.
+    /// Removes the entries up to `last`, which the machine has applied.
     pub(super) fn applied(&mut self, last: Index) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= last) {
             if self.given > 0 {
@@ -114,7 +115,7 @@ impl ApplyQueue {
         }
     }
 
-    /// The machine has lost the entries that it did not report: they are to be given to it again.
+    /// Requeues the entries that the machine was given but did not report as applied.
     pub(super) fn requeue(&mut self) {
         self.waiting_bytes += std::mem::take(&mut self.given_bytes);
         (self.given, self.is_due) = (0, true);

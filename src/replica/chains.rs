@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use crate::types::{HashChain, Index};
 
-/// The hash chain at each of the last entries, and at every 64th of many earlier ones, the marks. Two replicas are
-/// rarely at the same entry, and so find one whose chain both know.
+/// The hash chain at each of the most recent entries, and at every 64th earlier entry (the *marks*). Two replicas are
+/// rarely at the same entry; this history lets them find one at which both know the chain.
 #[derive(Default)]
 pub(super) struct Chains {
     recent: VecDeque<(Index, HashChain)>,
@@ -18,7 +18,7 @@ impl Chains {
     const MARK_EVERY: u64 = 64;
     const MAX_MARKS: usize = 256;
 
-    /// The machine is to be restored from a snapshot.
+    /// Forgets all chains because the machine will be restored from a snapshot.
     pub(super) fn reset(&mut self) {
         *self = Self::default();
     }
@@ -40,7 +40,7 @@ impl Chains {
 
     /// The chain at an entry, if it is still known.
     pub(super) fn at(&self, index: Index) -> Option<HashChain> {
-        // Both lists have no gaps, so the position follows from the first index. A search would touch much more memory.
+        // Neither list has gaps, so the position follows from the first index. A search would touch much more memory.
         let find = |chains: &VecDeque<(Index, HashChain)>, step: u64| {
             let (first, _) = chains.front()?;
             let place = index.0.checked_sub(first.0)? / step;

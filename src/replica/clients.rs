@@ -14,8 +14,8 @@ impl Replica {
     /// [`Command`](crate::machine::Command).
     pub fn write(&mut self, ticket: Ticket, data: Bytes, deadline_ms: u64) {
         if !self.raft.is_leader() {
-            // A quiescent peer wakes up to check its leader: the leader that it names may be the one that sent the
-            // client here.
+            // Wake a quiescent peer so that it checks on its leader, which might be the node that redirected the client
+            // here.
             self.wake();
             let leader = self.leader();
             self.refuse(ticket, RequestError::NotLeader { leader });
@@ -26,12 +26,12 @@ impl Replica {
         }
     }
 
-    /// As [`write`](Self::write), for a command with a request ID.
+    /// Queues a command with a request ID, like [`write`](Self::write).
     pub fn write_once(&mut self, ticket: Ticket, data: Bytes, deadline_ms: u64) {
         if self.raft.is_leader()
             && let Err(refusal) = self.check_level(FeatureLevel::REQUEST_IDS)
         {
-            // Soon after its creation a cluster does not know yet what its members support.
+            // A new cluster does not yet know which level its members support.
             let error = if self.is_held_back_from(FeatureLevel::REQUEST_IDS) {
                 RequestError::Invalid { reason: format!("writes with request IDs are not possible yet: {refusal}") }
             } else {
@@ -42,8 +42,8 @@ impl Replica {
         self.write(ticket, data, deadline_ms);
     }
 
-    /// As [`write`](Self::write), for a command that needs a feature level. If the cluster lacks it, the answer is
-    /// [`UpgradeRefusal::NotYet`](crate::protocol::UpgradeRefusal::NotYet).
+    /// Queues a command that requires a feature level, like [`write`](Self::write). If the cluster lacks it, the answer
+    /// is [`UpgradeRefusal::NotYet`](crate::protocol::UpgradeRefusal::NotYet).
     pub fn write_at_level(&mut self, ticket: Ticket, data: Bytes, needs: FeatureLevel, deadline_ms: u64) {
         match self.check_level(needs) {
             Err(refusal) if self.raft.is_leader() => self.refuse(ticket, RequestError::NotUpgraded(refusal)),
@@ -51,7 +51,7 @@ impl Replica {
         }
     }
 
-    /// Proposes, at once, that the machine moves to another backend.
+    /// Immediately proposes to upgrade the machine to another component.
     pub fn upgrade(&mut self, ticket: Ticket, upgrade: Upgrade, deadline_ms: u64, now: Now) {
         if self.raft.is_leader()
             && let Err(refusal) = self.check_level(FeatureLevel::UPGRADES)
@@ -70,7 +70,7 @@ impl Replica {
         }
     }
 
-    /// Queues a read of a client without a session. `client` is as in [`Query::client`].
+    /// Queues a read for a client without a session. See [`Query::client`] for `client`.
     pub fn query(&mut self, ticket: Ticket, client: Option<String>, wanted: Wanted, deadline_ms: u64) {
         if self.quarantine().is_some() {
             self.refuse(ticket, RequestError::Quarantined);
@@ -86,7 +86,7 @@ impl Replica {
         self.answers.push(Answer { ticket, result: Err(error) });
     }
 
-    /// Reports that the machine was not at the entry at which these queries were to run. They are queued again.
+    /// Reports that the machine had not reached the entry that these queries need. They are queued again.
     pub fn declined(&mut self, queries: Vec<Query>) {
         for query in queries {
             if let Requester::Session { stream, .. } = query.requester {
@@ -96,7 +96,7 @@ impl Replica {
         }
     }
 
-    /// Reports that these queries were taken back from the machine, because their time is up or their clients have gone.
+    /// Reports that these queries were cancelled because they timed out or their clients disconnected.
     pub fn abandoned(&mut self, queries: Vec<Query>) {
         for query in queries {
             self.reads.abandoned(&query);
@@ -113,7 +113,7 @@ impl Replica {
     /// slow machine.
     pub fn answered(&mut self, answers: Vec<QueryAnswer>) {
         for mut answer in answers {
-            // Also before an answer is held: the state that it shows may be replaced meanwhile.
+            // Check before holding an answer too, because the state that it reflects might be replaced in the meantime.
             self.check_state(&mut answer);
             if let Some(answer) = self.reads.answered(answer) {
                 self.answer_read(answer);
@@ -121,7 +121,7 @@ impl Replica {
         }
     }
 
-    /// Passes on the answers of early reads that are now confirmed.
+    /// Delivers the answers of early reads that are now confirmed.
     pub(super) fn answer_early_reads(&mut self, answers: Vec<QueryAnswer>) {
         for mut answer in answers {
             self.check_state(&mut answer);
@@ -129,7 +129,7 @@ impl Replica {
         }
     }
 
-    /// Turns an answer into an error if no client may see the state that it shows.
+    /// Turns an answer into an error if it reflects a state that clients must not see.
     fn check_state(&self, answer: &mut QueryAnswer) {
         if self.divergence.is_suspect() {
             answer.result = Err(RequestError::Quarantined);
@@ -154,7 +154,7 @@ impl Replica {
         for SettledWrite { waiter, result } in settled {
             match waiter {
                 Waiter::Client(ticket) => {
-                    // The reply to a repeated write belongs to the entry that ran it.
+                    // The reply to a retried write carries the index of the entry that originally ran it.
                     let result = result.map(|(index, outcome)| match outcome {
                         Outcome::WrittenBefore { index, reply } => (index, Outcome::Written(reply)),
                         outcome => (index, outcome),

@@ -1,8 +1,9 @@
-//! Deadlines: something of the backend is due at a time, although nobody writes.
+//! Deadlines: times at which a component has work to do, even if no client writes.
 //!
-//! Machines know when ([`Machine::next_deadline_ms`]), and their drivers tell the replicas. The leader compares that with
-//! the time that its next entry would have, and proposes [`Command::AdvanceTime`]. It proposes one at a time, the next as soon
-//! as that is applied, and none before its machine has applied an entry of its own term: an earlier leader may have met the deadline.
+//! The machine knows its next deadline ([`Machine::next_deadline_ms`]), and the driver reports it to the replica. Once
+//! the timestamp of the next entry would reach the deadline, the leader proposes [`Command::AdvanceTime`]. Only one
+//! such entry is in flight at a time. The leader proposes none until its machine has applied an entry of its own term,
+//! because an earlier leader might already have met the deadline.
 //!
 //! A cluster whose deadline is near stays awake. If it is far, the cluster can quiesce, and the driver of the leader
 //! wakes it in time ([`Replica::wakes_at_ms`]). The replica also knows the deadline of a machine that was unloaded.
@@ -14,8 +15,8 @@ use crate::machine::Command;
 use crate::replica::{Now, Replica};
 use crate::types::{Index, Term};
 
-/// A deadline that is at most so many election timeouts away is near. To quiesce and to wake would cost more messages than
-/// to stay awake.
+/// A deadline within this many election timeouts is near: quiescing and waking again would cost more messages than
+/// staying awake.
 const NEAR_TIMEOUTS: u64 = 4;
 
 /// The next deadline of the machine, as one replica knows it.
@@ -34,8 +35,8 @@ impl Deadlines {
 }
 
 impl Replica {
-    /// Reports the machine's next deadline: after a start, after [`Replica::restored`], and after [`Replica::applied`],
-    /// each time before the next tick. The driver may leave it out if the deadline is the same as before.
+    /// Reports the machine's next deadline. The driver must call this before the next tick after startup,
+    /// [`Replica::restored`] and [`Replica::applied`], unless the deadline is unchanged.
     pub fn deadline_changed(&mut self, next_ms: Option<u64>) {
         self.deadlines.next_ms = next_ms;
     }
@@ -48,7 +49,7 @@ impl Replica {
         Some(self.raft.clock_at_log_time_ms(deadline_ms).saturating_sub(self.clock.election_timeout_ms))
     }
 
-    /// Has time advance in the log, if the deadline has come or a query needs the present time.
+    /// Proposes to advance the log's time if the deadline has passed or a query needs the current time.
     pub(super) fn meet_deadline(&mut self, now: Now) {
         if !self.awaits_present_time() && !self.deadlines.is_due(self.raft.log_time_ms()) {
             return;
@@ -71,7 +72,7 @@ impl Replica {
         deadline_ms <= self.raft.log_time_ms().saturating_add(near_ms)
     }
 
-    /// Whether all peers know the command.
+    /// Whether all peers support [`Command::AdvanceTime`].
     pub(super) fn may_advance_time(&self) -> bool {
         self.feature_level() >= FeatureLevel::SERVICES
     }

@@ -1,8 +1,8 @@
 //! Reads that a leader runs while it confirms that it still leads, instead of afterwards.
 //!
-//! The confirmation takes a round trip to a follower, in which the machine would be idle. It proves that the state which
-//! the leader had when a read came was current, so it makes no difference whether the query runs before or after it. But
-//! no answer leaves without it. If the leader is deposed instead, the answer is dropped and the read begins anew.
+//! Confirmation takes a round trip to a follower, during which the machine would be idle. It proves that the leader's
+//! state was current when the read arrived, so the query can just as well run first. The answer is withheld until the
+//! confirmation arrives. If the leader is deposed instead, the answer is dropped and the read is retried.
 //!
 //! Queries of sessions never run early: the events of their streams would have to wait for them.
 
@@ -12,7 +12,8 @@ use std::collections::btree_map::Entry;
 use crate::raft::{ReadId, ReadReady};
 use crate::replica::{Query, QueryAnswer, Requester, Ticket};
 
-/// The reads that the machine was given without a confirmation, until both have come.
+/// The reads that were handed to the machine before confirmation, until both the answer and the confirmation have
+/// arrived.
 #[derive(Default)]
 pub(super) struct EarlyReads {
     reads: BTreeMap<Ticket, EarlyRead>,
@@ -20,23 +21,23 @@ pub(super) struct EarlyReads {
 
 struct EarlyRead {
     query: Query,
-    /// The request that confirms it. None if that was lost while the machine had the query.
+    /// The ReadIndex request that confirms the read. `None` if it was lost while the query was running.
     request: Option<ReadId>,
     answer: Option<QueryAnswer>,
 }
 
-/// What becomes of an answer of the machine.
+/// What to do with an answer from the machine.
 pub(super) enum Fate {
-    /// It needs no further confirmation.
+    /// The answer can be delivered.
     Valid(QueryAnswer),
-    /// It waits for its confirmation.
+    /// The answer is held until the read is confirmed.
     Held,
-    /// It may be stale, so this query must run again.
+    /// The answer might be stale, so this query must run again.
     Dropped(Query),
 }
 
 impl EarlyReads {
-    /// Most early reads. Their answers stay in memory, and with more readers the machine is busy anyway.
+    /// Maximum number of early reads. Their answers stay in memory, and with more readers the machine is busy anyway.
     pub(super) const MAX: usize = 128;
 
     /// How many more reads may run early.
@@ -49,7 +50,7 @@ impl EarlyReads {
         ticket(query.requester).is_some()
     }
 
-    /// The machine is given these queries, which `request` will confirm.
+    /// Registers queries that are handed to the machine before `request` confirms them.
     pub(super) fn add(&mut self, queries: &[Query], request: ReadId) {
         for query in queries {
             let read = EarlyRead { query: query.clone(), request: Some(request), answer: None };
@@ -57,7 +58,7 @@ impl EarlyReads {
         }
     }
 
-    /// The machine has answered a query, early or not.
+    /// Handles the machine's answer to any query, early or not.
     pub(super) fn answered(&mut self, answer: QueryAnswer) -> Fate {
         let Some(Entry::Occupied(mut read)) = ticket(answer.requester).map(|ticket| self.reads.entry(ticket)) else {
             return Fate::Valid(answer);
@@ -69,14 +70,14 @@ impl EarlyReads {
         Fate::Held
     }
 
-    /// The machine has returned a query, early or not, without an answer.
+    /// Forgets a query, early or not, that the machine returned without an answer.
     pub(super) fn declined(&mut self, query: &Query) {
         if let Some(ticket) = ticket(query.requester) {
             self.reads.remove(&ticket);
         }
     }
 
-    /// These requests were answered. Returns the answers that have waited for that.
+    /// Handles confirmed ReadIndex requests. Returns the answers that were waiting for them.
     pub(super) fn confirmed(&mut self, requests: &[ReadReady]) -> Vec<QueryAnswer> {
         if requests.is_empty() {
             return Vec::new();
@@ -85,7 +86,7 @@ impl EarlyReads {
         self.reads.extract_if(.., |_, read| is_confirmed(read)).filter_map(|(_, read)| read.answer).collect()
     }
 
-    /// These requests were lost. Returns the queries whose answers have waited for them.
+    /// Handles lost ReadIndex requests. Returns the queries whose answers were waiting for them.
     pub(super) fn lost(&mut self, requests: &[ReadId]) -> Vec<Query> {
         if requests.is_empty() {
             return Vec::new();
@@ -97,7 +98,8 @@ impl EarlyReads {
         self.reads.extract_if(.., is_dropped).map(|(_, read)| read.query).collect()
     }
 
-    /// Drops the answers of the queries that match, and returns these queries. Those that the machine has stay.
+    /// Drops the held answers of the matching queries, and returns those queries. Queries that are still running are
+    /// not affected.
     pub(super) fn extract(&mut self, is_wanted: impl Fn(&Query) -> bool) -> Vec<Query> {
         let is_dropped = |_: &Ticket, read: &mut EarlyRead| read.answer.is_some() && is_wanted(&read.query);
         self.reads.extract_if(.., is_dropped).map(|(_, read)| read.query).collect()

@@ -1,8 +1,9 @@
 //! Keeps the events of each session stream in the order of the log.
 //!
-//! A backend answers queries beside its commands, so an answer may show an earlier state than entries that were reported
-//! meanwhile. While the machine has queries of a stream, the stream's other events are therefore held back. A backend's answers
-//! come in the order of their states, so each one releases the events up to its own. Other streams wait for nothing.
+//! A backend answers queries concurrently with its commands, so an answer can reflect an earlier state than entries
+//! that were reported in the meantime. A stream's other events are therefore held back while it has queries running. A
+//! backend's answers arrive in the order of their states, so each one releases the events up to its index. Other
+//! streams are not delayed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,9 +16,9 @@ use crate::types::Index;
 pub(super) struct EventOrder {
     /// The events to send.
     released: Vec<(SessionStreamId, SessionEvent)>,
-    /// The streams whose queries the machine has.
+    /// The streams that have queries running.
     waiting: BTreeMap<SessionStreamId, Held>,
-    /// The entry that new events are about.
+    /// The entry that new events belong to.
     at: Index,
     /// The size of all held events.
     held_bytes: usize,
@@ -28,13 +29,14 @@ pub(super) struct EventOrder {
 #[derive(Default)]
 struct Held {
     queries: usize,
-    /// With the entries that they are about, in the order of these.
+    /// The held events with the index of their entry, in log order.
     events: VecDeque<(Index, SessionEvent)>,
     size_bytes: usize,
 }
 
 impl EventOrder {
-    /// Most bytes of held events. Beyond it, the stream with the most is ended, and its client resumes the session.
+    /// Maximum size of all held events, in bytes. Beyond it, the stream that holds the most is closed, and its client
+    /// resumes the session.
     pub(super) const MAX_HELD_BYTES: usize = 64 << 20;
 
     /// Takes the events to send, in order.
@@ -46,7 +48,7 @@ impl EventOrder {
         !self.released.is_empty()
     }
 
-    /// The events that follow are about this entry.
+    /// Attributes subsequent events to the entry at `index`.
     pub(super) fn advance_to(&mut self, index: Index) {
         self.at = index;
     }
@@ -56,7 +58,7 @@ impl EventOrder {
         let Some(held) = self.waiting.get_mut(&stream) else { return self.released.push((stream, event)) };
         let is_fired = |(_, event): &(Index, SessionEvent)| matches!(event, SessionEvent::Fired { .. });
         match event {
-            // It keeps the session alive, and promises only that triggers have fired.
+            // A pong keeps the session alive, and only needs to be ordered after fired triggers.
             SessionEvent::Pong { .. } if !held.events.iter().any(is_fired) => self.released.push((stream, event)),
             SessionEvent::Ended(_) | SessionEvent::Detached(_) => {
                 self.stop_holding(stream);
@@ -69,20 +71,20 @@ impl EventOrder {
         }
     }
 
-    /// The machine was given a query of the stream.
+    /// Records that one of the stream's queries was handed to the machine.
     pub(super) fn query_given(&mut self, stream: SessionStreamId) {
         if !self.allows_late_answers {
             self.waiting.entry(stream).or_default().queries += 1;
         }
     }
 
-    /// Holds nothing back for the queries that follow.
+    /// Stops holding back events for subsequent queries.
     pub(super) fn allow_late_answers(&mut self) {
         self.allows_late_answers = true;
     }
 
-    /// Adds the answer to a query that shows the state after `index`. If its trigger fires at once, `fired` has that event,
-    /// and the first entry that may have changed its keys.
+    /// Adds the answer to a query, which reflects the state after `index`. If the query's trigger fires immediately,
+    /// `fired` holds the first entry that might have changed its keys, and the event.
     pub(super) fn answer(
         &mut self,
         stream: SessionStreamId,
@@ -102,7 +104,7 @@ impl EventOrder {
         self.query_returned(stream);
     }
 
-    /// The machine has a query of the stream no more.
+    /// Records that one of the stream's queries is no longer running.
     pub(super) fn query_returned(&mut self, stream: SessionStreamId) {
         let Some(held) = self.waiting.get_mut(&stream) else { return };
         held.queries -= 1;
@@ -111,12 +113,12 @@ impl EventOrder {
         }
     }
 
-    /// Drops what is held for a stream that has ended.
+    /// Drops the held events of a stream that has ended.
     pub(super) fn forget(&mut self, stream: SessionStreamId) {
         self.held_bytes -= self.waiting.remove(&stream).map_or(0, |held| held.size_bytes);
     }
 
-    /// The stream that must end, if too much is held.
+    /// Returns the stream to close if the held events exceed their limit.
     pub(super) fn overflowing(&self) -> Option<SessionStreamId> {
         let largest = || self.waiting.iter().max_by_key(|(_, held)| held.size_bytes).map(|(stream, _)| *stream);
         (self.held_bytes > Self::MAX_HELD_BYTES).then(largest)?

@@ -1,4 +1,4 @@
-//! Which entries the log may contain while nodes run different versions of zraft (`feature_level.rs`).
+//! Controls which entries the log may contain while nodes run different versions of zraft (`feature_level.rs`).
 //!
 //! Each peer reports to its leader the level that it supports. Once all members, learners included, have reported a
 //! higher level than the cluster has, the leader raises the cluster's level by an entry. New kinds of entries, commands
@@ -38,7 +38,7 @@ impl FeatureLevels {
         }
     }
 
-    /// Reports from an earlier term do not count: the member may have returned to an older version since.
+    /// Reports from an earlier term do not count: the member might have been downgraded to an older version since.
     fn enter(&mut self, term: Term) {
         if self.term != term {
             (self.term, self.reported, self.proposed) = (term, BTreeMap::new(), None);
@@ -70,7 +70,7 @@ impl Replica {
     /// Checks whether this leader may propose something that needs a feature level.
     ///
     /// # Errors
-    /// [`UpgradeRefusal::NotYet`] with the members that may not support it.
+    /// [`UpgradeRefusal::NotYet`] with the members that might not support it.
     pub fn check_level(&self, needs: FeatureLevel) -> Result<(), UpgradeRefusal> {
         let has = self.levels.cluster;
         if has >= needs {
@@ -85,15 +85,15 @@ impl Replica {
         })
     }
 
-    /// Why members keep the cluster below a level; `None` if they do not, or if this replica cannot tell. Only a leader
-    /// can whose machine has applied an entry of its own term.
+    /// Returns the refusal that names the members which keep the cluster below `needs`. Returns `None` if none do, or
+    /// if this replica cannot tell. Only a leader whose machine has applied an entry of its own term can tell.
     #[must_use]
     pub fn missing_level(&self, needs: FeatureLevel) -> Option<UpgradeRefusal> {
         self.shown()?;
         self.check_level(needs).err().filter(|_| self.common_level().is_none_or(|common| common < needs))
     }
 
-    /// Whether a member has said that it does not support a level.
+    /// Whether a member has reported that it does not support a level.
     pub(super) fn is_held_back_from(&self, level: FeatureLevel) -> bool {
         let members = self.raft.configuration().members().into_iter();
         members.filter_map(|member| self.supported_by(member)).any(|supported| supported < level)
@@ -103,7 +103,7 @@ impl Replica {
         if member == self.raft.id() { Some(self.levels.own) } else { self.feature_level_of(member) }
     }
 
-    /// A member has reported the level that it supports.
+    /// Records the level that a member supports.
     pub(super) fn on_feature_level(&mut self, from: Incarnation, level: FeatureLevel) {
         self.levels.enter(self.raft.term());
         self.levels.reported.insert(from, level);
@@ -115,9 +115,8 @@ impl Replica {
         members.map(|member| self.supported_by(member)).min().flatten()
     }
 
-    /// Whether the cluster has the highest level that all members support. If not, and this peer leads and knows it, it
-    /// does not wait for the next tick to raise the level. A peer that does not lead cannot tell whether there is a
-    /// higher one.
+    /// Returns whether the cluster is at the highest level that all members support. If it is not, a leader raises the
+    /// level without waiting for the next tick. Other peers cannot tell whether a higher level is possible.
     pub fn reach_common_level(&mut self, now: Now) -> bool {
         self.raise_level(now);
         match self.raft.is_leader() {

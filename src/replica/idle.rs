@@ -5,7 +5,7 @@ use crate::replica::Replica;
 use crate::types::Incarnation;
 
 impl Replica {
-    /// Whether this replica needs no ticks: nobody waits for it, and its Raft peer is quiescent.
+    /// Whether this replica needs no ticks: no request is waiting for it, and its Raft peer is quiescent.
     #[must_use]
     pub fn is_quiescent(&self) -> bool {
         let is_waited_for = !self.writes.is_empty() || self.has_reads() || self.present.is_followed();
@@ -23,13 +23,13 @@ impl Replica {
         self.raft.wake();
     }
 
-    /// Tells a quiescent replica that the node of its leader may be down.
+    /// Notifies a quiescent replica that its leader's node might be down.
     pub fn suspect_leader(&mut self) {
         self.raft.suspect_leader();
     }
 
-    /// Keeps a leader awake that has anything left to do. Raft itself checks the log; this function checks sessions,
-    /// which expire by the clock, the backend's next deadline, and the machines of all peers.
+    /// Keeps a leader awake while it has pending work. Raft itself checks the log; this function checks sessions, which
+    /// expire by the clock, the machine's next deadline, and the machines of all peers.
     pub(super) fn prevent_quiescence(&mut self) {
         if self.raft.is_leader() && !self.is_idle() {
             self.raft.wake();
@@ -42,7 +42,7 @@ impl Replica {
         }
         let is_waited_for = !self.writes.is_empty() || self.has_reads() || !self.streams.is_empty();
         let others = self.raft.configuration().members().into_iter().filter(|member| *member != self.raft.id());
-        // Peers below this level do not know the messages for it.
+        // Peers below this level do not understand the quiescence messages.
         let can_quiesce = self.feature_level() >= FeatureLevel::SLEEP;
         can_quiesce
             && !is_waited_for

@@ -1,23 +1,23 @@
-//! One replica of a cluster: its Raft peer, the clients that wait for it, and the schedule of its machine. Sans-IO.
+//! One replica of a cluster: its Raft peer, the clients waiting for it, and the schedule of its machine. Sans-IO.
 //!
 //! Inputs are calls, and [`Replica::effects`] returns all outputs as data. The driver carries out the effects and
-//! reports the results by calls, in any order. The machine runs elsewhere, because a component may compute for long:
-//! the replica returns [`Job`]s for it, which must run in the given order, and is told their results. That order places
-//! reads and snapshots between the right entries.
+//! reports the results by calls, in any order. The machine runs elsewhere, because a component may run for a long time:
+//! the replica returns [`Job`]s for it, which must run in the given order, and the driver reports their results. That
+//! order places reads and snapshots between the right entries.
 //!
 //! - `clients`: requests without a session, and their answers.
 //! - `writes`: all writes since the last `effects` are proposed as one append.
 //! - `reads`: reads are linearizable (ReadIndex, thesis section 6.4). All reads since the last `effects` share one
-//!   confirmation, and run once the machine has applied the confirmed index. A leader runs them meanwhile, and holds
-//!   back their answers (`early_reads`).
+//!   confirmation, and run once the machine has applied the confirmed index. A leader runs them during the
+//!   confirmation, and holds back their answers (`early_reads`).
 //! - `snapshots`: when the replica takes a snapshot of its machine.
-//! - `apply_control`: the leader decides how far machines may apply the log, and what happens to entries on which a
-//!   backend dies. `apply_queue` holds committed entries until they are applied.
+//! - `apply_control`: the leader decides how far machines may apply the log, and how to handle entries that crash a
+//!   component. `apply_queue` holds committed entries until they are applied.
 //! - `quarantine`: replicas compare their hash chains (`chains`), and one that differs from the majority is replaced.
-//! - `upgrades`: an entry that moves the machine to another backend waits until this node has the component.
+//! - `upgrades`: an upgrade entry is not applied until this node has the new component.
 //! - `feature_levels`: what the log may contain while nodes run different versions.
-//! - `deadlines`: the leader has time advance in the log when something of the backend is due.
-//! - `present`: it also does when a query of a service depends on the time.
+//! - `deadlines`: the leader advances the log's time when the component has work due.
+//! - `present`: the leader advances the log's time when a service's query depends on it.
 //! - `idle`: an idle cluster becomes quiescent, and its machines can be unloaded.
 //! - `sessions` and `streams`: only the leader serves sessions, each on one session stream, with commands, queries,
 //!   pings, and triggers on the keys that a query has read (`triggers`). A stream carries replies and triggers in log
@@ -87,12 +87,12 @@ use triggers::Triggers;
 use upgrades::Upgrades;
 use writes::{Waiter, Writes};
 
-/// The current time. Clocks are arguments here.
+/// The current time. A replica never reads a clock itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// Milliseconds since the Unix epoch. Entries are stamped with it; it is never compared with another node's clock.
     pub wall_ms: u64,
-    /// Milliseconds since any fixed moment, for deadlines. It never goes back.
+    /// Milliseconds since an arbitrary fixed point, for deadlines. It never decreases.
     pub monotonic_ms: u64,
 }
 
@@ -107,7 +107,7 @@ pub struct SessionStreamId(pub u64);
 /// One replica of a cluster.
 pub struct Replica {
     raft: Raft,
-    /// As of the last entry applied.
+    /// The cluster's settings as of the last entry applied.
     settings: ClusterSettings,
     writes: Writes,
     reads: Reads,
@@ -117,13 +117,13 @@ pub struct Replica {
     apply_control: ApplyControl,
     divergence: Divergence,
     snapshots: Snapshots,
-    /// Entries after this one stay in the log for a backup, within the bound that holds for followers.
+    /// Entries after this one are retained for a backup, subject to the same limit as those retained for followers.
     held_after: Option<Index>,
     upgrades: Upgrades,
     levels: FeatureLevels,
     deadlines: Deadlines,
     present: Present,
-    /// As of the last entry applied.
+    /// The access list as of the last entry applied.
     access: AccessControl,
     applied: Index,
     chain: HashChain,
@@ -135,15 +135,16 @@ pub struct Replica {
 struct Clock {
     now_ms: u64,
     ticked_ms: u64,
-    /// A gap this long between ticks is a stall: the replica may have missed signs of life from clients.
+    /// A gap this long between ticks is a stall: the replica might have missed messages from clients.
     election_timeout_ms: u64,
 }
 
 impl Replica {
-    /// Most writes that wait, and most reads. A read waits until the machine has answered it.
+    /// Maximum number of pending writes, and of pending reads. A read is pending until the machine has answered it.
     pub const MAX_WAITING: usize = 1 << 16;
 
-    /// Most queries in one job. Their answers arrive together, and other clusters on the node wait meanwhile.
+    /// Maximum number of queries in one job. Their answers arrive together, and other clusters on the node wait while
+    /// the job runs.
     pub const MAX_QUERIES_PER_JOB: usize = 64;
 
     /// Creates a replica from its stored state. `tick_ms` is the time between ticks, and `seed` is the source of
@@ -253,7 +254,7 @@ impl Replica {
             self.divergence.applied(position.index, chain);
             self.streams.events.advance_to(position.index);
             self.upgrade_outcome(position.index, &outcome);
-            // Triggers fire first: a client that learns of an entry has learned of its changes.
+            // Triggers fire first, so that a client that learns of an entry already knows of its changes.
             self.fire(position.index, &changed);
             self.session_outcome(position.index, &outcome);
             if let Outcome::AccessSet(access) = &outcome {
@@ -308,14 +309,14 @@ impl Replica {
     }
 
     /// Whether the machine has reached this entry and will never again be restored from a snapshot before it. While the
-    /// machine is about to be replaced, it may still die of an earlier job and be restored to its old state.
+    /// machine is about to be replaced, it can still crash on an earlier job and be restored to its old state.
     #[must_use]
     pub fn is_past(&self, snapshot: Index) -> bool {
         self.applied >= snapshot && !self.divergence.is_replacing()
     }
 
-    /// Reports that the machine runs a service. Its snapshots are commits to a database, which cost as much as has changed,
-    /// and its queries delay nothing else of their sessions.
+    /// Reports that the machine runs a service. A service's snapshots are database commits, whose cost is proportional
+    /// to the changes, and its queries do not delay the other events of their sessions.
     pub fn runs_service(&mut self) {
         self.snapshots.are_commits();
         self.streams.events.allow_late_answers();
@@ -327,7 +328,7 @@ impl Replica {
         self.raft.snapshot_sent(to, ok);
     }
 
-    /// Has a leader transfer leadership to another voter: see [`Raft::transfer`].
+    /// Transfers leadership to another voter: see [`Raft::transfer`].
     ///
     /// # Errors
     /// [`TransferError`].
@@ -335,7 +336,7 @@ impl Replica {
         self.raft.transfer(to)
     }
 
-    /// Has a leader send to all followers what it has deferred for some: see [`Raft::send_deferred`].
+    /// Sends a leader's deferred messages: see [`Raft::send_deferred`].
     pub fn send_deferred(&mut self) {
         self.raft.send_deferred();
     }
@@ -345,22 +346,22 @@ impl Replica {
         self.raft.mark_rolled_back();
     }
 
-    /// Has this peer wait before it leads alone: see [`Raft::wait_for_other_leaders`].
+    /// Delays the campaign of a sole voter: see [`Raft::wait_for_other_leaders`].
     pub fn wait_for_other_leaders(&mut self, ticks: u32) {
         self.raft.wait_for_other_leaders(ticks);
     }
 
-    /// Has this peer, which is alone by its files, doubt these: see [`Raft::doubt_configuration`].
+    /// Makes a sole member doubt its configuration: see [`Raft::doubt_configuration`].
     pub fn doubt_configuration(&mut self, wait_ticks: u32, has_led: bool) {
         self.raft.doubt_configuration(wait_ticks, has_led);
     }
 
-    /// The cluster of this peer, which was alone by its files, has gone on without it: see [`Raft::mark_outgrown`].
+    /// Marks a sole member as rolled back because its cluster has grown: see [`Raft::mark_outgrown`].
     pub fn mark_outgrown(&mut self) {
         self.raft.mark_outgrown();
     }
 
-    /// Whether this peer takes part in nothing, because its files were rolled back to an older copy.
+    /// Whether this peer has stopped participating because its files were rolled back to an older copy.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {
         self.raft.is_rolled_back()
@@ -371,30 +372,30 @@ impl Replica {
         self.raft.exclude();
     }
 
-    /// The machine of this peer is being made, which may take long: see [`Raft::machine_starts`].
+    /// Reports that the machine is starting, which can take a long time: see [`Raft::machine_starts`].
     pub fn machine_starts(&mut self) {
         self.raft.machine_starts();
     }
 
-    /// The machine of this peer is made.
+    /// Reports that the machine has started.
     pub fn machine_started(&mut self) {
         self.raft.machine_started();
     }
 
-    /// Reports that the leader's process has ended: see [`Raft::forget_leader`].
+    /// Reports that the leader's process has exited: see [`Raft::forget_leader`].
     pub fn forget_leader(&mut self) {
         self.raft.forget_leader();
     }
 
-    /// Starts an election at once, if no leader is known: see [`Raft::campaign_if_leaderless`].
+    /// Starts an election immediately if no leader is known: see [`Raft::campaign_if_leaderless`].
     pub fn campaign_if_leaderless(&mut self) {
         self.raft.campaign_if_leaderless();
     }
 
-    /// Has a leader begin to change the voters to exactly these, or withdraw a change: see
-    /// [`Raft::propose_membership`]. The leader refuses a change that gives the majority to replicas that differ from
-    /// it, wait for a snapshot, or have yet to apply the latest upgrade: they would outvote the correct replicas, or
-    /// nobody would be left to send them a state or a component.
+    /// Starts changing the set of voters to `voters`, or withdraws a change: see [`Raft::propose_membership`]. The
+    /// leader refuses a change that would give the majority to replicas that have diverged from it, are waiting for a
+    /// snapshot, or have yet to apply the latest upgrade. They would outvote the correct replicas, or no member would
+    /// be left to send them a snapshot or a component.
     ///
     /// # Errors
     /// [`MembershipError`].
@@ -430,7 +431,7 @@ impl Replica {
     pub fn only_answers(&mut self) -> Option<Vec<Answer>> {
         let has_more =
             self.streams.events.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
-        // A service gets its next entries only now, and something more may be due.
+        // A service gets its next batch only after finishing the last one, and another deadline might be due.
         let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
         let has_more = has_more || is_due || self.snapshots.is_of_service() && self.apply_queue.first().is_some();
         (!has_more).then(|| std::mem::take(&mut self.answers))
@@ -496,10 +497,10 @@ impl Replica {
         }
     }
 
-    /// Adds jobs for the reads that may run now. `request` was just made for the newest ones.
+    /// Adds jobs for the reads that can run now. `request` is the ReadIndex request just issued for the newest reads.
     fn schedule_queries(&mut self, request: Option<ReadId>, now: Now, jobs: &mut Vec<Job>) {
         let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
-        // Jobs run in order, so a query sees all entries of earlier jobs. But the batch of a service may end early.
+        // Jobs run in order, so a query sees all entries of earlier jobs. A service's batch can end early, however.
         let is_service = self.snapshots.is_of_service();
         let position = if is_service { self.apply_queue.reported() } else { self.apply_queue.position().0 }.index;
         let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };
@@ -515,17 +516,17 @@ impl Replica {
         }
     }
 
-    /// The last entry of which any client may know, if this replica leads. What previous leaders have shown is before
-    /// its own first entry.
+    /// Returns the last entry that any client can have observed, if this replica leads and has applied an entry of its
+    /// own term. Everything that previous leaders exposed precedes that entry.
     fn shown(&self) -> Option<Index> {
         let is_current = self.raft.is_leader() && self.apply_queue.reported().term == self.raft.term();
         is_current.then_some(self.applied)
     }
 
-    /// Checks whether this leader knows already that a client lacks the needed access, so that its write does not take
-    /// space in the log. The machine makes the decision, by the access list at the entry's position. A leader whose
-    /// machine has not applied an entry of its own term knows nothing, because a previous leader may have set another
-    /// list.
+    /// Rejects a client early if this leader already knows that it lacks the needed access, so that its write takes no
+    /// space in the log. The machine makes the final decision, using the access list at the entry's position. A leader
+    /// whose machine has not applied an entry of its own term rejects nothing, because a previous leader might have
+    /// changed the list.
     ///
     /// # Errors
     /// [`AccessDenied`] if the client lacks access.
@@ -559,13 +560,14 @@ impl Replica {
         &self.raft
     }
 
-    /// The log position of a client's write, while the write is proposed and waits.
+    /// The log position of a client's write, if it has been proposed and is still pending.
     #[must_use]
     pub fn position_of_write(&self, ticket: Ticket) -> Option<LogPosition> {
         self.writes.position_of(Waiter::Client(ticket))
     }
 
-    /// The log position of a session's write, by its stream and number, while the write is proposed and waits.
+    /// The log position of a session's write, by stream and sequence number, if it has been proposed and is still
+    /// pending.
     #[must_use]
     pub fn position_of_session_write(&self, stream: SessionStreamId, seq: u64) -> Option<LogPosition> {
         self.writes.position_of(Waiter::Session(stream, seq))

@@ -1,20 +1,19 @@
-//! Diverged replicas: what happens when a machine's state differs from the others', by a defect of the hardware, the
-//! engine or zraft.
+//! Handles replicas whose state has diverged from the others' because of a defect in the hardware, the engine or zraft.
 //!
 //! Each follower reports its hash chain to the leader ([`Report`](crate::replica::Report)), and the leader compares it
 //! with its own chain at the same entry.
 //!
-//! - If a majority of voters agrees with the leader past the entries at which others differ, the leader tells those.
-//!   They go into *quarantine*: they store entries and vote, but do not apply, answer or lead until a snapshot from the
-//!   leader has replaced their state.
+//! - If a majority of voters agrees with the leader past the entries at which others differ, the leader notifies the
+//!   diverged replicas. They go into *quarantine*: they store entries and vote, but do not apply, answer or lead until
+//!   a snapshot from the leader has replaced their state.
 //! - If no majority can agree with the leader any more, the leader goes into quarantine itself, and so steps down.
-//! - While it is unknown which side has the majority, the leader applies only entries that a replica which may agree
-//!   with it has applied already, so that the two can be compared.
+//! - While it is unknown which side has the majority, the leader applies only entries that a potentially agreeing
+//!   replica has already applied, so that the two can be compared.
 //!
 //! A replica whose state is missing or damaged on its node goes into quarantine as well.
 //!
 //! Quarantine is not stored. After a restart, the next comparison finds the difference again; until then, a replica
-//! that was restored from a wrong snapshot and leads may give wrong answers.
+//! that was restored from a wrong snapshot and leads can give wrong answers.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +24,8 @@ use crate::replica::chains::Chains;
 use crate::replica::{Answer, Now, Replica, Requester};
 use crate::types::{Digest, HashChain, Incarnation, Index, Term};
 
-/// How long a replica may go on asking for a snapshot that it has just received, in milliseconds. After that, it has lost it.
+/// How long a replica can keep requesting a snapshot that it has just received, in milliseconds. After that, the leader
+/// assumes that the snapshot was lost.
 const SNAPSHOT_TAKEN_IN_MS: u64 = 500;
 
 /// The state of divergence in one replica.
@@ -43,9 +43,9 @@ pub(super) struct Divergence {
     latest_quarantine: Option<(Index, u64)>,
     /// Set if the only reason for quarantine is that this component is missing. The state itself is correct.
     missing_component: Option<Digest>,
-    /// The machine's reports may be wrong until a snapshot has replaced it.
+    /// Whether the machine's reports are untrustworthy until a snapshot replaces its state.
     is_suspect: bool,
-    /// The entry on which this replica's backend died although others could apply it.
+    /// The entry on which this replica's component crashed although other replicas could apply it.
     unable_at: Option<Index>,
     /// The snapshots that this leader is sending to replace the states of other replicas.
     receiving_snapshot: BTreeMap<Incarnation, Index>,
@@ -64,9 +64,9 @@ struct MachineProgress {
     last_difference: Index,
     /// Set while the replica is in quarantine: it needs a snapshot that is later than this entry.
     needs_after: Option<Index>,
-    /// The snapshot that it has received last, and until when it may not have taken it yet, in milliseconds.
+    /// The last snapshot that the replica received, and the time by which it should have installed it, in milliseconds.
     received: Option<(Index, u64)>,
-    /// Whether its latest report was without a machine: that is being made.
+    /// Whether the replica's latest report said that its machine is still starting.
     is_starting: bool,
 }
 
@@ -75,33 +75,34 @@ struct MachineProgress {
 pub(super) enum Majority {
     /// No replica differs, or a majority is known to agree with this leader.
     Agrees,
-    /// Unknown. A replica that may agree has applied the entries up to this one.
+    /// No majority is known yet. A replica that might agree has applied the entries up to this one.
     Unknown(Index),
     /// No majority can agree with this leader from this entry on.
     Disagrees(Index),
 }
 
 impl Divergence {
-    /// The machine has applied an entry.
+    /// Records the hash chain at an applied entry.
     pub(super) fn applied(&mut self, index: Index, chain: HashChain) {
         if !self.is_replacing {
             self.chains.push(index, chain);
         }
     }
 
-    /// The machine was restored from a snapshot. In quarantine, that is not yet the leader's snapshot.
+    /// Records that the machine was restored from a snapshot. If the replica is still in quarantine, this was not the
+    /// leader's snapshot.
     pub(super) fn restored(&mut self, index: Index, chain: HashChain) {
         (self.is_replacing, self.is_suspect) = (false, self.quarantine.is_some() && self.missing_component.is_none());
         self.chains.reset();
         self.chains.push(index, chain);
     }
 
-    /// Whether a snapshot is to replace the machine, and the machine has not reported that yet.
+    /// Whether the machine is being replaced by a snapshot and has not yet reported the restore.
     pub(super) fn is_replacing(&self) -> bool {
         self.is_replacing
     }
 
-    /// Whether the machine's state is wrong, so that its reports must reach nobody.
+    /// Whether the machine's state is wrong, so that its reports must be ignored.
     pub(super) fn is_suspect(&self) -> bool {
         self.is_suspect
     }
@@ -139,7 +140,7 @@ impl Replica {
         self.divergence.quarantine
     }
 
-    /// Another replica has reported its chains, and whether it needs a later snapshot than it has.
+    /// Handles another replica's report of its hash chains, and of whether it needs a newer snapshot.
     pub(super) fn on_chains(
         &mut self,
         from: Incarnation,
@@ -165,16 +166,16 @@ impl Replica {
         (progress.needs_after, progress.is_starting) = (needs_after, last.is_none());
     }
 
-    /// Whether another replica has reported to this leader that its machine is not made yet, so that it could lead, but
-    /// answer nobody.
+    /// Whether another replica has reported to this leader that its machine is still starting. Such a replica could
+    /// lead, but not serve clients.
     #[must_use]
     pub fn lacks_machine(&self, other: Incarnation) -> bool {
         let progress = self.divergence.machines.get(&other).filter(|_| self.divergence.term == self.raft.term());
         progress.is_some_and(|progress| progress.is_starting)
     }
 
-    /// Hands leadership over if this leader's machine is being made or stalled, and another voter has one. If it has died of an
-    /// entry, that is decided first: the next leader's machine would die of it as well.
+    /// Transfers leadership if this leader's machine is starting or stalled and another voter's is ready. If the
+    /// machine crashed on an entry, the verdict comes first, because the next leader's machine would crash on it too.
     pub(super) fn leave_leadership_to_a_machine(&mut self) {
         let is_current = self.raft.is_leader() && self.divergence.term == self.raft.term();
         let is_free = self.apply_control.has_no_failed_entry() && self.raft.transferring_to().is_none();
@@ -227,7 +228,7 @@ impl Replica {
         Some(MachineStatus { applied: *applied, agrees: *agrees, differs: *differs })
     }
 
-    /// A voter that has reported to this leader that it has applied an entry.
+    /// Returns a voter that has reported to this leader that it applied the entry at `on`.
     pub(super) fn voter_that_applied(&self, on: Index) -> Option<Incarnation> {
         let mut others = self.divergence.machines.iter().filter(|_| self.divergence.term == self.raft.term());
         let is_able = |(other, progress): &(&Incarnation, &MachineProgress)| {
@@ -260,23 +261,23 @@ impl Replica {
     /// The correct hash chain for a replica that differs from the majority, at an entry at which it differs.
     pub(super) fn diverged(&self, to: Incarnation) -> Option<(Index, HashChain)> {
         let progress = self.divergence.machines.get(&to).filter(|_| self.differs(to))?;
-        // The last difference, not the first: both sides may have forgotten their chain there, as a replica that
-        // restarts applies many entries between two reports.
+        // Use the last difference, not the first. Both sides might have forgotten their chain at the first one, because
+        // a restarting replica applies many entries between two reports.
         let at = progress.last_difference;
         let chain = self.divergence.chains.at(at)?;
         (self.majority() == Majority::Agrees).then_some((at, chain))
     }
 
-    /// The leader has sent the majority's chain at an entry. If this replica's state was replaced meanwhile, the chains
-    /// agree.
+    /// Compares the majority's chain, as sent by the leader, with the local one. They agree if this replica's state was
+    /// replaced in the meantime.
     pub(super) fn on_diverged(&mut self, (at, chain): (Index, HashChain)) {
         if self.divergence.chains.at(at).is_some_and(|own| own != chain) {
             self.enter_quarantine(at);
         }
     }
 
-    /// This replica's backend has died on an entry that others can apply. Requests a snapshot from the leader the first
-    /// time, and returns whether that was tried before.
+    /// Handles a crash of the component on an entry that other replicas can apply. The first time, requests a snapshot
+    /// from the leader. Returns whether that was already tried.
     pub(super) fn cannot_apply(&mut self, on: Index) -> bool {
         let has_tried = self.divergence.unable_at.replace(on) == Some(on);
         if !has_tried {
@@ -297,8 +298,8 @@ impl Replica {
         self.begin_quarantine();
     }
 
-    /// The machine cannot apply an entry because a component is missing. A snapshot from the leader is to replace the
-    /// state, unless the component is found first.
+    /// Enters quarantine because an entry needs a missing component. A snapshot from the leader will replace the state,
+    /// unless the component is found first.
     pub(super) fn quarantine_for_component(&mut self, at: Index, component: Digest) {
         if self.divergence.quarantine.is_some() {
             return;
@@ -309,20 +310,19 @@ impl Replica {
         self.begin_quarantine();
     }
 
-    /// Reports that there is no machine any more, because its state is missing or damaged on this node. A snapshot from the
-    /// leader is to replace it.
+    /// Reports that the machine's state is missing or damaged on this node. A snapshot from the leader will replace it.
     pub fn state_lost(&mut self) {
         // A quiescent peer receives no messages.
         self.wake();
         let at = self.applied.max(self.raft.snapshot_index());
         self.divergence.quarantine.get_or_insert(at);
-        // A component does not help any more.
+        // Finding the missing component would no longer end the quarantine.
         self.divergence.missing_component = None;
         self.begin_quarantine();
     }
 
-    /// Has this leader add an entry if a replica needs a snapshot that is later than the whole log: nobody may write for
-    /// long.
+    /// Proposes an entry if a replica needs a snapshot beyond the end of the log, because clients might not write for a
+    /// long time.
     pub(super) fn add_entry_for_snapshot(&mut self, now: Now) {
         let is_beyond_log = self.snapshots.wanted_after.is_some_and(|after| after >= self.raft.last_index());
         if is_beyond_log && self.may_advance_time() {
@@ -331,8 +331,8 @@ impl Replica {
         }
     }
 
-    /// A missing component was found, so the replica continues with its own state. That matters if the members that are
-    /// left have no state to send.
+    /// Resumes with the local state after the missing component was found. This matters if the remaining members have
+    /// no state to send.
     pub(super) fn on_component_found(&mut self, component: Digest) {
         if self.divergence.missing_component.take_if(|missing_component| *missing_component == component).is_some() {
             tracing::info!(me = %self.raft.id(), %component, "out of quarantine: the missing component was found");
@@ -350,7 +350,7 @@ impl Replica {
         }
     }
 
-    /// A snapshot from the leader is to replace the state.
+    /// Ends the quarantine because a snapshot from the leader is about to replace the state.
     pub(super) fn leave_quarantine(&mut self) {
         self.divergence.chains.reset();
         self.divergence.is_replacing = true;
@@ -391,7 +391,7 @@ impl Replica {
         self.snapshots.wanted_after = wanted_after;
     }
 
-    /// A snapshot has reached its receiver, or could not be sent.
+    /// Records the end of a snapshot transfer to a quarantined replica.
     pub(super) fn diverged_snapshot_sent(&mut self, to: Incarnation, ok: bool) {
         let sent = self.divergence.receiving_snapshot.remove(&to).filter(|_| ok);
         if let (Some(index), Some(progress)) = (sent, self.divergence.machines.get_mut(&to)) {

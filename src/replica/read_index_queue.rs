@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use crate::raft::{Raft, ReadId, ReadReady};
 use crate::types::Index;
 
-/// Items that must not be answered from an old state (ReadIndex, thesis section 6.4).
+/// Items that must not be answered from stale state (ReadIndex, thesis section 6.4).
 ///
 /// - An item is in `new` until a read index is requested for it, in `asked` until that is known, and in `confirmed`
 ///   until it is taken out. One request serves all items that were new at that time, and no later ones.
-/// - A lost request is repeated under a new ID. Raft reports each request as answered or as lost.
+/// - A lost request is retried under a new ID. Raft reports each request as answered or as lost.
 pub(super) struct ReadIndexQueue<T> {
     new: Vec<T>,
     asked: BTreeMap<ReadId, Vec<T>>,
@@ -59,7 +59,7 @@ impl<T> ReadIndexQueue<T> {
         self.asked.get(&id).map_or(&[], Vec::as_slice)
     }
 
-    /// Takes out the first items that match, up to `max`, of those that still wait for this request.
+    /// Removes and returns up to `max` matching items that are waiting for the request `id`.
     pub(super) fn take_asked(&mut self, id: ReadId, max: usize, is_wanted: impl Fn(&T) -> bool) -> Vec<T> {
         let Some(items) = self.asked.get_mut(&id) else { return Vec::new() };
         let taken: Vec<_> = items.extract_if(.., |item| is_wanted(item)).take(max).collect();
@@ -67,7 +67,7 @@ impl<T> ReadIndexQueue<T> {
         taken
     }
 
-    /// These requests were lost.
+    /// Requeues the items of lost requests.
     pub(super) fn lost(&mut self, ids: &[ReadId]) {
         for id in ids {
             if let Some(items) = self.asked.remove(id) {
@@ -77,7 +77,7 @@ impl<T> ReadIndexQueue<T> {
         }
     }
 
-    /// These requests were answered.
+    /// Records the indexes of confirmed requests.
     pub(super) fn confirmed(&mut self, reads: &[ReadReady]) {
         for read in reads {
             if let Some(items) = self.asked.remove(&read.id) {
@@ -86,12 +86,12 @@ impl<T> ReadIndexQueue<T> {
         }
     }
 
-    /// The highest index that any of the items needs that a machine at `applied` may answer.
+    /// The highest index required by any item that a machine at `applied` can answer.
     pub(super) fn last_confirmed(&self, applied: Index) -> Index {
         self.confirmed.range(..=applied).next_back().map_or(Index::ZERO, |(index, _)| *index)
     }
 
-    /// Takes out the items that a machine at `applied` may answer.
+    /// Removes and returns the items that a machine at `applied` can answer.
     pub(super) fn take(&mut self, applied: Index) -> Vec<T> {
         let mut items = Vec::new();
         while let Some(first) = self.confirmed.first_entry().filter(|first| *first.key() <= applied) {

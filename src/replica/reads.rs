@@ -1,8 +1,8 @@
-//! Reads that wait, first for a current index, then until the machine has applied it.
+//! Pending reads. Each waits first for a read index, then for the machine to apply that index.
 //!
-//! Raft answers with the leader's commit index. But no client knows of an entry that the leader has not applied: the
-//! leader answers none before, and followers apply no further. So a read need only see what the leader has applied
-//! (`Replica::shown`), and does not wait for an entry on which the backend has died.
+//! Raft answers with the leader's commit index. But no client can have observed an entry that the leader has not
+//! applied, because the leader does not reply earlier and followers do not apply further. So a read only needs to see
+//! what the leader has applied (`Replica::visible_index`), and does not wait for an entry that crashed the component.
 
 use crate::protocol::RequestError;
 use crate::raft::{Raft, ReadId, ReadReady};
@@ -40,8 +40,8 @@ impl Reads {
         self.early.lost(ids).into_iter().for_each(|query| self.repeat(query));
     }
 
-    /// These requests were answered. `shown` is the last entry that they need see, if this replica leads. Returns
-    /// the answers that have waited for them.
+    /// Handles confirmed ReadIndex requests, and returns the answers that were waiting for them. On a leader,
+    /// `visible_index` is the last entry that the reads need to see.
     pub(super) fn confirmed(&mut self, reads: &[ReadReady], shown: Option<Index>) -> Vec<QueryAnswer> {
         let needed =
             |read: &ReadReady| ReadReady { index: shown.map_or(read.index, |shown| read.index.min(shown)), ..*read };
@@ -51,7 +51,7 @@ impl Reads {
         answers
     }
 
-    /// Takes out the reads that a leader's machine may run before this request of theirs is answered.
+    /// Removes and returns the reads that a leader can run before their ReadIndex request is confirmed.
     pub(super) fn early(&mut self, request: ReadId) -> Vec<Query> {
         let queries = self.queries.take_asked(request, self.early.room(), EarlyReads::accepts);
         self.early.add(&queries, request);
@@ -59,7 +59,7 @@ impl Reads {
         queries
     }
 
-    /// Takes out the reads that a machine at `applied` may answer, and the index that they need.
+    /// Removes and returns the reads that a machine at `applied` can answer, with the index that they need.
     pub(super) fn servable(&mut self, applied: Index) -> (Index, Vec<Query>) {
         let needed = self.queries.last_confirmed(applied);
         let queries = self.queries.take(applied);
@@ -67,7 +67,7 @@ impl Reads {
         (needed, queries)
     }
 
-    /// The machine has answered a read. Returns the answer if it is confirmed.
+    /// Handles the machine's answer to a read. Returns the answer if the read is confirmed.
     pub(super) fn answered(&mut self, answer: QueryAnswer) -> Option<QueryAnswer> {
         match self.early.answered(answer) {
             Fate::Valid(answer) => {
@@ -80,19 +80,19 @@ impl Reads {
         None
     }
 
-    /// The machine has returned a read without an answer.
+    /// Requeues a read that the machine returned without an answer.
     pub(super) fn declined(&mut self, query: Query) {
         self.early.declined(&query);
         self.repeat(query);
     }
 
-    /// A read that the machine was given will not be answered.
+    /// Forgets a read that was handed to the machine and will not be answered.
     pub(super) fn abandoned(&mut self, query: &Query) {
         self.early.declined(query);
         self.returned(1);
     }
 
-    /// A read that the machine was given, or was about to be, needs the present time.
+    /// Postpones a read that was, or was about to be, handed to the machine until the time has advanced.
     pub(super) fn outdated(&mut self, query: Query) {
         self.abandoned(&query);
         self.outdated.push((None, Query { time: QueryTime::Advanced, ..query }));
@@ -102,18 +102,18 @@ impl Reads {
         !self.outdated.is_empty()
     }
 
-    /// Whether one has become outdated since the last [`retry_outdated`](Self::retry_outdated).
+    /// Whether a read has become outdated since the last [`retry_outdated`](Self::retry_outdated).
     pub(super) fn has_newly_outdated(&self) -> bool {
         self.outdated.last().is_some_and(|(needed_ms, _)| needed_ms.is_none())
     }
 
-    /// Has those reads begin anew whose time is reached. New ones need `present_ms`.
+    /// Requeues the outdated reads whose required time has been reached. Newly outdated reads require `present_ms`.
     pub(super) fn retry_outdated(&mut self, present_ms: u64, is_reached: impl Fn(u64) -> bool) {
         let reached = self.outdated.extract_if(.., |(needed_ms, _)| is_reached(*needed_ms.get_or_insert(present_ms)));
         reached.for_each(|(_, query)| self.queries.add(query));
     }
 
-    /// Whether one of those reads waits for this request.
+    /// Whether a read that needs the current time is waiting for this request.
     pub(super) fn needs_present_time(&self, request: ReadId) -> bool {
         self.queries.asked(request).iter().any(|query| query.time == QueryTime::Advanced)
     }
@@ -127,7 +127,7 @@ impl Reads {
         self.given = self.given.saturating_sub(count);
     }
 
-    /// Removes the reads that match, except for those that the machine has.
+    /// Removes the matching reads, except those that are running on the machine.
     fn extract(&mut self, is_wanted: impl Fn(&Query) -> bool) -> Extracted<Query> {
         let mut extracted = self.queries.extract(&is_wanted);
         extracted.confirmed.extend(self.outdated.extract_if(.., |(_, query)| is_wanted(query)).map(|(_, query)| query));
@@ -137,14 +137,14 @@ impl Reads {
         extracted
     }
 
-    /// Removes all reads that the machine does not have.
+    /// Removes all reads that are not running on the machine.
     pub(super) fn take_all(&mut self) -> Vec<Query> {
         let Extracted { mut unconfirmed, confirmed } = self.extract(|_| true);
         unconfirmed.extend(confirmed);
         unconfirmed
     }
 
-    /// Removes the reads of clients that have gone.
+    /// Removes the reads of clients that have disconnected.
     pub(super) fn forget(&mut self, has_gone: impl Fn(&Query) -> bool) {
         self.extract(has_gone);
     }

@@ -1,4 +1,4 @@
-//! The requests of clients with sessions: how a replica serves them.
+//! Serves the requests of clients with sessions.
 
 use bytes::Bytes;
 
@@ -18,7 +18,7 @@ use crate::util::fault_injection::{self, Bug};
 const NO_DEADLINE_MS: u64 = u64::MAX;
 
 impl Replica {
-    /// A client wants to use a session on a new stream. `identity` is the identity in its certificate.
+    /// Opens or resumes a session on a new stream. `identity` is the identity in the client's certificate.
     pub fn attach(&mut self, stream: SessionStreamId, identity: &str, start: SessionStart, now: Now) {
         self.clock.now_ms = now.monotonic_ms;
         if !self.raft.is_leader() {
@@ -86,7 +86,7 @@ impl Replica {
         }
     }
 
-    /// A client has closed a stream. Its session stays open until its timeout.
+    /// Reports that a client closed a stream. Its session stays open until it times out.
     pub fn detach(&mut self, stream: SessionStreamId) {
         self.streams.remove(stream);
         self.forget_stream(stream);
@@ -152,7 +152,7 @@ impl Replica {
         self.reads.forget(|query| matches!(query.requester, Requester::Session { stream, .. } if stream == removed));
     }
 
-    /// A write for a session has settled.
+    /// Handles the result of a write that belongs to a session.
     pub(super) fn session_settled(&mut self, waiter: Waiter, result: Result<(Index, Outcome), RequestError>) {
         match (waiter, result) {
             (Waiter::Opening(stream), Ok((index, Outcome::Opened(_)))) => {
@@ -167,7 +167,7 @@ impl Replica {
             (Waiter::Session(stream, seq), Ok((_, Outcome::Answered { index, reply, .. }))) => {
                 self.written(stream, seq, Ok((index, reply)));
             }
-            // The client on this stream was told that the session has ended.
+            // The client on this stream was already notified that the session has ended.
             (Waiter::Session(..), Ok((_, Outcome::Refused(SessionRefusal::Expired)))) => {}
             (Waiter::Session(stream, seq), Ok((_, Outcome::Refused(refusal)))) => {
                 self.written(stream, seq, Err(refusal))
@@ -180,7 +180,7 @@ impl Replica {
                 }
             }
             // The expiry is from an earlier term. In this term the session's timeout started again, and a new expiry
-            // may have been proposed.
+            // might have been proposed.
             (Waiter::Expiring(_), Err(_)) => {}
             (Waiter::Opening(stream) | Waiter::Session(stream, _) | Waiter::Closing(stream), Err(error)) => {
                 self.end_stream(stream, error);
@@ -193,7 +193,7 @@ impl Replica {
         self.streams.written(stream, SessionEvent::Written { seq, result });
     }
 
-    /// An entry was applied that may have opened or ended a session.
+    /// Updates the sessions if the applied entry opened or ended one.
     pub(super) fn session_outcome(&mut self, index: Index, outcome: &Outcome) {
         match outcome {
             Outcome::Opened(terms) => self.streams.opened(SessionId(index.0), terms.clone(), self.clock.now_ms),
@@ -220,8 +220,8 @@ impl Replica {
         }
     }
 
-    /// An entry has set a new access list. Streams of clients that may no longer read are ended, with their triggers.
-    /// Their sessions expire by their timeout, unless the client may read again before that.
+    /// Installs a new access list, and closes the streams and triggers of clients that lost read access. Their sessions
+    /// time out unless access is restored first.
     pub(super) fn set_access(&mut self, access: AccessControl) {
         self.access = access;
         for (stream, denied) in self.streams.denied(&self.access.list) {
@@ -229,8 +229,8 @@ impl Replica {
         }
     }
 
-    /// An entry has changed keys, so the triggers on them fire. While no session is open there are no triggers, and a
-    /// trigger that is armed later knows of this entry.
+    /// Fires the triggers on the keys that an entry changed. While no session is open, changes need not be recorded:
+    /// there are no triggers, and any later trigger's query will have seen this entry.
     pub(super) fn fire(&mut self, index: Index, changed: &[Key]) {
         if self.streams.is_empty() {
             return self.triggers.skip_to(index);
@@ -239,7 +239,7 @@ impl Replica {
         self.notify_fired(fired, TriggerReason::DataChanged);
     }
 
-    /// These triggers have fired. Each comes with the size of its keys, in bytes.
+    /// Notifies the clients of fired triggers. Each trigger comes with the size of its keys, in bytes.
     pub(super) fn notify_fired(&mut self, fired: Vec<((SessionStreamId, TriggerId), usize)>, reason: TriggerReason) {
         for ((stream, id), freed_bytes) in fired {
             self.streams.unwatch(stream, freed_bytes);
@@ -254,7 +254,8 @@ impl Replica {
         self.triggers.count(name.0) < MAX_TRIGGERS && self.streams.watch(name.0, size_bytes, MAX_WATCHED_BYTES)
     }
 
-    /// Arms a trigger that knows the state after `since`, or returns why it fires. The caller has made room for it.
+    /// Arms a trigger for changes after `since`, or returns why it fires immediately. The caller must have made room
+    /// for it.
     fn arm(&mut self, name: (SessionStreamId, TriggerId), keys: &[Key], since: Index) -> Option<TriggerReason> {
         let reason = self.triggers.arm(name, keys, since)?;
         self.streams.unwatch(name.0, keys.iter().map(Key::len).sum());
@@ -266,7 +267,7 @@ impl Replica {
         self.streams.unwatch(name.0, freed_bytes);
     }
 
-    /// The machine is given these queries. Until it has answered those of a stream, the stream's events wait.
+    /// Holds back the events of each stream until the machine has answered its queries among `queries`.
     pub(super) fn hold_events_for(&mut self, queries: &[Query]) {
         for query in queries {
             if let Requester::Session { stream, .. } = query.requester
@@ -280,7 +281,8 @@ impl Replica {
         }
     }
 
-    /// The machine has answered a query of a session. Its trigger fires at once if a later entry has changed its keys.
+    /// Handles the machine's answer to a session's query. Its trigger fires immediately if a later entry changed its
+    /// keys.
     pub(super) fn session_answered(
         &mut self,
         (stream, id): (SessionStreamId, TriggerId),
@@ -292,7 +294,7 @@ impl Replica {
             return;
         }
         let (result, watched) = match result {
-            // If the stream were ended instead, its client would only repeat the query.
+            // Fail only the query. If the stream were closed instead, its client would just retry the query.
             Ok(answer) if watch && !self.make_room((stream, id), &answer.watched) => {
                 (Err(RequestError::TooMuch), Vec::new())
             }

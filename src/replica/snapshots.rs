@@ -1,14 +1,17 @@
-//! When a replica takes a snapshot of its machine.
+//! Decides when a replica takes a snapshot of its machine.
 //!
-//! A snapshot costs as much as the state is large: it is restored twice and written once. So it waits until the log has
-//! grown by a share of the last snapshot's size (`min_log_percent`). That bounds what snapshots cost for each write,
-//! whatever the size of the state; the price is more log to keep, and to apply again after a restart. The snapshot of a
-//! service is a commit of what has changed since the last one, so it waits for nothing but the log. If it fails, it is
-//! retried by time: the changes stay in memory meanwhile, and when they have filled it, entries wait and writes are refused.
+//! The cost of a backend's snapshot is proportional to the size of its state, which is restored twice and written once.
+//! A snapshot therefore waits until the log has grown by a percentage of the last snapshot's size (`min_log_percent`).
+//! This bounds the amortized cost per write for any state size, at the price of a longer log to keep and to replay
+//! after a restart.
 //!
-//! After a snapshot, the log before it may go, except what followers need that are catching up or are being sent an
-//! older snapshot (`Raft::log_needed_after`). Otherwise a follower whose transfer takes longer than `max_log_count`
-//! entries would need one snapshot after another.
+//! A service's snapshot only commits the changes since the last one, so it does not wait for that percentage. A failed
+//! commit is retried after a delay. The changes stay in memory until then; once they reach their limit, entries wait
+//! and writes are refused.
+//!
+//! After a snapshot, the log before it can be discarded, except for the entries needed by followers that are catching
+//! up or are being sent an older snapshot (`Raft::log_needed_after`). Otherwise a follower whose transfer takes longer
+//! than `max_log_count` entries would need one snapshot after another.
 
 use std::collections::VecDeque;
 
@@ -23,21 +26,21 @@ pub(super) struct Snapshots {
     pub(super) latest_index: Index,
     /// Set if a replica in quarantine needs a snapshot that is later than this entry.
     pub(super) wanted_after: Option<Index>,
-    /// Set if a snapshot is due whatever the size of the log: the machine is to be unloaded, and needs a recent snapshot
-    /// from which it can be restored quickly, or much has changed.
+    /// Set if a snapshot is due regardless of the log's size: either the machine is about to be unloaded and needs a
+    /// recent snapshot to restore quickly, or many changes have accumulated.
     is_wanted_soon: bool,
-    /// Whether a snapshot costs as much as has changed, and not as the state is large.
+    /// Whether snapshots are incremental commits, as a service's are, rather than copies of the whole state.
     are_commits: bool,
-    /// Whether the disk is full: then snapshots replace as much of the log as they can.
+    /// Whether the disk is full, in which case snapshots compact as much of the log as they can.
     is_disk_full: bool,
     /// The size of the latest durable snapshot; `None` while the machine is being restored from one.
     size_bytes: Option<u64>,
-    /// The log size before that snapshot, as [`ApplyQueue::log_bytes`](super::apply_queue::ApplyQueue::log_bytes)
-    /// counts.
+    /// The log size before the latest durable snapshot, as counted by
+    /// [`ApplyQueue::log_bytes`](super::apply_queue::ApplyQueue::log_bytes).
     log_bytes: u64,
     /// The average size of the entries before that snapshot.
     entry_bytes: u64,
-    /// The log size before the latest snapshot that was begun.
+    /// The log size before the most recently started snapshot.
     begun_bytes: u64,
     /// How many snapshots have failed since the last success.
     failures: u32,
@@ -45,28 +48,28 @@ pub(super) struct Snapshots {
     retry_at_ms: Option<u64>,
     /// Whether the changes of a service take so much memory that entries must wait for a commit.
     are_changes_full: bool,
-    /// Whether a commit or a migration has found the disk full halfway, and waits.
+    /// Whether a commit or a migration ran out of disk space and is waiting.
     lacks_space: bool,
     writing: Option<Writing>,
     marks: Marks,
 }
 
-/// The log size before some snapshots, oldest first. They tell how much log may be kept for followers.
+/// The log size before selected snapshots, oldest first. It determines how much log can be retained for followers.
 struct Marks(VecDeque<(Index, u64)>);
 
 /// Why a snapshot is due.
 enum Due {
     /// The log has grown enough.
     Log,
-    /// It is to replace the state of a replica in quarantine.
+    /// A quarantined replica needs the snapshot to replace its state.
     Wanted,
 }
 
 /// A snapshot that is being written.
 struct Writing {
-    /// The log size before it.
+    /// The log size before the snapshot.
     log_bytes: u64,
-    /// The state that it shows was replaced since.
+    /// Whether the state that it captures has since been replaced.
     is_stale: bool,
 }
 
@@ -78,27 +81,28 @@ impl Snapshots {
     /// After this much log a snapshot need not wait for `max_log_count` entries, which may be large.
     pub(super) const FEW_ENTRIES_BYTES: u64 = 64 << 20;
 
-    /// Most log that is kept before a snapshot for followers that are catching up or are being sent an older snapshot.
-    /// A follower that needs more gets another snapshot.
+    /// Maximum size of the log that is retained before a snapshot for followers that are catching up or receiving an
+    /// older snapshot. A follower that needs more gets another snapshot.
     pub(super) const MAX_HELD_LOG_BYTES: u64 = 1 << 30;
 
-    /// On a full disk a snapshot is due if it replaces more log than it takes itself, but not less log than this.
+    /// On a full disk, a snapshot is due if the log that it replaces is at least as large as both the snapshot and this
+    /// size.
     pub(super) const WORTHWHILE_BYTES: u64 = 1 << 20;
 
-    /// About this much log stays behind a snapshot at most, whatever `kept_log_count`: entries may be large, and would
-    /// keep a small disk full.
+    /// Approximate maximum size of the entries retained before a snapshot, regardless of `kept_log_count`. Large
+    /// entries could otherwise keep a small disk full.
     pub(super) const MAX_KEPT_BYTES: u64 = 64 << 20;
 
-    /// To apply this much log takes no longer than to restore a snapshot.
+    /// Replaying this much log takes no longer than restoring a snapshot.
     pub(super) const NEAR_ENTRIES: u64 = 100;
     pub(super) const NEAR_BYTES: u64 = 64 << 10;
 
-    /// How often the wait after failures doubles at most.
+    /// Maximum number of times that the backoff after failures doubles.
     pub(super) const MAX_DOUBLINGS: u32 = 6;
-    /// The pause before the failed commit of a service is retried. It doubles as well.
+    /// The initial delay before a service's failed commit is retried. It doubles with each further failure.
     pub(super) const RETRY_MS: u64 = 100;
 
-    /// The machine is to be restored from this snapshot, or starts empty.
+    /// Creates the state for a machine that will be restored from `latest`, or starts empty.
     pub(super) fn new(latest: Option<&SnapshotMeta>) -> Self {
         Self {
             latest_index: latest.map_or(Index::ZERO, |meta| meta.position.index),
@@ -119,7 +123,7 @@ impl Snapshots {
         }
     }
 
-    /// The machine is to be restored from another replica's snapshot.
+    /// Prepares for the machine to be restored from another replica's snapshot.
     pub(super) fn install(&mut self, meta: &SnapshotMeta) {
         (self.latest_index, self.size_bytes, self.failures) = (meta.position.index, None, 0);
         (self.log_bytes, self.begun_bytes) = (0, 0);
@@ -127,7 +131,7 @@ impl Snapshots {
         self.writing.iter_mut().for_each(|writing| writing.log_bytes = 0);
     }
 
-    /// The machine was restored from a snapshot of this size.
+    /// Records the size of the snapshot that the machine was restored from.
     pub(super) fn restored(&mut self, size_bytes: u64) {
         self.size_bytes = Some(size_bytes);
     }
@@ -142,7 +146,7 @@ impl Snapshots {
         self.log_bytes
     }
 
-    /// The snapshot that is being written shows a state that is being replaced.
+    /// Marks the snapshot in progress as stale, because the state that it captures is being replaced.
     pub(super) fn invalidate(&mut self) {
         self.writing.iter_mut().for_each(|writing| writing.is_stale = true);
     }
@@ -159,7 +163,7 @@ impl Snapshots {
         if (self.is_wanted_soon || self.would_free_space(log_bytes)) && since_last > 0 {
             return Some(Due::Log);
         }
-        // A machine that was rewound may be before the latest snapshot that was begun.
+        // A machine that was rewound can be behind the most recently started snapshot.
         let is_much = log_bytes.saturating_sub(self.begun_bytes) >= Self::FEW_ENTRIES_BYTES << self.doublings();
         let is_many = at >= self.next_at(settings);
         ((is_many || is_much) && self.has_log_for_another(log_bytes, settings)).then_some(Due::Log)
@@ -193,12 +197,12 @@ impl Snapshots {
         is_there && entries <= Self::NEAR_ENTRIES && log_bytes.saturating_sub(self.log_bytes) <= Self::NEAR_BYTES
     }
 
-    /// Requests a snapshot soon. If the last one failed, no other is tried for this purpose.
+    /// Requests a snapshot soon, unless the last attempt failed.
     pub(super) fn want(&mut self) {
         self.is_wanted_soon |= self.failures == 0;
     }
 
-    /// From now on a snapshot costs as much as has changed.
+    /// Treats snapshots as incremental commits from now on.
     pub(super) fn are_commits(&mut self) {
         self.are_commits = true;
     }
@@ -237,16 +241,16 @@ impl Snapshots {
         u128::from(log_bytes - self.log_bytes) >= share_bytes.min(Self::MAX_LOG_BYTES.into())
     }
 
-    /// A snapshot of the state after entry `at` is being written.
+    /// Records the start of a snapshot of the state after entry `at`.
     fn begin(&mut self, at: Index, log_bytes: u64) {
         (self.latest_index, self.begun_bytes, self.is_wanted_soon) = (at, log_bytes, false);
         self.writing = Some(Writing { log_bytes, is_stale: false });
     }
 
-    /// The snapshot that was being written is durable. Returns whether it is valid.
+    /// Records that the snapshot in progress is durable. Returns whether it is still valid.
     fn taken(&mut self, at: Index, size_bytes: u64) -> bool {
         let Some(Writing { log_bytes, is_stale }) = self.writing.take() else { return false };
-        // Another replica's snapshot may have arrived meanwhile.
+        // Another replica's snapshot might have arrived in the meantime.
         if self.latest_index == at && !is_stale {
             (self.size_bytes, self.log_bytes, self.failures) = (Some(size_bytes), log_bytes, 0);
             self.entry_bytes = self.marks.entry_bytes(at, log_bytes);
@@ -259,7 +263,7 @@ impl Snapshots {
         self.is_disk_full = is_full;
     }
 
-    /// How many entries stay behind the latest durable snapshot, for followers that are a little behind.
+    /// The number of entries to retain before the latest durable snapshot, for slightly lagging followers.
     fn kept_count(&self, settings: &Settings) -> u64 {
         if self.is_disk_full {
             return 0;
@@ -272,9 +276,9 @@ impl Snapshots {
         self.marks.floor()
     }
 
-    /// The snapshot could not be written. The log has grown by the necessary share already, so the next attempt waits
-    /// for as much log again, and each further one for twice as much. Otherwise a backend that cannot write its state
-    /// would keep a processor busy.
+    /// Records a failed snapshot. The log has already grown by the required percentage, so the next attempt waits for
+    /// another snapshot interval, which doubles with each further failure. Otherwise a backend that cannot write its
+    /// state would keep a CPU busy.
     fn failed(&mut self) {
         self.writing = None;
         self.failures = self.failures.saturating_add(1);
@@ -285,7 +289,7 @@ impl Marks {
     /// Marks are at least this far apart, so that there are few.
     const STEP_BYTES: u64 = Snapshots::MAX_HELD_LOG_BYTES / 64;
 
-    /// The log size counts from this entry.
+    /// Starts counting the log size at entry `at`.
     fn new(at: Index) -> Self {
         Self(VecDeque::from([(at, 0)]))
     }
@@ -320,7 +324,7 @@ impl Replica {
         }
     }
 
-    /// How many entries behind a snapshot at `at` stay in the log.
+    /// The number of entries to retain before a snapshot at `at`.
     fn kept_behind(&self, at: Index) -> u64 {
         // A follower that was sent the previous snapshot continues from there. If the log after that were deleted, the
         // follower would need this snapshot, then the next one, and would never catch up.
@@ -340,14 +344,14 @@ impl Replica {
         }
     }
 
-    /// Keeps the log after this entry when the next snapshots are taken, since a backup is made of it; none when no
-    /// backup is being made. If the log grows by more than is kept for followers, it goes all the same.
+    /// Retains the log after `index` across snapshots while a backup copies it; `None` releases it. The log is
+    /// discarded anyway if it grows beyond the limit for followers.
     pub fn hold_log_after(&mut self, index: Option<Index>) {
         self.held_after = index;
     }
 
-    /// Reports that the snapshot of a job could not be written. The next one is due after `max_log_count` more entries;
-    /// that of a service after a pause.
+    /// Reports that the snapshot of a job could not be written. A backend retries after `max_log_count` more entries,
+    /// and a service after a delay.
     pub fn snapshot_failed(&mut self) {
         self.snapshots.failed();
         if self.snapshots.are_commits {
@@ -356,46 +360,46 @@ impl Replica {
         }
     }
 
-    /// Reports that the machine was not at the entry of a snapshot, because a batch has ended early.
+    /// Reports that the machine had not reached the snapshot's entry, because a batch ended early.
     pub fn snapshot_declined(&mut self) {
         (self.snapshots.writing, self.snapshots.latest_index) = (None, self.raft.snapshot_index());
     }
 
-    /// Reports whether the changes of a service take so much memory that entries must wait for a commit. The report comes
-    /// before that of the entries which have caused it.
+    /// Reports whether the changes of a service take so much memory that entries must wait for a commit. The driver
+    /// calls this before it reports the entries that caused the change.
     pub fn changes_full(&mut self, is_full: bool) {
         self.snapshots.are_changes_full = is_full;
         self.snapshots.is_wanted_soon |= is_full && self.snapshots.writing.is_none();
     }
 
-    /// Whether the machine of a service may be writing to its disk, for a commit or a migration.
+    /// Whether the machine of a service might be writing to its disk, for a commit or a migration.
     #[must_use]
     pub fn may_write_state(&self) -> bool {
         self.snapshots.are_commits && (self.snapshots.is_writing() || self.apply_queue.first().is_some())
     }
 
-    /// Reports whether such a write waits for room on the disk. Returns whether that has changed.
+    /// Reports whether a commit or a migration is waiting for disk space. Returns whether that has changed.
     pub fn set_lacks_space(&mut self, lacks_space: bool) -> bool {
         std::mem::replace(&mut self.snapshots.lacks_space, lacks_space) != lacks_space
     }
 
-    /// Whether the machine waits for room on the disk, or applies nothing because its commits fail. Writes should be refused
-    /// meanwhile.
+    /// Whether the machine is waiting for disk space, or has stopped applying entries because its commits fail. Writes
+    /// should be refused while it is stalled.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
         let Snapshots { are_changes_full, failures, lacks_space, .. } = self.snapshots;
         lacks_space || are_changes_full && failures > 0
     }
 
-    /// Requests a snapshot, though the log has not grown much.
+    /// Requests a snapshot even if the log has not grown much.
     pub fn want_snapshot(&mut self) {
         self.snapshots.want();
     }
 
-    /// The snapshot that is due after the jobs so far.
+    /// Returns the snapshot job, if any, that is due after the jobs scheduled so far.
     pub(super) fn snapshot_due(&mut self) -> Option<Job> {
         let (position, time_ms) = self.apply_queue.position();
-        // A batch of a service may end early.
+        // A service's batch can end early.
         let is_uncertain = self.snapshots.are_commits && !self.apply_queue.is_idle();
         if is_uncertain || !self.apply_control.has_no_retry() || self.quarantine().is_some() {
             return None;
@@ -501,7 +505,7 @@ mod tests {
         let much = Snapshots::FEW_ENTRIES_BYTES;
         assert!(!is_due(&snapshots, 9, much - 1));
         assert!(is_due(&snapshots, 9, much));
-        // The same after a failure.
+        // The first failure does not change the threshold.
         snapshots.begin(Index(9), much);
         snapshots.failed();
         assert!(!is_due(&snapshots, 18, 2 * much - 1));

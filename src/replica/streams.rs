@@ -30,8 +30,8 @@ pub(super) struct SessionStreams {
     checks: ReadIndexQueue<Check>,
     /// The term in which this replica leads; `None` if it does not.
     leads: Option<Term>,
-    /// No session expires before this time. To check thousands of sessions at each tick would evict other data from the
-    /// processor's caches.
+    /// No session expires before this time. Checking thousands of sessions at each tick would evict other data from the
+    /// CPU caches.
     next_expiry_ms: u64,
     pub(super) events: EventOrder,
 }
@@ -43,8 +43,8 @@ struct OpenSession {
     heard_at_ms: u64,
     is_expiring: bool,
     stream: Option<SessionStreamId>,
-    /// The highest epoch in which this replica has served it. A new leader may begin with a lower one, which does no harm:
-    /// the session's present program takes it from there.
+    /// The highest epoch in which this replica has served the session. A new leader might start with a lower one, which
+    /// is harmless: the session's current owner takes it over again.
     epoch: u64,
 }
 
@@ -77,7 +77,7 @@ pub(super) struct Resuming {
     pub(super) identity: String,
     pub(super) session: SessionId,
     pub(super) secret: SessionSecret,
-    /// `None` takes the session in any case.
+    /// The epoch of the client. With `None`, the client takes over the session unconditionally.
     pub(super) epoch: Option<u64>,
 }
 
@@ -97,10 +97,10 @@ pub(super) enum RequestKind {
 }
 
 impl SessionStreams {
-    /// Most streams of one replica.
+    /// Maximum number of streams on one replica.
     const MAX_STREAMS: usize = 1 << 16;
 
-    /// Most unanswered pings of a stream. More would take the capacity of other streams.
+    /// Maximum number of unanswered pings on a stream, so that one stream cannot exhaust the shared queue.
     pub(super) const MAX_PINGS: usize = 64;
 
     pub(super) fn notify(&mut self, stream: SessionStreamId, event: SessionEvent) {
@@ -142,7 +142,7 @@ impl SessionStreams {
         self.checks.add(Check { stream, ping: None });
     }
 
-    /// Notes a sign of life from a stream's client, and returns the session that the stream serves.
+    /// Records activity from a stream's client, and returns the session that the stream serves.
     pub(super) fn heard(&mut self, stream: SessionStreamId, now_ms: u64) -> Option<SessionId> {
         let stream = self.streams.get_mut(stream)?;
         stream.heard_at_ms = now_ms;
@@ -185,7 +185,7 @@ impl SessionStreams {
         fits
     }
 
-    /// The keys of a trigger are no longer watched.
+    /// Releases the bytes that a trigger's keys counted against its stream.
     pub(super) fn unwatch(&mut self, stream: SessionStreamId, size_bytes: usize) {
         if let Some(stream) = self.streams.get_mut(stream) {
             stream.watched_bytes -= size_bytes;
@@ -277,7 +277,7 @@ impl SessionStreams {
         before
     }
 
-    /// Has a stream serve a session.
+    /// Attaches a stream to a session.
     fn attach(&mut self, stream: SessionStreamId, session: SessionId, now_ms: u64) {
         let (Some(of_stream), Some(open)) = (self.streams.get_mut(stream), self.open.get_mut(&session)) else { return };
         of_stream.state = StreamState::Attached(session);
@@ -293,14 +293,14 @@ impl SessionStreams {
         self.remove(stream);
     }
 
-    /// A session was opened. If its client is still there, [`Self::opened_by`] follows.
+    /// Records a newly opened session. If its client is still connected, [`Self::opened_by`] follows.
     pub(super) fn opened(&mut self, session: SessionId, terms: SessionTerms, now_ms: u64) {
         self.next_expiry_ms = self.next_expiry_ms.min(now_ms.saturating_add(terms.timeout_ms));
         let open = OpenSession { terms, heard_at_ms: now_ms, is_expiring: false, stream: None, epoch: 0 };
         self.open.insert(session, open);
     }
 
-    /// The client whose session a stream serves; `None` if it may do everything.
+    /// The client whose session a stream serves; `None` if it has unrestricted access.
     pub(super) fn client_of(&self, stream: SessionStreamId) -> Option<&str> {
         let open = self.open.get(&self.session_of(stream)?)?;
         access::client_of(&open.terms.identity)
@@ -318,15 +318,15 @@ impl SessionStreams {
         self.attach(stream, session, now_ms);
     }
 
-    /// A session has ended. Returns the stream that served it.
+    /// Removes a session that has ended. Returns the stream that served it.
     pub(super) fn ended(&mut self, session: SessionId, end: SessionEnd) -> Option<SessionStreamId> {
         let stream = self.open.remove(&session)?.stream?;
         self.end(stream, end);
         Some(stream)
     }
 
-    /// Replaces the sessions by those of a snapshot. Expiries that this leader has proposed stay in effect, and streams
-    /// stay attached.
+    /// Replaces the sessions with those of a snapshot. Expiries that this leader has proposed stay in effect, and
+    /// streams stay attached.
     pub(super) fn restored(&mut self, sessions: impl IntoIterator<Item = (SessionId, SessionTerms)>, now_ms: u64) {
         let before = std::mem::take(&mut self.open);
         for (session, terms) in sessions {
@@ -371,7 +371,8 @@ impl SessionStreams {
         let (mut expired, mut earliest_ms) = (Vec::new(), u64::MAX);
         for (session, open) in self.open.iter_mut().filter(|(_, open)| !open.is_expiring) {
             if open.expires_at_ms() < now_ms {
-                // Only here is the time taken from the stream, so that a request need only update its own stream.
+                // The stream's time is copied to the session only here, so that a request only has to update its own
+                // stream.
                 let stream = open.stream.and_then(|stream| self.streams.get(stream));
                 open.heard_at_ms = stream.map_or(open.heard_at_ms, |stream| open.heard_at_ms.max(stream.heard_at_ms));
             }
@@ -386,7 +387,7 @@ impl SessionStreams {
         expired
     }
 
-    /// The expiry of a session could not be proposed, and will be tried again. Returns the session's stream.
+    /// Schedules a retry of an expiry that could not be proposed. Returns the session's stream.
     pub(super) fn retry_expiry(&mut self, session: SessionId) -> Option<SessionStreamId> {
         self.next_expiry_ms = 0;
         let open = self.open.get_mut(&session)?;

@@ -1,12 +1,12 @@
-//! Triggers: one-shot notifications that data which a query has read was changed.
+//! Triggers: one-shot notifications that the data read by a query has changed.
 //!
 //! A trigger exists in the memory of the leader that answered the query. It fires for a change after the answer's
 //! index, and never for an earlier one. A client whose stream has ended arms its triggers again on the next one, with
 //! their keys and the index of the answer. The replica remembers recent changes, so a trigger whose keys did not change
 //! is armed silently. If the replica does not know what has changed since, the trigger fires.
 //!
-//! An entry costs as much as it has keys and triggers on them, however many other triggers exist. Keys are stored as
-//! hashes, which keeps the tables small. If two keys have the same hash, a trigger may fire without need.
+//! The cost of an entry is proportional to its keys and the triggers on them, regardless of how many other triggers
+//! exist. Keys are stored as hashes, which keeps the tables small. A hash collision can cause a spurious notification.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -40,7 +40,7 @@ struct Armed {
 }
 
 impl Triggers {
-    /// No triggers. `seed` must be random.
+    /// Creates an empty set of triggers. `seed` must be random.
     pub(super) fn new(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
@@ -49,7 +49,7 @@ impl Triggers {
         KeyHash(XxHash3_64::oneshot_with_seed(self.seed, key))
     }
 
-    /// Arms a trigger, or returns why it fires at once. It replaces an armed one of the same name.
+    /// Arms a trigger, or returns why it fires immediately. It replaces an armed one of the same name.
     pub(super) fn arm(&mut self, name: StreamTrigger, keys: &[Key], since: Index) -> Option<TriggerReason> {
         self.disarm(name);
         let size_bytes = keys.iter().map(Key::len).sum();
@@ -68,7 +68,7 @@ impl Triggers {
         None
     }
 
-    /// The first entry after `since` that has changed one of these keys, or may have.
+    /// Returns the first entry after `since` that changed, or might have changed, one of these keys.
     pub(super) fn first_change(&self, keys: &[Key], since: Index) -> Index {
         let RecentChanges { known_after, changes, .. } = &self.recent;
         let keys: BTreeSet<_> = keys.iter().map(|key| self.hash(key)).collect();
@@ -123,8 +123,8 @@ impl Triggers {
         self.armed.range((stream, TriggerId(0))..=(stream, TriggerId(u64::MAX))).count()
     }
 
-    /// The entry at `index` has changed these keys. Disarms and returns the triggers that fire, with the size of their
-    /// keys in bytes.
+    /// Records that the entry at `index` changed these keys. Disarms and returns the triggers that fire, with the size
+    /// of their keys in bytes.
     pub(super) fn changed(&mut self, index: Index, keys: &[Key]) -> Vec<(StreamTrigger, usize)> {
         let mut firing = BTreeSet::new();
         for key in keys {
@@ -136,7 +136,7 @@ impl Triggers {
         firing.into_iter().map(|name| (name, self.disarm(name))).collect()
     }
 
-    /// The changes up to `index` are unknown.
+    /// Marks the changes up to `index` as unknown.
     pub(super) fn skip_to(&mut self, index: Index) {
         self.recent = RecentChanges { known_after: index, ..RecentChanges::default() };
     }
@@ -144,8 +144,8 @@ impl Triggers {
 
 /// The changes of recent entries.
 ///
-/// Every entry adds to them, but they are only searched when a client arms a trigger late. So they take little memory,
-/// because the clusters of a node write to theirs by turns, and they are indexed only when a search needs it.
+/// Every entry adds to this history, but it is searched only when a client arms a trigger late. It is kept compact,
+/// because a node's clusters write to theirs in turn, and is indexed only when a search needs it.
 #[derive(Default)]
 struct RecentChanges {
     /// All changes after this entry are known.
@@ -160,7 +160,7 @@ struct RecentChanges {
 struct KeyHash(u64);
 
 impl RecentChanges {
-    /// Most changes that are remembered.
+    /// Maximum number of changes in the history.
     const MAX_CHANGES: usize = 1 << 14;
     /// Up to this many changes are searched without an index. That is enough for most queries.
     const MAX_SCANNED: usize = 64;
@@ -183,7 +183,7 @@ impl RecentChanges {
         }
     }
 
-    /// Why a trigger on these keys that knows the state after `since` fires; `None` if it does not.
+    /// Returns why a trigger on these keys fires for the changes after `since`, or `None` if it does not.
     fn changed_since(&mut self, keys: &[KeyHash], since: Index) -> Option<TriggerReason> {
         if since < self.known_after {
             return Some(TriggerReason::LeaderChanged);

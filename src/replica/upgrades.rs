@@ -1,4 +1,4 @@
-//! Upgrades: entries that move the machine to another backend.
+//! Upgrades: entries that switch the machine to another component.
 //!
 //! A node without the new component cannot apply such an entry. The machine then gets only the entries before it, and
 //! [`Effects::component`](crate::replica::Effects) names the missing component. Only this replica waits, unless it
@@ -29,12 +29,12 @@ pub(super) struct Upgrades {
 }
 
 impl Upgrades {
-    /// The machine was restored from a snapshot.
+    /// Forgets the latest upgrade after the machine was restored from a snapshot.
     pub(super) fn restored(&mut self) {
         (self.moved_to, self.latest) = (None, None);
     }
 
-    /// Takes the component that is to be requested. Each request is returned once.
+    /// Returns the component to request, if any. Each request is returned once.
     pub(super) fn take_wanted(&mut self) -> Option<Digest> {
         let (component, is_new) = self.requested.as_mut()?;
         std::mem::take(is_new).then_some(*component)
@@ -61,7 +61,7 @@ impl Replica {
         }
         if self.raft.is_leader() {
             if let Some(successor) = self.voter_that_applied(on) {
-                // If the transfer fails, it is repeated while this replica leads.
+                // If the transfer fails, it is retried while this replica leads.
                 let _ = self.transfer(successor);
             }
         } else if self.apply_control.apply_limit() >= on {
@@ -78,7 +78,7 @@ impl Replica {
         let begins = self.raft.snapshot_index();
         if self.raft.is_leader() {
             if let Some(successor) = self.voter_that_applied(begins.next()) {
-                // If the transfer fails, it is repeated while this replica leads.
+                // If the transfer fails, it is retried while this replica leads.
                 let _ = self.transfer(successor);
             }
         } else if self.apply_control.apply_limit() > begins {
@@ -130,8 +130,8 @@ impl Replica {
         !is_skipped && !self.upgrades.ready.contains(component)
     }
 
-    /// An entry was applied. After an upgrade all triggers fire, because the new backend may use other keys than the
-    /// old one. If the same upgrade was proposed twice, the second entry is ignored.
+    /// Handles the outcome of an upgrade entry. A successful upgrade fires all triggers, because the new component
+    /// might use different keys. If the same upgrade was proposed twice, the second entry is ignored.
     pub(super) fn upgrade_outcome(&mut self, index: Index, outcome: &Outcome) {
         let result = match outcome {
             Outcome::Upgraded { component, version } => {

@@ -29,12 +29,12 @@ pub enum Requester {
     },
 }
 
-/// A read that waits.
+/// A pending read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
     /// The client that waits for it.
     pub requester: Requester,
-    /// The client's name in the access list; `None` if it may do everything.
+    /// The client's name in the access list; `None` if it has unrestricted access.
     pub client: Option<String>,
     /// The client's session, if it uses one.
     pub session: Option<SessionId>,
@@ -42,19 +42,19 @@ pub struct Query {
     pub wanted: Wanted,
     /// The time at which the client gets an error instead, by [`Now::monotonic_ms`](super::Now::monotonic_ms).
     pub deadline_ms: u64,
-    /// Whether the time of the machine will do for it.
+    /// Whether the machine's time is recent enough for this query.
     pub time: QueryTime,
 }
 
 /// How the time of a machine compares to the present, for one query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum QueryTime {
-    /// It will do.
+    /// The time is recent enough.
     #[default]
     Recent,
-    /// It is too old for an answer that depends on it.
+    /// The time is too stale for an answer that depends on it.
     Old,
-    /// Time has advanced since the query came, or does before it runs.
+    /// The time has advanced since the query arrived, or will before the query runs.
     Advanced,
 }
 
@@ -64,13 +64,14 @@ pub enum Wanted {
     /// The backend's answer to this request. It needs [`Access::Read`].
     Answer(Bytes),
     /// The access list or the settings. It needs [`Access::Admin`]. When the answer arrives,
-    /// [`Replica::access`](super::Replica::access) and [`Replica::settings`](super::Replica::settings) have what was in
-    /// force at some time since the request.
+    /// [`Replica::access`](super::Replica::access) and [`Replica::settings`](super::Replica::settings) return values
+    /// that were in effect at some time since the request.
     Access,
-    /// Timers of a service, as an encoded list of [`TimerInfo`](crate::protocol::TimerInfo). It needs [`Access::Admin`].
+    /// Timers of a service, as an encoded list of [`TimerInfo`](crate::protocol::TimerInfo). It needs
+    /// [`Access::Admin`].
     Timers(Box<TimerPage>),
-    /// Those of this function of a service, as an encoded list of [`Signature`](crate::protocol::Signature). It needs
-    /// [`Access::Read`].
+    /// The signatures of the named function of a service, as an encoded list of
+    /// [`Signature`](crate::protocol::Signature). It needs [`Access::Read`].
     Signatures(String),
 }
 
@@ -93,7 +94,8 @@ impl Query {
     /// Checks the client's access, and returns the request for the backend.
     ///
     /// # Errors
-    /// The answer, if the backend need not be called: the client lacks access, or asks the host.
+    /// The final answer, if the backend need not be called because the client lacks access or the query is for the
+    /// host.
     pub fn for_backend(&self, machine: &Machine) -> Result<&Bytes, Result<BackendAnswer, RequestError>> {
         self.check_access(&machine.access().list).map_err(Err)?;
         match &self.wanted {
@@ -106,10 +108,10 @@ impl Query {
         }
     }
 
-    /// Checks the client's access, and answers from a state that the machine had.
+    /// Checks the client's access, and answers the query from a view of the machine's state.
     ///
     /// # Errors
-    /// [`RequestError::AccessDenied`], or [`RequestError::BackendFault`] if the backend died of it.
+    /// [`RequestError::AccessDenied`], or [`RequestError::BackendFault`] if the query crashed the component.
     pub fn answer_from(&self, view: &MachineView) -> Result<ViewAnswer, RequestError> {
         self.check_access(&view.access().list)?;
         let of_host = |reply: Bytes| ViewAnswer { reply: Ok(reply), reads: ReadSet::default() };
@@ -149,22 +151,22 @@ impl Query {
 pub enum Job {
     /// Restores the machine from this snapshot. The result is [`Replica::restored`](super::Replica::restored).
     Restore(SnapshotMeta),
-    /// Applies entries. The result is [`Replica::applied`](super::Replica::applied). If the backend dies on an entry,
-    /// that covers the entries before it, and [`Replica::apply_failed`](super::Replica::apply_failed) follows. If the
-    /// batch ends early, [`Replica::apply_paused`](super::Replica::apply_paused) follows.
+    /// Applies entries. The result is [`Replica::applied`](super::Replica::applied). If the component crashes on an
+    /// entry, that covers the entries before it, and [`Replica::apply_failed`](super::Replica::apply_failed) follows.
+    /// If the batch ends early, [`Replica::apply_paused`](super::Replica::apply_paused) follows.
     Apply(Run),
     /// Rebuilds the machine as it was after this entry, with this hash chain.
     Rewind(Index, HashChain),
     /// Answers queries from the state after this entry or a later one. The result is
-    /// [`Replica::answered`](super::Replica::answered), after the reports of earlier jobs, and perhaps of later ones. It is
-    /// [`Replica::declined`](super::Replica::declined) if the machine has not reached this entry, because it has died
-    /// before. While the machine is rebuilt, queries may be answered before the jobs that wait for it.
+    /// [`Replica::answered`](super::Replica::answered), after the reports of earlier jobs, and perhaps of later ones.
+    /// It is [`Replica::declined`](super::Replica::declined) if the machine has not reached this entry, because it
+    /// crashed earlier. While the machine is being rebuilt, queries can be answered before the jobs that wait for it.
     Query(Index, Vec<Query>),
     /// Writes a snapshot of the current state. The result is
     /// [`Replica::snapshot_taken`](super::Replica::snapshot_taken) once the file is durable, or
-    /// [`Replica::snapshot_failed`](super::Replica::snapshot_failed), also if there is no machine.
+    /// [`Replica::snapshot_failed`](super::Replica::snapshot_failed), including when there is no machine.
     Snapshot(SnapshotMeta),
-    /// Writes a snapshot that replaces the state of a diverged replica. It must come from the very machine that applies
+    /// Writes a snapshot that replaces the state of a diverged replica. It must come from the same machine that applies
     /// entries, since a majority agrees with that one. A machine that is rebuilt from snapshot and log might differ, if
     /// that is how the replicas came to differ.
     SnapshotAsIs(SnapshotMeta),
@@ -190,11 +192,11 @@ pub struct Answer {
     pub result: Result<(Index, BackendReply), RequestError>,
 }
 
-/// What a replica wants done. Effects that come from [`raft::Ready`](crate::raft::Ready) must be ordered as described
-/// there.
+/// The effects that a replica asks its driver to carry out. Those that come from [`raft::Ready`](crate::raft::Ready)
+/// must be ordered as described there.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// What must become durable. The driver then calls [`Replica::persisted`](super::Replica::persisted).
+    /// The change to make durable. The driver then calls [`Replica::persisted`](super::Replica::persisted).
     pub write: Option<Write>,
     /// Messages for other peers.
     pub messages: Vec<PeerMessage>,

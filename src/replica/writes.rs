@@ -1,5 +1,5 @@
-//! Writes that wait, first to be proposed, then to be applied. They are clients' commands, and the opening, commands
-//! and end of sessions.
+//! Pending writes: client commands, and the entries that open, use and end sessions. Each waits first to be proposed,
+//! then to be applied.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::raft::{Entry, ProposeError, Raft};
 use crate::replica::{Replica, SessionStreamId, Ticket};
 use crate::types::{Index, LogPosition, PeerId, SessionId, Term};
 
-/// The client, or the purpose, for which a write waits.
+/// Identifies who is waiting for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiter {
     /// A client without a session.
@@ -26,11 +26,11 @@ pub(super) enum Waiter {
     Expiring(SessionId),
 }
 
-/// A write that has stopped waiting.
+/// A write that has completed or failed.
 #[derive(Debug)]
 pub(super) struct SettledWrite {
     pub(super) waiter: Waiter,
-    /// The write's index and outcome, or an error that says whether it may have been applied.
+    /// The write's index and outcome, or an error that says whether it might have been applied.
     pub(super) result: Result<(Index, Outcome), RequestError>,
 }
 
@@ -43,11 +43,12 @@ impl SettledWrite {
 /// The waiting writes of one replica.
 ///
 /// - A write is in `new` until it is proposed, and in `proposed` until the entry at its index is applied.
-/// - Several writes may wait at one index. A peer whose entries were replaced may lead again and propose at the same
-///   index, while other peers may still hold and commit the former entries.
+/// - Several writes can wait at one index. A peer whose entries were replaced can lead again and propose at the same
+///   index, while other peers might still hold and commit the former entries.
 /// - The writes in `new` fit in one append: together they are not larger than the limit of uncommitted entries, unless
 ///   there is only one.
-/// - Each write is answered exactly once, with its outcome or with an error that says whether it may have been applied.
+/// - Each write is answered exactly once, with its outcome or with an error that says whether it might have been
+///   applied.
 pub(super) struct Writes {
     new: Vec<QueuedWrite>,
     /// The size of `new` as log entries.
@@ -72,7 +73,7 @@ impl Writes {
         Self { new: Vec::new(), new_bytes: 0, max_new_bytes, proposed: BTreeMap::new() }
     }
 
-    /// Whether no write waits.
+    /// Whether no write is pending.
     pub(super) fn is_empty(&self) -> bool {
         self.new.is_empty() && self.proposed.is_empty()
     }
@@ -105,7 +106,8 @@ impl Writes {
                         Err(ProposeError::TooMuchUncommitted) => {
                             settled.push(SettledWrite::failed(write.waiter, RequestError::Overloaded));
                         }
-                        // If this peer does not lead, `refuse_new` answers, which knows the leader's address.
+                        // If this peer no longer leads, `refuse_new` answers the write, because it knows the leader's
+                        // address.
                         Err(ProposeError::NotLeader { .. } | ProposeError::Transferring { .. }) => {
                             self.add(write.waiter, write.data, write.deadline_ms);
                         }
@@ -122,7 +124,7 @@ impl Writes {
         }
     }
 
-    /// Has a client wait for the entry at a position.
+    /// Registers a client that is waiting for the entry at a position.
     pub(super) fn wait_at(&mut self, waiter: Waiter, at: (Index, Term), deadline_ms: u64) {
         self.proposed.insert(at, ProposedWrite { waiter, deadline_ms });
     }
@@ -132,7 +134,7 @@ impl Writes {
         !self.new.is_empty()
     }
 
-    /// Refuses the new writes, because this peer does not lead. Proposed writes continue to wait: another leader may
+    /// Refuses the new writes, because this peer does not lead. Proposed writes continue to wait: another leader might
     /// commit them.
     pub(super) fn refuse_new(&mut self, leader: Option<&PeerId>, settled: &mut Vec<SettledWrite>) {
         self.new_bytes = 0;
@@ -142,8 +144,8 @@ impl Writes {
         settled.extend(self.new.drain(..).map(refused));
     }
 
-    /// The entry at a position was applied. If another leader's entry has taken a write's place, the write was not
-    /// applied and never will be.
+    /// Settles the writes that were waiting for the entry applied at `position`. If another leader's entry has taken a
+    /// write's place, the write was not applied and never will be.
     pub(super) fn applied(&mut self, position: LogPosition, outcome: Outcome, settled: &mut Vec<SettledWrite>) {
         let mut outcome = Some(outcome);
         // Entries are reported in order, so the first writes are those that wait for this entry, except writes whose
@@ -159,7 +161,7 @@ impl Writes {
         }
     }
 
-    /// Takes the write of a client without a session that waits for the entry at a position.
+    /// Removes the write at `position` and returns its ticket, if it came from a client without a session.
     pub(super) fn take_client(&mut self, position: LogPosition) -> Option<Ticket> {
         let key = (position.index, position.term);
         let Waiter::Client(ticket) = self.proposed.get(&key)?.waiter else { return None };
@@ -167,14 +169,15 @@ impl Writes {
         Some(ticket)
     }
 
-    /// The log position of a write, while it is proposed and waits.
+    /// The log position of a write, if it has been proposed and is still pending.
     pub(super) fn position_of(&self, waiter: Waiter) -> Option<LogPosition> {
-        // From the end, because callers ask about recent writes.
+        // Search from the end, because callers ask about recent writes.
         let found = self.proposed.iter().rev().find(|(_, proposed)| proposed.waiter == waiter);
         found.map(|((index, term), _)| LogPosition::new(*term, *index))
     }
 
-    /// A snapshot has replaced the entries up to `index`. It is unknown whether writes at these entries were applied.
+    /// Settles the writes up to `index`, whose entries were replaced by a snapshot. It is unknown whether they were
+    /// applied.
     pub(super) fn skipped(&mut self, index: Index, settled: &mut Vec<SettledWrite>) {
         let beyond = self.proposed.split_off(&(index.next(), Term::ZERO));
         let skipped = std::mem::replace(&mut self.proposed, beyond);

@@ -1,4 +1,4 @@
-//! All settings of a running cluster, and changes of them.
+//! All settings of a running cluster, and changes to them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,25 +18,25 @@ pub struct ClusterSettings {
     pub extended: ExtendedSettings,
 }
 
-/// The settings that [`Settings`] lacks, because its fields and its encoding are fixed. Logs and snapshots store them as
-/// a list of [`Setting`]s and clients receive them as JSON, so a later version can add fields.
+/// The settings that [`Settings`] lacks, because its fields and its encoding are fixed. Logs and snapshots store them
+/// as a list of [`Setting`]s and clients receive them as JSON, so a later version can add fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ExtendedSettings {
-    /// How long the cluster remembers a request ID and its reply, in milliseconds by the log's time, unless there are too
-    /// many.
+    /// How long the cluster remembers a request ID and its reply, in milliseconds of log time. IDs are forgotten sooner
+    /// if there are too many.
     pub request_id_ttl_ms: u64,
-    /// Whether the cluster runs ephemeral calls, whose data ends with their session.
+    /// Whether the cluster runs ephemeral calls, whose data is deleted with their session.
     pub ephemeral_calls: bool,
 }
 
 impl ExtendedSettings {
     /// The default of [`request_id_ttl_ms`](Self::request_id_ttl_ms): ten minutes.
     pub const DEFAULT_REQUEST_ID_TTL_MS: u64 = 600_000;
-    /// Its smallest value: two minutes. Clients rely on this time when they retry a write.
+    /// The minimum request ID lifetime: two minutes. Clients rely on it when they retry a write.
     pub const MIN_REQUEST_ID_TTL_MS: u64 = 120_000;
-    /// Its largest value: a day.
+    /// The maximum request ID lifetime: one day.
     pub const MAX_REQUEST_ID_TTL_MS: u64 = 86_400_000;
 
     /// The settings that differ from their defaults.
@@ -125,7 +125,7 @@ impl Setting {
     }
 }
 
-/// As `name=value`.
+/// Formats the setting as `name=value`.
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}", self.name(), self.value())
@@ -145,8 +145,8 @@ pub enum ChangeError {
 }
 
 impl ClusterSettings {
-    /// These settings after a change. The bounds of each setting are independent of the others, so a change that is valid
-    /// for the defaults is valid for all settings.
+    /// Returns these settings with `changes` applied. The bounds of each setting are independent of the others, so a
+    /// change that is valid for the defaults is valid for all settings.
     ///
     /// # Errors
     /// [`ChangeError`] naming the invalid setting.
@@ -179,7 +179,7 @@ impl ClusterSettings {
         of_base.into_iter().chain(extended.list()).collect()
     }
 
-    /// Changes one setting, without a check of its bounds.
+    /// Changes one setting without checking its bounds.
     pub(crate) fn set(&mut self, setting: Setting) {
         let Self { base, extended } = self;
         match setting {
@@ -207,7 +207,7 @@ impl ClusterSettings {
     }
 }
 
-/// The settings of a cluster that was just created with these.
+/// Completes the settings of a new cluster with the defaults of the extended settings.
 impl From<Settings> for ClusterSettings {
     fn from(base: Settings) -> Self {
         Self { base, extended: ExtendedSettings::default() }

@@ -1,8 +1,8 @@
 //! Fault injection: deliberate bugs, one at a time, which prove that the chaos harness can find bugs.
 //!
-//! The bugs exist only with the feature `planted`, which no other feature enables; without it `is_injected` is
-//! constantly false, and the compiler removes the code that depends on it. With it, `zraft serve` starts only if the
-//! environment names a bug. Simulations inject none, so the lower layers stay deterministic.
+//! The bugs exist only with the feature `planted`, which no other feature enables; without it `is_injected` is always
+//! false, and the compiler removes the code that depends on it. With it, `zraft serve` starts only if the environment
+//! names a bug. Simulations inject none, so the lower layers stay deterministic.
 //!
 //! Each bug is one line where a programmer could make that mistake. The switch is global, since a setting would have to
 //! pass through the public types of four layers.
@@ -13,13 +13,13 @@ use std::sync::OnceLock;
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// Most commits of the log are reported as durable before they are.
+    /// Most log commits are reported as durable before they are synced.
     AckBeforeFsync,
     /// A leader answers reads without confirming that it still leads.
     ReadWithoutReadIndex,
     /// A snapshot lacks the open sessions.
     SessionsNotInSnapshot,
-    /// A trigger that is armed again on a new leader misses changes since it was armed before.
+    /// A trigger that is rearmed on a new leader misses the changes since it was first armed.
     TriggerLostAtLeaderChange,
 }
 

@@ -1,9 +1,9 @@
-//! Counts latencies in buckets. Any thread may add to a histogram, which costs two additions.
+//! A latency histogram. Any thread can record a latency, at the cost of two atomic additions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The upper bounds of the buckets, in microseconds. One more bucket counts what takes longer.
+/// The upper bounds of the buckets, in microseconds. An extra bucket counts longer latencies.
 pub const BOUNDS_US: [u64; 16] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     5_000_000, 10_000_000,
@@ -21,7 +21,7 @@ pub struct Histogram {
 /// The content of a [`Histogram`] at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistogramCounts {
-    /// How many latencies each bucket has.
+    /// The number of latencies in each bucket.
     pub buckets: [u64; BUCKETS],
     /// The sum of all latencies, in microseconds.
     pub sum_us: u64,
@@ -36,7 +36,7 @@ impl Histogram {
         self.sum_us.fetch_add(latency_us, Ordering::Relaxed);
     }
 
-    /// The present content.
+    /// Returns the current counts.
     #[must_use]
     pub fn counts(&self) -> HistogramCounts {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
@@ -45,21 +45,21 @@ impl Histogram {
 }
 
 impl HistogramCounts {
-    /// How many latencies were counted.
+    /// The total number of latencies.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// What was counted since an earlier moment.
+    /// Returns the counts that were added since `earlier`.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let buckets = std::array::from_fn(|at| self.buckets[at].wrapping_sub(earlier.buckets[at]));
         Self { buckets, sum_us: self.sum_us.wrapping_sub(earlier.sum_us) }
     }
 
-    /// The latency that this share of all (0 to 1) does not exceed, in milliseconds. It is interpolated within its
-    /// bucket, and the last bound for what takes longer. None if nothing was counted.
+    /// Returns the quantile `share` (0 to 1) in milliseconds, or `None` if the histogram is empty. The value is
+    /// interpolated within its bucket, and capped at the last bound.
     #[must_use]
     pub fn quantile_ms(&self, share: f64) -> Option<f64> {
         let count = self.count();

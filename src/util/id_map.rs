@@ -1,18 +1,17 @@
-//! A map that is read far more often than it changes, such as the sessions, which each write looks up.
+//! A map optimized for frequent lookups and rare changes, such as the session table, which every write consults.
 //!
-//! With some thousand entries, a search in a tree waits for four or five memory accesses that miss the processor's
-//! caches; a hash table needs one or two. The order is kept in a separate set, so that every replica iterates in the
-//! same order.
+//! With thousands of entries, a tree lookup takes four or five CPU cache misses, while a hash table takes one or two. A
+//! separate ordered set of IDs ensures that every replica iterates in the same order.
 //!
-//! With `Sessions::prefetch` and the replies that are stored in place, it saves 3% of all that a write in a session costs.
+//! Together with `Sessions::prefetch` and replies stored in place, this saves 3% of the cost of a write in a session.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Values by their ids. The hash is not secure: ids must be counters, assigned by the log, or seeded hashes, so that no
-/// client can choose colliding ones.
+/// A map keyed by IDs. The hash is not collision-resistant: IDs must be counters, log-assigned numbers or seeded
+/// hashes, so that no client can choose colliding ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IdMap<K: Eq + Hash, V> {
     by_id: HashMap<K, V, BuildHasherDefault<IdHasher>>,
@@ -46,7 +45,7 @@ impl<K: Copy + Ord + Hash, V> IdMap<K, V> {
         self.by_id.get_mut(&id)
     }
 
-    /// Returns the former value of this id.
+    /// Inserts a value, and returns the previous value for this ID.
     pub(crate) fn insert(&mut self, id: K, value: V) -> Option<V> {
         self.ids.insert(id);
         self.by_id.insert(id, value)
@@ -57,18 +56,18 @@ impl<K: Copy + Ord + Hash, V> IdMap<K, V> {
         self.by_id.remove(&id)
     }
 
-    /// All entries in ascending order of their ids.
+    /// All entries in ascending order of their IDs.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (K, &V)> {
         self.ids.iter().map(|id| (*id, &self.by_id[id]))
     }
 
-    /// The ids in ascending order.
+    /// The IDs in ascending order.
     pub(crate) fn into_ids(self) -> impl Iterator<Item = K> {
         self.ids.into_iter()
     }
 }
 
-/// Serialized as a map, in ascending order of the ids.
+/// Serialized as a map, in ascending order of the IDs.
 impl<K: Copy + Ord + Hash + Serialize, V: Serialize> Serialize for IdMap<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.iter())
@@ -83,7 +82,7 @@ impl<'de, K: Copy + Ord + Hash + Deserialize<'de>, V: Deserialize<'de>> Deserial
     }
 }
 
-/// Hashes ids that consist of one number.
+/// Hashes IDs that consist of one number.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct IdHasher(u64);
 
@@ -132,7 +131,7 @@ mod tests {
 
     #[test]
     fn ids_at_regular_distances_are_spread() {
-        // The distance between ids of sessions or streams may be any power of two.
+        // The distance between IDs of sessions or streams can be any power of two.
         for step in (0..40).map(|shift| 1_u64 << shift) {
             let hash = |number: u64| {
                 let mut hasher = IdHasher::default();

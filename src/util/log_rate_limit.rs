@@ -1,10 +1,10 @@
 //! Limits the rate of similar log lines, so that misbehaving clients or peers cannot fill the disk.
 
-/// The most lines with one key in each [`PERIOD_MS`]; the others are counted.
+/// Maximum number of lines per key in each [`PERIOD_MS`]. Further lines are only counted.
 const MAX_LINES: u32 = 10;
 /// The length of a period, in milliseconds.
 const PERIOD_MS: u64 = 10_000;
-/// The most keys with a limit of their own. All further keys share one limit.
+/// Maximum number of keys with their own limit. All further keys share one limit.
 const MAX_KEYS: usize = 64;
 
 /// Limits the log lines of each key. A key identifies the sender and the kind of event.
@@ -33,8 +33,8 @@ impl<K> Default for LogRateLimit<K> {
 }
 
 impl<K: PartialEq> LogRateLimit<K> {
-    /// Whether a line may be written now: returns the number of suppressed lines since the last one, or none. The clock
-    /// may go back.
+    /// If a line may be written now, returns how many lines were suppressed since the last one; otherwise returns
+    /// `None`. Tolerates a clock that goes backwards.
     pub(crate) fn admit(&mut self, key: K, now_ms: u64) -> Option<u64> {
         if let Some((_, window)) = self.windows.iter_mut().find(|(other, _)| *other == key) {
             return window.admit(now_ms);

@@ -1,4 +1,4 @@
-//! Small helpers that belong to no subject. `tests/tidy` gives each its own layer.
+//! Small general-purpose helpers. `tests/tidy` assigns each to its own layer.
 
 pub mod fault_injection;
 #[cfg(feature = "store")]

@@ -1,16 +1,17 @@
-//! Says whose a file is that this process may not use, and who runs: mostly another user has created it.
+//! Explains permission errors, which usually mean that another user created the file.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Adds that to the error if permission was denied. Other errors stay as they are.
+/// Adds the file's owner and mode, and the user of this process, to a permission error. Other errors are returned
+/// unchanged.
 pub(crate) fn explain(path: &Path, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::PermissionDenied {
         return error;
     }
     let found = path.ancestors().find_map(|path| Some((path, std::fs::metadata(path).ok()?)));
-    // The user of a process owns its folder there.
+    // A process's directory in `/proc` is owned by the process's user.
     let (Some((path, metadata)), Ok(process)) = (found, std::fs::metadata("/proc/self")) else { return error };
     let (owner, mode, user) = (metadata.uid(), metadata.mode() & 0o7777, process.uid());
     let path = path.display();
@@ -27,7 +28,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (folder, metadata) = (folder.path(), std::fs::metadata(folder.path()).unwrap());
         let (user, mode) = (metadata.uid(), metadata.mode() & 0o777);
-        // The file is not there to be looked at, as in a folder that may not be entered.
+        // The file cannot be inspected, as if its directory were not searchable.
         let explained = explain(&folder.join("key.pem"), io::ErrorKind::PermissionDenied.into()).to_string();
         let expected = format!("belongs to user {user}, with mode {mode:o}, and this is user {user}");
         assert!(explained.contains(&format!("{} {expected}", folder.display())), "{explained}");

@@ -1,31 +1,33 @@
-//! Text files as people save them: in UTF-8 or UTF-16, with or without a byte order mark, and with any line ends.
+//! Decodes text files as editors save them: in UTF-8 or UTF-16, with or without a byte order mark, and with any line
+//! endings.
 
 /// Converts the content of a text file to UTF-8 with line feeds and without byte order marks.
 ///
 /// # Errors
-/// A description of the problem, which follows the file's name.
+/// A description of the problem, to be printed after the file's name.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // Without a mark the first character tells: it is ASCII in all files that zraft reads.
+        // Without a byte order mark, infer the encoding from the first character, which is ASCII in all files that
+        // zraft reads.
         [1..=u8::MAX, 0, ..] => utf16(bytes, u16::from_le_bytes),
         [0, 1..=u8::MAX, ..] => utf16(bytes, u16::from_be_bytes),
         _ => String::from_utf8(bytes.to_vec()).ok(),
     };
     let text = text.ok_or("it is neither UTF-8 nor UTF-16: save it as UTF-8")?;
     let lines = text.replace("\r\n", "\n").replace('\r', "\n");
-    // Files that were joined have their marks within the text.
+    // Concatenated files have byte order marks in the middle.
     let lines = lines.strip_prefix('\u{feff}').unwrap_or(&lines);
     Ok(lines.replace("\n\u{feff}", "\n"))
 }
 
-/// As [`decode`], for PEM files, which must have their lines without spaces around them, and five hyphens at both ends
-/// of labels (RFC 7468). Copied text has spaces, and word processors make dashes of hyphens: a certificate with such a
-/// label would be left out without an error.
+/// Decodes a PEM file like [`decode`], and repairs it. RFC 7468 requires lines without surrounding spaces, and five
+/// hyphens at both ends of a label. Pasted text often has spaces, and word processors turn hyphens into dashes; a
+/// certificate with such a label would be silently skipped.
 ///
 /// # Errors
-/// As [`decode`].
+/// A description of the problem, to be printed after the file's name.
 pub(crate) fn decode_pem(bytes: &[u8]) -> Result<String, &'static str> {
     let is_dash = |c: char| matches!(c, '-' | '\u{2010}'..='\u{2015}' | '\u{2212}');
     let line = |line: &str| {
@@ -87,7 +89,7 @@ mod tests {
 
     #[test]
     fn other_encodings_are_refused() {
-        // ISO 8859-1, and UTF-16 that was cut off.
+        // ISO 8859-1, and truncated UTF-16.
         assert!(decode(b"caf\xe9").is_err());
         assert!(decode(b"\xff\xfea\0b").is_err());
     }

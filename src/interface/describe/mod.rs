@@ -1,11 +1,12 @@
 //! Describes an interface to other languages and tools.
 //!
-//! Each description is a pure function of the interface. What an author has named or written may be any text, also from
-//! a cluster that nobody has checked: it can end no string and no comment, and every name becomes a valid one.
+//! Each description is a pure function of the interface. Names and comments are untrusted, since they can come from any
+//! cluster. They are escaped so that they cannot terminate a string or a comment, and every name is converted to a
+//! valid identifier.
 //!
-//! - `openapi`, with the JSON schemas of `schema`
+//! - `openapi`: an OpenAPI document, with the JSON schemas from `schema`
 //! - `typescript` and `python`: types, and a client with a method for each function
-//! - `names`: names as other languages write them, and the types that have one
+//! - `names`: identifiers in other languages, and the types that need one
 
 mod names;
 mod openapi;
@@ -21,11 +22,11 @@ pub use typescript::typescript;
 
 use super::{Function, Interface, Type};
 
-/// What a caller gets from a function.
+/// A function's return type, split into its value and its error.
 struct Answer<'a> {
-    /// None if it returns nothing.
+    /// `None` if the function returns nothing.
     value: Option<&'a Type>,
-    /// None if it cannot return an error. The error may have no value.
+    /// `None` if the function cannot return an error; `Some(None)` if the error carries no value.
     error: Option<Option<&'a Type>>,
 }
 
@@ -37,7 +38,7 @@ impl Function {
         }
     }
 
-    /// How many parameters come before the last ones that can all be left out.
+    /// The number of parameters before the trailing optional ones.
     fn required_params(&self) -> usize {
         let is_required = |(_, ty): &(String, Type)| !matches!(ty, Type::Option(_));
         self.params.iter().rposition(is_required).map_or(0, |last| last + 1)
@@ -45,20 +46,20 @@ impl Function {
 }
 
 impl Interface {
-    /// The package without its namespace and version: `seats` of `demo:seats@1.0.0`.
+    /// The package name without its namespace and version: `seats` for `demo:seats@1.0.0`.
     fn short_name(&self) -> &str {
         let name = self.package.split_once(':').map_or(self.package.as_str(), |(_, name)| name);
         name.split_once('@').map_or(name, |(name, _)| name)
     }
 }
 
-/// A string literal of JSON, which TypeScript and Python read in the same way.
+/// Returns a JSON string literal, which TypeScript and Python interpret identically.
 fn quoted(text: &str) -> String {
     let escaped = |c: char| if is_misleading(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
     serde_json::Value::from(text).to_string().chars().map(escaped).collect()
 }
 
-/// The lines of an author's comment.
+/// Splits an author's comment into sanitized lines.
 fn comment_lines(text: &str) -> Vec<String> {
     let text = text.replace("\r\n", "\n").replace(|c| c != '\n' && is_misleading(c), " ");
     text.trim().lines().map(|line| line.trim_end().to_owned()).collect()

@@ -1,22 +1,22 @@
-//! Names as other languages write them.
+//! Converts WIT names to identifiers in other languages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::interface::{Interface, Type};
 
-/// `until-ms` as `UntilMs`
+/// Converts `until-ms` to `UntilMs`.
 pub(super) fn pascal_case(name: &str) -> String {
     valid(words(name).map(capitalized).collect())
 }
 
-/// `until-ms` as `untilMs`
+/// Converts `until-ms` to `untilMs`.
 pub(super) fn camel_case(name: &str) -> String {
     let mut words = words(name);
     let first = words.next().unwrap_or_default().to_ascii_lowercase();
     valid(first + &words.map(capitalized).collect::<String>())
 }
 
-/// `until-ms` as `until_ms`
+/// Converts `until-ms` to `until_ms`.
 pub(super) fn snake_case(name: &str) -> String {
     valid(words(name).map(str::to_ascii_lowercase).collect::<Vec<_>>().join("_"))
 }
@@ -30,7 +30,7 @@ fn capitalized(word: &str) -> String {
     first.to_ascii_uppercase() + rest
 }
 
-/// Names in WIT begin with a letter.
+/// Makes a name begin with a letter, as valid WIT names do.
 fn valid(name: String) -> String {
     if name.starts_with(|c: char| c.is_ascii_alphabetic()) { name } else { format!("x{name}") }
 }
@@ -42,12 +42,12 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// `reserved` are names with a meaning of their own.
+    /// Creates a scope that avoids the `reserved` names.
     pub(super) fn new(reserved: &'static [&'static str]) -> Self {
         Self { taken: BTreeSet::new(), reserved }
     }
 
-    /// A name that nothing else has: the wanted one if possible.
+    /// Allocates a unique name, `wanted` if possible.
     pub(super) fn take(&mut self, wanted: String) -> String {
         let wanted = if self.reserved.contains(&wanted.as_str()) { wanted + "_" } else { wanted };
         let numbered = (2..).map(|number| format!("{wanted}{number}"));
@@ -61,7 +61,7 @@ impl Names {
 /// The types that get a name.
 pub(super) struct NamedTypes<'a> {
     names: BTreeMap<&'a Type, String>,
-    /// Each type comes after those that it consists of.
+    /// The types in dependency order: each follows the types that it contains.
     pub(super) in_order: Vec<&'a Type>,
 }
 
@@ -70,7 +70,7 @@ impl<'a> NamedTypes<'a> {
     pub(super) fn new(interface: &'a Interface, names: &mut Names, name_of: impl Fn(&Type) -> Option<&str>) -> Self {
         let mut named = Self { names: BTreeMap::new(), in_order: Vec::new() };
         for function in interface.functions.values() {
-            // Nobody sees the result itself, only what is in it.
+            // Callers never see the outer `result`, only its value or error.
             let answer = function.answer();
             let params = function.params.iter().map(|(_, ty)| ty);
             for ty in params.chain(answer.value).chain(answer.error.flatten()) {

@@ -1,4 +1,4 @@
-//! An OpenAPI 3.1 document of what nodes serve over HTTP for a service.
+//! Generates an OpenAPI 3.1 document for a service's HTTP API.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -9,20 +9,20 @@ use crate::interface::{Function, QueryStyle, Type};
 const DESCRIPTION: &str = "Any node that has a peer of the cluster answers. Integers of 64 bits are strings in answers \
      if they are above 2^53 - 1 in size, since many readers of JSON would lose digits. Bytes are in base64.";
 
-/// Up to 128 characters of ASCII, with or without quotes around them.
+/// Up to 128 ASCII characters, optionally quoted.
 const IDEMPOTENCY_KEY: &str = r#"^(?:[!#-~](?:[ -~]{0,126}[!-~])?|"[ -~]{1,128}")$"#;
 
-/// What a schema cannot say about a string in a query string, where a node also accepts JSON.
+/// Describes string parameters in a query string, where a node also accepts JSON. A schema cannot express this.
 const STRING_IN_QUERY: &str = "A value in double quotes is read as a JSON string, and null leaves an optional argument \
      out. To pass arbitrary strings, encode them as JSON, or use POST.";
 
-/// The same for a list of strings.
+/// Describes parameters that are lists of strings in a query string.
 const STRINGS_IN_QUERY: &str = "A single value that is a JSON array is read as the whole list. To pass arbitrary strings, \
      send such an array, or use POST.";
 
 const PROBLEM: &str = "application/problem+json";
 
-/// The errors that every route can answer with.
+/// The errors that every route can return.
 const PROBLEMS: [(&str, &str, &str); 12] = [
     ("400", "BadRequest", "The arguments are not those of the function, or a header is wrong."),
     ("401", "Unauthorized", "There is no valid token or client certificate."),
@@ -99,7 +99,7 @@ fn document(interface: &Interface, cluster: Json) -> Json {
     })
 }
 
-/// Changes with the types of the functions.
+/// Returns a version string that changes whenever the type of a function does.
 fn version(interface: &Interface) -> String {
     let digest = |(name, function): (&String, &Function)| format!("{name} {:016x}\n", function.digest());
     let digests: String = interface.functions.iter().map(digest).collect();
@@ -231,8 +231,8 @@ impl Operation<'_> {
         parameter
     }
 
-    /// Whether no parameter and no other record has the name of this field. openapi-python-client writes fields without the
-    /// name of their record, whatever the style.
+    /// Whether the name of this field is unique among the parameters and their fields. openapi-python-client sends
+    /// fields without the name of their record, regardless of the style.
     fn is_unique_in_query(&self, field: &str) -> bool {
         let uses = self.function.params.iter().map(|(name, ty)| {
             let fields = if let QueryStyle::Fields(fields) = ty.query_style() { fields } else { &[] };
@@ -280,7 +280,7 @@ impl Operation<'_> {
     }
 }
 
-/// A name in a path, where braces would stand for a parameter.
+/// Percent-encodes a name for use in a path, where braces would denote a parameter.
 fn path_segment(name: &str) -> String {
     let byte = |byte: u8| match byte {
         b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),

@@ -1,4 +1,5 @@
-//! Python 3.10 and later: types, and clients around the general ones of the package `zraft-client` (`clients/python`).
+//! Generates types and typed clients for Python 3.10 and later. The clients wrap the generic ones in the package
+//! `zraft-client` (`clients/python`).
 
 use super::names::{NamedTypes, Names, own_name, pascal_case, snake_case};
 use super::{Interface, comment_lines, quoted};
@@ -17,7 +18,7 @@ Float: TypeAlias = float | Literal["NaN", "Infinity", "-Infinity"]
 Base64: TypeAlias = str
 "#;
 
-/// Names of types with a meaning of their own.
+/// Type names that the generated module already uses.
 const RESERVED_TYPES: [&str; 17] = [
     "Any",
     "AsyncCluster",
@@ -44,11 +45,11 @@ const RESERVED_NAMES: [&str; 48] = [
     "str", "super", "try", "tuple", "type", "while", "with", "yield",
 ];
 
-/// A way to call a function.
+/// A kind of invocation: a command, a query or a live query.
 struct Way {
-    /// The method of the general client.
+    /// The method of the generic client.
     method: &'static str,
-    /// How its class is called.
+    /// The suffix of the generated class's name.
     class: &'static str,
     purpose: &'static str,
     /// The keyword arguments of the method, in a cluster or in a session.
@@ -76,8 +77,8 @@ const WAYS: [Way; 3] = [
     },
 ];
 
-/// Writes a Python module with the types of a service, and with a client and an async client that have a method for each
-/// function.
+/// Writes a Python module with the types of a service, and with a client and an async client that have a method for
+/// each function.
 #[must_use]
 pub fn python(interface: &Interface) -> String {
     let mut names = Names::new(&RESERVED_TYPES);
@@ -86,7 +87,7 @@ pub fn python(interface: &Interface) -> String {
         let client = names.take(format!("{prefix}{service}Client"));
         (prefix, client, WAYS.map(|way| names.take(format!("{prefix}{service}{}", way.class))))
     });
-    // Dictionaries need a name to have types for their keys.
+    // A `TypedDict` must have a name.
     let name_of = |ty: &Type| match ty {
         Type::Result { .. } => Some("result"),
         Type::Record { name: None, .. } => Some("record"),
@@ -196,7 +197,8 @@ fn definition(ty: &Type, types: &NamedTypes<'_>, names: &mut Names) -> String {
     out + &format!("{name}: TypeAlias = {alias}\n")
 }
 
-/// Defines a dictionary whose optional fields may be left out. Python 3.10 lacks `NotRequired`, so that takes two bases.
+/// Defines a dictionary whose optional fields can be omitted. Python 3.10 lacks `NotRequired`, so this takes two base
+/// classes.
 fn record(name: &str, fields: &[(String, Type)], types: &NamedTypes<'_>) -> String {
     let dictionary = |name: &str, fields: Vec<&(String, Type)>, options: &str| {
         let fields = fields.iter().map(|(name, ty)| format!("    {}: {},\n", quoted(name), reference(ty, types)));
@@ -212,7 +214,7 @@ fn record(name: &str, fields: &[(String, Type)], types: &NamedTypes<'_>) -> Stri
     format!("\n{required}{optional}\n\nclass {name}(_{name}Required, _{name}Optional):\n    pass\n\n")
 }
 
-/// The type as others refer to it.
+/// Returns the expression that refers to a type: its name if it has one.
 fn reference(ty: &Type, types: &NamedTypes<'_>) -> String {
     types.get(ty).map_or_else(|| structure(ty, types), str::to_owned)
 }
@@ -231,7 +233,7 @@ fn structure(ty: &Type, types: &NamedTypes<'_>) -> String {
             inner => format!("{} | None", reference(inner, types)),
         },
         Type::Tuple(items) => {
-            // JSON has lists alone.
+            // JSON has no tuples, only arrays.
             let mut members: Vec<_> = items.iter().map(|item| reference(item, types)).collect();
             members.sort_unstable();
             members.dedup();
@@ -244,7 +246,7 @@ fn structure(ty: &Type, types: &NamedTypes<'_>) -> String {
     }
 }
 
-/// The value of an option that is within a list, since `None` has a meaning already.
+/// Returns the type of an option's value. A nested option is a list, because `None` is already taken.
 fn within_option(ty: &Type, types: &NamedTypes<'_>) -> String {
     match ty {
         Type::Option(inner) => format!("Sequence[{}]", within_option(inner, types)),

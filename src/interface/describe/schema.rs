@@ -6,7 +6,7 @@ use super::names::NamedTypes;
 use crate::interface::Type;
 use crate::interface::json::MAX_F32;
 
-/// What base64 is, with its padding and without bits that stand for nothing.
+/// Matches canonical base64: padded, and with all unused bits zero.
 const BASE64: &str = "^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 
 /// The schema of a type: a reference if it has a name.
@@ -17,7 +17,7 @@ pub(super) fn schema(ty: &Type, types: &NamedTypes<'_>) -> Json {
     }
 }
 
-/// The schema of a value that may be missing.
+/// The schema of a type, or `null` if there is none.
 pub(super) fn optional(ty: Option<&Type>, types: &NamedTypes<'_>) -> Json {
     ty.map_or_else(|| json!({ "type": "null" }), |ty| schema(ty, types))
 }
@@ -98,7 +98,7 @@ fn object<N: Into<String>>(properties: impl IntoIterator<Item = (N, Json, bool)>
     json!({ "type": "object", "properties": schemas, "required": required, "additionalProperties": false })
 }
 
-/// `null` has a meaning already within an option.
+/// Returns the schema of an option's value. A nested option is an array, because `null` is already taken.
 fn within_option(ty: &Type, types: &NamedTypes<'_>) -> Json {
     match ty {
         Type::Option(inner) => json!({ "type": "array", "items": within_option(inner, types), "maxItems": 1 }),
@@ -110,7 +110,7 @@ fn integer<T: Into<Json>>(min: T, max: T) -> Json {
     json!({ "type": "integer", "minimum": min.into(), "maximum": max.into() })
 }
 
-/// An integer that may be a string too.
+/// The schema of an integer that can also be written as a string.
 fn wide_integer(integer: Json, pattern: String) -> Json {
     json!({ "anyOf": [integer, { "type": "string", "pattern": pattern }] })
 }
@@ -129,7 +129,7 @@ fn up_to(max: &str) -> String {
         digits => format!("[0-9]{{{digits}}}"),
     };
     let shorter = format!("[1-9][0-9]{{0,{}}}", max.len() - 2);
-    // Those that have the first digits of the largest, and then a smaller one.
+    // The numbers that share a prefix with `max` and continue with a smaller digit.
     let smaller = max.bytes().enumerate().filter_map(|(at, digit)| {
         let lowest = if at == 0 { b'1' } else { b'0' };
         let digits = |digit: u8| format!("[{}-{}]", char::from(lowest), char::from(digit - 1));

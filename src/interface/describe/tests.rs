@@ -1,4 +1,4 @@
-//! The files in `tests` are what the generators write. To write them anew, set `UPDATE_GOLDENFILES=1`.
+//! The files in `tests` are the expected output of the generators. To regenerate them, set `UPDATE_GOLDENFILES=1`.
 
 use std::path::Path;
 
@@ -34,7 +34,7 @@ fn interface(package: &str, functions: Vec<(&str, Function)>) -> Interface {
     Interface { package: package.to_owned(), functions }
 }
 
-/// A service with every type, with names that other languages reserve, and with names that become the same.
+/// A service with every type, with names that other languages reserve, and with names that collide after conversion.
 fn shop() -> Interface {
     let state = Type::Enum { name: Some("state".to_owned()), cases: texts(&["in-stock", "sold-out"]) };
     let rights = Type::Flags { name: Some("rights".to_owned()), flags: texts(&["read", "write"]) };
@@ -174,7 +174,7 @@ fn names_follow_each_language_and_are_unique() {
     assert_eq!(taken, ["a", "class_", "a2", "class_2", "a3"]);
 }
 
-/// What an interface from an unchecked cluster might contain.
+/// Uses names and comments that an untrusted cluster might supply.
 #[test]
 fn no_text_can_end_its_comment_or_string() {
     let harmful = "*/ evil(); /* \"\"\" \\\"\"\" \n'''\r\u{2028}evil()\u{202e}`${evil()}`\\";
@@ -194,7 +194,8 @@ fn is_misleading_in_line(c: char) -> bool {
     c != '\n' && is_misleading(c)
 }
 
-/// The text without its comments and strings. Each of these has a beginning, an end, and perhaps escapes.
+/// Strips comments and strings from `text`. Each entry of `others` has an opening delimiter, a closing delimiter, and
+/// whether escapes are allowed.
 fn code(mut text: &str, others: &[(&str, &str, bool)]) -> String {
     let mut code = String::new();
     while let Some(first) = text.chars().next() {

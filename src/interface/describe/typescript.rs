@@ -1,4 +1,4 @@
-//! TypeScript: types, and a client around the general one of the package `zraft`.
+//! Generates types and a typed client for TypeScript. The client wraps the generic one in the package `zraft`.
 
 use super::names::{NamedTypes, Names, camel_case, own_name, pascal_case};
 use super::{Interface, comment_lines, quoted};
@@ -16,7 +16,7 @@ export type Base64 = string;
 type Options<Method extends "call" | "query" | "live"> = Parameters<Zraft[Method]>[3];
 "#;
 
-/// Names of types with a meaning of their own.
+/// Type names that the generated module or the language already uses.
 const RESERVED_TYPES: [&str; 13] = [
     "Array",
     "AsyncIterable",
@@ -86,8 +86,8 @@ const RESERVED_PARAMS: [&str; 50] = [
     "yield",
 ];
 
-/// The ways to call a function: the method of the general client, what its class is called, what a method returns, and
-/// what it is for.
+/// The kinds of invocation. Each has the method of the generic client, the suffix of the generated class's name, the
+/// return type of its methods, and its documentation.
 const WAYS: [(&str, &str, &str, &str); 3] = [
     ("call", "Calls", "Promise", "Calls functions as commands, which can write."),
     ("query", "Queries", "Promise", "Calls functions as queries, which cannot write."),
@@ -169,7 +169,7 @@ fn function_method(
     )
 }
 
-/// The type as others refer to it.
+/// Returns the expression that refers to a type: its name if it has one.
 fn reference(ty: &Type, types: &NamedTypes<'_>) -> String {
     types.get(ty).map_or_else(|| structure(ty, types), str::to_owned)
 }
@@ -201,7 +201,7 @@ fn structure(ty: &Type, types: &NamedTypes<'_>) -> String {
     }
 }
 
-/// `null` has a meaning already within an option.
+/// Returns the type of an option's value. A nested option is an array, because `null` is already taken.
 fn within_option(ty: &Type, types: &NamedTypes<'_>) -> String {
     match ty {
         Type::Option(inner) => format!("[] | [{}]", within_option(inner, types)),
@@ -222,7 +222,7 @@ fn members(fields: &[(String, Type)], types: &NamedTypes<'_>) -> String {
     fields.iter().map(member).collect()
 }
 
-/// The key of an object, in quotes if it must have them.
+/// Formats an object key, quoting it if necessary.
 fn key(name: &str) -> String {
     let is_plain =
         name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(|c| c.is_ascii_alphanumeric());

@@ -1,7 +1,8 @@
 //! How an argument is written in the query string of a URL.
 //!
-//! Any argument can be written as JSON. Tools that generate clients from OpenAPI cannot do that, so flat lists and records
-//! also have the forms that these tools write. The OpenAPI document and the node's parser both follow this classification.
+//! Any argument can be written as JSON. Tools that generate clients from OpenAPI cannot do that, so flat lists and
+//! records also have the forms that these tools write. The OpenAPI document and the node's parser both follow this
+//! classification.
 
 use crate::interface::Type;
 
@@ -32,8 +33,8 @@ impl Type {
         }
     }
 
-    /// The value of an argument that a query string does not mention, if it has one. Tools write nothing for an empty list
-    /// or record.
+    /// The value of an argument that a query string does not mention, if it has one. Tools write nothing for an empty
+    /// list or record.
     pub(crate) fn query_default(&self) -> Option<serde_json::Value> {
         let is_option = |ty: &Self| matches!(ty, Self::Option(_));
         match self.query_style() {

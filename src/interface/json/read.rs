@@ -1,4 +1,4 @@
-//! From JSON to values.
+//! Converts JSON to values.
 
 use data_encoding::BASE64;
 use serde_json::Value as Json;
@@ -6,21 +6,21 @@ use serde_json::Value as Json;
 use super::{MAX_EXACT_INTEGER, MAX_F32};
 use crate::interface::{Type, Value, ValueError};
 
-/// Errors quote this much of what came.
+/// Maximum number of input characters that an error quotes.
 const MAX_SHOWN_CHARS: usize = 40;
-/// Errors list so many names.
+/// Maximum number of names that an error lists.
 const MAX_LISTED_NAMES: usize = 20;
 
 impl Type {
     /// Reads a value of this type.
     ///
     /// # Errors
-    /// [`ValueError`] if it is none.
+    /// [`ValueError`] if the JSON is not a value of this type.
     pub fn from_json(&self, json: &Json) -> Result<Value, ValueError> {
         self.read(json, false)
     }
 
-    /// `is_optional` tells whether the value is directly within an option, so that `null` has a meaning already.
+    /// `is_optional` is set if the value is directly inside an option, where `null` is already taken.
     fn read(&self, json: &Json, is_optional: bool) -> Result<Value, ValueError> {
         let wrong = || ValueError::expected(description(self), shown(json));
         let value = match (self, json) {
@@ -85,7 +85,7 @@ impl Type {
     }
 }
 
-/// The value of an argument or a field that is not there.
+/// Returns the value of an omitted argument or field.
 pub(super) fn missing(ty: &Type, what: &str) -> Result<Value, ValueError> {
     match ty {
         Type::Option(_) => Ok(Value::Option(None)),
@@ -135,7 +135,8 @@ fn set_flags(flags: &[String], names: &[Json]) -> Result<Vec<bool>, ValueError> 
     Ok(is_set)
 }
 
-/// Reads a whole number. One with a fraction of 0 or an exponent is read as well, if it was certainly not rounded.
+/// Parses an integer. Also accepts a number with a zero fraction or an exponent, provided that it cannot have been
+/// rounded.
 fn integer<T: TryFrom<i128>>(json: &Json, is_wide: bool) -> Option<T> {
     let value = match json {
         Json::Number(number) => {
@@ -162,7 +163,7 @@ fn float(json: &Json) -> Option<f64> {
     }
 }
 
-/// What JSON a type wants, for errors.
+/// Describes the JSON that a type expects, for error messages.
 pub(super) fn description(ty: &Type) -> String {
     let whole = |min: i128, max: i128| format!("a whole number from {min} to {max}");
     let names = |names: &[String]| listed(names.iter().map(String::as_str));
@@ -203,7 +204,7 @@ pub(super) fn description(ty: &Type) -> String {
     }
 }
 
-/// What came, for errors.
+/// Summarizes the JSON that was found, for error messages.
 pub(super) fn shown(json: &Json) -> String {
     match json {
         Json::String(text) => quoted(text),
@@ -214,7 +215,7 @@ pub(super) fn shown(json: &Json) -> String {
     }
 }
 
-/// Text in quotes, shortened and without control characters.
+/// Quotes a string, truncating it and escaping control characters.
 pub(super) fn quoted(text: &str) -> String {
     match text.char_indices().nth(MAX_SHOWN_CHARS) {
         Some((end, _)) => format!("{:?}…", &text[..end]),

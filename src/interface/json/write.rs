@@ -1,4 +1,4 @@
-//! From values to JSON.
+//! Converts values to JSON.
 
 use data_encoding::BASE64;
 use serde_json::{Map, Value as Json, json};
@@ -15,7 +15,7 @@ impl Type {
         self.write(value, false)
     }
 
-    /// `is_optional` tells whether the value is directly within an option, so that `null` has a meaning already.
+    /// `is_optional` is set if the value is directly inside an option, where `null` is already taken.
     fn write(&self, value: &Value, is_optional: bool) -> Result<Json, ValueError> {
         Ok(match (self, value) {
             (Self::Bool, Value::Bool(value)) => json!(value),
@@ -78,7 +78,7 @@ fn wrong() -> ValueError {
     ValueError::new("the value has another type")
 }
 
-/// `{"name": value}`
+/// Returns `{"name": value}`.
 fn case(name: &str, ty: Option<&Type>, value: Option<&Value>) -> Result<Json, ValueError> {
     let json = match (ty, value) {
         (Some(ty), Some(value)) => ty.to_json(value).map_err(|error| error.in_field(name))?,
@@ -97,7 +97,7 @@ fn float(value: f64) -> Json {
     }
 }
 
-/// The number with the fewest digits that is read as this one: 0.1 and not 0.10000000149011612.
+/// Returns the shortest decimal that rounds to `value`: 0.1 rather than 0.10000000149011612.
 fn shortest(value: f32) -> f64 {
     let shortest = value.to_string().parse::<f64>();
     shortest.ok().filter(|shortest| *shortest as f32 == value).unwrap_or(f64::from(value))

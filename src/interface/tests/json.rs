@@ -1,4 +1,4 @@
-//! Values as JSON.
+//! Tests of the conversion between values and JSON.
 
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};

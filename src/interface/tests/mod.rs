@@ -40,7 +40,7 @@ fn shape() -> Type {
     }
 }
 
-/// The type of levels that contain each other.
+/// A type that is nested `levels` deep.
 fn nested(levels: usize) -> Type {
     (1..levels).fold(Type::Bool, |inner, _| record("level", &[("inner", inner)]))
 }

@@ -54,7 +54,7 @@ pub(super) fn any_value(ty: &Type) -> BoxedStrategy<Value> {
         Type::U32 => any::<u32>().prop_map(Value::U32).boxed(),
         Type::S64 => any::<i64>().prop_map(Value::S64).boxed(),
         Type::U64 => any::<u64>().prop_map(Value::U64).boxed(),
-        // Without NaN, which does not equal itself.
+        // Excludes NaN, which does not equal itself.
         Type::F32 => any::<f32>().prop_map(Value::F32).boxed(),
         Type::F64 => any::<f64>().prop_map(Value::F64).boxed(),
         Type::Char => any::<char>().prop_map(Value::Char).boxed(),

@@ -1,4 +1,4 @@
-//! The apply limit, and what happens to entries on which a backend dies.
+//! Tests of the apply limit, and of entries that crash a component.
 
 use super::*;
 use crate::feature_level::FeatureLevel;
@@ -210,7 +210,7 @@ fn a_follower_that_passes_the_retry_takes_over() {
     assert_eq!(harness.verdicts(), []);
 }
 
-/// Seed 1079 of the simulation, in a cluster of four: the leader scheduled the same entry again and again.
+/// Regression test: in a cluster of four, the leader scheduled the same entry in an endless loop.
 #[test]
 fn an_entry_is_retried_even_while_the_majority_is_unknown() {
     let mut harness = Harness::new_leader();

@@ -1,8 +1,8 @@
-//! Deadlines: the leader has time advance when something is due, and a cluster sleeps until then.
+//! The leader advances the log's time when a deadline is due, and the cluster is quiescent until then.
 
 use super::*;
 
-/// Has the cluster reach the level at which leaders have time advance.
+/// Raises the cluster to the feature level at which leaders advance the time.
 fn raise_level(harness: &mut Harness) {
     let index = harness.last();
     let outcome = Outcome::Level(FeatureLevel::SERVICES);
@@ -15,7 +15,7 @@ pub(super) fn is_advance(payload: &Payload) -> bool {
 }
 
 impl Harness {
-    /// The times of the entries by which time has advanced.
+    /// The timestamps of the entries that advanced the time.
     pub(super) fn advances(&self) -> Vec<u64> {
         self.disk.entries().filter(|entry| is_advance(&entry.payload)).map(|entry| entry.time_ms).collect()
     }
@@ -86,7 +86,7 @@ fn a_clock_that_is_set_forward_makes_things_due_and_one_that_is_set_back_does_no
     assert_eq!(harness.advances(), [2_000_000]);
     harness.run_jobs();
 
-    // Its clock is right again. The log's time goes on at half speed.
+    // The clock is correct again. The log's time advances at half speed.
     harness.replica.deadline_changed(Some(2_000_100));
     harness.advance_ms(180);
     assert_eq!(harness.advances().len(), 1);

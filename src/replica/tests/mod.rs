@@ -1,4 +1,4 @@
-//! Tests of one replica. The harness plays the disk, the machine and the other peers.
+//! Tests of one replica. The harness simulates the disk, the machine and the other peers.
 
 mod access;
 mod apply_control;
@@ -64,7 +64,7 @@ fn meta(term: u64, index: u64) -> SnapshotMeta {
     SnapshotMeta { position, time_ms: 0, configuration: configuration(3) }
 }
 
-/// A hash chain that shows its index.
+/// A hash chain whose value is its index.
 fn chain_at(index: Index) -> HashChain {
     HashChain(index.0.into())
 }
@@ -164,7 +164,7 @@ impl Harness {
         Now { wall_ms: self.now_ms, monotonic_ms: self.now_ms }
     }
 
-    /// Carries out all effects except the machine's jobs. Writes are durable at once.
+    /// Carries out all effects except the machine's jobs. Writes are durable immediately.
     fn settle(&mut self) {
         loop {
             let effects = self.replica.effects(self.now());
@@ -213,7 +213,7 @@ impl Harness {
 
     /// Receives a message without carrying out its effects.
     fn receive_unsettled(&mut self, from: Incarnation, term: u64, message: Message) {
-        // Comes from a leader that has applied all committed entries.
+        // Simulate a leader that has applied all committed entries.
         let piggyback = match message {
             Message::Append { commit, .. } | Message::Heartbeat { commit, .. } => {
                 Some(Piggyback::Directive(Directive {
@@ -261,8 +261,8 @@ impl Harness {
         self.replica.query(Ticket(ticket), None, Wanted::Answer(Bytes::new()), deadline_ms);
     }
 
-    /// Has the machine run its jobs. It answers each command and each query with the same bytes, which are also the key
-    /// that the command changes or the query depends on. Snapshots are only noted.
+    /// Runs the machine's jobs. The machine echoes each command and query, and uses the same bytes as the key that the
+    /// command changes or the query reads. Snapshot requests are only recorded.
     fn run_jobs(&mut self) {
         while !self.jobs.is_empty() {
             for job in std::mem::take(&mut self.jobs) {
@@ -296,7 +296,7 @@ impl Harness {
         self.replica.applied(entries.iter().map(applied).collect());
     }
 
-    /// Has the machine apply its entries, without carrying out the effects.
+    /// Applies the machine's entries without carrying out the effects.
     fn apply_unsettled(&mut self) {
         for job in std::mem::take(&mut self.jobs) {
             let Job::Apply(Run { entries, .. }) = job else { panic!("{job:?}") };

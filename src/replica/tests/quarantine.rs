@@ -1,4 +1,4 @@
-//! Diverged replicas are found, told and replaced.
+//! Diverged replicas are detected, notified and repaired.
 
 use super::*;
 use crate::feature_level::FeatureLevel;
@@ -191,7 +191,7 @@ fn a_diverged_replica_is_told_and_sent_a_snapshot() {
     harness.settle();
     assert_eq!(harness.snapshots_to(THREE), [meta.position.index]);
 
-    // It has the snapshot, and goes on asking until it has taken it.
+    // The replica has received the snapshot, and keeps requesting it until it is installed.
     harness.replica.snapshot_sent(THREE, true);
     let mut ask_for_ms = |ms: u64| {
         for _ in 0..ms / TICK_MS {

@@ -22,7 +22,7 @@ pub(super) fn follower() -> Harness {
     harness
 }
 
-/// Has `TWO` answer the leader's latest heartbeat round.
+/// Delivers the reply of `TWO` to the leader's latest heartbeat round.
 fn confirm(harness: &mut Harness) {
     let round = *harness.heartbeat_rounds().last().unwrap();
     harness.receive(TWO, harness.term(), Message::HeartbeatReply { round });
@@ -78,7 +78,7 @@ fn the_early_reads_of_a_deposed_leader_run_again_on_the_state_of_the_new_one() {
     harness.query(1);
     harness.settle();
     harness.run_jobs();
-    // The machine still has the second one when the leader is deposed.
+    // The second query is still running when the leader is deposed.
     harness.query(2);
     harness.settle();
     let (last, term) = (harness.last().0, harness.term());
@@ -117,7 +117,7 @@ fn an_early_answer_from_an_entry_that_is_not_applied_stays_unseen() {
     harness.settle();
     let Some(Job::Query(at, queries)) = harness.jobs.pop() else { panic!("{:?}", harness.jobs) };
     harness.answer_queries_at(at.next(), queries);
-    // The verdict on that entry may be to skip it.
+    // The verdict on that entry might be to skip it.
     harness.write(2, "a");
     harness.settle();
     harness.replicate();
@@ -186,7 +186,7 @@ fn a_read_does_not_wait_for_an_entry_on_which_the_backend_has_died() {
     confirm(&mut harness);
     assert_eq!(harness.queries(), [[2]]);
     assert!(harness.jobs.iter().any(|job| matches!(job, Job::Query(at, _) if *at == applied)), "{:?}", harness.jobs);
-    // The same holds for the reads of followers.
+    // A follower's read does not wait for the entry either.
     harness.receive(THREE, harness.term(), Message::ReadIndex { id: raft::ReadId(7) });
     let reply = Message::ReadIndexReply { id: raft::ReadId(7), index: applied };
     assert!(harness.messages.iter().any(|envelope| envelope.message == reply), "{:?}", harness.messages);

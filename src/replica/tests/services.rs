@@ -1,4 +1,4 @@
-//! How a replica schedules the machine of a service: batches, checkpoints, and the present time.
+//! How a replica schedules the machine of a service: batches, checkpoints, and the current time.
 
 use super::deadlines::is_advance;
 use super::*;

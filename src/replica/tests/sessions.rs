@@ -1,4 +1,4 @@
-//! Sessions live by signs of life from their clients, on one stream at a time, and end only by an entry of the log.
+//! Client activity keeps a session alive. A session uses one stream at a time, and only a log entry ends it.
 
 use super::*;
 use crate::feature_level::FeatureLevel;
@@ -167,7 +167,7 @@ fn a_lower_epoch_does_not_take_a_session_from_a_higher_one() {
     harness.attach(3, in_epoch(1));
     assert_eq!(harness.events_on(3), superseded);
     assert_eq!(harness.events_on(2), []);
-    // The same program comes back on another stream, and one that knows no epochs.
+    // The same client reconnects on another stream, followed by a client that does not use epochs.
     for (stream, start) in [(4, in_epoch(2)), (5, resume(session))] {
         harness.attach(stream, start);
         assert!(harness.is_attached(stream, session));
@@ -189,7 +189,7 @@ fn a_session_is_resumed_from_the_current_state() {
     let (mut harness, _) = leader_with_session(TIMEOUT_MS);
     harness.attach(2, open(TIMEOUT_MS));
     harness.replicate();
-    // The entry is committed, and not applied.
+    // The entry is committed but not applied.
     let session = SessionId(harness.last().0);
     harness.attach(3, resume(session));
     harness.replica.detach(SessionStreamId(2));
@@ -483,7 +483,7 @@ fn sessions_come_with_a_snapshot() {
     assert_eq!(harness.replica.session_count(), 1);
 }
 
-/// Seed 4821 of the simulation: a leader's machine was still being restored when the expiry was proposed.
+/// Regression test: a leader's machine was still being restored when the expiry was proposed.
 #[test]
 fn a_restore_does_not_forget_an_expiry_in_the_log() {
     let (mut harness, session) = leader_with_session(TIMEOUT_MS);

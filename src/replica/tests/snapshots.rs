@@ -17,7 +17,7 @@ fn snapshots(harness: &Harness) -> Vec<SnapshotMeta> {
     harness.jobs.iter().filter_map(snapshot).collect()
 }
 
-/// Writes entries up to `last`, and applies each one at once. The jobs are kept.
+/// Writes entries up to `last`, and applies each one immediately. The jobs are kept.
 fn write_up_to(harness: &mut Harness, last: u64) {
     while harness.last() < Index(last) {
         harness.now_ms += 1;
@@ -147,8 +147,8 @@ fn a_snapshot_older_than_a_restored_one_changes_nothing() {
     assert_eq!(snapshots(&harness), [meta(2, 25)], "none is in progress");
 }
 
-/// A leader of three whose third peer was silent for long and now needs the latest snapshot, whose index is returned
-/// too.
+/// Returns a leader of three whose third peer has been silent for a long time and now needs the latest snapshot, and
+/// that snapshot's index.
 fn leader_with_one_behind() -> (Harness, Index) {
     let mut harness = Harness::new(3, often(), values());
     harness.win_election();

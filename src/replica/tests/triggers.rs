@@ -227,7 +227,7 @@ fn the_triggers_of_a_stream_are_bounded() {
 }
 
 impl Harness {
-    /// Asks a query on stream 1, and returns it as the machine gets it.
+    /// Sends a query on stream 1, and returns it as the machine receives it.
     fn long_query(&mut self, request: SessionRequest) -> Vec<Query> {
         self.ask(1, request);
         let Some(Job::Query(_, queries)) = self.jobs.pop() else { panic!("{:?}", self.jobs) };

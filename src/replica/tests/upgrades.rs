@@ -151,7 +151,7 @@ fn a_replica_without_the_component_gets_a_snapshot() {
     assert_eq!(harness.replica.quarantine(), None);
     harness.replica.component_missing(component("new"));
     assert_eq!(harness.replica.quarantine(), Some(Index(2)));
-    // The members that have applied the upgrade may have left meanwhile.
+    // The members that have applied the upgrade might have left since.
     harness.replica.component_ready(component("another"));
     assert_eq!(harness.replica.quarantine(), Some(Index(2)));
     harness.replica.component_ready(component("new"));

@@ -1,4 +1,4 @@
-//! Each write is answered once, with its outcome or an error that says whether it may have been applied.
+//! Each write is answered once, with its outcome or an error that says whether it might have been applied.
 
 use super::*;
 
@@ -118,11 +118,11 @@ fn settled_writes_make_room_for_new_ones() {
     let max_uncommitted_bytes = Entry::OVERHEAD_BYTES + 1;
     let mut harness = Harness::new(3, settings(), ConfigValues { max_uncommitted_bytes, ..values() });
     harness.win_election();
-    // By its deadline.
+    // A write settles when its deadline passes.
     harness.write_by(1, "a", harness.now_ms);
     harness.tick();
     assert_eq!(harness.answer(1).cloned(), overloaded());
-    // By a lost leadership.
+    // A write settles when the leader is deposed.
     harness.write(2, "b");
     harness.receive(TWO, harness.term() + 1, Message::Heartbeat { commit: Index(1), round: 1 });
     assert!(matches!(harness.answer(2), Some(Err(RequestError::NotLeader { .. }))));
