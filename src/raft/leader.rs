@@ -3,10 +3,9 @@
 
 use crate::raft::inflights::Inflights;
 use crate::raft::progress::Progress;
-use crate::raft::quiesce::Quiescence;
 use crate::raft::quorum::{self, Tally};
-use crate::raft::read_index::ReadRounds;
-use crate::raft::role::{Leader, Role};
+use crate::raft::read_queues::ReadRounds;
+use crate::raft::role::{Leader, Quiescence, Role};
 use crate::raft::{Entry, Envelope, Message, Payload, Raft};
 use crate::types::{Incarnation, Index};
 

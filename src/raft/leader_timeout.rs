@@ -11,47 +11,13 @@
 //! Candidates, and followers without a leader, wait for a random time as in the thesis (section 3.4). This resolves any
 //! election that the turns do not. The turns are a heuristic, and safety does not depend on them.
 
+use crate::raft::Raft;
 use crate::raft::quorum_first::preference;
 use crate::raft::role::Role;
-use crate::raft::{ConfigValues, Raft};
 use crate::types::{Incarnation, PeerId};
-
-/// The longest silence decays by one tick after this many election timeouts without an equally long one.
-const CALM_TIMEOUTS: u32 = 50;
 
 /// All voters from this turn on share one turn, so that none waits for more than two election timeouts.
 const LAST_TURN: u32 = 3;
-
-/// The longest recent gap between two messages from a live leader.
-#[derive(Clone, Debug)]
-pub(super) struct LongestSilence {
-    longest_ticks: u32,
-    /// Ticks since a gap of that length was last observed.
-    calm_ticks: u32,
-}
-
-impl LongestSilence {
-    /// Before anything is measured, followers wait for the whole election timeout.
-    pub(super) fn new(config: &ConfigValues) -> Self {
-        Self { longest_ticks: config.election_ticks.div_ceil(2), calm_ticks: 0 }
-    }
-
-    /// Records a gap of `silent_ticks` between two messages from the leader, capped at the election timeout.
-    pub(super) fn observe(&mut self, silent_ticks: u32, election_ticks: u32) {
-        let silent_ticks = silent_ticks.min(election_ticks);
-        if silent_ticks >= self.longest_ticks {
-            (self.longest_ticks, self.calm_ticks) = (silent_ticks, 0);
-        }
-    }
-
-    /// Counts a tick of a follower.
-    pub(super) fn tick(&mut self, election_ticks: u32) {
-        self.calm_ticks += 1;
-        if self.calm_ticks >= election_ticks.saturating_mul(CALM_TIMEOUTS) {
-            (self.longest_ticks, self.calm_ticks) = (self.longest_ticks.saturating_sub(1), 0);
-        }
-    }
-}
 
 impl Raft {
     /// The number of ticks without a message after which a follower considers its leader lost. It can then campaign,

@@ -5,7 +5,7 @@
 //!
 //! | thesis | here |
 //! |---|---|
-//! | 3.3 terms and roles | `role`: the state of each role; `dispatch`: terms first, then message types; `message` |
+//! | 3.3 terms and roles | `role`: the state of each role; `transitions`; `dispatch`: terms, then message types; `message` |
 //! | 3.4 leader election, 9.6 pre-vote | `candidate` |
 //! | 3.5 log replication | `replication` on the leader, `follower`; `progress`: the leader's view of one follower |
 //! | 3.6 safety: election restriction, commit rule | `candidate`, `leader`, `quorum` |
@@ -15,7 +15,7 @@
 //! | 4.2.1 learners catch up, 4.2.2 removed leaders step down, 4.3 joint consensus | `configuration`, `membership` |
 //! | 5 log compaction | [`Raft::snapshot_taken`]; `follower` installs snapshots; `apply_cursor` feeds the machine |
 //! | 6.2 leaders without a quorum step down | `leader`, `dispatch` |
-//! | 6.4 linearizable reads | `read_index` |
+//! | 6.4 linearizable reads | `read_index`, `read_queues` |
 //! | 10.2 parallel disk writes, pipelining, batching | `log`, `cache`, `progress`, `inflights`, [`Raft::ready`] |
 //!
 //! Extensions of the thesis:
@@ -52,6 +52,7 @@ mod inflights;
 mod leader;
 mod leader_timeout;
 mod log;
+mod longest_silence;
 mod mem_storage;
 mod membership;
 mod message;
@@ -64,6 +65,7 @@ mod quiesce;
 mod quorum;
 mod quorum_first;
 mod read_index;
+mod read_queues;
 mod ready;
 mod recovery;
 mod replication;
@@ -73,6 +75,7 @@ mod starting;
 mod status;
 mod storage;
 mod transfer;
+mod transitions;
 mod upgrade;
 mod validate;
 mod verdict;
@@ -86,7 +89,7 @@ pub use mem_storage::MemStorage;
 pub use membership::MembershipError;
 pub use message::{AppendReply, Envelope, Message, ReadId};
 pub use node::{ProposeError, Raft, ReadError};
-pub use read_index::MAX_WAITING_READS;
+pub use read_queues::MAX_WAITING_READS;
 pub use ready::{LogRead, LogReadPurpose, ReadReady, Ready, SoftState, Write, WriteToken};
 pub use recovery::LogOutline;
 pub use status::{FollowerState, FollowerStatus, Status};

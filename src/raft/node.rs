@@ -9,8 +9,8 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::raft::apply_cursor::{ApplyCursor, Next};
-use crate::raft::leader_timeout::LongestSilence;
 use crate::raft::log::Log;
+use crate::raft::longest_silence::LongestSilence;
 use crate::raft::progress::Progress;
 use crate::raft::role::{Follower, Role};
 use crate::raft::validate::{self, InvalidMessage};
@@ -422,12 +422,6 @@ impl Raft {
     #[must_use]
     pub fn configuration_at(&self, index: Index) -> Configuration {
         self.log.configuration_at(index).clone()
-    }
-
-    /// The peer's state for operators and tests.
-    #[must_use]
-    pub fn status(&self) -> crate::raft::Status {
-        crate::raft::Status::of(self)
     }
 
     /// Whether a write has been pending for an election timeout. A leader with such a disk could still commit through

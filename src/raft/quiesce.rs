@@ -16,24 +16,10 @@
 //! a majority before it answers a read. A peer that is quiesced by mistake does not help to elect a leader until it is
 //! woken, which every request and every candidate does.
 
-use std::collections::BTreeSet;
-
 use crate::raft::progress::ProgressState;
-use crate::raft::role::{Leader, Role};
+use crate::raft::role::{Leader, Quiescence, Role};
 use crate::raft::{Envelope, Message, Raft};
 use crate::types::{Incarnation, LogPosition};
-
-/// The progress of a leader towards quiescence.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Quiescence {
-    /// Ticks since the leader's last work.
-    idle_ticks: u32,
-    /// The first round in which the leader asked its followers to quiesce.
-    asked_round: Option<u64>,
-    /// The followers that have quiesced since.
-    agreed: BTreeSet<Incarnation>,
-    is_quiescent: bool,
-}
 
 impl Raft {
     /// Whether this peer is quiesced: it needs no ticks and sends nothing by itself.

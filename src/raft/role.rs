@@ -1,16 +1,12 @@
-//! The roles of a peer, the state of each, and the transitions between them (thesis section 3.3).
+//! The roles of a peer and the state of each (thesis section 3.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng;
-
 use crate::raft::inflights::Inflights;
 use crate::raft::progress::Progress;
-use crate::raft::quiesce::Quiescence;
-use crate::raft::read_index::{ForwardedReads, ReadRounds};
-use crate::raft::transfer::Transfer;
-use crate::raft::{HardState, Raft, ReadId, RoleName};
-use crate::types::{Incarnation, Index, Term};
+use crate::raft::read_queues::{ForwardedReads, ReadRounds};
+use crate::raft::{ReadId, RoleName};
+use crate::types::{Incarnation, Index};
 
 /// The current role, with its state.
 #[derive(Clone, Debug)]
@@ -48,7 +44,7 @@ pub(super) struct Candidacy {
     pub(super) elapsed_ticks: u32,
     /// A new election starts after this time.
     pub(super) timeout_ticks: u32,
-    /// Whether this peer has just lost its leader: see `candidate::PRE_VOTE_RETRY_TICKS`.
+    /// Whether this peer has just lost its leader: see `candidate::PRE_VOTE_REPEATS`.
     pub(super) has_lost_leader: bool,
 }
 
@@ -90,6 +86,27 @@ pub(super) struct Leader {
     pub(super) log_ahead_since: Option<(u64, u64)>,
 }
 
+/// A transfer in progress.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Transfer {
+    pub(super) to: Incarnation,
+    pub(super) elapsed_ticks: u32,
+    /// Whether the successor was asked to campaign since the last heartbeat.
+    pub(super) asked: bool,
+}
+
+/// The progress of a leader towards quiescence.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Quiescence {
+    /// Ticks since the leader's last work.
+    pub(super) idle_ticks: u32,
+    /// The first round in which the leader asked its followers to quiesce.
+    pub(super) asked_round: Option<u64>,
+    /// The followers that have quiesced since.
+    pub(super) agreed: BTreeSet<Incarnation>,
+    pub(super) is_quiescent: bool,
+}
+
 impl Role {
     pub(super) fn name(&self) -> RoleName {
         match self {
@@ -107,34 +124,5 @@ impl Role {
             Self::PreCandidate(_) | Self::Candidate(_) => Vec::new(),
             Self::Leader(leader) => leader.reads.own().collect(),
         }
-    }
-}
-
-impl Raft {
-    /// Becomes a follower in `term`, with or without a known leader. A later term than the current one is entered
-    /// without a vote.
-    pub(super) fn become_follower(&mut self, term: Term, leader: Option<Incarnation>) {
-        if term > self.term() {
-            self.enter_term(term, None);
-        }
-        let timeout_ticks = self.election_timeout();
-        self.change_role(Role::Follower(Follower { leader, timeout_ticks, ..Follower::default() }));
-    }
-
-    /// Enters a term. Drops the messages that wait for a write, since they belong to an older term.
-    pub(super) fn enter_term(&mut self, term: Term, vote: Option<Incarnation>) {
-        self.log.set_term(term, vote.or(self.contradiction.map(|_| HardState::CONTRADICTED)));
-        self.held.clear();
-    }
-
-    pub(super) fn change_role(&mut self, role: Role) {
-        let old = std::mem::replace(&mut self.role, role);
-        self.out.reads_lost.extend(old.own_reads());
-    }
-
-    /// A random election timeout, so that split votes are rare and resolved quickly (thesis section 3.4).
-    pub(super) fn election_timeout(&mut self) -> u32 {
-        let ticks = self.config.election_ticks;
-        self.rng.random_range(ticks..2 * ticks)
     }
 }

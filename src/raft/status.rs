@@ -67,8 +67,16 @@ pub enum FollowerState {
     Snapshot,
 }
 
+impl Raft {
+    /// The peer's state for operators and tests.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        Status::of(self)
+    }
+}
+
 impl Status {
-    pub(super) fn of(raft: &Raft) -> Self {
+    fn of(raft: &Raft) -> Self {
         Self {
             id: raft.id,
             role: raft.role.name(),

@@ -1,7 +1,7 @@
 //! Leadership transfer (thesis section 3.10): the leader accepts no more proposals, waits until the successor has its
 //! whole log, and asks it to campaign immediately.
 
-use crate::raft::role::Role;
+use crate::raft::role::{Role, Transfer};
 use crate::raft::{Message, Raft};
 use crate::types::{Incarnation, Index};
 
@@ -20,15 +20,6 @@ pub enum TransferError {
     /// A transfer to another peer is in progress.
     #[error("leadership is being handed to {0}: wait for the end, or withdraw it by naming the leader itself")]
     InProgress(Incarnation),
-}
-
-/// A transfer in progress.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Transfer {
-    to: Incarnation,
-    elapsed_ticks: u32,
-    /// Whether the successor was asked to campaign since the last heartbeat.
-    asked: bool,
 }
 
 impl Raft {
