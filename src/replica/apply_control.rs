@@ -24,178 +24,17 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
-use crate::feature_level::FeatureLevel;
 use crate::machine::{Applied, ApplyFailure, Budget, Ruling, Rulings, Run};
-use crate::protocol::{BackendFault, RequestError};
-use crate::raft::{Entry, Envelope, Payload, Raft, Verdict};
-use crate::replica::quarantine::Majority;
-use crate::replica::{Answer, Job, Replica};
-use crate::types::{HashChain, Incarnation, Index, Term};
+use crate::protocol::RequestError;
+use crate::raft::{Entry, Payload, Verdict};
+use crate::replica::apply_state::{FailedEntry, PassedRetry, Remedy, Retry};
+use crate::replica::divergence::Majority;
+use crate::replica::{Answer, Directive, Job, Piggyback, Replica, Report};
+use crate::types::{Incarnation, Index, Term};
 
 /// Maximum number of entries in one batch for a service. Entries that the batch does not reach are copied again for the
 /// next one.
 const MAX_TRANSACTIONS: u64 = 1_024;
-
-/// A Raft message, with optional information from the replica layer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerMessage {
-    /// The Raft message.
-    pub envelope: Envelope,
-    /// The additional information, if there is any.
-    pub piggyback: Option<Piggyback>,
-}
-
-/// Information that replicas add to their Raft messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Piggyback {
-    /// From the leader.
-    Directive(Directive),
-    /// To the leader.
-    Report(Report),
-    /// To the leader, with a ReadIndex request: the log's time must advance first (see `present`). Requires
-    /// [`FeatureLevel::PRESENT_TIME`].
-    NeedsTime,
-}
-
-/// The leader's instructions for the machine of a follower.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Directive {
-    /// The last entry that the leader has applied: followers may apply up to here.
-    pub apply_limit: Index,
-    /// The index of the last verdict on entries up to `apply_limit`. A follower that has committed it knows all of
-    /// them.
-    pub verdict: Index,
-    /// The entry after `apply_limit`, if it crashed the leader's component and the followers should retry it.
-    pub retry: Option<Index>,
-    /// Set for a replica whose state differs from the majority's: the correct hash chain at an entry.
-    pub diverged: Option<(Index, HashChain)>,
-}
-
-/// The state of a follower's machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
-    /// The last entry applied, and the hash chain there; `None` before the machine's first report.
-    pub applied: Option<(Index, HashChain)>,
-    /// An earlier entry and its hash chain, for a leader that does not know its own chain at the last one.
-    pub mark: Option<(Index, HashChain)>,
-    /// The entry that the leader asked this follower to retry, and whether it passed. An entry that was already applied
-    /// counts as passed.
-    pub retry: Option<(Index, bool)>,
-    /// Set in quarantine: the replica needs a snapshot that is later than this entry.
-    pub needs_after: Option<Index>,
-    /// The highest feature level that the replica supports.
-    pub level: FeatureLevel,
-}
-
-/// The state of apply control in one replica.
-#[derive(Default)]
-pub(super) struct ApplyControl {
-    /// The last entry that this replica may apply as a follower.
-    apply_limit: Index,
-    /// The latest directive from a leader, with its term.
-    directive: Option<(Term, Directive)>,
-    /// The entry on which this leader's machine crashed.
-    failed_entry: Option<FailedEntry>,
-    /// The entry that the machine is retrying.
-    retrying: Option<Retry>,
-    /// The result of a passed retry, which is not reported yet. The machine is ahead of the apply limit by this entry.
-    /// Boxed, because it is large and rare.
-    passed_retry: Option<Box<PassedRetry>>,
-    /// The entry on which a retry has failed.
-    failed_retry: Option<(Index, BackendFault)>,
-    /// Why the replica must stop.
-    stop: Option<String>,
-}
-
-/// A retry in progress.
-#[derive(Clone, Copy)]
-struct Retry {
-    on: Index,
-    /// Set if a snapshot is replacing the machine, in which case the result is ignored.
-    is_stale: bool,
-}
-
-/// An entry on which a leader's machine crashed.
-struct FailedEntry {
-    on: Index,
-    /// The leader's term at that time.
-    term: Term,
-    remedy: Remedy,
-}
-
-enum Remedy {
-    /// Skip the entry.
-    Skip(BackendFault),
-    /// Retry the entry on the leader, within the relaxed budget.
-    RetryHere,
-    /// Ask the followers to retry the entry. `failed` and `passed` hold the replicas that have reported a result.
-    RetryElsewhere { fault: BackendFault, failed: BTreeSet<Incarnation>, passed: BTreeSet<Incarnation> },
-}
-
-/// The result of a passed retry, held back until the verdict.
-struct PassedRetry {
-    applied: Applied,
-    /// The hash chain before the entry.
-    before: HashChain,
-}
-
-impl ApplyControl {
-    pub(super) fn new(snapshot: Index) -> Self {
-        Self { apply_limit: snapshot, ..Self::default() }
-    }
-
-    /// Prepares for the machine to be restored from a snapshot.
-    pub(super) fn install(&mut self, snapshot: Index) {
-        self.apply_limit = self.apply_limit.max(snapshot);
-        (self.failed_entry, self.passed_retry) = (None, None);
-        self.retrying = self.retrying.map(|retry| Retry { is_stale: true, ..retry });
-    }
-
-    /// Records that the machine was restored from a snapshot. No more results of earlier jobs will arrive.
-    pub(super) fn restored(&mut self) {
-        self.retrying.take_if(|retry| retry.is_stale);
-    }
-
-    /// The last entry that this replica may apply as a follower.
-    pub(super) fn apply_limit(&self) -> Index {
-        self.apply_limit
-    }
-
-    /// Whether the machine's state may be read. It must stay hidden from the start of a retry until its verdict.
-    pub(super) fn has_no_retry(&self) -> bool {
-        self.retrying.is_none() && self.passed_retry.is_none()
-    }
-
-    /// Whether no entry waits for this leader's decision.
-    pub(super) fn has_no_failed_entry(&self) -> bool {
-        self.failed_entry.is_none()
-    }
-
-    /// Whether anything other than applying committed entries depends on the machine's progress.
-    pub(super) fn awaits_machine(&self, raft: &Raft) -> bool {
-        !self.has_no_retry() || !self.has_no_failed_entry() || self.requested_retry(raft).is_some()
-    }
-
-    pub(super) fn take_stop(&mut self) -> Option<String> {
-        self.stop.take()
-    }
-
-    /// Applies the leader's latest directive, once its verdict is committed here.
-    fn take_effect(&mut self, raft: &Raft) {
-        if let Some((_, directive)) = self.directive
-            && directive.verdict <= raft.commit()
-        {
-            self.apply_limit = self.apply_limit.max(directive.apply_limit);
-        }
-    }
-
-    /// The entry that the leader of this term asks to retry.
-    fn requested_retry(&self, raft: &Raft) -> Option<Index> {
-        self.directive.filter(|(term, _)| *term == raft.term() && !raft.is_leader())?.1.retry
-    }
-}
 
 impl Replica {
     /// Returns the information to attach to an outgoing message.
@@ -512,11 +351,5 @@ impl Replica {
                 ));
             }
         }
-    }
-}
-
-impl PassedRetry {
-    fn on(&self) -> Index {
-        self.applied.position.index
     }
 }

@@ -19,21 +19,6 @@ use crate::types::{Index, Term};
 /// staying awake.
 const NEAR_TIMEOUTS: u64 = 4;
 
-/// The next deadline of the machine, as one replica knows it.
-#[derive(Default)]
-pub(super) struct Deadlines {
-    /// In milliseconds since the Unix epoch, by the log's time.
-    next_ms: Option<u64>,
-    /// The latest [`Command::AdvanceTime`] that this replica has proposed.
-    proposed: Option<(Term, Index)>,
-}
-
-impl Deadlines {
-    pub(super) fn is_due(&self, at_ms: u64) -> bool {
-        self.next_ms.is_some_and(|next_ms| next_ms <= at_ms)
-    }
-}
-
 impl Replica {
     /// Reports the machine's next deadline. The driver must call this before the next tick after startup,
     /// [`Replica::restored`] and [`Replica::applied`], unless the deadline is unchanged.

@@ -5,46 +5,11 @@
 //! or decisions of the machine, which older versions cannot apply, need a new level, and may be proposed only if
 //! [`Replica::check_level`] allows it.
 
-use std::collections::BTreeMap;
-
 use crate::feature_level::FeatureLevel;
 use crate::machine::Command;
 use crate::protocol::UpgradeRefusal;
 use crate::replica::{Now, Replica};
-use crate::types::{Incarnation, Term};
-
-/// The state of feature levels in one replica.
-pub(super) struct FeatureLevels {
-    /// The level that this peer reports to its leader.
-    pub(super) own: FeatureLevel,
-    /// The cluster's level, as of the last entry applied.
-    pub(super) cluster: FeatureLevel,
-    /// The term to which `reported` and `proposed` belong.
-    term: Term,
-    /// The levels that the other members have reported to this leader.
-    reported: BTreeMap<Incarnation, FeatureLevel>,
-    /// The level that this leader has proposed.
-    proposed: Option<FeatureLevel>,
-}
-
-impl FeatureLevels {
-    pub(super) fn new() -> Self {
-        Self {
-            own: FeatureLevel::NEWEST,
-            cluster: FeatureLevel::FIRST,
-            term: Term::ZERO,
-            reported: BTreeMap::new(),
-            proposed: None,
-        }
-    }
-
-    /// Reports from an earlier term do not count: the member might have been downgraded to an older version since.
-    fn enter(&mut self, term: Term) {
-        if self.term != term {
-            (self.term, self.reported, self.proposed) = (term, BTreeMap::new(), None);
-        }
-    }
-}
+use crate::types::Incarnation;
 
 impl Replica {
     /// Limits the level that this peer reports to its leader, so that an operator can return to an older version.

@@ -22,22 +22,30 @@
 //! - `sessions` and `streams`: only the leader serves sessions, each on one session stream, with commands, queries,
 //!   pings, and triggers on the keys that a query has read (`triggers`). A stream carries replies and triggers in log
 //!   order (`event_order`).
+//!
+//! Most of these modules add methods to [`Replica`]. The state that they work on is defined in `apply_state`,
+//! `divergence`, `snapshot_schedule` and `state`. `work` and `piggyback` define the public inputs and outputs.
 
 mod apply_control;
 mod apply_queue;
+mod apply_state;
 mod chains;
 mod clients;
 mod deadlines;
+mod divergence;
 mod early_reads;
 mod event_order;
 mod feature_levels;
 mod idle;
+mod piggyback;
 mod present;
 mod quarantine;
 mod read_index_queue;
 mod reads;
 mod sessions;
+mod snapshot_schedule;
 mod snapshots;
+mod state;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -58,8 +66,8 @@ use crate::raft::{
 use crate::settings::{ClusterSettings, Settings};
 use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId, SessionId};
 
-pub use apply_control::{Directive, PeerMessage, Piggyback, Report};
-pub use work::{Answer, Effects, Job, Query, QueryAnswer, QueryTime, Requester, Wanted};
+pub use piggyback::{Directive, PeerMessage, Piggyback, Report};
+pub use work::{Answer, Effects, Job, Now, Query, QueryAnswer, QueryTime, Requester, SessionStreamId, Ticket, Wanted};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Requester`")]
@@ -74,35 +82,15 @@ pub type LinkId = SessionStreamId;
 #[deprecated(note = "renamed to `Piggyback`")]
 pub type Rider = Piggyback;
 
-use apply_control::ApplyControl;
 use apply_queue::ApplyQueue;
-use deadlines::Deadlines;
-use feature_levels::FeatureLevels;
-use present::Present;
-use quarantine::Divergence;
+use apply_state::ApplyControl;
+use divergence::Divergence;
 use reads::Reads;
-use snapshots::Snapshots;
+use snapshot_schedule::Snapshots;
+use state::{Deadlines, FeatureLevels, Present, Upgrades};
 use streams::SessionStreams;
 use triggers::Triggers;
-use upgrades::Upgrades;
 use writes::{Waiter, Writes};
-
-/// The current time. A replica never reads a clock itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
-    /// Milliseconds since the Unix epoch. Entries are stamped with it; it is never compared with another node's clock.
-    pub wall_ms: u64,
-    /// Milliseconds since an arbitrary fixed point, for deadlines. It never decreases.
-    pub monotonic_ms: u64,
-}
-
-/// Identifies a waiting client. The driver chooses it and receives it back with the answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
-
-/// Identifies a session stream. The driver chooses it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SessionStreamId(pub u64);
 
 /// One replica of a cluster.
 pub struct Replica {

@@ -10,11 +10,9 @@
 //!
 //! Live queries that have read the clock periodically request a later time in the same way.
 
-use std::collections::VecDeque;
-
 use crate::feature_level::FeatureLevel;
 use crate::raft::{Envelope, Message, ReadId};
-use crate::replica::{Now, Piggyback, Query, QueryTime, Replica, Requester, Wanted};
+use crate::replica::{Now, Query, QueryTime, Replica, Requester, Wanted};
 
 /// An entry's timestamp is stale after this long. Query time is guaranteed to be at most a second behind; the rest of
 /// that second is left for running the query.
@@ -23,37 +21,6 @@ const MAX_AGE_MS: u64 = 500;
 const RECENT_MS: u64 = 100;
 /// Maximum number of follower requests that a leader holds back. It drops further ones, and the followers retry them.
 const MAX_HELD_REQUESTS: usize = 1_024;
-
-/// The requests that are waiting for the log's time to advance.
-#[derive(Default)]
-pub(super) struct Present {
-    /// The time that the leader's machine must reach for its live queries.
-    own_ms: Option<u64>,
-    /// The requests of followers, oldest first, each with the time that the machine must reach.
-    held: VecDeque<(u64, Envelope)>,
-    /// This follower's latest ReadIndex request that needs the current time.
-    request: Option<ReadId>,
-    /// When live queries need to run again, by the log's time.
-    live_ms: Option<u64>,
-    /// When the machine last reported an entry, by [`Now::monotonic_ms`].
-    applied_at_ms: u64,
-}
-
-impl Present {
-    pub(super) fn applied(&mut self, monotonic_ms: u64) {
-        self.applied_at_ms = monotonic_ms;
-    }
-
-    /// Whether live queries depend on the clock, in which case the replica needs ticks.
-    pub(super) fn is_followed(&self) -> bool {
-        self.live_ms.is_some()
-    }
-
-    /// Returns the piggyback that replaces a follower's report on `message`, if any.
-    pub(super) fn piggyback(&self, message: &Message) -> Option<Piggyback> {
-        matches!(message, Message::ReadIndex { id } if self.request == Some(*id)).then_some(Piggyback::NeedsTime)
-    }
-}
 
 impl Replica {
     /// Reports that the answer to a query [depends on a stale time](Query::needs_present_time). The query will run

@@ -8,38 +8,10 @@
 //! The result of the latest upgrade is not part of snapshots, so a machine that is restored from a later one does not
 //! know it.
 
-use std::collections::BTreeSet;
-
 use crate::machine::{Outcome, Ruling};
 use crate::protocol::{TriggerReason, UpgradeRefusal, UpgradeStatus};
 use crate::replica::Replica;
 use crate::types::{Digest, Index};
-
-/// The state of upgrades in one replica.
-#[derive(Default)]
-pub(super) struct Upgrades {
-    /// The components that the log needs and this node has.
-    ready: BTreeSet<Digest>,
-    /// The component that was requested last, and whether the request is yet to be sent.
-    requested: Option<(Digest, bool)>,
-    /// The component that the machine has moved to since it started or was restored.
-    moved_to: Option<Digest>,
-    /// The result of the latest upgrade since then.
-    latest: Option<UpgradeStatus>,
-}
-
-impl Upgrades {
-    /// Forgets the latest upgrade after the machine was restored from a snapshot.
-    pub(super) fn restored(&mut self) {
-        (self.moved_to, self.latest) = (None, None);
-    }
-
-    /// Returns the component to request, if any. Each request is returned once.
-    pub(super) fn take_wanted(&mut self) -> Option<Digest> {
-        let (component, is_new) = self.requested.as_mut()?;
-        std::mem::take(is_new).then_some(*component)
-    }
-}
 
 impl Replica {
     /// Reports that this node has a component and can run it.

@@ -1,4 +1,4 @@
-//! The types that go in and out of a replica: reads, jobs for the machine, answers and effects.
+//! The types that go in and out of a replica: the time, reads, jobs for the machine, answers and effects.
 
 use bytes::Bytes;
 
@@ -7,11 +7,28 @@ use crate::codec;
 use crate::machine::{BackendAnswer, BackendReply, Caller, Fault, Machine, MachineView, ReadSet, Run, ViewAnswer};
 use crate::protocol::{BackendFault, RequestError, SessionEvent, TimerPage, TriggerId};
 use crate::raft::{Envelope, LogRead, SnapshotMeta, SoftState, Write};
-use crate::replica::{PeerMessage, SessionStreamId, Ticket};
+use crate::replica::PeerMessage;
 use crate::types::{Digest, HashChain, Index, SessionId};
 
 /// Why the timers of a backend cannot be listed.
 const NO_SERVICE: &str = "only the timers of a service can be listed: this cluster runs a backend, which keeps its own";
+
+/// The current time. A replica never reads a clock itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Now {
+    /// Milliseconds since the Unix epoch. Entries are stamped with it; it is never compared with another node's clock.
+    pub wall_ms: u64,
+    /// Milliseconds since an arbitrary fixed point, for deadlines. It never decreases.
+    pub monotonic_ms: u64,
+}
+
+/// Identifies a waiting client. The driver chooses it and receives it back with the answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Ticket(pub u64);
+
+/// Identifies a session stream. The driver chooses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SessionStreamId(pub u64);
 
 /// The client that waits for a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +57,7 @@ pub struct Query {
     pub session: Option<SessionId>,
     /// What to read.
     pub wanted: Wanted,
-    /// The time at which the client gets an error instead, by [`Now::monotonic_ms`](super::Now::monotonic_ms).
+    /// The time at which the client gets an error instead, by [`Now::monotonic_ms`].
     pub deadline_ms: u64,
     /// Whether the machine's time is recent enough for this query.
     pub time: QueryTime,

@@ -1,0 +1,58 @@
+//! The messages between replicas: Raft messages, and the information that replicas attach to them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::feature_level::FeatureLevel;
+use crate::raft::Envelope;
+use crate::types::{HashChain, Index};
+
+/// A Raft message, with optional information from the replica layer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerMessage {
+    /// The Raft message.
+    pub envelope: Envelope,
+    /// The additional information, if there is any.
+    pub piggyback: Option<Piggyback>,
+}
+
+/// Information that replicas add to their Raft messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Piggyback {
+    /// From the leader.
+    Directive(Directive),
+    /// To the leader.
+    Report(Report),
+    /// To the leader, with a ReadIndex request: the log's time must advance first (see `present`). Requires
+    /// [`FeatureLevel::PRESENT_TIME`].
+    NeedsTime,
+}
+
+/// The leader's instructions for the machine of a follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Directive {
+    /// The last entry that the leader has applied: followers may apply up to here.
+    pub apply_limit: Index,
+    /// The index of the last verdict on entries up to `apply_limit`. A follower that has committed it knows all of
+    /// them.
+    pub verdict: Index,
+    /// The entry after `apply_limit`, if it crashed the leader's component and the followers should retry it.
+    pub retry: Option<Index>,
+    /// Set for a replica whose state differs from the majority's: the correct hash chain at an entry.
+    pub diverged: Option<(Index, HashChain)>,
+}
+
+/// The state of a follower's machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The last entry applied, and the hash chain there; `None` before the machine's first report.
+    pub applied: Option<(Index, HashChain)>,
+    /// An earlier entry and its hash chain, for a leader that does not know its own chain at the last one.
+    pub mark: Option<(Index, HashChain)>,
+    /// The entry that the leader asked this follower to retry, and whether it passed. An entry that was already applied
+    /// counts as passed.
+    pub retry: Option<(Index, bool)>,
+    /// Set in quarantine: the replica needs a snapshot that is later than this entry.
+    pub needs_after: Option<Index>,
+    /// The highest feature level that the replica supports.
+    pub level: FeatureLevel,
+}

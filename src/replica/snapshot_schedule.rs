@@ -1,0 +1,425 @@
+//! Computes when the next snapshot is due, and how much log to retain before it. `snapshots` explains the policy.
+
+use std::collections::VecDeque;
+
+use crate::raft::SnapshotMeta;
+use crate::settings::Settings;
+use crate::types::Index;
+
+/// The snapshots of a replica's machine, and how much the log has grown since.
+pub(super) struct Snapshots {
+    /// The last entry of the latest snapshot, durable or being written.
+    pub(super) latest_index: Index,
+    /// Set if a replica in quarantine needs a snapshot that is later than this entry.
+    pub(super) wanted_after: Option<Index>,
+    /// Set if a snapshot is due regardless of the log's size: either the machine is about to be unloaded and needs a
+    /// recent snapshot to restore quickly, or many changes have accumulated.
+    pub(super) is_wanted_soon: bool,
+    /// Whether snapshots are incremental commits, as a service's are, rather than copies of the whole state.
+    pub(super) are_commits: bool,
+    /// Whether the disk is full, in which case snapshots compact as much of the log as they can.
+    is_disk_full: bool,
+    /// The size of the latest durable snapshot; `None` while the machine is being restored from one.
+    size_bytes: Option<u64>,
+    /// The log size before the latest durable snapshot, as counted by
+    /// [`ApplyQueue::log_bytes`](super::apply_queue::ApplyQueue::log_bytes).
+    log_bytes: u64,
+    /// The average size of the entries before that snapshot.
+    entry_bytes: u64,
+    /// The log size before the most recently started snapshot.
+    begun_bytes: u64,
+    /// How many snapshots have failed since the last success.
+    pub(super) failures: u32,
+    /// When the failed commit of a service is retried, by [`Now::monotonic_ms`](super::Now::monotonic_ms).
+    pub(super) retry_at_ms: Option<u64>,
+    /// Whether the changes of a service take so much memory that entries must wait for a commit.
+    pub(super) are_changes_full: bool,
+    /// Whether a commit or a migration ran out of disk space and is waiting.
+    pub(super) lacks_space: bool,
+    pub(super) writing: Option<Writing>,
+    marks: Marks,
+}
+
+/// The log size before selected snapshots, oldest first. It determines how much log can be retained for followers.
+struct Marks(VecDeque<(Index, u64)>);
+
+/// Why a snapshot is due.
+pub(super) enum Due {
+    /// The log has grown enough.
+    Log,
+    /// A quarantined replica needs the snapshot to replace its state.
+    Wanted,
+}
+
+/// A snapshot that is being written.
+pub(super) struct Writing {
+    /// The log size before the snapshot.
+    log_bytes: u64,
+    /// Whether the state that it captures has since been replaced.
+    is_stale: bool,
+}
+
+impl Snapshots {
+    /// After this much log a snapshot is due whatever its size, because the log takes disk space and must be read when
+    /// the machine is restored.
+    pub(super) const MAX_LOG_BYTES: u64 = 1 << 30;
+
+    /// After this much log a snapshot need not wait for `max_log_count` entries, which may be large.
+    pub(super) const FEW_ENTRIES_BYTES: u64 = 64 << 20;
+
+    /// Maximum size of the log that is retained before a snapshot for followers that are catching up or receiving an
+    /// older snapshot. A follower that needs more gets another snapshot.
+    pub(super) const MAX_HELD_LOG_BYTES: u64 = 1 << 30;
+
+    /// On a full disk, a snapshot is due if the log that it replaces is at least as large as both the snapshot and this
+    /// size.
+    pub(super) const WORTHWHILE_BYTES: u64 = 1 << 20;
+
+    /// Approximate maximum size of the entries retained before a snapshot, regardless of `kept_log_count`. Large
+    /// entries could otherwise keep a small disk full.
+    pub(super) const MAX_KEPT_BYTES: u64 = 64 << 20;
+
+    /// Replaying this much log takes no longer than restoring a snapshot.
+    pub(super) const NEAR_ENTRIES: u64 = 100;
+    pub(super) const NEAR_BYTES: u64 = 64 << 10;
+
+    /// Maximum number of times that the backoff after failures doubles.
+    pub(super) const MAX_DOUBLINGS: u32 = 6;
+    /// The initial delay before a service's failed commit is retried. It doubles with each further failure.
+    pub(super) const RETRY_MS: u64 = 100;
+
+    /// Creates the state for a machine that will be restored from `latest`, or starts empty.
+    pub(super) fn new(latest: Option<&SnapshotMeta>) -> Self {
+        Self {
+            latest_index: latest.map_or(Index::ZERO, |meta| meta.position.index),
+            wanted_after: None,
+            is_wanted_soon: false,
+            are_commits: false,
+            is_disk_full: false,
+            size_bytes: latest.is_none().then_some(0),
+            log_bytes: 0,
+            entry_bytes: 0,
+            begun_bytes: 0,
+            failures: 0,
+            retry_at_ms: None,
+            are_changes_full: false,
+            lacks_space: false,
+            writing: None,
+            marks: Marks::new(latest.map_or(Index::ZERO, |meta| meta.position.index)),
+        }
+    }
+
+    /// Prepares for the machine to be restored from another replica's snapshot.
+    pub(super) fn install(&mut self, meta: &SnapshotMeta) {
+        (self.latest_index, self.size_bytes, self.failures) = (meta.position.index, None, 0);
+        (self.log_bytes, self.begun_bytes) = (0, 0);
+        self.marks = Marks::new(self.latest_index);
+        self.writing.iter_mut().for_each(|writing| writing.log_bytes = 0);
+    }
+
+    /// Records the size of the snapshot that the machine was restored from.
+    pub(super) fn restored(&mut self, size_bytes: u64) {
+        self.size_bytes = Some(size_bytes);
+    }
+
+    /// The size of the latest durable snapshot; `None` while the machine is being restored from one.
+    pub(super) fn size_bytes(&self) -> Option<u64> {
+        self.size_bytes
+    }
+
+    /// The log size before the latest durable snapshot.
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.log_bytes
+    }
+
+    /// Marks the snapshot in progress as stale, because the state that it captures is being replaced.
+    pub(super) fn invalidate(&mut self) {
+        self.writing.iter_mut().for_each(|writing| writing.is_stale = true);
+    }
+
+    /// Whether to write a snapshot of the state after entry `at`, and why. `log_bytes` is the log size before it.
+    pub(super) fn due(&self, at: Index, log_bytes: u64, settings: &Settings) -> Option<Due> {
+        if self.writing.is_some() || self.will_retry() {
+            return None;
+        }
+        let since_last = at.0 - self.latest_index.0;
+        if self.wanted_after.is_some_and(|after| at > after && since_last > 0) {
+            return Some(Due::Wanted);
+        }
+        if (self.is_wanted_soon || self.would_free_space(log_bytes)) && since_last > 0 {
+            return Some(Due::Log);
+        }
+        // A machine that was rewound can be behind the most recently started snapshot.
+        let is_much = log_bytes.saturating_sub(self.begun_bytes) >= Self::FEW_ENTRIES_BYTES << self.doublings();
+        let is_many = at >= self.next_at(settings);
+        ((is_many || is_much) && self.has_log_for_another(log_bytes, settings)).then_some(Due::Log)
+    }
+
+    /// The entry after which a snapshot is due by the number of entries.
+    pub(super) fn next_at(&self, settings: &Settings) -> Index {
+        let entries = settings.max_log_count.saturating_mul(1 << self.doublings());
+        Index(self.latest_index.0.saturating_add(entries))
+    }
+
+    pub(super) fn doublings(&self) -> u32 {
+        self.failures.saturating_sub(1).min(Self::MAX_DOUBLINGS)
+    }
+
+    /// Whether a replica in quarantine needs a snapshot.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.wanted_after.is_some()
+    }
+
+    /// Whether a snapshot is being written.
+    pub(super) fn is_writing(&self) -> bool {
+        self.writing.is_some()
+    }
+
+    /// Whether the state after entry `at`, with this log size before it, can be restored quickly from the latest
+    /// snapshot.
+    pub(super) fn is_near(&self, at: Index, log_bytes: u64) -> bool {
+        let is_there = self.failures == 0 && self.size_bytes.is_some();
+        let entries = at.0.saturating_sub(self.latest_index.0);
+        is_there && entries <= Self::NEAR_ENTRIES && log_bytes.saturating_sub(self.log_bytes) <= Self::NEAR_BYTES
+    }
+
+    /// Requests a snapshot soon, unless the last attempt failed.
+    pub(super) fn want(&mut self) {
+        self.is_wanted_soon |= self.failures == 0;
+    }
+
+    /// Treats snapshots as incremental commits from now on.
+    pub(super) fn are_commits(&mut self) {
+        self.are_commits = true;
+    }
+
+    pub(super) fn is_of_service(&self) -> bool {
+        self.are_commits
+    }
+
+    /// Whether entries must wait for a commit.
+    pub(super) fn holds_entries(&self) -> bool {
+        self.are_changes_full
+    }
+
+    /// Whether a failed commit waits for its retry.
+    pub(super) fn will_retry(&self) -> bool {
+        self.retry_at_ms.is_some()
+    }
+
+    pub(super) fn tick(&mut self, monotonic_ms: u64) {
+        self.is_wanted_soon |= self.retry_at_ms.take_if(|at_ms| *at_ms <= monotonic_ms).is_some();
+    }
+
+    /// Whether the disk is full, and a snapshot would replace more log than it takes itself.
+    fn would_free_space(&self, log_bytes: u64) -> bool {
+        let since_last_bytes = log_bytes.saturating_sub(self.log_bytes);
+        let is_worthwhile = |size_bytes: u64| since_last_bytes >= size_bytes.max(Self::WORTHWHILE_BYTES);
+        self.is_disk_full && self.failures == 0 && self.size_bytes.is_some_and(is_worthwhile)
+    }
+
+    fn has_log_for_another(&self, log_bytes: u64, settings: &Settings) -> bool {
+        let Some(size_bytes) = self.size_bytes else { return false };
+        if self.are_commits {
+            return true;
+        }
+        let share_bytes = u128::from(size_bytes) * u128::from(settings.min_log_percent) / 100;
+        u128::from(log_bytes - self.log_bytes) >= share_bytes.min(Self::MAX_LOG_BYTES.into())
+    }
+
+    /// Records the start of a snapshot of the state after entry `at`.
+    pub(super) fn begin(&mut self, at: Index, log_bytes: u64) {
+        (self.latest_index, self.begun_bytes, self.is_wanted_soon) = (at, log_bytes, false);
+        self.writing = Some(Writing { log_bytes, is_stale: false });
+    }
+
+    /// Records that the snapshot in progress is durable. Returns whether it is still valid.
+    pub(super) fn taken(&mut self, at: Index, size_bytes: u64) -> bool {
+        let Some(Writing { log_bytes, is_stale }) = self.writing.take() else { return false };
+        // Another replica's snapshot might have arrived in the meantime.
+        if self.latest_index == at && !is_stale {
+            (self.size_bytes, self.log_bytes, self.failures) = (Some(size_bytes), log_bytes, 0);
+            self.entry_bytes = self.marks.entry_bytes(at, log_bytes);
+            self.marks.add(at, log_bytes);
+        }
+        !is_stale
+    }
+
+    pub(super) fn disk_full_changed(&mut self, is_full: bool) {
+        self.is_disk_full = is_full;
+    }
+
+    /// The number of entries to retain before the latest durable snapshot, for slightly lagging followers.
+    pub(super) fn kept_count(&self, settings: &Settings) -> u64 {
+        if self.is_disk_full {
+            return 0;
+        }
+        settings.kept_log_count.min(Self::MAX_KEPT_BYTES / self.entry_bytes.max(1))
+    }
+
+    /// Entries after this one may be kept for followers.
+    pub(super) fn floor(&self) -> Index {
+        self.marks.floor()
+    }
+
+    /// Records a failed snapshot. The log has already grown by the required percentage, so the next attempt waits for
+    /// another snapshot interval, which doubles with each further failure. Otherwise a backend that cannot write its
+    /// state would keep a CPU busy.
+    pub(super) fn failed(&mut self) {
+        self.writing = None;
+        self.failures = self.failures.saturating_add(1);
+    }
+}
+
+impl Marks {
+    /// Marks are at least this far apart, so that there are few.
+    const STEP_BYTES: u64 = Snapshots::MAX_HELD_LOG_BYTES / 64;
+
+    /// Starts counting the log size at entry `at`.
+    fn new(at: Index) -> Self {
+        Self(VecDeque::from([(at, 0)]))
+    }
+
+    /// Adds a snapshot with this log size before it, and removes marks that are too far back.
+    fn add(&mut self, at: Index, log_bytes: u64) {
+        let is_near = |mark: &(Index, u64)| log_bytes.saturating_sub(mark.1) <= Snapshots::MAX_HELD_LOG_BYTES;
+        while self.0.pop_front_if(|mark| !is_near(mark)).is_some() {}
+        if self.0.back().is_none_or(|(_, last_bytes)| log_bytes.saturating_sub(*last_bytes) >= Self::STEP_BYTES) {
+            self.0.push_back((at, log_bytes));
+        }
+    }
+
+    /// The average size of the entries since the last mark.
+    fn entry_bytes(&self, at: Index, log_bytes: u64) -> u64 {
+        let (since, since_bytes) = self.0.back().copied().unwrap_or_default();
+        log_bytes.saturating_sub(since_bytes) / at.0.saturating_sub(since.0).max(1)
+    }
+
+    fn floor(&self) -> Index {
+        self.0.front().map_or(Index::ZERO, |(at, _)| *at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_is_kept_for_followers_up_to_a_bound() {
+        let mut marks = Marks::new(Index(7));
+        let step = Marks::STEP_BYTES;
+        for count in 1..=64 {
+            marks.add(Index(7 + 2 * count - 1), count * step - step / 2);
+            marks.add(Index(7 + 2 * count), count * step);
+        }
+        assert_eq!(marks.floor(), Index(7), "just within the bound");
+        marks.add(Index(200), 65 * step);
+        assert_eq!(marks.floor(), Index(9));
+        assert!(marks.0.len() <= 65, "{}", marks.0.len());
+        marks.add(Index(300), 1000 * step);
+        assert_eq!(marks.floor(), Index(300), "all before is too far back");
+    }
+
+    #[test]
+    fn few_large_entries_stay_behind_a_snapshot() {
+        let settings = Settings { kept_log_count: 1_000, ..Settings::default() };
+        let kept_of = |entry_bytes: u64| {
+            let mut snapshots = Snapshots::new(None);
+            for at in [500, 1_000] {
+                snapshots.begin(Index(at), at * entry_bytes);
+                assert!(snapshots.taken(Index(at), 0));
+            }
+            snapshots.kept_count(&settings)
+        };
+        assert_eq!(kept_of(0), 1_000);
+        assert_eq!(kept_of(100), 1_000);
+        assert_eq!(kept_of(1 << 20), 64);
+        assert_eq!(kept_of(1 << 30), 0);
+    }
+
+    #[test]
+    fn a_full_disk_keeps_only_the_log_that_a_snapshot_would_not_replace() {
+        let mut snapshots = Snapshots::new(None);
+        let settings = Settings::default();
+        snapshots.begin(Index(10), 100);
+        assert!(snapshots.taken(Index(10), 2 * Snapshots::WORTHWHILE_BYTES));
+        let is_due = |snapshots: &Snapshots, log_bytes| snapshots.due(Index(11), log_bytes, &settings).is_some();
+        let enough = 100 + 2 * Snapshots::WORTHWHILE_BYTES;
+        assert!(!is_due(&snapshots, enough));
+        assert_ne!(snapshots.kept_count(&settings), 0);
+        snapshots.disk_full_changed(true);
+        assert!(!is_due(&snapshots, enough - 1));
+        assert!(is_due(&snapshots, enough));
+        assert_eq!(snapshots.kept_count(&settings), 0);
+        snapshots.begin(Index(11), enough);
+        snapshots.failed();
+        assert!(!is_due(&snapshots, 2 * enough), "there may be no room for one");
+    }
+
+    #[test]
+    fn the_log_is_bounded_for_snapshots_of_any_size() {
+        let settings = Settings { max_log_count: 1, ..Settings::default() };
+        let mut snapshots = Snapshots::new(None);
+        snapshots.begin(Index(1), 100);
+        assert!(snapshots.taken(Index(1), u64::MAX));
+        let is_due = |log_bytes| snapshots.due(Index(2), 100 + log_bytes, &settings).is_some();
+        assert!(!is_due(Snapshots::MAX_LOG_BYTES - 1));
+        assert!(is_due(Snapshots::MAX_LOG_BYTES));
+    }
+
+    #[test]
+    fn commits_do_not_wait_for_a_share_of_the_state() {
+        let settings = Settings { max_log_count: 10, ..Settings::default() };
+        let mut snapshots = Snapshots::new(None);
+        snapshots.begin(Index(1), 100);
+        assert!(snapshots.taken(Index(1), 1 << 40));
+        assert!(snapshots.due(Index(11), 200, &settings).is_none());
+        snapshots.are_commits();
+        assert!(snapshots.due(Index(11), 200, &settings).is_some());
+        assert!(snapshots.due(Index(10), 200, &settings).is_none());
+        snapshots.want();
+        assert!(snapshots.due(Index(2), 101, &settings).is_some(), "much has changed");
+    }
+
+    #[test]
+    fn a_few_large_entries_make_a_snapshot_due() {
+        let mut snapshots = Snapshots::new(None);
+        let settings = Settings::default();
+        let is_due = |snapshots: &Snapshots, at, log_bytes| snapshots.due(Index(at), log_bytes, &settings).is_some();
+        let much = Snapshots::FEW_ENTRIES_BYTES;
+        assert!(!is_due(&snapshots, 9, much - 1));
+        assert!(is_due(&snapshots, 9, much));
+        // The first failure does not change the threshold.
+        snapshots.begin(Index(9), much);
+        snapshots.failed();
+        assert!(!is_due(&snapshots, 18, 2 * much - 1));
+        assert!(is_due(&snapshots, 18, 2 * much));
+        snapshots.begin(Index(18), 2 * much);
+        snapshots.failed();
+        assert!(!is_due(&snapshots, 36, 4 * much - 1), "and then after twice as many");
+        assert!(is_due(&snapshots, 36, 4 * much));
+        assert!(!is_due(&snapshots, 36, much), "the machine was rewound");
+    }
+
+    #[test]
+    fn repeated_failures_double_the_wait() {
+        let settings = Settings { max_log_count: 10, min_log_percent: 0, ..Settings::default() };
+        let mut snapshots = Snapshots::new(None);
+        let mut waits = Vec::new();
+        let mut at = 0;
+        let mut wait = |snapshots: &mut Snapshots| {
+            let before = at;
+            at = (at..).find(|at| snapshots.due(Index(*at), 0, &settings).is_some()).expect("due one day");
+            snapshots.begin(Index(at), 0);
+            at - before
+        };
+        for _ in 0..=Snapshots::MAX_DOUBLINGS + 2 {
+            waits.push(wait(&mut snapshots));
+            snapshots.failed();
+        }
+        assert_eq!(waits, [10, 10, 20, 40, 80, 160, 320, 640, 640]);
+        assert_eq!(wait(&mut snapshots), 640);
+        assert!(snapshots.taken(snapshots.latest_index, 0));
+        assert_eq!(wait(&mut snapshots), 10, "it works again");
+    }
+}

@@ -1,0 +1,114 @@
+//! The state that a replica keeps for `deadlines`, `present`, `feature_levels` and `upgrades`.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::feature_level::FeatureLevel;
+use crate::protocol::UpgradeStatus;
+use crate::raft::{Envelope, Message, ReadId};
+use crate::replica::Piggyback;
+use crate::types::{Digest, Incarnation, Index, Term};
+
+/// The next deadline of the machine, as one replica knows it.
+#[derive(Default)]
+pub(super) struct Deadlines {
+    /// In milliseconds since the Unix epoch, by the log's time.
+    pub(super) next_ms: Option<u64>,
+    /// The latest [`AdvanceTime`](crate::machine::Command::AdvanceTime) that this replica has proposed.
+    pub(super) proposed: Option<(Term, Index)>,
+}
+
+impl Deadlines {
+    pub(super) fn is_due(&self, at_ms: u64) -> bool {
+        self.next_ms.is_some_and(|next_ms| next_ms <= at_ms)
+    }
+}
+
+/// The requests that are waiting for the log's time to advance.
+#[derive(Default)]
+pub(super) struct Present {
+    /// The time that the leader's machine must reach for its live queries.
+    pub(super) own_ms: Option<u64>,
+    /// The requests of followers, oldest first, each with the time that the machine must reach.
+    pub(super) held: VecDeque<(u64, Envelope)>,
+    /// This follower's latest ReadIndex request that needs the current time.
+    pub(super) request: Option<ReadId>,
+    /// When live queries need to run again, by the log's time.
+    pub(super) live_ms: Option<u64>,
+    /// When the machine last reported an entry, by [`Now::monotonic_ms`](super::Now::monotonic_ms).
+    pub(super) applied_at_ms: u64,
+}
+
+impl Present {
+    pub(super) fn applied(&mut self, monotonic_ms: u64) {
+        self.applied_at_ms = monotonic_ms;
+    }
+
+    /// Whether live queries depend on the clock, in which case the replica needs ticks.
+    pub(super) fn is_followed(&self) -> bool {
+        self.live_ms.is_some()
+    }
+
+    /// Returns the piggyback that replaces a follower's report on `message`, if any.
+    pub(super) fn piggyback(&self, message: &Message) -> Option<Piggyback> {
+        matches!(message, Message::ReadIndex { id } if self.request == Some(*id)).then_some(Piggyback::NeedsTime)
+    }
+}
+
+/// The state of feature levels in one replica.
+pub(super) struct FeatureLevels {
+    /// The level that this peer reports to its leader.
+    pub(super) own: FeatureLevel,
+    /// The cluster's level, as of the last entry applied.
+    pub(super) cluster: FeatureLevel,
+    /// The term to which `reported` and `proposed` belong.
+    pub(super) term: Term,
+    /// The levels that the other members have reported to this leader.
+    pub(super) reported: BTreeMap<Incarnation, FeatureLevel>,
+    /// The level that this leader has proposed.
+    pub(super) proposed: Option<FeatureLevel>,
+}
+
+impl FeatureLevels {
+    pub(super) fn new() -> Self {
+        Self {
+            own: FeatureLevel::NEWEST,
+            cluster: FeatureLevel::FIRST,
+            term: Term::ZERO,
+            reported: BTreeMap::new(),
+            proposed: None,
+        }
+    }
+
+    /// Reports from an earlier term do not count: the member might have been downgraded to an older version since.
+    pub(super) fn enter(&mut self, term: Term) {
+        if self.term != term {
+            (self.term, self.reported, self.proposed) = (term, BTreeMap::new(), None);
+        }
+    }
+}
+
+/// The state of upgrades in one replica.
+#[derive(Default)]
+pub(super) struct Upgrades {
+    /// The components that the log needs and this node has.
+    pub(super) ready: BTreeSet<Digest>,
+    /// The component that was requested last, and whether the request is yet to be sent.
+    pub(super) requested: Option<(Digest, bool)>,
+    /// The component that the machine has moved to since it started or was restored.
+    pub(super) moved_to: Option<Digest>,
+    /// The result of the latest upgrade since then.
+    pub(super) latest: Option<UpgradeStatus>,
+}
+
+impl Upgrades {
+    /// Forgets the latest upgrade after the machine was restored from a snapshot.
+    pub(super) fn restored(&mut self) {
+        (self.moved_to, self.latest) = (None, None);
+    }
+
+    /// Returns the component to request, if any. Each request is returned once.
+    pub(super) fn take_wanted(&mut self) -> Option<Digest> {
+        let (component, is_new) = self.requested.as_mut()?;
+        std::mem::take(is_new).then_some(*component)
+    }
+}
