@@ -7,7 +7,9 @@
 //! - `openapi`: an OpenAPI document, with the JSON schemas from `schema`
 //! - `typescript` and `python`: types, and a client with a method for each function
 //! - `names`: identifiers in other languages, and the types that need one
+//! - `escape`: string literals and comments
 
+mod escape;
 mod names;
 mod openapi;
 mod python;
@@ -51,21 +53,4 @@ impl Interface {
         let name = self.package.split_once(':').map_or(self.package.as_str(), |(_, name)| name);
         name.split_once('@').map_or(name, |(name, _)| name)
     }
-}
-
-/// Returns a JSON string literal, which TypeScript and Python interpret identically.
-fn quoted(text: &str) -> String {
-    let escaped = |c: char| if is_misleading(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
-    serde_json::Value::from(text).to_string().chars().map(escaped).collect()
-}
-
-/// Splits an author's comment into sanitized lines.
-fn comment_lines(text: &str) -> Vec<String> {
-    let text = text.replace("\r\n", "\n").replace(|c| c != '\n' && is_misleading(c), " ");
-    text.trim().lines().map(|line| line.trim_end().to_owned()).collect()
-}
-
-/// Whether a character ends a line in some languages only, or changes the order in which a line is shown.
-fn is_misleading(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }

@@ -2,9 +2,10 @@
 
 use serde_json::{Map, Value as Json, json};
 
+use super::escape::comment_lines;
 use super::names::{NamedTypes, Names, camel_case, own_name};
-use super::{Interface, comment_lines, schema};
-use crate::interface::{Function, QueryStyle, Type};
+use super::schema;
+use crate::interface::{Function, Interface, QueryStyle, Type};
 
 const DESCRIPTION: &str = "Any node that has a peer of the cluster answers. Integers of 64 bits are strings in answers \
      if they are above 2^53 - 1 in size, since many readers of JSON would lose digits. Bytes are in base64.";

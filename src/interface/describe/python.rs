@@ -1,9 +1,9 @@
 //! Generates types and typed clients for Python 3.10 and later. The clients wrap the generic ones in the package
 //! `zraft-client` (`clients/python`).
 
+use super::escape::{comment_lines, quoted};
 use super::names::{NamedTypes, Names, own_name, pascal_case, snake_case};
-use super::{Interface, comment_lines, quoted};
-use crate::interface::{Function, Type};
+use crate::interface::{Function, Interface, Type};
 
 const TYPES: &str = r#"from collections.abc import Sequence
 from typing import Any, Literal, TypeAlias, TypedDict, cast

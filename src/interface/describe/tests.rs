@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::escape::is_misleading;
 use super::names::{Names, camel_case, pascal_case, snake_case};
 use super::*;
 

@@ -1,8 +1,8 @@
 //! Generates types and a typed client for TypeScript. The client wraps the generic one in the package `zraft`.
 
+use super::escape::{comment_lines, quoted};
 use super::names::{NamedTypes, Names, camel_case, own_name, pascal_case};
-use super::{Interface, comment_lines, quoted};
-use crate::interface::{Function, Type};
+use crate::interface::{Function, Interface, Type};
 
 const TYPES: &str = r#"import type { Zraft } from "zraft";
 
