@@ -78,14 +78,14 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a value into a reused buffer, and passes the bytes to `look`.
+/// Encodes a value into a reused buffer, and passes the bytes to `inspect`.
 ///
 /// # Panics
 /// If the type's `Serialize` fails.
-pub fn with_encoded<T: Serialize, R>(value: &T, look: impl FnOnce(&[u8]) -> R) -> R {
+pub fn with_encoded<T: Serialize, R>(value: &T, inspect: impl FnOnce(&[u8]) -> R) -> R {
     let mut scratch = SCRATCH.take();
     encode_into(value, &mut scratch);
-    let result = look(&scratch);
+    let result = inspect(&scratch);
     put_back(scratch);
     result
 }

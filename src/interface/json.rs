@@ -48,7 +48,7 @@ impl Function {
                 self.check_names(values.keys())?;
                 self.arguments_by_name(|name, ty| values.get(name).map(|value| ty.from_json(value)))
             }
-            other => Err(ValueError::expected("an array or an object with the arguments", read::shown(other))),
+            other => Err(ValueError::expected("an array or an object with the arguments", read::summary(other))),
         }
     }
 

@@ -16,10 +16,10 @@ impl Raft {
     pub(super) fn tick_candidate(&mut self) {
         let (Role::PreCandidate(candidacy) | Role::Candidate(candidacy)) = &mut self.role else { return };
         candidacy.elapsed_ticks += 1;
-        let may_repeat = candidacy.has_lost_leader && candidacy.elapsed_ticks <= PRE_VOTE_REPEATS;
+        let may_resend = candidacy.has_lost_leader && candidacy.elapsed_ticks <= PRE_VOTE_REPEATS;
         if candidacy.elapsed_ticks >= candidacy.timeout_ticks {
             self.pre_campaign();
-        } else if may_repeat {
+        } else if may_resend {
             self.request_pre_votes();
         }
     }
@@ -47,9 +47,9 @@ impl Raft {
         if self.waits_for_other_leaders() {
             return;
         }
-        let takes_no_part = self.is_rolled_back() || self.is_excluded();
-        let is_unable = self.is_disk_stalled() || self.is_quarantined || takes_no_part;
-        if self.is_quarantined && !takes_no_part {
+        let is_inactive = self.is_rolled_back() || self.is_excluded();
+        let is_unable = self.is_disk_stalled() || self.is_quarantined || is_inactive;
+        if self.is_quarantined && !is_inactive {
             self.wake_voters();
         }
         if !self.may_campaign() || is_unable || self.leaves_election_to_others() {

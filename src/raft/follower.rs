@@ -21,7 +21,8 @@ impl Raft {
             if !follower.is_leader_suspect {
                 self.longest_silence.observe(follower.silent_ticks, self.config.election_ticks);
             }
-            (follower.silent_ticks, follower.is_leader_suspect) = (0, false);
+            follower.silent_ticks = 0;
+            follower.is_leader_suspect = false;
         }
     }
 

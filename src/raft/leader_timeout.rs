@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pre_candidate_whose_leader_lives_waits_longer_from_then_on() {
+    fn a_pre_candidate_whose_leader_was_alive_waits_longer_afterwards() {
         let mut raft = follower();
         hear_after(&mut raft, 2, 1000);
         while raft.status().role == RoleName::Follower {

@@ -223,7 +223,8 @@ impl Log {
         self.state.truncate_from(base.index.next());
         self.cache = Cache::default();
         self.clamp(base.index);
-        (self.submitted, self.stable) = (base.index, base.index);
+        self.submitted = base.index;
+        self.stable = base.index;
         self.snapshot_changed = true;
         self.base_changed = true;
         self.commit_to(base.index);
@@ -280,7 +281,8 @@ impl Log {
         }
         self.written = self.state.hard_state;
         self.submitted = self.last();
-        (self.snapshot_changed, self.base_changed) = (false, false);
+        self.snapshot_changed = false;
+        self.base_changed = false;
         self.writes.push_back(PendingWrite { token: write.token, last: self.last() });
         Some(write)
     }

@@ -87,8 +87,9 @@ mod tests {
             if index < 5 {
                 raft.persisted(write.token);
             }
-            let given = raft.ready().apply.last().map(|entry| entry.index);
-            given.into_iter().for_each(|last| raft.applied(last));
+            if let Some(last) = raft.ready().apply.last() {
+                raft.applied(last.index);
+            }
         }
         raft
     }
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_in_quarantine_that_misses_a_leader_wakes_the_others() {
+    fn a_leaderless_peer_in_quarantine_wakes_the_others() {
         let mut raft = follower();
         raft.quarantine();
         (0..1000).for_each(|_| raft.tick(0));

@@ -39,7 +39,9 @@ impl Raft {
                 let leader = follower.leader;
                 self.wake_follower();
                 // Round 0 answers no heartbeat.
-                leader.into_iter().for_each(|to| self.send(to, Message::HeartbeatReply { round: 0 }));
+                if let Some(leader) = leader {
+                    self.send(leader, Message::HeartbeatReply { round: 0 });
+                }
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
             Role::Leader(leader) => {
@@ -62,7 +64,8 @@ impl Raft {
         self.wake();
         let timeout_ticks = self.election_timeout();
         if let Role::Follower(follower) = &mut self.role {
-            (follower.silent_ticks, follower.timeout_ticks) = (self.config.election_ticks, timeout_ticks);
+            follower.silent_ticks = self.config.election_ticks;
+            follower.timeout_ticks = timeout_ticks;
             follower.is_leader_suspect = true;
         }
     }
@@ -95,7 +98,7 @@ impl Raft {
             // Only voters count: a removed peer that has not learned of its removal never hears from a leader.
             (Role::Follower(_), Message::PreVote { .. }) if self.log.configuration().is_voter(envelope.from) => {
                 self.wake();
-                self.expect_sign_of_leader();
+                self.expect_heartbeat();
             }
             _ => self.wake(),
         }
@@ -103,10 +106,11 @@ impl Raft {
 
     /// Shortens the leader timeout after another voter has timed out and this peer has asked the leader to wake. A live
     /// leader soon sends a heartbeat. Otherwise this peer becomes ready to vote while the other is still asking.
-    fn expect_sign_of_leader(&mut self) {
+    fn expect_heartbeat(&mut self) {
         let silent_ticks = self.leader_timeout().saturating_sub(2 * self.config.heartbeat_ticks);
         if let Role::Follower(follower) = &mut self.role {
-            (follower.silent_ticks, follower.is_leader_suspect) = (silent_ticks, true);
+            follower.silent_ticks = silent_ticks;
+            follower.is_leader_suspect = true;
         }
     }
 

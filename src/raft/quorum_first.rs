@@ -93,8 +93,10 @@ impl Raft {
                 continue;
             }
             while self.send_next(to) {}
-            if let Role::Leader(leader) = &mut self.role {
-                leader.progress.get_mut(&to).into_iter().for_each(|progress| progress.is_urgent = false);
+            if let Role::Leader(leader) = &mut self.role
+                && let Some(progress) = leader.progress.get_mut(&to)
+            {
+                progress.is_urgent = false;
             }
         }
         if let Role::Leader(leader) = &mut self.role {

@@ -31,7 +31,7 @@ impl Raft {
             return;
         }
         self.wake();
-        self.answer_read((Some(from), id), self.log.commit());
+        self.answer_read(Some(from), id, self.log.commit());
         if let Role::Leader(leader) = &mut self.role {
             leader.flush = true;
         }
@@ -63,15 +63,17 @@ impl Raft {
             && self.log.commit() >= leader.term_start
             && let Some(read) = leader.reads.pop_confirmed(confirmed)
         {
-            self.answer_read((read.requester, read.id), read.index);
+            self.answer_read(read.requester, read.id, read.index);
         }
     }
 
-    fn answer_read(&mut self, (requester, id): (Option<Incarnation>, ReadId), index: Index) {
+    fn answer_read(&mut self, requester: Option<Incarnation>, id: ReadId, index: Index) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(to) = requester else { return self.out.reads.push(ReadReady { id, index }) };
         // The follower serves the read only after it has learned of this commit index.
-        leader.progress.get_mut(&to).into_iter().for_each(|progress| progress.is_urgent = true);
+        if let Some(progress) = leader.progress.get_mut(&to) {
+            progress.is_urgent = true;
+        }
         self.send(to, Message::ReadIndexReply { id, index });
     }
 

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_begins_behind_the_recovered_one_lacks_nothing_only_if_that_holds_its_beginning() {
+    fn compacted_entries_count_as_missing_unless_the_recovered_log_holds_the_base() {
         let compacted = |index: u64, term: u64| {
             let mut disk = disk(&[1, 1, 1, 1], 5);
             let base = LogPosition::new(Term(term), Index(index));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_excluded_peer_takes_part_in_nothing_also_after_a_restart() {
+    fn an_excluded_peer_stays_inactive_after_a_restart() {
         let mut disk = disk(&[1], 1);
         let mut raft = Raft::new(ME, Config::default(), disk.restored(), 7);
         raft.exclude();

@@ -30,9 +30,9 @@ impl Raft {
 
     /// Whether this peer should not campaign now, because its machine is still starting.
     pub(super) fn leaves_election_to_others(&self) -> bool {
-        let patience_ticks = self.config.election_ticks.saturating_mul(CAMPAIGN_TIMEOUTS);
+        let wait_ticks = self.config.election_ticks.saturating_mul(CAMPAIGN_TIMEOUTS);
         let has_others = || self.log.configuration().all_voters().into_iter().any(|voter| voter != self.id);
-        self.is_starting && self.leader_silent_ticks < patience_ticks && has_others()
+        self.is_starting && self.leader_silent_ticks < wait_ticks && has_others()
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn it_campaigns_as_soon_as_the_machine_is_made_if_there_is_no_leader() {
+    fn a_leaderless_peer_campaigns_as_soon_as_its_machine_has_started() {
         let mut raft = starting(&[ME, OTHER]);
         tick(&mut raft, 2);
         raft.machine_started();
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn it_does_not_take_over_leadership() {
+    fn a_starting_peer_refuses_a_leadership_transfer() {
         let mut raft = starting(&[ME, OTHER]);
         let appoint = |raft: &mut Raft| {
             let message = Message::TimeoutNow;

@@ -201,7 +201,7 @@ mod tests {
     use crate::types::Incarnation;
 
     #[test]
-    fn members_whose_node_has_moved_are_found_there_also_by_later_entries() {
+    fn new_addresses_also_apply_to_later_entries() {
         let membership = |index| entry(1, index, true);
         let node = |state: &PersistentState, index| {
             let configuration = state.configuration_at(Index(index)).unwrap();

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_are_taken_up_to_the_largest_and_no_further() {
+    fn counters_are_accepted_up_to_the_maximum() {
         let check = |term, message| {
             super::check(&Envelope { from: Incarnation(1), to: Incarnation(2), term: Term(term), message })
         };

@@ -34,7 +34,7 @@ use crate::types::{Incarnation, Index, Term};
 
 /// Maximum number of entries in one batch for a service. Entries that the batch does not reach are copied again for the
 /// next one.
-const MAX_TRANSACTIONS: u64 = 1_024;
+const MAX_SERVICE_BATCH_ENTRIES: u64 = 1_024;
 
 impl Replica {
     /// Returns the information to attach to an outgoing message.
@@ -77,7 +77,9 @@ impl Replica {
         match piggyback {
             Piggyback::Directive(directive) if self.raft.leader() == Some(from) && !self.raft.is_leader() => {
                 self.apply_control.directive = Some((term, directive));
-                directive.diverged.into_iter().for_each(|diverged| self.on_diverged(diverged));
+                if let Some((at, chain)) = directive.diverged {
+                    self.on_diverged(at, chain);
+                }
             }
             Piggyback::Report(report) if self.raft.knows_all_verdicts() && self.raft.configuration().contains(from) => {
                 let Report { applied, mark, retry, needs_after, level } = report;
@@ -176,7 +178,7 @@ impl Replica {
         }
         // All replicas take snapshots at the same entries, however their entries are batched. An interrupted transfer
         // can therefore resume from another replica's snapshot.
-        if self.snapshots.is_of_service() {
+        if self.snapshots.is_service() {
             self.schedule_transactions(limit, jobs);
         } else {
             let next_snapshot = self.snapshots.next_at(&self.settings.base);
@@ -205,7 +207,7 @@ impl Replica {
         jobs.extend(self.snapshot_due());
         if !self.snapshots.holds_entries() {
             let next_snapshot = Some(self.snapshots.next_at(&self.settings.base)).filter(|next| *next > self.applied);
-            let limit = limit.min(Index(self.applied.0 + MAX_TRANSACTIONS));
+            let limit = limit.min(Index(self.applied.0 + MAX_SERVICE_BATCH_ENTRIES));
             let entries = self.apply_queue.give(next_snapshot.map_or(limit, |next| next.min(limit)));
             self.run_committed(entries, jobs);
         }

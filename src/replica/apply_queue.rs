@@ -106,7 +106,8 @@ impl ApplyQueue {
     pub(super) fn applied(&mut self, last: Index) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= last) {
             if self.given > 0 {
-                (self.given, self.given_bytes) = (self.given - 1, self.given_bytes - size_bytes(&entry));
+                self.given -= 1;
+                self.given_bytes -= size_bytes(&entry);
             } else {
                 self.waiting_bytes -= size_bytes(&entry);
             }
@@ -118,7 +119,8 @@ impl ApplyQueue {
     /// Requeues the entries that the machine was given but did not report as applied.
     pub(super) fn requeue(&mut self) {
         self.waiting_bytes += std::mem::take(&mut self.given_bytes);
-        (self.given, self.is_due) = (0, true);
+        self.given = 0;
+        self.is_due = true;
     }
 }
 

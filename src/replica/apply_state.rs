@@ -68,7 +68,8 @@ impl ApplyControl {
     /// Prepares for the machine to be restored from a snapshot.
     pub(super) fn install(&mut self, snapshot: Index) {
         self.apply_limit = self.apply_limit.max(snapshot);
-        (self.failed_entry, self.passed_retry) = (None, None);
+        self.failed_entry = None;
+        self.passed_retry = None;
         self.retrying = self.retrying.map(|retry| Retry { is_stale: true, ..retry });
     }
 

@@ -145,7 +145,7 @@ impl Replica {
                 let result = result.map(|answer| (index, answer.reply));
                 self.answers.push(Answer { ticket, result });
             }
-            Requester::Session { stream, id, watch } => self.session_answered((stream, id), watch, index, result),
+            Requester::Session { stream, id, watch } => self.session_answered(stream, id, watch, index, result),
         }
     }
 

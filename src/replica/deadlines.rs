@@ -35,7 +35,7 @@ impl Replica {
     }
 
     /// Proposes to advance the log's time if the deadline has passed or a query needs the current time.
-    pub(super) fn meet_deadline(&mut self, now: Now) {
+    pub(super) fn advance_time_if_due(&mut self, now: Now) {
         if !self.awaits_present_time() && !self.deadlines.is_due(self.raft.log_time_ms()) {
             return;
         }

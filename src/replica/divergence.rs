@@ -69,7 +69,8 @@ impl Divergence {
     /// Records that the machine was restored from a snapshot. If the replica is still in quarantine, this was not the
     /// leader's snapshot.
     pub(super) fn restored(&mut self, index: Index, chain: HashChain) {
-        (self.is_replacing, self.is_suspect) = (false, self.quarantine.is_some() && self.missing_component.is_none());
+        self.is_replacing = false;
+        self.is_suspect = self.quarantine.is_some() && self.missing_component.is_none();
         self.chains.reset();
         self.chains.push(index, chain);
     }

@@ -27,7 +27,7 @@ struct EarlyRead {
 }
 
 /// What to do with an answer from the machine.
-pub(super) enum Fate {
+pub(super) enum Disposition {
     /// The answer can be delivered.
     Valid(QueryAnswer),
     /// The answer is held until the read is confirmed.
@@ -59,15 +59,15 @@ impl EarlyReads {
     }
 
     /// Handles the machine's answer to any query, early or not.
-    pub(super) fn answered(&mut self, answer: QueryAnswer) -> Fate {
+    pub(super) fn answered(&mut self, answer: QueryAnswer) -> Disposition {
         let Some(Entry::Occupied(mut read)) = ticket(answer.requester).map(|ticket| self.reads.entry(ticket)) else {
-            return Fate::Valid(answer);
+            return Disposition::Valid(answer);
         };
         if read.get().request.is_none() {
-            return Fate::Dropped(read.remove().query);
+            return Disposition::Dropped(read.remove().query);
         }
         read.get_mut().answer = Some(answer);
-        Fate::Held
+        Disposition::Held
     }
 
     /// Forgets a query, early or not, that the machine returned without an answer.

@@ -88,7 +88,8 @@ impl EventOrder {
     pub(super) fn answer(
         &mut self,
         stream: SessionStreamId,
-        (index, answer): (Index, SessionEvent),
+        index: Index,
+        answer: SessionEvent,
         fired: Option<(Index, SessionEvent)>,
     ) {
         self.release(stream, index);

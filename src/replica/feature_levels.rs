@@ -54,7 +54,7 @@ impl Replica {
     /// if this replica cannot tell. Only a leader whose machine has applied an entry of its own term can tell.
     #[must_use]
     pub fn missing_level(&self, needs: FeatureLevel) -> Option<UpgradeRefusal> {
-        self.shown()?;
+        self.visible_index()?;
         self.check_level(needs).err().filter(|_| self.common_level().is_none_or(|common| common < needs))
     }
 

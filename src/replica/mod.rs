@@ -195,10 +195,10 @@ impl Replica {
         self.tick_sessions(stalled_ms);
         self.raise_level(now);
         self.follow_clock(now);
-        self.meet_deadline(now);
+        self.advance_time_if_due(now);
         self.snapshots.tick(now.monotonic_ms);
         self.add_entry_for_snapshot(now);
-        self.leave_leadership_to_a_machine();
+        self.transfer_if_machine_unavailable();
         self.prevent_quiescence();
     }
 
@@ -306,7 +306,7 @@ impl Replica {
     /// Reports that the machine runs a service. A service's snapshots are database commits, whose cost is proportional
     /// to the changes, and its queries do not delay the other events of their sessions.
     pub fn runs_service(&mut self) {
-        self.snapshots.are_commits();
+        self.snapshots.set_incremental();
         self.streams.events.allow_late_answers();
     }
 
@@ -421,7 +421,7 @@ impl Replica {
             self.streams.events.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
         // A service gets its next batch only after finishing the last one, and another deadline might be due.
         let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
-        let has_more = has_more || is_due || self.snapshots.is_of_service() && self.apply_queue.first().is_some();
+        let has_more = has_more || is_due || self.snapshots.is_service() && self.apply_queue.first().is_some();
         (!has_more).then(|| std::mem::take(&mut self.answers))
     }
 
@@ -431,9 +431,11 @@ impl Replica {
         let mut settled = Vec::new();
         self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
         self.serve_present_time(now);
-        self.meet_deadline(now);
+        self.advance_time_if_due(now);
         let read_request = self.reads.ask(&mut self.raft);
-        read_request.into_iter().for_each(|request| self.note_read_request(request));
+        if let Some(request) = read_request {
+            self.note_read_request(request);
+        }
         self.streams.ask(&mut self.raft);
         let ready = self.raft.ready();
         let mut jobs = Vec::new();
@@ -449,8 +451,8 @@ impl Replica {
         self.schedule_jobs(now.wall_ms, &mut jobs);
         jobs.extend(self.snapshot_due());
         self.reads.lost(&ready.reads_lost);
-        let shown = self.shown();
-        let early_answers = self.reads.confirmed(&ready.reads, shown);
+        let visible_index = self.visible_index();
+        let early_answers = self.reads.confirmed(&ready.reads, visible_index);
         self.answer_early_reads(early_answers);
         self.streams.lost(&ready.reads_lost);
         self.streams.confirmed(&ready.reads);
@@ -464,8 +466,9 @@ impl Replica {
         let mut snapshots = ready.snapshots;
         self.send_snapshots_to_diverged(&mut snapshots);
         let with_piggyback = |mut envelope: Envelope| {
-            if let (Message::ReadIndexReply { index, .. }, Some(shown)) = (&mut envelope.message, shown) {
-                *index = shown.min(*index);
+            if let (Message::ReadIndexReply { index, .. }, Some(visible_index)) = (&mut envelope.message, visible_index)
+            {
+                *index = visible_index.min(*index);
             }
             let piggyback = self.present.piggyback(&envelope.message).or_else(|| self.piggyback(envelope.to));
             PeerMessage { piggyback, envelope }
@@ -489,12 +492,12 @@ impl Replica {
     fn schedule_queries(&mut self, request: Option<ReadId>, now: Now, jobs: &mut Vec<Job>) {
         let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
         // Jobs run in order, so a query sees all entries of earlier jobs. A service's batch can end early, however.
-        let is_service = self.snapshots.is_of_service();
+        let is_service = self.snapshots.is_service();
         let position = if is_service { self.apply_queue.reported() } else { self.apply_queue.position().0 }.index;
         let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };
-        if let (true, Some(request), Some(shown)) = (may_answer, request, self.shown()) {
+        if let (true, Some(request), Some(visible_index)) = (may_answer, request, self.visible_index()) {
             queries.extend(self.reads.early(request));
-            at = at.max(shown);
+            at = at.max(visible_index);
         }
         self.check_time_of(&mut queries, now);
         self.hold_events_for(&queries);
@@ -506,7 +509,7 @@ impl Replica {
 
     /// Returns the last entry that any client can have observed, if this replica leads and has applied an entry of its
     /// own term. Everything that previous leaders exposed precedes that entry.
-    fn shown(&self) -> Option<Index> {
+    fn visible_index(&self) -> Option<Index> {
         let is_current = self.raft.is_leader() && self.apply_queue.reported().term == self.raft.term();
         is_current.then_some(self.applied)
     }

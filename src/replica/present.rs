@@ -106,7 +106,7 @@ impl Replica {
     }
 
     fn has_present_time(&self) -> bool {
-        self.snapshots.is_of_service() && self.feature_level() >= FeatureLevel::PRESENT_TIME
+        self.snapshots.is_service() && self.feature_level() >= FeatureLevel::PRESENT_TIME
     }
 
     /// The age of the machine's time. The monotonic clock covers the case that this node's wall clock is behind the

@@ -26,7 +26,7 @@ use crate::types::{Digest, HashChain, Incarnation, Index};
 
 /// How long a replica can keep requesting a snapshot that it has just received, in milliseconds. After that, the leader
 /// assumes that the snapshot was lost.
-const SNAPSHOT_TAKEN_IN_MS: u64 = 500;
+const SNAPSHOT_INSTALL_GRACE_MS: u64 = 500;
 
 impl Replica {
     /// Set while this replica is in quarantine, because its state differs from the majority's or a component is
@@ -45,7 +45,8 @@ impl Replica {
         needs_after: Option<Index>,
     ) {
         if self.divergence.term != self.raft.term() {
-            (self.divergence.term, self.divergence.machines) = (self.raft.term(), BTreeMap::new());
+            self.divergence.term = self.raft.term();
+            self.divergence.machines = BTreeMap::new();
         }
         if let Some((at, chain)) = mark {
             self.divergence.compare(from, at, chain, false);
@@ -59,7 +60,8 @@ impl Replica {
             progress.differs.take_if(|differs| at < *differs);
         }
         let progress = self.divergence.machines.entry(from).or_default();
-        (progress.needs_after, progress.is_starting) = (needs_after, last.is_none());
+        progress.needs_after = needs_after;
+        progress.is_starting = last.is_none();
     }
 
     /// Whether another replica has reported to this leader that its machine is still starting. Such a replica could
@@ -72,7 +74,7 @@ impl Replica {
 
     /// Transfers leadership if this leader's machine is starting or stalled and another voter's is ready. If the
     /// machine crashed on an entry, the verdict comes first, because the next leader's machine would crash on it too.
-    pub(super) fn leave_leadership_to_a_machine(&mut self) {
+    pub(super) fn transfer_if_machine_unavailable(&mut self) {
         let is_current = self.raft.is_leader() && self.divergence.term == self.raft.term();
         let is_free = self.apply_control.has_no_failed_entry() && self.raft.transferring_to().is_none();
         if !is_current || !(self.raft.is_starting() || self.is_stalled()) || !is_free {
@@ -80,8 +82,8 @@ impl Replica {
         }
         let configuration = self.raft.configuration();
         let can_lead = |(other, progress): &(&Incarnation, &MachineProgress)| {
-            let is_well = progress.needs_after.is_none() && progress.differs.is_none();
-            !progress.is_starting && is_well && configuration.is_voter(**other)
+            let is_healthy = progress.needs_after.is_none() && progress.differs.is_none();
+            !progress.is_starting && is_healthy && configuration.is_voter(**other)
         };
         if let Some(successor) = self.divergence.machines.iter().find(can_lead).map(|(other, _)| *other) {
             // If it does not take over, the next tick tries again.
@@ -166,7 +168,7 @@ impl Replica {
 
     /// Compares the majority's chain, as sent by the leader, with the local one. They agree if this replica's state was
     /// replaced in the meantime.
-    pub(super) fn on_diverged(&mut self, (at, chain): (Index, HashChain)) {
+    pub(super) fn on_diverged(&mut self, at: Index, chain: HashChain) {
         if self.divergence.chains.at(at).is_some_and(|own| own != chain) {
             self.enter_quarantine(at);
         }
@@ -188,8 +190,9 @@ impl Replica {
         }
         tracing::error!(me = %self.raft.id(), entry = %at,
             "in quarantine: the state differs from the majority's, and a snapshot from the leader will replace it");
-        (self.divergence.quarantine, self.divergence.missing_component, self.divergence.is_suspect) =
-            (Some(at), None, true);
+        self.divergence.quarantine = Some(at);
+        self.divergence.missing_component = None;
+        self.divergence.is_suspect = true;
         self.divergence.latest_quarantine = Some((at, self.clock.now_ms));
         self.begin_quarantine();
     }
@@ -202,7 +205,8 @@ impl Replica {
         }
         tracing::warn!(me = %self.raft.id(), entry = %at, %component,
             "in quarantine: no reachable node has this component; a snapshot from the leader will replace the state");
-        (self.divergence.quarantine, self.divergence.missing_component) = (Some(at), Some(component));
+        self.divergence.quarantine = Some(at);
+        self.divergence.missing_component = Some(component);
         self.begin_quarantine();
     }
 
@@ -291,7 +295,7 @@ impl Replica {
     pub(super) fn diverged_snapshot_sent(&mut self, to: Incarnation, ok: bool) {
         let sent = self.divergence.receiving_snapshot.remove(&to).filter(|_| ok);
         if let (Some(index), Some(progress)) = (sent, self.divergence.machines.get_mut(&to)) {
-            progress.received = Some((index, self.clock.now_ms + SNAPSHOT_TAKEN_IN_MS));
+            progress.received = Some((index, self.clock.now_ms + SNAPSHOT_INSTALL_GRACE_MS));
         }
     }
 }

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_requests_are_repeated_and_items_are_extracted_in_any_state() {
+    fn lost_requests_are_retried_and_items_are_extracted_in_any_state() {
         let mut items = ReadIndexQueue::default();
         items.asked.insert(ReadId(1), vec![1, 2]);
         items.waiting = 2;

@@ -6,7 +6,7 @@
 
 use crate::protocol::RequestError;
 use crate::raft::{Raft, ReadId, ReadReady};
-use crate::replica::early_reads::{EarlyReads, Fate};
+use crate::replica::early_reads::{Disposition, EarlyReads};
 use crate::replica::read_index_queue::{Extracted, ReadIndexQueue};
 use crate::replica::{Query, QueryAnswer, QueryTime};
 use crate::types::Index;
@@ -37,14 +37,16 @@ impl Reads {
 
     pub(super) fn lost(&mut self, ids: &[ReadId]) {
         self.queries.lost(ids);
-        self.early.lost(ids).into_iter().for_each(|query| self.repeat(query));
+        self.early.lost(ids).into_iter().for_each(|query| self.requeue(query));
     }
 
     /// Handles confirmed ReadIndex requests, and returns the answers that were waiting for them. On a leader,
     /// `visible_index` is the last entry that the reads need to see.
-    pub(super) fn confirmed(&mut self, reads: &[ReadReady], shown: Option<Index>) -> Vec<QueryAnswer> {
-        let needed =
-            |read: &ReadReady| ReadReady { index: shown.map_or(read.index, |shown| read.index.min(shown)), ..*read };
+    pub(super) fn confirmed(&mut self, reads: &[ReadReady], visible_index: Option<Index>) -> Vec<QueryAnswer> {
+        let needed = |read: &ReadReady| ReadReady {
+            index: visible_index.map_or(read.index, |visible_index| read.index.min(visible_index)),
+            ..*read
+        };
         self.queries.confirmed(&reads.iter().map(needed).collect::<Vec<_>>());
         let answers = self.early.confirmed(reads);
         self.returned(answers.len());
@@ -70,12 +72,12 @@ impl Reads {
     /// Handles the machine's answer to a read. Returns the answer if the read is confirmed.
     pub(super) fn answered(&mut self, answer: QueryAnswer) -> Option<QueryAnswer> {
         match self.early.answered(answer) {
-            Fate::Valid(answer) => {
+            Disposition::Valid(answer) => {
                 self.returned(1);
                 return Some(answer);
             }
-            Fate::Held => {}
-            Fate::Dropped(query) => self.repeat(query),
+            Disposition::Held => {}
+            Disposition::Dropped(query) => self.requeue(query),
         }
         None
     }
@@ -83,7 +85,7 @@ impl Reads {
     /// Requeues a read that the machine returned without an answer.
     pub(super) fn declined(&mut self, query: Query) {
         self.early.declined(&query);
-        self.repeat(query);
+        self.requeue(query);
     }
 
     /// Forgets a read that was handed to the machine and will not be answered.
@@ -118,7 +120,7 @@ impl Reads {
         self.queries.asked(request).iter().any(|query| query.time == QueryTime::Advanced)
     }
 
-    fn repeat(&mut self, query: Query) {
+    fn requeue(&mut self, query: Query) {
         self.returned(1);
         self.queries.add(query);
     }

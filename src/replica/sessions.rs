@@ -285,7 +285,8 @@ impl Replica {
     /// keys.
     pub(super) fn session_answered(
         &mut self,
-        (stream, id): (SessionStreamId, TriggerId),
+        stream: SessionStreamId,
+        id: TriggerId,
         watch: bool,
         index: Index,
         result: Result<BackendAnswer, RequestError>,
@@ -304,7 +305,7 @@ impl Replica {
         let reason = if watch && result.is_ok() { self.arm((stream, id), &watched, index) } else { None };
         let fired =
             reason.map(|reason| (self.triggers.first_change(&watched, index), SessionEvent::Fired { id, reason }));
-        self.streams.events.answer(stream, (index, SessionEvent::Answered { id, index, result, watched }), fired);
+        self.streams.events.answer(stream, index, SessionEvent::Answered { id, index, result, watched }, fired);
     }
 
     /// Answers the pings and attachments whose index the machine has reached.

@@ -16,7 +16,7 @@ pub(super) struct Snapshots {
     /// recent snapshot to restore quickly, or many changes have accumulated.
     pub(super) is_wanted_soon: bool,
     /// Whether snapshots are incremental commits, as a service's are, rather than copies of the whole state.
-    pub(super) are_commits: bool,
+    pub(super) is_incremental: bool,
     /// Whether the disk is full, in which case snapshots compact as much of the log as they can.
     is_disk_full: bool,
     /// The size of the latest durable snapshot; `None` while the machine is being restored from one.
@@ -27,7 +27,7 @@ pub(super) struct Snapshots {
     /// The average size of the entries before that snapshot.
     entry_bytes: u64,
     /// The log size before the most recently started snapshot.
-    begun_bytes: u64,
+    started_bytes: u64,
     /// How many snapshots have failed since the last success.
     pub(super) failures: u32,
     /// When the failed commit of a service is retried, by [`Now::monotonic_ms`](super::Now::monotonic_ms).
@@ -94,12 +94,12 @@ impl Snapshots {
             latest_index: latest.map_or(Index::ZERO, |meta| meta.position.index),
             wanted_after: None,
             is_wanted_soon: false,
-            are_commits: false,
+            is_incremental: false,
             is_disk_full: false,
             size_bytes: latest.is_none().then_some(0),
             log_bytes: 0,
             entry_bytes: 0,
-            begun_bytes: 0,
+            started_bytes: 0,
             failures: 0,
             retry_at_ms: None,
             are_changes_full: false,
@@ -111,10 +111,15 @@ impl Snapshots {
 
     /// Prepares for the machine to be restored from another replica's snapshot.
     pub(super) fn install(&mut self, meta: &SnapshotMeta) {
-        (self.latest_index, self.size_bytes, self.failures) = (meta.position.index, None, 0);
-        (self.log_bytes, self.begun_bytes) = (0, 0);
+        self.latest_index = meta.position.index;
+        self.size_bytes = None;
+        self.failures = 0;
+        self.log_bytes = 0;
+        self.started_bytes = 0;
         self.marks = Marks::new(self.latest_index);
-        self.writing.iter_mut().for_each(|writing| writing.log_bytes = 0);
+        if let Some(writing) = &mut self.writing {
+            writing.log_bytes = 0;
+        }
     }
 
     /// Records the size of the snapshot that the machine was restored from.
@@ -134,7 +139,9 @@ impl Snapshots {
 
     /// Marks the snapshot in progress as stale, because the state that it captures is being replaced.
     pub(super) fn invalidate(&mut self) {
-        self.writing.iter_mut().for_each(|writing| writing.is_stale = true);
+        if let Some(writing) = &mut self.writing {
+            writing.is_stale = true;
+        }
     }
 
     /// Whether to write a snapshot of the state after entry `at`, and why. `log_bytes` is the log size before it.
@@ -150,7 +157,7 @@ impl Snapshots {
             return Some(Due::Log);
         }
         // A machine that was rewound can be behind the most recently started snapshot.
-        let is_much = log_bytes.saturating_sub(self.begun_bytes) >= Self::FEW_ENTRIES_BYTES << self.doublings();
+        let is_much = log_bytes.saturating_sub(self.started_bytes) >= Self::FEW_ENTRIES_BYTES << self.doublings();
         let is_many = at >= self.next_at(settings);
         ((is_many || is_much) && self.has_log_for_another(log_bytes, settings)).then_some(Due::Log)
     }
@@ -189,12 +196,12 @@ impl Snapshots {
     }
 
     /// Treats snapshots as incremental commits from now on.
-    pub(super) fn are_commits(&mut self) {
-        self.are_commits = true;
+    pub(super) fn set_incremental(&mut self) {
+        self.is_incremental = true;
     }
 
-    pub(super) fn is_of_service(&self) -> bool {
-        self.are_commits
+    pub(super) fn is_service(&self) -> bool {
+        self.is_incremental
     }
 
     /// Whether entries must wait for a commit.
@@ -220,7 +227,7 @@ impl Snapshots {
 
     fn has_log_for_another(&self, log_bytes: u64, settings: &Settings) -> bool {
         let Some(size_bytes) = self.size_bytes else { return false };
-        if self.are_commits {
+        if self.is_incremental {
             return true;
         }
         let share_bytes = u128::from(size_bytes) * u128::from(settings.min_log_percent) / 100;
@@ -229,7 +236,9 @@ impl Snapshots {
 
     /// Records the start of a snapshot of the state after entry `at`.
     pub(super) fn begin(&mut self, at: Index, log_bytes: u64) {
-        (self.latest_index, self.begun_bytes, self.is_wanted_soon) = (at, log_bytes, false);
+        self.latest_index = at;
+        self.started_bytes = log_bytes;
+        self.is_wanted_soon = false;
         self.writing = Some(Writing { log_bytes, is_stale: false });
     }
 
@@ -238,7 +247,9 @@ impl Snapshots {
         let Some(Writing { log_bytes, is_stale }) = self.writing.take() else { return false };
         // Another replica's snapshot might have arrived in the meantime.
         if self.latest_index == at && !is_stale {
-            (self.size_bytes, self.log_bytes, self.failures) = (Some(size_bytes), log_bytes, 0);
+            self.size_bytes = Some(size_bytes);
+            self.log_bytes = log_bytes;
+            self.failures = 0;
             self.entry_bytes = self.marks.entry_bytes(at, log_bytes);
             self.marks.add(at, log_bytes);
         }
@@ -374,7 +385,7 @@ mod tests {
         snapshots.begin(Index(1), 100);
         assert!(snapshots.taken(Index(1), 1 << 40));
         assert!(snapshots.due(Index(11), 200, &settings).is_none());
-        snapshots.are_commits();
+        snapshots.set_incremental();
         assert!(snapshots.due(Index(11), 200, &settings).is_some());
         assert!(snapshots.due(Index(10), 200, &settings).is_none());
         snapshots.want();

@@ -23,13 +23,13 @@ impl Replica {
     pub fn snapshot_taken(&mut self, meta: SnapshotMeta, size_bytes: u64) {
         let at = meta.position.index;
         if self.snapshots.taken(at, size_bytes) {
-            let kept = self.kept_behind(at);
+            let kept = self.retained_before(at);
             self.raft.snapshot_taken(meta, kept);
         }
     }
 
     /// The number of entries to retain before a snapshot at `at`.
-    fn kept_behind(&self, at: Index) -> u64 {
+    fn retained_before(&self, at: Index) -> u64 {
         // A follower that was sent the previous snapshot continues from there. If the log after that were deleted, the
         // follower would need this snapshot, then the next one, and would never catch up.
         let floor = self.snapshots.floor();
@@ -43,7 +43,7 @@ impl Replica {
     pub fn disk_full_changed(&mut self, is_full: bool) {
         self.snapshots.disk_full_changed(is_full);
         if is_full {
-            let kept = self.kept_behind(self.raft.snapshot_index());
+            let kept = self.retained_before(self.raft.snapshot_index());
             self.raft.discard_covered_log(kept);
         }
     }
@@ -58,7 +58,7 @@ impl Replica {
     /// and a service after a delay.
     pub fn snapshot_failed(&mut self) {
         self.snapshots.failed();
-        if self.snapshots.are_commits {
+        if self.snapshots.is_incremental {
             self.snapshots.retry_at_ms = Some(self.clock.now_ms + (Snapshots::RETRY_MS << self.snapshots.doublings()));
             self.snapshots.latest_index = self.raft.snapshot_index();
         }
@@ -66,7 +66,8 @@ impl Replica {
 
     /// Reports that the machine had not reached the snapshot's entry, because a batch ended early.
     pub fn snapshot_declined(&mut self) {
-        (self.snapshots.writing, self.snapshots.latest_index) = (None, self.raft.snapshot_index());
+        self.snapshots.writing = None;
+        self.snapshots.latest_index = self.raft.snapshot_index();
     }
 
     /// Reports whether the changes of a service take so much memory that entries must wait for a commit. The driver
@@ -79,7 +80,7 @@ impl Replica {
     /// Whether the machine of a service might be writing to its disk, for a commit or a migration.
     #[must_use]
     pub fn may_write_state(&self) -> bool {
-        self.snapshots.are_commits && (self.snapshots.is_writing() || self.apply_queue.first().is_some())
+        self.snapshots.is_incremental && (self.snapshots.is_writing() || self.apply_queue.first().is_some())
     }
 
     /// Reports whether a commit or a migration is waiting for disk space. Returns whether that has changed.
@@ -104,7 +105,7 @@ impl Replica {
     pub(super) fn snapshot_due(&mut self) -> Option<Job> {
         let (position, time_ms) = self.apply_queue.position();
         // A service's batch can end early.
-        let is_uncertain = self.snapshots.are_commits && !self.apply_queue.is_idle();
+        let is_uncertain = self.snapshots.is_incremental && !self.apply_queue.is_idle();
         if is_uncertain || !self.apply_control.has_no_retry() || self.quarantine().is_some() {
             return None;
         }

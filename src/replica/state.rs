@@ -82,7 +82,9 @@ impl FeatureLevels {
     /// Reports from an earlier term do not count: the member might have been downgraded to an older version since.
     pub(super) fn enter(&mut self, term: Term) {
         if self.term != term {
-            (self.term, self.reported, self.proposed) = (term, BTreeMap::new(), None);
+            self.term = term;
+            self.reported = BTreeMap::new();
+            self.proposed = None;
         }
     }
 }
@@ -103,7 +105,8 @@ pub(super) struct Upgrades {
 impl Upgrades {
     /// Forgets the latest upgrade after the machine was restored from a snapshot.
     pub(super) fn restored(&mut self) {
-        (self.moved_to, self.latest) = (None, None);
+        self.moved_to = None;
+        self.latest = None;
     }
 
     /// Returns the component to request, if any. Each request is returned once.

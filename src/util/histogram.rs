@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_those_of_the_time_between_two_moments() {
+    fn quantiles_can_be_computed_for_an_interval() {
         let histogram = Histogram::default();
         assert_eq!(histogram.counts().quantile_ms(0.5), None);
         (0..100).for_each(|_| histogram.observe(Duration::from_secs(60)));

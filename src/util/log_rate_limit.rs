@@ -21,7 +21,7 @@ pub(crate) struct LogRateLimit<K> {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
-    begun_ms: u64,
+    started_ms: u64,
     lines: u32,
     suppressed: u64,
 }
@@ -46,7 +46,7 @@ impl<K: PartialEq> LogRateLimit<K> {
         if self.windows.len() >= MAX_KEYS {
             return self.overflow.admit(now_ms);
         }
-        self.windows.push((key, Window { begun_ms: now_ms, lines: 1, suppressed: 0 }));
+        self.windows.push((key, Window { started_ms: now_ms, lines: 1, suppressed: 0 }));
         Some(0)
     }
 }
@@ -54,7 +54,8 @@ impl<K: PartialEq> LogRateLimit<K> {
 impl Window {
     fn admit(&mut self, now_ms: u64) -> Option<u64> {
         if self.is_over(now_ms) {
-            (self.begun_ms, self.lines) = (now_ms, 0);
+            self.started_ms = now_ms;
+            self.lines = 0;
         }
         if self.lines >= MAX_LINES {
             self.suppressed += 1;
@@ -65,7 +66,7 @@ impl Window {
     }
 
     fn is_over(&self, now_ms: u64) -> bool {
-        now_ms.abs_diff(self.begun_ms) >= PERIOD_MS
+        now_ms.abs_diff(self.started_ms) >= PERIOD_MS
     }
 }
 

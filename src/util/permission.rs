@@ -25,14 +25,14 @@ mod tests {
 
     #[test]
     fn a_denied_permission_names_owner_mode_and_user() {
-        let folder = tempfile::tempdir().unwrap();
-        let (folder, metadata) = (folder.path(), std::fs::metadata(folder.path()).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, metadata) = (dir.path(), std::fs::metadata(dir.path()).unwrap());
         let (user, mode) = (metadata.uid(), metadata.mode() & 0o777);
         // The file cannot be inspected, as if its directory were not searchable.
-        let explained = explain(&folder.join("key.pem"), io::ErrorKind::PermissionDenied.into()).to_string();
+        let explained = explain(&dir.join("key.pem"), io::ErrorKind::PermissionDenied.into()).to_string();
         let expected = format!("belongs to user {user}, with mode {mode:o}, and this is user {user}");
-        assert!(explained.contains(&format!("{} {expected}", folder.display())), "{explained}");
-        let other = explain(folder, io::ErrorKind::NotFound.into());
+        assert!(explained.contains(&format!("{} {expected}", dir.display())), "{explained}");
+        let other = explain(dir, io::ErrorKind::NotFound.into());
         assert_eq!(other.to_string(), io::Error::from(io::ErrorKind::NotFound).to_string());
     }
 }

@@ -46,7 +46,7 @@ const RESERVED_NAMES: [&str; 48] = [
 ];
 
 /// A kind of invocation: a command, a query or a live query.
-struct Way {
+struct Invocation {
     /// The method of the generic client.
     method: &'static str,
     /// The suffix of the generated class's name.
@@ -56,20 +56,20 @@ struct Way {
     options: &'static [&'static str],
 }
 
-const WAYS: [Way; 3] = [
-    Way {
+const INVOCATIONS: [Invocation; 3] = [
+    Invocation {
         method: "call",
         class: "Calls",
         purpose: "Calls functions as commands, which can write.",
         options: &["ephemeral", "request_id", "timeout"],
     },
-    Way {
+    Invocation {
         method: "query",
         class: "Queries",
         purpose: "Calls functions as queries, which cannot write.",
         options: &["timeout"],
     },
-    Way {
+    Invocation {
         method: "live",
         class: "LiveQueries",
         purpose: "Calls functions as queries, now and whenever the answer has changed.",
@@ -85,7 +85,7 @@ pub fn python(interface: &Interface) -> String {
     let service = pascal_case(interface.short_name());
     let clients = ["", "Async"].map(|prefix| {
         let client = names.take(format!("{prefix}{service}Client"));
-        (prefix, client, WAYS.map(|way| names.take(format!("{prefix}{service}{}", way.class))))
+        (prefix, client, INVOCATIONS.map(|invocation| names.take(format!("{prefix}{service}{}", invocation.class))))
     });
     // A `TypedDict` must have a name.
     let name_of = |ty: &Type| match ty {
@@ -105,16 +105,16 @@ pub fn python(interface: &Interface) -> String {
         // A session has the same methods as a cluster.
         let new = format!("    def __init__(self, cluster: {prefix}Cluster | {prefix}Session) -> None:\n");
         out += &format!("\n\nclass {client}:\n{purpose}\n{new}");
-        for (way, class) in WAYS.iter().zip(classes) {
-            out += &format!("        self.{} = {class}(cluster)\n", way.method);
+        for (invocation, class) in INVOCATIONS.iter().zip(classes) {
+            out += &format!("        self.{} = {class}(cluster)\n", invocation.method);
         }
-        for (way, class) in WAYS.iter().zip(classes) {
-            let purpose = docstring(way.purpose, "    ");
+        for (invocation, class) in INVOCATIONS.iter().zip(classes) {
+            let purpose = docstring(invocation.purpose, "    ");
             out += &format!("\n\nclass {class}:\n{purpose}\n{new}        self._cluster = cluster\n");
             let mut methods = Names::new(&RESERVED_NAMES);
             for (name, function) in &interface.functions {
                 let method = methods.take(snake_case(name));
-                out += &function_method(name, &method, function, way, prefix, &types);
+                out += &function_method(name, &method, function, invocation, prefix, &types);
             }
         }
     }
@@ -125,7 +125,7 @@ fn function_method(
     name: &str,
     method: &str,
     function: &Function,
-    way: &Way,
+    invocation: &Invocation,
     prefix: &str,
     types: &NamedTypes<'_>,
 ) -> String {
@@ -137,11 +137,11 @@ fn function_method(
         let default = if at < function.required_params() { "" } else { " = None" };
         params += &format!("{param}: {}{default}, ", reference(ty, types));
         arguments.push(format!("{}: {param}", quoted(name)));
-        hidden_options.extend(way.options.iter().filter(|option| **option == param));
+        hidden_options.extend(invocation.options.iter().filter(|option| **option == param));
     }
     let answer = function.answer();
     let value = answer.value.map_or_else(|| "None".to_owned(), |ty| reference(ty, types));
-    let (define, wait, value) = match (way.method, prefix) {
+    let (define, wait, value) = match (invocation.method, prefix) {
         ("live", _) => ("def", "", format!("{prefix}LiveQuery[{value}]")),
         (_, "") => ("def", "", value),
         _ => ("async def", "await ", value),
@@ -162,7 +162,7 @@ fn function_method(
         "\n    {define} {method}(self, {params}**options: Any) -> {value}:\n{}{renaming}        return cast({value}, \
          {wait}self._cluster.{}({}, {{{}}}, **options))\n",
         docstring(&docs, "        "),
-        way.method,
+        invocation.method,
         quoted(name),
         arguments.join(", "),
     )

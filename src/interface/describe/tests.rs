@@ -140,7 +140,7 @@ fn a_record_whose_fields_would_collide_in_a_query_string_is_json() {
 }
 
 #[test]
-fn every_reference_in_a_document_leads_somewhere() {
+fn every_reference_in_a_document_resolves() {
     fn check(document: &serde_json::Value, part: &serde_json::Value) -> usize {
         let inner = match part {
             serde_json::Value::Object(members) => members.values().map(|part| check(document, part)).sum(),

@@ -7,7 +7,7 @@ use super::{MAX_EXACT_INTEGER, MAX_F32};
 use crate::interface::{Type, Value, ValueError};
 
 /// Maximum number of input characters that an error quotes.
-const MAX_SHOWN_CHARS: usize = 40;
+const MAX_QUOTED_CHARS: usize = 40;
 /// Maximum number of names that an error lists.
 const MAX_LISTED_NAMES: usize = 20;
 
@@ -22,7 +22,7 @@ impl Type {
 
     /// `is_optional` is set if the value is directly inside an option, where `null` is already taken.
     fn read(&self, json: &Json, is_optional: bool) -> Result<Value, ValueError> {
-        let wrong = || ValueError::expected(description(self), shown(json));
+        let wrong = || ValueError::expected(description(self), summary(json));
         let value = match (self, json) {
             (Self::Bool, Json::Bool(value)) => Some(Value::Bool(*value)),
             (Self::S8, _) => integer(json, false).map(Value::S8),
@@ -103,7 +103,7 @@ fn inner(ty: Option<&Type>, name: &str, json: &Json) -> Result<Option<Box<Value>
     let value = match (ty, json) {
         (Some(ty), json) => ty.from_json(json).map(|value| Some(Box::new(value))),
         (None, Json::Null) => Ok(None),
-        (None, json) => Err(ValueError::expected("null", shown(json))),
+        (None, json) => Err(ValueError::expected("null", summary(json))),
     };
     value.map_err(|error| error.in_field(name))
 }
@@ -126,10 +126,10 @@ fn set_flags(flags: &[String], names: &[Json]) -> Result<Vec<bool>, ValueError> 
         let position = flags.iter().position(|flag| name.as_str() == Some(flag));
         let Some(position) = position else {
             let known = listed(flags.iter().map(String::as_str));
-            return Err(ValueError::expected(format!("one of the flags {known}"), shown(name)).in_element(at));
+            return Err(ValueError::expected(format!("one of the flags {known}"), summary(name)).in_element(at));
         };
         if std::mem::replace(&mut is_set[position], true) {
-            return Err(ValueError::new(format!("the flag {} is there twice", shown(name))).in_element(at));
+            return Err(ValueError::new(format!("the flag {} is there twice", summary(name))).in_element(at));
         }
     }
     Ok(is_set)
@@ -205,7 +205,7 @@ pub(super) fn description(ty: &Type) -> String {
 }
 
 /// Summarizes the JSON that was found, for error messages.
-pub(super) fn shown(json: &Json) -> String {
+pub(super) fn summary(json: &Json) -> String {
     match json {
         Json::String(text) => quoted(text),
         Json::Array(values) => format!("an array of {}", values.len()),
@@ -217,7 +217,7 @@ pub(super) fn shown(json: &Json) -> String {
 
 /// Quotes a string, truncating it and escaping control characters.
 pub(super) fn quoted(text: &str) -> String {
-    match text.char_indices().nth(MAX_SHOWN_CHARS) {
+    match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{:?}…", &text[..end]),
         None => format!("{text:?}"),
     }

@@ -18,7 +18,7 @@ fn hex(bytes: &[u8]) -> String {
 
 proptest! {
     #[test]
-    fn a_value_has_one_encoding_and_survives_it((ty, value) in any_typed_value()) {
+    fn a_value_round_trips_through_its_only_encoding((ty, value) in any_typed_value()) {
         prop_assert!(ty.matches(&value));
         let bytes = encoded(&value);
         prop_assert!(!bytes.is_empty());
@@ -30,7 +30,7 @@ proptest! {
     }
 
     #[test]
-    fn a_function_survives_its_signature(param in any_type(), result in proptest::option::of(any_type())) {
+    fn a_function_round_trips_through_its_signature(param in any_type(), result in proptest::option::of(any_type())) {
         let signature = function(&[("a", param)], result).signature();
         prop_assert_eq!(&Function::from_signature(&signature).unwrap().signature(), &signature);
         prop_assert!(Function::from_signature(&signature[..signature.len() - 1]).is_err());

@@ -8,7 +8,7 @@ use super::*;
 
 proptest! {
     #[test]
-    fn a_value_survives_json((ty, value) in any_typed_value()) {
+    fn a_value_round_trips_through_json((ty, value) in any_typed_value()) {
         let text = ty.to_json(&value).unwrap().to_string();
         prop_assert_eq!(ty.from_json(&serde_json::from_str(&text).unwrap()), Ok(value), "{}", &text);
     }
@@ -168,7 +168,7 @@ fn an_answer_is_a_value_or_an_error() {
 }
 
 #[test]
-fn the_deepest_interface_survives_json() {
+fn the_deepest_interface_round_trips_through_json() {
     let deepest = function(&[("value", nested(MAX_TYPE_DEPTH))], None);
     let functions = [("call".to_owned(), deepest)].into();
     let interface = Interface { package: "demo:deep".to_owned(), functions };

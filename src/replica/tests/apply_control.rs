@@ -282,7 +282,7 @@ fn a_snapshot_ends_a_retry_without_a_result() {
 }
 
 #[test]
-fn a_follower_reports_a_failed_retry_and_does_not_repeat_it() {
+fn a_follower_reports_a_failed_retry_and_does_not_run_it_again() {
     let mut harness = Harness::following();
     let heartbeat = Message::Heartbeat { commit: Index(5), round: 1 };
     harness.receive_with(TWO, 2, heartbeat.clone(), directive(2, 0, Some(3)));

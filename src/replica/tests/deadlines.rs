@@ -27,7 +27,7 @@ impl Harness {
 }
 
 #[test]
-fn the_leader_has_time_advance_at_the_first_tick_after_the_deadline() {
+fn the_leader_advances_time_at_the_first_tick_after_the_deadline() {
     let mut harness = Harness::alone(settings());
     raise_level(&mut harness);
     let deadline_ms = harness.now_ms + 35;
@@ -47,7 +47,7 @@ fn the_leader_has_time_advance_at_the_first_tick_after_the_deadline() {
 }
 
 #[test]
-fn no_entry_is_proposed_that_some_peer_may_not_know() {
+fn no_entry_is_proposed_that_a_peer_might_not_support() {
     let mut harness = Harness::alone(settings());
     harness.replica.deadline_changed(Some(0));
     harness.advance_ms(100);
@@ -58,7 +58,7 @@ fn no_entry_is_proposed_that_some_peer_may_not_know() {
 }
 
 #[test]
-fn a_new_leader_meets_the_deadline_once_it_knows_that_nobody_has() {
+fn a_new_leader_meets_a_deadline_only_after_applying_earlier_terms() {
     let mut harness = Harness::follower();
     raise_level(&mut harness);
     harness.replica.deadline_changed(Some(1));
@@ -74,7 +74,7 @@ fn a_new_leader_meets_the_deadline_once_it_knows_that_nobody_has() {
 }
 
 #[test]
-fn a_clock_that_is_set_forward_makes_things_due_and_one_that_is_set_back_does_not_stop_time() {
+fn a_clock_set_forward_triggers_deadlines_and_one_set_back_does_not_stop_time() {
     let mut harness = Harness::alone(settings());
     raise_level(&mut harness);
     harness.replica.deadline_changed(Some(1_000_000));

@@ -78,7 +78,7 @@ fn reports_from_an_earlier_term_do_not_count() {
 }
 
 #[test]
-fn a_leader_tells_whether_members_keep_the_cluster_below_a_level() {
+fn a_leader_reports_members_that_keep_the_cluster_below_a_level() {
     let mut harness = leader();
     let needs = FeatureLevel::UPGRADES;
     harness.receive_level(TWO, needs);

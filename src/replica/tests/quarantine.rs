@@ -64,7 +64,7 @@ fn a_leader_without_a_machine_hands_over_to_a_voter_that_has_one() {
 }
 
 #[test]
-fn a_leader_whose_machine_has_died_hands_over_once_it_is_decided_what_becomes_of_the_entry() {
+fn a_leader_whose_machine_crashed_hands_over_after_the_verdict() {
     let mut harness = Harness::settled_leader();
     let at = harness.last();
     harness.receive_report(TWO, report(at.0, chain_at(at), None));
@@ -82,7 +82,7 @@ fn a_leader_whose_machine_has_died_hands_over_once_it_is_decided_what_becomes_of
 }
 
 #[test]
-fn a_diverged_replica_is_told_its_latest_difference() {
+fn a_diverged_replica_is_notified_of_its_latest_difference() {
     let mut harness = Harness::settled_leader();
     let first = harness.last();
     harness.receive_report(THREE, report(first.0, wrong(), None));
@@ -171,7 +171,7 @@ fn a_change_that_leaves_only_replicas_without_a_state_is_refused() {
 }
 
 #[test]
-fn a_diverged_replica_is_told_and_sent_a_snapshot() {
+fn a_diverged_replica_is_notified_and_sent_a_snapshot() {
     let mut harness = Harness::settled_leader();
     let at = harness.last();
     harness.receive_report(THREE, report(at.0, wrong(), None));
@@ -276,7 +276,7 @@ fn a_diverged_replica_neither_applies_nor_answers_before_it_has_a_snapshot() {
 }
 
 #[test]
-fn reports_of_a_wrong_machine_reach_nobody() {
+fn reports_of_a_diverged_machine_are_ignored() {
     let mut harness = Harness::settled_leader();
     let at = harness.last();
     harness.write(1, "a");

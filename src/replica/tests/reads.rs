@@ -127,7 +127,7 @@ fn an_early_answer_from_an_entry_that_is_not_applied_stays_unseen() {
 }
 
 #[test]
-fn only_so_many_reads_run_early() {
+fn the_number_of_early_reads_is_bounded() {
     let mut harness = Harness::settled_leader();
     let most = EarlyReads::MAX as u64;
     (0..=most).for_each(|ticket| harness.query(ticket));
@@ -169,7 +169,7 @@ fn a_read_runs_after_the_entries_that_it_needs() {
 }
 
 #[test]
-fn a_read_does_not_wait_for_an_entry_on_which_the_backend_has_died() {
+fn a_read_does_not_wait_for_an_entry_that_crashed_the_component() {
     let mut harness = Harness::settled_leader();
     let (applied, fatal) = (harness.last(), harness.last().next());
     harness.write(1, "a");
@@ -250,7 +250,7 @@ fn a_new_leader_reads_nothing_before_an_entry_of_its_term_is_committed() {
 }
 
 #[test]
-fn a_read_index_request_is_repeated_after_a_change_of_leader() {
+fn a_read_index_request_is_retried_after_a_change_of_leader() {
     let mut harness = follower();
     harness.query(1);
     harness.settle();
@@ -265,7 +265,7 @@ fn a_read_index_request_is_repeated_after_a_change_of_leader() {
 }
 
 #[test]
-fn an_unanswered_read_index_request_is_repeated_and_its_read_runs_once() {
+fn an_unanswered_read_index_request_is_retried_and_its_read_runs_once() {
     let mut harness = follower();
     harness.query(1);
     for round in 1..=u64::from(ELECTION_TICKS) + 1 {

@@ -83,7 +83,7 @@ fn a_failed_checkpoint_is_retried_while_entries_wait_and_queries_do_not() {
 }
 
 #[test]
-fn a_machine_that_waits_for_room_is_stalled() {
+fn a_machine_that_waits_for_disk_space_is_stalled() {
     let mut harness = Harness::alone(settings()).run_service();
     assert!(!harness.replica.may_write_state());
     harness.write_and_settle(0..1);
@@ -112,7 +112,7 @@ fn the_query_of_a_follower_waits_for_its_entry_across_batches() {
 }
 
 #[test]
-fn a_query_that_is_taken_back_from_the_machine_fails_as_overloaded() {
+fn a_cancelled_query_fails_as_overloaded() {
     let mut harness = Harness::alone(settings()).run_service();
     harness.query(1);
     harness.settle();
@@ -160,7 +160,7 @@ fn time_advances_only_for_a_query_that_depends_on_an_old_time() {
 }
 
 #[test]
-fn a_query_waits_for_what_is_overdue() {
+fn a_query_waits_for_an_overdue_deadline() {
     let mut harness = Harness::alone(settings()).run_service();
     harness.replica.deadline_changed(Some(harness.now_ms + 1_000));
     harness.now_ms += 2_000;

@@ -99,7 +99,7 @@ fn a_backup_keeps_the_log_that_it_reads() {
 }
 
 #[test]
-fn a_snapshot_that_failed_is_tried_again_after_max_log_count_more_entries() {
+fn a_failed_snapshot_is_retried_after_max_log_count_more_entries() {
     let mut harness = Harness::alone(often());
     write_up_to(&mut harness, EVERY);
     harness.replica.snapshot_failed();
@@ -125,7 +125,7 @@ fn a_restore_moves_the_machine_and_the_next_snapshot() {
 }
 
 #[test]
-fn a_restore_comes_before_the_entries_behind_it() {
+fn a_restore_precedes_later_entries() {
     let mut harness = Harness::follower();
     harness.receive_unsettled(TWO, 2, Message::Snapshot { meta: meta(2, 20) });
     harness.receive_entries(TWO, 2, (2, 20), vec![entry(2, 21, Payload::Noop)], 21);

@@ -98,7 +98,7 @@ fn only_changes_after_the_answer_fire_a_trigger() {
 }
 
 #[test]
-fn a_trigger_fires_at_once_if_its_key_has_changed_since_the_answer() {
+fn a_trigger_fires_immediately_if_its_key_has_changed_since_the_answer() {
     let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
     let before = harness.last();
     harness.ask(1, query(1, "a", true));
@@ -236,7 +236,7 @@ impl Harness {
 }
 
 #[test]
-fn later_entries_are_shown_after_the_answer_to_a_long_query_but_to_others_at_once() {
+fn a_long_query_delays_only_the_events_of_its_own_stream() {
     let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
     harness.open(2, TIMEOUT_MS);
     let before = harness.last();

@@ -49,7 +49,7 @@ fn upgraded() -> Outcome {
 }
 
 #[test]
-fn the_machine_waits_for_a_missing_component_and_goes_on_with_it() {
+fn the_machine_waits_for_a_missing_component_and_then_resumes() {
     let mut harness = Harness::alone(settings());
     harness.write(1, "before");
     harness.settle();

@@ -266,7 +266,7 @@ fn a_snapshot_makes_earlier_writes_unknown_and_later_ones_wait() {
 }
 
 #[test]
-fn only_so_many_entries_are_deferred_for_a_follower() {
+fn the_number_of_deferred_entries_is_bounded() {
     let mut harness = Harness::new(3, settings(), ConfigValues { is_quorum_first: true, ..values() });
     harness.win_election();
     let accepted = Message::AppendReply(AppendReply::Accepted { matched: harness.last() });
