@@ -87,7 +87,10 @@ pub fn run<S: Service>(
 fn check(plan: &Plan) -> Result<(), LoadError> {
     let requirements = [
         (plan.clients == 0, "the number of clients must be at least 1"),
-        (plan.threads == 0 || plan.threads > plan.clients, "the number of threads must be from 1 to that of clients"),
+        (
+            plan.threads == 0 || plan.threads > plan.clients,
+            "the number of threads must be from 1 to the number of clients",
+        ),
         (plan.duration.is_zero(), "the duration must be longer than 0"),
         (plan.keys == 0, "the number of keys must be at least 1"),
         (plan.reads_percent > 100, "the percentage of reads must be at most 100"),

@@ -62,8 +62,8 @@ pub struct Config {
 pub enum ConfigError {
     /// Followers would start elections between two heartbeats of a healthy leader.
     #[error(
-        "election_ticks is {election} and heartbeat_ticks {heartbeat}: give an election at least twice the ticks of a \
-         heartbeat, so that one lost heartbeat does not depose a leader"
+        "election_ticks is {election} and heartbeat_ticks {heartbeat}: set election_ticks to at least twice \
+         heartbeat_ticks, so that one lost heartbeat does not depose a leader"
     )]
     ElectionTooSoon {
         /// The configured election ticks.
@@ -72,10 +72,10 @@ pub enum ConfigError {
         heartbeat: u32,
     },
     /// The election timeout is above the maximum.
-    #[error("election_ticks is {0}: give at most {max}", max = Config::MAX_ELECTION_TICKS)]
+    #[error("election_ticks is {0}: set it to at most {max}", max = Config::MAX_ELECTION_TICKS)]
     ElectionTooLate(u32),
     /// A limit of zero would block everything.
-    #[error("{0} is 0: give at least 1")]
+    #[error("{0} is 0: set it to at least 1")]
     Zero(&'static str),
 }
 

@@ -45,7 +45,7 @@ impl Raft {
         if before.is_none() {
             tracing::error!(me = %self.id, %committed, %other, %leader,
                 "the cluster has lost an entry that is committed here, because files of other nodes were rolled back \
-                 to older copies; this peer keeps its log as it is, and an operator has to decide how to go on");
+                 to older copies; this peer keeps its log as it is, and an operator must decide how to proceed");
         }
     }
 
@@ -74,7 +74,7 @@ impl Raft {
     /// therefore all earlier ones.
     pub(super) fn settle_contradiction(&mut self) {
         if self.contradiction.take().is_some() {
-            tracing::info!(me = %self.id, "the contradiction has ended: the leader has all that is committed here");
+            tracing::info!(me = %self.id, "the contradiction has ended: the leader has every entry committed here");
             if self.log.vote() == Some(HardState::CONTRADICTED) {
                 self.log.mark_vote(None);
             }

@@ -48,7 +48,7 @@ pub enum ReadError {
     #[error("no leader is known: try again later")]
     NoLeader,
     /// Reads arrive faster than they are confirmed.
-    #[error("too many reads wait to be confirmed: try again later")]
+    #[error("too many reads are waiting for confirmation: try again later")]
     TooManyReads,
 }
 
@@ -173,7 +173,7 @@ impl Raft {
             return;
         }
         if !self.accepts_sender(&envelope) {
-            tracing::debug!(me = %self.id, from = %envelope.from, "dropped a message from a peer that is no member");
+            tracing::debug!(me = %self.id, from = %envelope.from, "dropped a message from a peer that is not a member");
             return;
         }
         self.wake_by(&envelope);

@@ -90,7 +90,7 @@ impl Raft {
             return;
         }
         tracing::error!(me = %self.id, last = %self.log.last(),
-            "the cluster of this peer was recovered from the files of another one: this peer takes no part any more");
+            "the cluster of this peer was recovered from the files of another one: this peer no longer participates");
         self.become_follower(self.term(), None);
         self.log.mark_vote(Some(HardState::EXCLUDED));
         self.held.clear();
