@@ -5,7 +5,7 @@
 //!
 //! | thesis | here |
 //! |---|---|
-//! | 3.3 terms and roles | `role`: the state of each role; `transitions`; `dispatch`: terms, then message types; `message` |
+//! | 3.3 terms and roles | `role`, `transitions`; `dispatch`: terms first, then message types; `message` |
 //! | 3.4 leader election, 9.6 pre-vote | `candidate` |
 //! | 3.5 log replication | `replication` on the leader, `follower`; `progress`: the leader's view of one follower |
 //! | 3.6 safety: election restriction, commit rule | `candidate`, `leader`, `quorum` |

@@ -1,4 +1,4 @@
-//! What a replica knows about divergence, of its own machine and of the others. `quarantine` acts on it.
+//! Tracks whether the local machine, or that of another replica, has diverged. `quarantine` acts on this state.
 
 use std::collections::BTreeMap;
 

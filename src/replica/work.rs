@@ -63,7 +63,7 @@ pub struct Query {
     pub time: QueryTime,
 }
 
-/// How the time of a machine compares to the present, for one query.
+/// Whether a machine's time is recent enough for a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum QueryTime {
     /// The time is recent enough.
