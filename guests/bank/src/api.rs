@@ -1,25 +1,25 @@
-//! The messages of the bank, encoded by bincode 2 in its standard configuration. This file does not depend on the
-//! backend, so the chaos harness includes it alone.
+//! The bank's messages, encoded with bincode 2 in its standard configuration. This file does not depend on the backend,
+//! so the chaos harness can include it on its own.
 
 use serde::{Deserialize, Serialize};
 
 /// A command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Moves money if the payer has enough. Answered with [`Reply::Moved`] or [`Reply::TooLittle`].
+    /// Transfers money if the payer has enough. Returns [`Reply::Moved`] or [`Reply::TooLittle`].
     Transfer {
         /// The transfer's ID in the ledger. The bank does not check for duplicates.
         id: u64,
-        /// The account that pays.
+        /// The account to debit.
         from: u32,
-        /// The account that is paid.
+        /// The account to credit.
         to: u32,
-        /// How much.
+        /// The amount to transfer.
         amount: u64,
     },
-    /// Appends to a list, which is empty at first. Answered with [`Reply::Appended`].
+    /// Appends to a list, creating it if necessary. Returns [`Reply::Appended`].
     Append {
-        /// Which list.
+        /// The list's ID.
         list: u32,
         /// The value to append.
         value: u64,
@@ -29,44 +29,44 @@ pub enum Command {
 /// A query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// All balances. Answered with [`Reply::Balances`].
+    /// Reads all balances. Returns [`Reply::Balances`].
     Balances,
-    /// The transfers that were made, after the first ones. Answered with [`Reply::Ledger`].
+    /// Reads the completed transfers, starting at an offset. Returns [`Reply::Ledger`].
     Ledger {
-        /// How many transfers to skip.
+        /// The number of transfers to skip.
         behind: u64,
     },
-    /// A list. Answered with [`Reply::List`].
+    /// Reads a list. Returns [`Reply::List`].
     List {
-        /// Which list.
+        /// The list's ID.
         list: u32,
     },
 }
 
-/// The answer to a command or a query, with the build that gave it.
+/// The reply to a command or a query, with the build that produced it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     /// The build of the backend.
     pub build: u32,
-    /// How often the state was upgraded to another build so far.
+    /// The number of upgrades that the state has been through.
     pub upgrades: u32,
-    /// What was asked for.
+    /// The result.
     pub reply: Reply,
 }
 
-/// What was asked for.
+/// The result of a command or a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The transfer was made.
+    /// The transfer succeeded.
     Moved {
-        /// How many transfers were made so far, including this one.
+        /// The number of completed transfers, including this one.
         number: u64,
         /// The payer's new balance.
         left: u64,
     },
-    /// The transfer was not made.
+    /// The payer has insufficient funds.
     TooLittle {
-        /// How many transfers were made so far.
+        /// The number of completed transfers.
         number: u64,
         /// The payer's balance.
         left: u64,
@@ -78,12 +78,12 @@ pub enum Reply {
     },
     /// All balances.
     Balances {
-        /// How many transfers these balances include.
+        /// The number of transfers that these balances reflect.
         number: u64,
         /// The balances, by account.
         balances: Vec<u64>,
     },
-    /// The IDs of at most [`MAX_LEDGER_ENTRIES`] transfers, in the order in which they were made.
+    /// The IDs of at most [`MAX_LEDGER_ENTRIES`] transfers, in execution order.
     Ledger {
         /// The IDs.
         ids: Vec<u64>,
@@ -95,5 +95,5 @@ pub enum Reply {
     },
 }
 
-/// Most transfers in one answer.
+/// Maximum number of transfers in one reply.
 pub const MAX_LEDGER_ENTRIES: usize = 10_000;

@@ -22,7 +22,7 @@ pub struct Bank(State);
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct State {
     balances: Vec<u64>,
-    /// The IDs of all transfers that were made.
+    /// The IDs of all completed transfers.
     ledger: Vec<u64>,
     lists: BTreeMap<u32, Vec<u64>>,
     upgrades: u32,
@@ -103,7 +103,7 @@ impl State {
     }
 }
 
-/// Uses serde's implementation, and adds 1 to the upgrades when another build takes over the state.
+/// Delegates to the serde implementation, and increments `upgrades` when the restore is part of an upgrade.
 impl Snapshot for Bank {
     type Reader = SerdeReader;
     type Writer = (Vec<u8>, bool);

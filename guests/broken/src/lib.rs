@@ -1,9 +1,9 @@
-//! A backend that breaks exactly one rule of the contract, named by its config, to test that zraft finds the breach. It
-//! imports nothing, so that it gets commands in batches. It uses the contract's bindings and not the SDK's API, with
-//! which most rules cannot be broken.
+//! A backend that violates exactly one rule of the contract, named by its config, to test that zraft detects the
+//! violation. It has no imports, so that it receives commands in batches. It uses the raw bindings, because the SDK
+//! makes most rules impossible to violate.
 //!
 //! The state is the list of all commands, and the reply to a command is its position in that list. Every tenth command
-//! is a bad one: see [`Breach`].
+//! is a "bad" one, which triggers some of the violations in [`Breach`].
 //!
 //! The bindings exist for WebAssembly only.
 #![cfg(target_arch = "wasm32")]
@@ -13,10 +13,10 @@ use std::cell::RefCell;
 use zraft_backend::export::bindings;
 use zraft_backend::export::bindings::exports::zraft::backend::machine;
 
-/// The broken rule.
+/// The rule to violate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Breach {
-    /// None.
+    /// The backend behaves correctly.
     None,
     /// The reply includes the number of calls so far.
     Batches,
@@ -28,7 +28,7 @@ enum Breach {
     Moods,
     /// A restored state lacks the last command.
     Forgets,
-    /// A snapshot ends with the number of its chunks.
+    /// A snapshot ends with its chunk count.
     Cuts,
     /// A snapshot includes how often the state was restored.
     Restores,
@@ -38,27 +38,27 @@ enum Breach {
     Traps,
     /// A bad command has no outcome.
     Short,
-    /// A bad command never ends.
+    /// A bad command loops forever.
     Loops,
-    /// A bad command allocates memory without end.
+    /// A bad command allocates memory without bound.
     Hungry,
-    /// A bad command creates resource handles without end.
+    /// A bad command creates resource handles without bound.
     Leaks,
-    /// The reply to a bad command has 128 MiB.
+    /// The reply to a bad command is 128 MiB long.
     Floods,
     /// The reply contains the bits of NaNs.
     Nans,
-    /// Starting never ends, traps, or allocates memory without end.
+    /// `init` loops forever, traps, or allocates memory without bound.
     InitLoops,
     InitTraps,
     InitHungry,
-    /// No query ends.
+    /// Every query loops forever.
     QueryLoops,
     /// Every query traps.
     QueryTraps,
-    /// The end of a session traps.
+    /// `expire-session` traps.
     EndTraps,
-    /// A snapshot's chunk never ends, its chunks never end, writing it traps, or it is empty.
+    /// Taking a snapshot loops forever, yields chunks forever, traps, or yields nothing.
     SnapshotLoops,
     SnapshotEndless,
     SnapshotTraps,
@@ -97,7 +97,7 @@ const BREACHES: &[(&str, Breach)] = &[
     ("nameless", Breach::Nameless),
 ];
 
-/// One of this many commands is bad.
+/// Every `BAD`th command is bad.
 const BAD: usize = 10;
 
 /// The commands that were applied, and counters that a backend must not depend on.
@@ -209,8 +209,8 @@ impl State {
         Some(machine::Outcome { reply: Ok(reply), changed: vec![b"all".to_vec()] })
     }
 
-    /// The number of restores (a byte), the number of calls, and then each command after its length. The first two are
-    /// 0 unless they are the broken rule.
+    /// Encodes the number of restores (one byte), the number of calls, and then each command prefixed with its length.
+    /// Each counter is 0 unless the selected breach exposes it.
     fn encode(&self) -> Vec<u8> {
         let restores = if self.breach == Breach::Restores { self.restores } else { 0 };
         let calls = if self.breach == Breach::Batches { self.calls } else { 0 };
@@ -265,7 +265,7 @@ impl machine::GuestSnapshotReader for Reader {
         };
         reading.rest = Some(chunk.split_off(chunk.len().min(max_bytes as usize)));
         if chunk.is_empty() && breach == Breach::Cuts && reading.chunks > 0 {
-            // When it is restored, this byte counts as an incomplete length and is ignored.
+            // On restore, this byte is read as an incomplete length and ignored.
             chunk.push(std::mem::take(&mut reading.chunks));
             return Some(chunk);
         }
@@ -309,7 +309,8 @@ fn leak() -> ! {
     }
 }
 
-/// The bits of NaNs from several operations. They differ between processors unless the engine normalizes them.
+/// Returns the bit patterns of NaNs from several operations. They differ between CPUs unless the engine canonicalizes
+/// them.
 fn nans() -> Vec<u8> {
     let hide = std::hint::black_box::<f64>;
     let (zero, infinity, signalling) = (hide(0.0), hide(f64::INFINITY), hide(f64::from_bits(0xfff0_0000_dead_beef)));

@@ -1,5 +1,5 @@
-//! `c-bindings FOLDER`: generates `backend.c` and `backend.h`, the C bindings of the contract. Projects that
-//! `zraft backend new --lang c` creates contain them. They are committed, so that authors need only a C compiler.
+//! `c-bindings DIR`: generates `backend.c` and `backend.h`, the C bindings of the contract, which
+//! `zraft component new --lang c` copies into projects. They are committed, so that authors need only a C compiler.
 //!
 //! They are the output of `wit-bindgen c` with short names and two corrections:
 //! - `wit-bindgen` exports the destructors of resources under their C names, such as `snapshot_reader` instead of

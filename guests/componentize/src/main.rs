@@ -1,7 +1,7 @@
-//! `componentize MODULE COMPONENT [WIT [FEATURE…]]`: converts a core module to a component. The module must be built for
-//! wasm32-unknown-unknown and contain a description of its contract, like modules built with `zraft-backend` and
-//! `zraft-service`. With the folder of a service's interface, the component has the comments of its author as well.
-//! What is a component already only gets those.
+//! `componentize MODULE COMPONENT [WIT [FEATURE…]]`: converts a core module to a component. The module must be built
+//! for wasm32-unknown-unknown and embed a description of its contract, as modules built with `zraft-backend` and
+//! `zraft-service` do. If `WIT` names the directory of a service's interface, its doc comments are embedded too. An
+//! input that is already a component only gets the doc comments.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -11,10 +11,10 @@ use std::process::ExitCode;
 use wit_component::ComponentEncoder;
 use wit_parser::Resolve;
 
-/// The section in which zraft looks for comments.
+/// The custom section from which zraft reads doc comments.
 const DOCS_SECTION: &str = "zraft-docs";
 
-/// How a core module begins.
+/// The magic number and version of a core module.
 const CORE_MODULE: &[u8] = b"\0asm\x01\0\0\0";
 
 fn main() -> ExitCode {
@@ -46,7 +46,7 @@ fn componentize(module: &str, component: &str, wit: &[String]) -> Result<(), Box
     Ok(fs::write(component, encoded)?)
 }
 
-/// The comments of the functions by their names, in JSON, as `zraft backend build` writes them.
+/// Returns a JSON map from function names to doc comments, in the format that `zraft component build` writes.
 fn docs(folder: &str, features: &[String]) -> Result<Vec<u8>, Box<dyn Error>> {
     let mut resolve = Resolve::default();
     resolve.features.extend(features.iter().cloned());
@@ -67,7 +67,7 @@ fn append_section(component: &mut Vec<u8>, name: &str, data: &[u8]) {
     component.extend(section);
 }
 
-/// A number in LEB128.
+/// Encodes a length as LEB128.
 fn length(mut number: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     while number >= 0x80 {

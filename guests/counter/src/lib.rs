@@ -1,7 +1,7 @@
 //! A replicated counter: the smallest backend, and a test of whether each command runs exactly once.
 //!
-//! A command is a number in JSON that is added to the sum. The reply is the new sum. A query is `null`, and its reply
-//! is the sum. The trigger of a query fires at the next command.
+//! A command is a JSON number to add to the sum, and returns the new sum. A query is `null`, and returns the sum. Its
+//! trigger fires on the next command.
 
 use zraft_backend::{Apply, Backend, Json, Query};
 

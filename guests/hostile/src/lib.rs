@@ -1,5 +1,5 @@
-//! A backend that misbehaves on command, to test that zraft survives it. It also reports all that it can observe of its
-//! environment. It uses the contract's bindings and not the SDK's API, which would not let it break the contract.
+//! A backend that misbehaves on command, to test that zraft survives it. It can also report everything that it observes
+//! about its environment. It uses the raw bindings, because the SDK would not let it violate the contract.
 //!
 //! A command or a query is a word: see [`obey`]. Other words are stored and echoed. The config `chunk N` sets the size
 //! of snapshot chunks; by default they have the requested size.
@@ -114,7 +114,7 @@ fn obey(word: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Allocates memory without end.
+/// Allocates memory without bound.
 fn bomb() -> Vec<u8> {
     let mut hoard = Vec::new();
     loop {
@@ -123,7 +123,7 @@ fn bomb() -> Vec<u8> {
     }
 }
 
-/// Allocates memory until that is refused, and then returns the size.
+/// Allocates memory until an allocation fails, and returns the size reached.
 fn try_bomb() -> Vec<u8> {
     let mut hoard: Vec<u8> = Vec::new();
     while hoard.try_reserve_exact(hoard.capacity() + (1 << 20)).is_ok() {
@@ -132,7 +132,8 @@ fn try_bomb() -> Vec<u8> {
     format!("refused at {}", hoard.len()).into_bytes()
 }
 
-/// Recurses without using linear memory, so that it reaches the engine's stack limit and not that of the stack there.
+/// Recurses without using linear memory, so that it hits the engine's stack limit instead of overflowing the shadow
+/// stack.
 #[inline(never)]
 fn recurse(depth: u64) -> u64 {
     if depth == 0 {
@@ -149,7 +150,7 @@ fn babble() -> Vec<u8> {
     b"babbled".to_vec()
 }
 
-/// Returns all that differs between two runs of an ordinary program.
+/// Reports everything that would differ between two runs of an ordinary program.
 fn look() -> String {
     let order: Vec<u32> = (0..20u32).map(|number| (number, ())).collect::<HashMap<_, _>>().into_keys().collect();
     let time_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());

@@ -1,10 +1,10 @@
-//! A key as it is stored.
+//! The in-memory representation of a key.
 
 use std::cmp::Ordering;
 
-/// A key with its first bytes as a number. To find one of 10,000 keys takes about fifteen comparisons, which are most
-/// of the cost of a put, because WebAssembly compares byte strings one byte at a time. Most comparisons need only the
-/// number, and no access to the bytes on the heap.
+/// A key whose first bytes are cached as an integer. A lookup among 10,000 keys takes about fifteen comparisons, which
+/// dominate the cost of a put because WebAssembly compares byte strings one byte at a time. With the cached integer,
+/// most comparisons do not touch the heap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Key {
     /// The first [`HEAD_BYTES`] in big-endian order, padded with zeros.
@@ -36,7 +36,7 @@ impl From<Key> for Vec<u8> {
 }
 
 impl Ord for Key {
-    /// The order of the bytes. Different heads decide it: a zero of the padding is less than the other key's byte.
+    /// Compares bytewise. Unequal heads decide the order correctly, because a padding zero sorts before any other byte.
     fn cmp(&self, other: &Self) -> Ordering {
         self.head.cmp(&other.head).then_with(|| match (self.bytes.get(HEAD_BYTES..), other.bytes.get(HEAD_BYTES..)) {
             (Some(rest), Some(of_other)) => compare(rest, of_other),

@@ -1,20 +1,21 @@
 //! An ordered key-value store, replicated by zraft.
 //!
-//! Every entry records the log index of its last change, for compare-and-set and as a fencing token. An entry that an
-//! ephemeral command puts is removed when its session ends.
+//! Every entry records the log index of its last change, for compare-and-set and as a fencing token. An entry written
+//! by an ephemeral command is removed when its session ends.
 //!
 //! # Trigger keys
 //!
-//! A change of a key reports the key and all folders that contain it. For `a/b/c` these are `a/b/`, `a/` and the root,
-//! which is the empty key. A get watches its key. A range watches the deepest folder that contains the whole range. So
-//! its trigger may fire for a change next to the range, but misses none in it. Only [`MAX_FOLDERS`] levels count.
+//! A *folder* is a key prefix that ends with a slash. A write reports its key and all folders that contain it as
+//! changed. For `a/b/c` these are `a/b/`, `a/` and the root, which is the empty key. A get watches its key. A range
+//! watches the deepest folder that contains the whole range, so its trigger can fire for a change near the range, but
+//! never misses one inside it. Only the first [`MAX_FOLDERS`] levels count.
 //!
 //! # Size
 //!
-//! A put that would make the store larger than the cluster's memory budget allows is refused. Gets and deletes always
-//! work. The size follows from the entries alone: an instance's use of memory depends on its history.
+//! A put is refused if it would grow the store beyond what the cluster's memory budget allows. Gets and deletes always
+//! work. The size is computed from the entries alone, because an instance's actual memory usage depends on its history.
 
-/// The wire format stands once, in the client library.
+/// The wire format, shared with the client library.
 #[path = "../../../src/client/kv_api.rs"]
 pub mod api;
 mod key;
@@ -28,18 +29,18 @@ use key::Key;
 use serde::{Serialize, Serializer};
 use zraft_backend::{Apply, Backend, Bincode, Origin, Query, RecordReader, RecordWriter, Snapshot};
 
-/// How many levels of folders have trigger keys, not counting the root.
+/// Maximum depth of the folders that have trigger keys, not counting the root.
 pub const MAX_FOLDERS: usize = 8;
 
-/// Memory that an entry takes at most besides its key and value: its place in a half-empty node of the tree, and the
-/// allocator's share.
+/// Upper bound on an entry's memory overhead beyond its key and value: its slot in a half-empty tree node, plus
+/// allocator overhead.
 const ENTRY_BYTES: u64 = 256;
 
-/// Memory that an ephemeral entry takes besides that and a second key: in the worst case it is the only one of its
-/// session.
+/// The additional overhead of an ephemeral entry, apart from a second copy of its key. It assumes the worst case, in
+/// which the entry is the only one in its session.
 const OWNED_BYTES: u64 = 512;
 
-/// The answer to a put that has no room.
+/// The error for a put that does not fit.
 const FULL: &str = "the store is full: delete something first, or move to a cluster with a larger memory budget";
 
 /// The store. The other fields are derived from `entries`.
@@ -60,7 +61,7 @@ struct Stored {
 }
 
 impl Stored {
-    /// What the entry counts for the size of the store.
+    /// Returns the entry's contribution to the size of the store.
     fn size_bytes(&self, key: &Key) -> u64 {
         let key_bytes = key.as_bytes().len() as u64;
         let owned_bytes = self.session.map_or(0, |_| key_bytes + OWNED_BYTES);
@@ -119,9 +120,9 @@ impl Kv {
         }
         let (index, session) = (at.index(), at.session());
         match self.entries.get_mut(&key) {
-            // The most frequent case. It needs no copy of the key.
+            // The common case, which does not need to copy the key.
             Some(stored) if stored.session == session => {
-                // Overwriting the old value is faster than freeing its memory, which is in no processor cache either.
+                // Overwriting the old value is faster than freeing its memory, which is not in the CPU cache either.
                 if stored.value.len() == value.len() {
                     stored.value.copy_from_slice(&value);
                 } else {
@@ -223,8 +224,8 @@ impl Kv {
     }
 }
 
-/// The size of a store in which something of `before` bytes gets `after` bytes, or a refusal if there is no room. What
-/// makes the store no larger is never refused.
+/// Returns the size of the store after an item changes from `before` to `after` bytes, or an error if it does not fit.
+/// A change that does not grow the store is never refused.
 fn resized(size_bytes: u64, before: u64, after: u64, at: &Apply) -> Result<u64, String> {
     let resized_bytes = size_bytes - before + after;
     if after > before && resized_bytes > at.max_state_bytes() { Err(FULL.to_owned()) } else { Ok(resized_bytes) }
@@ -234,7 +235,7 @@ fn to_entry((key, stored): (&Key, &Stored)) -> KvEntry {
     KvEntry { key: key.as_bytes().to_vec(), value: stored.value.clone(), index: stored.index, session: stored.session }
 }
 
-/// The lengths of the folders that contain `key`, beginning with the root.
+/// Returns the lengths of the folders that contain `key`, starting with the root.
 fn folders(key: &[u8]) -> impl Iterator<Item = usize> {
     let slashes = key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(position, _)| position + 1);
     std::iter::once(0).chain(slashes.take(MAX_FOLDERS)).filter(|length| *length < key.len())
@@ -247,11 +248,11 @@ fn name_changed(key: Key, at: &mut Apply) {
     at.changed(key);
 }
 
-/// The deepest folder that contains every key from `start` to `end`, which is exclusive.
+/// Returns the deepest folder that contains every key from `start` (inclusive) to `end` (exclusive).
 fn folder_of_range(start: &[u8], end: Option<&[u8]>) -> Vec<u8> {
     let Some(end) = end else { return Vec::new() };
-    // All keys of the range begin with the common prefix of the first and the last one. If the range is a prefix, `end`
-    // differs from it in the last byte. That byte may be the folder's slash, so the whole prefix counts as common.
+    // All keys in the range start with the common prefix of its bounds. If the range is a prefix scan, `end` differs
+    // from the prefix in the last byte. That byte might be the folder's slash, so the whole prefix counts as common.
     let common = match api::prefix_end(start) {
         Some(of_start) if of_start == end => start.len(),
         _ => start.iter().zip(end).take_while(|(left, right)| left == right).count(),
@@ -269,8 +270,8 @@ pub struct Reader {
     records: RecordWriter,
 }
 
-/// Borrowed bytes of an entry. In a tuple with the entry's other fields they have the same encoding as a [`KvEntry`],
-/// without a copy.
+/// Borrowed bytes of an entry. A tuple of these and the entry's other fields encodes like a [`KvEntry`], without a
+/// copy.
 struct Piece<'a>(&'a [u8]);
 
 impl Serialize for Piece<'_> {
@@ -315,8 +316,8 @@ impl Snapshot for Kv {
     }
 }
 
-/// A put makes eight allocations. With Rust's default allocator for WebAssembly they take a third of its time. This
-/// allocator makes a put a tenth faster.
+/// A put performs eight allocations, which take a third of its time with Rust's default WebAssembly allocator. talc
+/// makes a put about 10% faster.
 #[cfg(target_arch = "wasm32")]
 #[global_allocator]
 static ALLOCATOR: talc::wasm::WasmDynamicTalc = talc::wasm::new_wasm_dynamic_allocator();

@@ -119,7 +119,7 @@ fn a_range_watches_a_folder_that_every_change_within_it_names() {
     assert_eq!(watched("a/b/", Some(key("a/b/x"))), [key("a/b/")]);
     assert_eq!(watched("a/", None), [key("")]);
     assert_eq!(watched("a/b", Some(key("b"))), [key("")]);
-    // A key in more folders than the limit still reports the first ones.
+    // A key that is nested deeper than the limit still reports its outer folders.
     let deep = "d/".repeat(MAX_FOLDERS + 2);
     let changed = put(&mut Kv::default(), 1, None, &format!("{deep}x"), "");
     assert!(changed.contains(&watched(&deep, prefix_end(deep.as_bytes())).remove(0)));
@@ -159,7 +159,7 @@ fn a_full_store_refuses_what_makes_it_larger_and_nothing_else() {
     cluster.end_session(session);
     cluster.write(&put("one more", 1000)).unwrap();
     cluster.write(&put("k0", 10)).unwrap();
-    // A restored store refuses the same.
+    // A restored store refuses the same commands.
     cluster.check();
     cluster.set_memory_budget(128 << 10);
     cluster.write(&put("k0", 5000)).unwrap();
@@ -209,7 +209,7 @@ fn a_snapshot_gives_the_same_state_for_every_chunk_size() {
     }
 }
 
-/// Compares the samples for `zraft backend check`, which zraft's own tests use.
+/// Checks `samples.txt`, which zraft's own tests pass to `zraft component check`.
 #[test]
 fn the_samples_are_those_of_all_commands_and_queries() {
     let mut cluster = Cluster::<Kv>::start(b"").unwrap();

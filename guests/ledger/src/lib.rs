@@ -49,7 +49,7 @@ fn document_key(number: u64) -> Vec<u8> {
     [&b"documents\0"[..], &number.to_be_bytes()].concat()
 }
 
-/// Bytes that differ for each number, and that no disk compresses.
+/// Returns incompressible bytes that differ for each number.
 fn document(number: u64, size: u32) -> Vec<u8> {
     let mut bytes = vec![0; size as usize];
     for (at, word) in (number << 20..).zip(bytes.chunks_exact_mut(8)) {

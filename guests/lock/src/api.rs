@@ -1,5 +1,5 @@
-//! The messages of the lock backend, in JSON. This file does not depend on the backend, so clients can include it
-//! alone.
+//! The JSON messages of the lock backend. This file does not depend on the backend, so clients can include it on its
+//! own.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// Takes the lock with this name, or waits for it.
+    /// Acquires the named lock, or joins its queue.
     Acquire(String),
-    /// Takes the lock if it is free.
+    /// Acquires the lock only if it is free.
     TryAcquire(String),
-    /// Gives up the lock or the place in its queue.
+    /// Releases the lock, or leaves its queue.
     Release(String),
 }
 
@@ -19,14 +19,14 @@ pub enum Command {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
-    /// Whether a session holds a lock, or its place in the queue.
+    /// Returns whether a session holds a lock, or its position in the queue.
     Place {
         /// The lock.
         lock: String,
         /// The session.
         session: u64,
     },
-    /// The holder of the lock with this name.
+    /// Returns the holder of the named lock.
     Holder(String),
 }
 
@@ -39,17 +39,17 @@ pub enum Answer {
         /// The fencing token: the log index of the grant.
         token: u64,
     },
-    /// The session waits for the lock.
+    /// The session is waiting for the lock.
     Waiting {
-        /// How many sessions come before it in the queue.
+        /// The number of sessions ahead of it in the queue.
         ahead: u64,
     },
     /// Another session holds the lock.
     Held {
-        /// That session.
+        /// The holder's session.
         by: u64,
     },
-    /// The session has given up the lock or its place in the queue.
+    /// The session has released the lock or left its queue.
     Released,
     /// The session neither holds the lock nor waits for it.
     None,
@@ -59,7 +59,7 @@ pub enum Answer {
         session: u64,
         /// Its fencing token.
         token: u64,
-        /// How many sessions wait for the lock.
+        /// The number of sessions waiting for the lock.
         waiting: u64,
     },
     /// The lock is free.

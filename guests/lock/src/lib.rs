@@ -1,14 +1,16 @@
 //! Fair locks, replicated by zraft.
 //!
-//! A client acquires a lock by an ephemeral command of a session. It gets the lock at once or waits in a queue. The
-//! session is the lease: when it is closed or expires, each of its locks goes to the first session in the lock's queue.
-//! Each time a lock is granted it has a greater *fencing token* than before. Send the token with every request to the
-//! resource that the lock protects, and have the resource refuse requests with a smaller token than it has seen. A
-//! client that does not notice that its session has expired then does no harm.
+//! A client acquires a lock with an ephemeral command. It either gets the lock immediately or joins a queue. The
+//! session acts as the lease: when it is closed or expires, each of its locks passes to the first session in that
+//! lock's queue.
+//!
+//! Every grant of a lock has a higher *fencing token* than the previous one. Send the token with every request to the
+//! protected resource, and make the resource reject tokens lower than the highest it has seen. A client that has not
+//! noticed that its session expired then cannot do any harm.
 //!
 //! # Messages
 //!
-//! JSON. Commands must be ephemeral, because a lock belongs to a session:
+//! Messages are JSON. Commands must be ephemeral, because a lock belongs to a session:
 //!
 //! | command | answer |
 //! |---|---|
@@ -16,14 +18,15 @@
 //! | `{"try_acquire":"door"}` | `{"granted":{"token":7}}`, or `{"held":{"by":4}}` without waiting |
 //! | `{"release":"door"}` | `"released"`: gives up the lock or the place in the queue |
 //!
-//! To acquire a lock again changes nothing, and has the same answer as the query `place`:
+//! Acquiring a lock again changes nothing, and returns the same answer as the `place` query:
 //!
 //! | query | answer | watches |
 //! |---|---|---|
 //! | `{"place":{"lock":"door","session":9}}` | `granted`, `waiting` as above, or `"none"` | grant or loss of the lock |
 //! | `{"holder":"door"}` | `{"held_by":{"session":4,"token":7,"waiting":2}}`, or `"free"` | every change of the lock |
 //!
-//! So a waiting client queries `place` with a trigger. It fires when the client gets the lock, not when others leave.
+//! A waiting client therefore queries `place` with a trigger, which fires when the client gets the lock but not when
+//! other clients leave the queue.
 //!
 //! ```text
 //! $ zraft create lock@127.0.0.1:7400 lock@127.0.0.1:7401 lock@127.0.0.1:7402 --backend lock
@@ -47,10 +50,10 @@ use api::{Answer, Command, Question};
 use serde::{Deserialize, Serialize};
 use zraft_backend::{Apply, Backend, Json, Query};
 
-/// Longest name of a lock, in bytes.
+/// Maximum length of a lock name, in bytes.
 pub const MAX_NAME_BYTES: usize = 256;
 
-/// Most sessions that may wait for one lock.
+/// Maximum number of sessions waiting for one lock.
 pub const MAX_WAITING: usize = 10_000;
 
 /// The locks that are held.

@@ -13,7 +13,7 @@ fn holder() -> Question {
     Question::Holder("door".to_owned())
 }
 
-/// Three sessions: the first holds the lock and the others wait.
+/// Returns a cluster with three sessions: the first holds the lock and the others wait.
 fn line() -> (Cluster<Locks>, [Session; 3]) {
     let mut cluster = Cluster::start(b"").unwrap();
     let sessions = [(); 3].map(|()| cluster.open_session());
@@ -111,7 +111,7 @@ fn a_line_has_an_end() {
     assert!(acquire(u64::MAX).is_err());
 }
 
-/// Compares the samples for `zraft backend check`, which zraft's own tests use.
+/// Checks `samples.txt`, which zraft's own tests pass to `zraft component check`.
 #[test]
 fn the_samples_are_those_of_a_line() {
     let (mut cluster, [first, second, third]) = line();

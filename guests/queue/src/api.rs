@@ -1,5 +1,5 @@
-//! The messages of the queue backend, in JSON. This file does not depend on the backend, so clients can include it
-//! alone.
+//! The JSON messages of the queue backend. This file does not depend on the backend, so clients can include it on its
+//! own.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,9 +30,9 @@ pub enum Command {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
-    /// The number of items in the queue with this name.
+    /// Counts the items in the named queue.
     Count(String),
-    /// The dead items of the queue with this name.
+    /// Lists the dead items of the named queue.
     Dead(String),
 }
 
@@ -51,12 +51,12 @@ pub enum Answer {
         id: u64,
         /// The item.
         item: String,
-        /// How often it has been taken so far.
+        /// The number of times that the item has been taken, including this one.
         attempt: u32,
     },
     /// The queue has no item to take.
     Empty,
-    /// The command was carried out.
+    /// The command succeeded.
     Done,
     /// The number of items in the queue.
     Counted {

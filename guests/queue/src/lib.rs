@@ -1,14 +1,14 @@
 //! Queues with at-least-once delivery, replicated by zraft.
 //!
-//! A worker takes an item by an ephemeral command of a session, and acknowledges it when it is processed. The session
-//! is the lease: if it is closed or expires before that, the item returns to its old place in the queue. So an item may
-//! be processed more than once. Its ID stays the same, which shows the repetition. An item that was taken
-//! `max_attempts` times without being acknowledged is *dead*: it stays in the queue but is not delivered, until it is
-//! revived or discarded.
+//! A worker takes an item with an ephemeral command, and acknowledges it after processing it. The session acts as the
+//! lease: if it is closed or expires first, the item returns to its original position in the queue. An item can
+//! therefore be processed more than once. Its ID stays the same, so workers can detect duplicates. An item that was
+//! taken `max_attempts` times without being acknowledged is *dead*: it stays in the queue, but is not delivered until
+//! it is revived. It can also be discarded.
 //!
 //! # Messages
 //!
-//! JSON. Items are text. The commands of workers must be ephemeral, because a lease belongs to a session:
+//! Messages are JSON, and items are strings. Workers' commands must be ephemeral, because a lease belongs to a session:
 //!
 //! | command | answer |
 //! |---|---|
@@ -49,22 +49,22 @@ use api::{Answer, Command, DeadItem, Question};
 use serde::{Deserialize, Serialize};
 use zraft_backend::{Apply, Backend, Json, Origin, Query, RecordReader, RecordWriter, Snapshot};
 
-/// Longest name of a queue, in bytes.
+/// Maximum length of a queue name, in bytes.
 pub const MAX_NAME_BYTES: usize = 256;
 
-/// Most items of all queues together. The cluster's memory budget may have room for fewer.
+/// Maximum number of items across all queues. The cluster's memory budget can impose a lower limit.
 pub const MAX_ITEMS: usize = 1_000_000;
 
-/// Memory that an item takes at most besides its text and two copies of its queue's name.
+/// Upper bound on an item's memory overhead beyond its text and two copies of its queue's name.
 const ITEM_BYTES: u64 = 512;
 
-/// Most dead items in an answer.
+/// Maximum number of dead items in one answer.
 pub const MAX_LISTED: usize = 100;
 
-/// After how many attempts an item is dead, if the config does not say otherwise.
+/// The default number of attempts after which an item is dead.
 pub const DEFAULT_MAX_ATTEMPTS: u32 = 5;
 
-/// The config of the cluster.
+/// The cluster's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Config {
@@ -294,7 +294,7 @@ fn ready_key(queue: &str) -> String {
     format!("ready/{queue}")
 }
 
-/// The trigger key that changes with the dead items.
+/// The trigger key that changes when the set of dead items changes.
 fn dead_key(queue: &str) -> String {
     format!("dead/{queue}")
 }

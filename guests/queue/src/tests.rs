@@ -123,7 +123,7 @@ fn full_queues_refuse_items_until_some_are_done() {
     cluster.check();
 }
 
-/// Compares the samples for `zraft backend check`, which zraft's own tests use.
+/// Checks `samples.txt`, which zraft's own tests pass to `zraft component check`.
 #[test]
 fn the_samples_are_those_of_a_working_day() {
     let mut cluster = Cluster::start(b"").unwrap();

@@ -5,17 +5,21 @@ use bincode::error::EncodeError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Decodes the messages of clients. Invalid bytes must give an error and never panic.
+/// Decodes messages from clients. Invalid input must return an error, never panic.
 pub trait Decode<T> {
+    /// Decodes a message.
+    ///
     /// # Errors
-    /// The reason why the bytes are invalid. The client receives it.
+    /// Returns an error if the bytes are invalid. The client receives it.
     fn decode(bytes: Vec<u8>) -> Result<T, String>;
 }
 
 /// Encodes messages for clients.
 pub trait Encode<T> {
+    /// Encodes a message.
+    ///
     /// # Errors
-    /// The reason why the value cannot be encoded. The client receives it.
+    /// Returns an error if the value cannot be encoded. The client receives it.
     fn encode(value: &T) -> Result<Vec<u8>, String>;
 }
 
@@ -59,15 +63,15 @@ impl<T: Serialize> Encode<T> for Bincode {
     }
 }
 
-/// The length of a value's encoding. A buffer of exactly this size is never reallocated, neither while it grows nor
-/// when the reply is returned. For a short reply that would take longer than encoding it.
+/// Returns the encoded length of a value. A buffer of exactly this size needs no reallocation, either while it is
+/// filled or when the reply is returned. For a short reply, reallocating would take longer than encoding.
 fn encoded_bytes<T: Serialize>(value: &T) -> Result<usize, String> {
     let mut size = SizeWriter::default();
     bincode::serde::encode_into_writer(value, &mut size, STANDARD).map_err(|error| error.to_string())?;
     Ok(size.bytes_written)
 }
 
-/// A buffer with exactly the capacity that it needs.
+/// A buffer that was allocated with its final size.
 struct Exact(Vec<u8>);
 
 impl Writer for Exact {

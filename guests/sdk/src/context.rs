@@ -9,12 +9,12 @@ pub struct Apply {
     time_ms: u64,
     session: Option<u64>,
     changed: Vec<Vec<u8>>,
-    /// The memory budget that a test has set.
+    /// Overrides the cluster's memory budget in tests.
     memory_budget_bytes: Option<u64>,
 }
 
 impl Apply {
-    /// The context of a command at log index `index`, with a time in milliseconds since the Unix epoch.
+    /// Creates the context of a command at log index `index`, with a time in milliseconds since the Unix epoch.
     #[must_use]
     pub fn at(index: u64, time_ms: u64) -> Self {
         Self { index, time_ms, ..Self::default() }
@@ -26,36 +26,38 @@ impl Apply {
         Self { session, ..self }
     }
 
-    /// Sets the cluster's memory budget, in a test. In a component it is that of the cluster.
+    /// Sets the memory budget for a test. A running component uses the budget of its cluster.
     #[must_use]
     pub fn with_memory_budget(self, bytes: u64) -> Self {
         Self { memory_budget_bytes: Some(bytes), ..self }
     }
 
-    /// The command's log index. It grows with every command, with gaps.
+    /// Returns the command's log index. Indexes increase with every command, but are not consecutive.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// The command's time in milliseconds since the Unix epoch. It never goes back.
+    /// Returns the command's time in milliseconds since the Unix epoch. It never decreases.
     #[must_use]
     pub fn time_ms(&self) -> u64 {
         self.time_ms
     }
 
-    /// For an ephemeral command, the session that owns the data that it writes.
+    /// Returns the session that owns the data written by this command, if the command is ephemeral.
     #[must_use]
     pub fn session(&self) -> Option<u64> {
         self.session
     }
 
-    /// The most bytes that the state may take. Refuse a command that would make it larger: beyond the cluster's memory
-    /// budget the instance dies, and must be restored before the cluster goes on.
+    /// Returns the maximum size of the state, in bytes. Refuse commands that would grow the state beyond it: an
+    /// instance that exceeds the cluster's memory budget is terminated, and the cluster is unavailable until it has
+    /// been restored.
     ///
-    /// Compare it with a size that follows from the state alone, such as the length of all texts and some bytes more
-    /// for each, and not with the memory that is in use: that differs between replicas. Three quarters of the budget
-    /// are for the state, except for 8 MiB. It is `u64::MAX` while the cluster has nodes with zraft 0.1.0.
+    /// Compare the limit with a size computed from the state alone, such as the total length of all strings plus a
+    /// fixed overhead for each. Do not use actual memory usage, which differs between replicas. The limit is three
+    /// quarters of what remains of the budget after reserving 8 MiB. It is `u64::MAX` while the cluster has nodes that
+    /// are too old to report the budget.
     #[must_use]
     pub fn max_state_bytes(&self) -> u64 {
         let budget_bytes = self.memory_budget_bytes.or_else(memory::budget_bytes);
@@ -67,7 +69,7 @@ impl Apply {
         self.changed.push(key.into());
     }
 
-    /// The keys that were reported so far.
+    /// Returns the keys reported as changed.
     #[must_use]
     pub fn into_changed(self) -> Vec<Vec<u8>> {
         self.changed
@@ -86,7 +88,7 @@ impl Query {
         self.watched.push(key.into());
     }
 
-    /// The keys that were reported so far.
+    /// Returns the keys reported as watched.
     #[must_use]
     pub fn into_watched(self) -> Vec<Vec<u8>> {
         self.watched
@@ -96,9 +98,9 @@ impl Query {
 /// The origin of a snapshot that is being restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// [`VERSION`](crate::Backend::VERSION) of the backend that wrote it.
+    /// The [`VERSION`](crate::Backend::VERSION) of the backend that wrote the snapshot.
     pub version: String,
-    /// The config of the cluster.
+    /// The cluster's configuration.
     pub config: Vec<u8>,
     /// Set only during an upgrade of a running cluster: the operator's migration argument, which may be empty.
     pub migration: Option<Vec<u8>>,

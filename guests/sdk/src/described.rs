@@ -1,10 +1,11 @@
-//! A self-describing encoding, which carries every state that serde can serialize.
+//! A self-describing encoding for any state that serde can serialize.
 //!
-//! bincode writes values without names and types. So it can neither read `serde_json::Value` and untagged, tagged or
-//! flattened types, nor notice that a field was skipped or added. This encoding writes both: a tag before each value,
-//! and fields by name. A name is written in full only once. Later it is a number, which keeps large states small.
+//! bincode writes neither names nor types, so it cannot read `serde_json::Value` or untagged, tagged or flattened
+//! types, and cannot detect that a field was skipped or added. This encoding writes a tag before each value and
+//! identifies fields by name. Each name is written in full once and referred to by number afterwards, which keeps large
+//! states small.
 //!
-//! Snapshots are stored, so the tags of `format` must never change.
+//! Snapshots are persistent, so the tags in `format` must never change.
 
 mod decoder;
 mod encoder;
@@ -19,14 +20,14 @@ use serde::{Deserialize, Serialize};
 use encoder::Encoder;
 use format::{Error, SMALL, read, tag};
 
-/// The first bytes of a state in this encoding. No number in bincode begins with 255, so a state that was written by an
-/// earlier SDK does not begin like this.
+/// The prefix of a state in this encoding. No bincode integer starts with 255, so a state written by an earlier SDK
+/// never has this prefix.
 const MAGIC: &[u8] = b"\xffzraft state 1\n";
 
 /// Encodes a state.
 ///
 /// # Panics
-/// If its `Serialize` fails.
+/// Panics if the state's `Serialize` implementation fails.
 pub(crate) fn encode<T: Serialize>(state: &T) -> Vec<u8> {
     let mut encoder = Encoder::default();
     encoder.bytes.extend_from_slice(MAGIC);
@@ -34,16 +35,16 @@ pub(crate) fn encode<T: Serialize>(state: &T) -> Vec<u8> {
     encoder.bytes
 }
 
-/// Decodes a state. Returns `None` if it has another encoding.
+/// Decodes a state. Returns `None` if it uses a different encoding.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<Result<T, String>> {
     bytes.strip_prefix(MAGIC).map(|bytes| read(bytes).map_err(|error| error.to_string()))
 }
 
-/// Carries any serde value through an encoding that does not describe itself, such as that of
+/// Wraps any serde value for use in an encoding that is not self-describing, such as that of
 /// [`RecordWriter`](crate::RecordWriter) and [`Bincode`](crate::Bincode).
 ///
 /// Use it for records and messages that contain `serde_json::Value`, use the attributes `flatten`, `tag`, `untagged` or
-/// `skip_serializing_if`, or may get more fields later:
+/// `skip_serializing_if`, or might gain fields later:
 ///
 /// ```
 /// use zraft_backend::{Described, RecordReader, RecordWriter};
@@ -82,7 +83,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Described<T> {
     }
 }
 
-/// Reads bytes, also from encodings that write them as a list.
+/// Reads a byte string, including from encodings that represent it as a sequence.
 struct Bytes;
 
 impl<'de> Visitor<'de> for Bytes {

@@ -36,7 +36,7 @@ fn set_state<B: Backend>(state: B) {
     STATE.set(Some(Box::new(state)));
 }
 
-/// The exports of a component around `B`.
+/// Implements the component's exports for `B`.
 #[derive(Debug)]
 pub struct Component<B>(PhantomData<B>);
 

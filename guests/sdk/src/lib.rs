@@ -34,7 +34,7 @@
 //! assert_eq!(counter.query((), &mut Query::default()), Ok(3));
 //! ```
 //!
-//! Build the crate as a `cdylib`. Besides this SDK it needs only serde:
+//! Build the crate as a `cdylib`. Its only other dependency is serde:
 //!
 //! ```toml
 //! [lib]
@@ -56,13 +56,13 @@
 //! # Testing
 //!
 //! [`testing::Cluster`] runs a backend in `cargo test`, with sessions, time, triggers and restarts, and checks that it
-//! is deterministic. `zraft backend check` does the same with the built component. It can use the commands of a test as
-//! its samples: see [`testing::Cluster::samples`].
+//! is deterministic. `zraft component check` does the same for the built component, and can use the commands of a test
+//! as its samples: see [`testing::Cluster::samples`].
 //!
-//! # The state and its later versions
+//! # Evolving the state
 //!
-//! Any type that serde can write and read may be the state. Snapshots contain the names of its fields, so a field can
-//! be added in a later version of the component, with one attribute:
+//! The state can be any type that serde can serialize and deserialize. Snapshots contain field names, so a later
+//! version of the component can add a field with one attribute:
 //!
 //! ```
 //! #[derive(serde::Serialize, serde::Deserialize)]
@@ -73,29 +73,33 @@
 //! }
 //! ```
 //!
-//! Fields can also be removed, become optional, or get a larger integer type. All this needs no other
-//! [`VERSION`](Backend::VERSION). `zraft backend check new.wasm --from old.wasm` tests that the new component reads the
-//! state of the old one. For larger changes, change the `VERSION`, let [`accept`](Backend::accept) accept both, and
-//! convert the old type with `#[serde(from = "…")]` or an untagged enum.
+//! You can also remove a field, make it optional, or widen its integer type. None of these changes needs a new
+//! [`VERSION`](Backend::VERSION). `zraft component check new.wasm --from old.wasm` tests that the new component can
+//! read the state of the old one. For larger changes, change `VERSION`, override [`accept`](Backend::accept) to accept
+//! both versions, and convert the old type with `#[serde(from = "…")]` or an untagged enum.
 //!
 //! The records of a [`RecordWriter`] and messages in [`Bincode`] do not contain names: wrap them in [`Described`], or
 //! use only plain structs and enums, whose fields never change and are never skipped.
 //!
 //! # Determinism
 //!
-//! Each replica runs the same commands in the same order and must reach the same state. So a backend may depend only on
-//! its state and on the arguments of the call. It must not matter how commands are batched, or whether the state comes
-//! from commands or from a snapshot. The order of a `HashMap` depends on its history, so use a `BTreeMap` where the
-//! order shows. To refuse a command, return `Err` and leave the state unchanged: this is a normal answer, the same on
-//! all replicas. A panic ends the instance, and every replica must then rebuild it from its last snapshot and the log.
+//! Every replica runs the same commands in the same order and must reach the same state, so a backend may depend only
+//! on its state and on the arguments of the call. Results must not depend on how commands are batched, or on whether
+//! the state was built from commands or restored from a snapshot. The iteration order of a `HashMap` depends on its
+//! history, so use a `BTreeMap` wherever the order is observable.
+//!
+//! To refuse a command, return `Err` and leave the state unchanged. A refusal is a normal reply, identical on all
+//! replicas. A panic terminates the instance, and every replica must then rebuild it from its last snapshot and the
+//! log.
 //!
 //! On a zraft node, `SystemTime::now` returns the time of the entry that is being applied, and random numbers are
 //! derived from the cluster's ID and the entry's index. Output goes to the node's log. There are no files or sockets.
 //!
 //! # Memory
 //!
-//! A cluster has a memory budget, and an instance that exceeds it dies. So a state that can grow without end should
-//! refuse commands before that. Keep count of its size, and compare it with [`Apply::max_state_bytes`]:
+//! Each cluster has a memory budget, and an instance that exceeds it is terminated. A backend whose state can grow
+//! without bound should refuse commands before that happens. Track the size of the state, and compare it with
+//! [`Apply::max_state_bytes`]:
 //!
 //! ```
 //! # use zraft_backend::Apply;
@@ -138,12 +142,12 @@ pub use described::Described;
 pub use snapshot::{RecordReader, RecordWriter, SerdeReader, Snapshot};
 pub use timers::Timers;
 
-/// A replicated state machine. Its value is the state.
+/// A replicated state machine. The implementing type is the state.
 ///
-/// A type with serde's `Serialize` and `Deserialize` gets its [`Snapshot`] automatically. For a large state, implement
-/// [`Snapshot`] yourself instead of serde's traits.
+/// Types that implement serde's `Serialize` and `Deserialize` implement [`Snapshot`] automatically. For a large state,
+/// implement [`Snapshot`] yourself instead of the serde traits.
 pub trait Backend: Snapshot {
-    /// Names the format of the snapshots. Change it whenever older snapshots would be misread.
+    /// Identifies the snapshot format. Change it whenever older snapshots would be misread.
     const VERSION: &'static str;
 
     /// The encoding of messages: [`Bincode`], `Json` (feature `json`), or [`Raw`] for plain bytes.
@@ -155,22 +159,22 @@ pub trait Backend: Snapshot {
     /// The reply to a command or a query.
     type Reply;
 
-    /// Returns the initial state of a new cluster. `config` is the configuration that was given when it was created.
+    /// Returns the initial state of a new cluster. `config` is the configuration that the cluster is created with.
     ///
     /// # Errors
-    /// The reason why the config is invalid. The cluster is then not created.
+    /// Return an error if `config` is invalid. The cluster is then not created.
     fn init(config: &[u8]) -> Result<Self, String>;
 
     /// Applies a command. If it is ephemeral, the data that it writes belongs to the session [`Apply::session`].
     ///
     /// # Errors
-    /// The refusal for the client.
+    /// Return an error to refuse the command. The client receives it.
     fn apply(&mut self, command: Self::Command, at: &mut Apply) -> Result<Self::Reply, String>;
 
     /// Answers a query.
     ///
     /// # Errors
-    /// The refusal for the client.
+    /// Return an error to refuse the query. The client receives it.
     fn query(&self, query: Self::Query, at: &mut Query) -> Result<Self::Reply, String>;
 
     /// Removes the data of a session that has ended. Does nothing by default.
@@ -178,11 +182,11 @@ pub trait Backend: Snapshot {
         let _ = (session, at);
     }
 
-    /// Decides whether this backend can restore a snapshot, before it is read. By default it accepts only snapshots
-    /// with the same [`VERSION`](Self::VERSION).
+    /// Checks whether this backend can restore a snapshot, before the snapshot is read. The default accepts only
+    /// snapshots with the same [`VERSION`](Self::VERSION).
     ///
     /// # Errors
-    /// The reason why it cannot.
+    /// Return an error that explains why the snapshot cannot be restored.
     fn accept(origin: &Origin) -> Result<(), String> {
         if origin.version == Self::VERSION {
             return Ok(());
@@ -191,8 +195,8 @@ pub trait Backend: Snapshot {
     }
 }
 
-/// Exports a [`Backend`] as the crate's component: `zraft_backend::export!(MyType);`. Use it once in a crate. With
-/// [`Timers`] it is `zraft_backend::export!(MyType, timers);`.
+/// Exports a [`Backend`] as the crate's component: `zraft_backend::export!(MyType);`. Use it once per crate. If the
+/// backend implements [`Timers`], write `zraft_backend::export!(MyType, timers);`.
 ///
 /// Does nothing on targets other than wasm32.
 #[macro_export]

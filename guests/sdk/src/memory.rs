@@ -1,22 +1,22 @@
-//! How much memory a state may take.
+//! Derives the maximum size of the state from the cluster's memory budget.
 
-/// Memory that is kept free for the program itself and for copies of the largest command, in bytes.
+/// Memory reserved for the program itself and for copies of the largest command, in bytes.
 const RESERVED_BYTES: u64 = 8 << 20;
 
-/// The share of a cluster's memory budget that its state may take, in bytes. A quarter of the rest is for the gaps
-/// between the pieces of data, which depend on the history of an instance.
+/// Returns the share of the memory budget that is available to the state, in bytes. A quarter of the unreserved memory
+/// is left for heap fragmentation, which depends on the history of an instance.
 pub(crate) fn max_state_bytes(budget_bytes: u64) -> u64 {
     let reserved_bytes = RESERVED_BYTES.min(budget_bytes / 2);
     (budget_bytes - reserved_bytes) / 4 * 3
 }
 
-/// The memory budget of the cluster, in bytes. `None` as long as it has nodes whose version of zraft does not tell.
+/// Returns the cluster's memory budget, in bytes, or `None` while the cluster has nodes that are too old to report it.
 #[cfg(target_arch = "wasm32")]
 pub(crate) fn budget_bytes() -> Option<u64> {
     use std::cell::Cell;
 
     thread_local! {
-        /// The budget never changes, and is never withdrawn once it is told.
+        /// Caches the budget, which never changes once the host has reported it.
         static TOLD: Cell<Option<u64>> = const { Cell::new(None) };
     }
     if TOLD.get().is_none() {
@@ -27,14 +27,14 @@ pub(crate) fn budget_bytes() -> Option<u64> {
     TOLD.get()
 }
 
-/// Tests set the budget themselves.
+/// Returns `None`: outside a component, tests set the budget explicitly.
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) fn budget_bytes() -> Option<u64> {
     None
 }
 
-/// The arguments are asked of WASI itself: the standard library does not do so on wasm32-unknown-unknown. A component
-/// has this import only if it uses it.
+/// Calls WASI directly for the program arguments, because the standard library does not provide them on
+/// wasm32-unknown-unknown. A component has this import only if it uses it.
 #[cfg(target_arch = "wasm32")]
 #[allow(missing_docs, clippy::all)]
 mod bindings {

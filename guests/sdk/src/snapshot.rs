@@ -10,34 +10,35 @@ use crate::codec::STANDARD;
 
 /// Writes a state in chunks and reads it back.
 ///
-/// Every type with serde's `Serialize` and `Deserialize` implements this trait. It encodes the whole state at the first
-/// chunk. For a large state, implement this trait instead, and write records ([`RecordWriter`], [`RecordReader`]).
-/// Equal states must give equal bytes: zraft compares the snapshots of replicas.
+/// Every type that implements serde's `Serialize` and `Deserialize` implements this trait, by encoding the whole state
+/// when the first chunk is requested. For a large state, implement the trait yourself and stream records with
+/// [`RecordWriter`] and [`RecordReader`]. Equal states must produce equal bytes, because zraft compares snapshots
+/// across replicas.
 pub trait Snapshot: Sized + 'static {
-    /// The progress of writing a snapshot. No command is applied while it exists.
+    /// Tracks the progress of writing a snapshot. No command is applied while a reader exists.
     type Reader: Default + 'static;
-    /// The part of a snapshot that has been read so far.
+    /// Holds the partially restored state.
     type Writer: 'static;
 
     /// Returns the next chunk of 1 to `max_bytes` bytes, or `None` after the last one.
     fn next_chunk(&self, reader: &mut Self::Reader, max_bytes: usize) -> Option<Vec<u8>>;
 
-    /// Starts to restore a snapshot.
+    /// Starts restoring a snapshot.
     ///
     /// # Errors
-    /// The reason why the snapshot cannot be used.
+    /// Returns an error if the snapshot cannot be used.
     fn begin(origin: &Origin) -> Result<Self::Writer, String>;
 
-    /// Adds the next chunk. Chunks arrive in order, but may have other sizes than when they were written.
+    /// Adds the next chunk. Chunks arrive in order, but their sizes can differ from those that were written.
     ///
     /// # Errors
-    /// The reason why the chunk is invalid.
+    /// Returns an error if the chunk is invalid.
     fn take_chunk(writer: &mut Self::Writer, chunk: Vec<u8>) -> Result<(), String>;
 
     /// Returns the state after the last chunk.
     ///
     /// # Errors
-    /// The reason why the snapshot is invalid.
+    /// Returns an error if the snapshot is invalid.
     fn finish(writer: Self::Writer) -> Result<Self, String>;
 }
 
@@ -95,7 +96,9 @@ pub struct RecordWriter {
 impl RecordWriter {
     /// Appends a record.
     ///
-    /// Panics if its `Serialize` fails, or if its encoding has 4 GiB or more, which no component's memory can hold.
+    /// # Panics
+    /// Panics if the record's `Serialize` implementation fails, or if its encoding takes 4 GiB or more, which exceeds
+    /// the memory of any component.
     pub fn push<T: Serialize>(&mut self, record: &T) {
         let begin = self.pending.len();
         self.pending.extend_from_slice(&[0; LENGTH_BYTES]);
@@ -106,7 +109,7 @@ impl RecordWriter {
         length.copy_from_slice(&u32::try_from(record.len()).expect("a record fits into memory").to_le_bytes());
     }
 
-    /// The number of bytes that were not taken yet.
+    /// Returns the number of bytes that have not been taken yet.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
         self.pending.len()
@@ -137,10 +140,10 @@ pub struct RecordReader {
 }
 
 impl RecordReader {
-    /// Adds a chunk, and calls `each` with every record that is complete now.
+    /// Adds a chunk, and calls `each` with every record that it completes.
     ///
     /// # Errors
-    /// If a record cannot be decoded as a `T`, or if `each` returns an error.
+    /// Returns an error if a record cannot be decoded as a `T`, or if `each` returns one.
     pub fn feed<T: DeserializeOwned>(
         &mut self,
         chunk: &[u8],
@@ -165,7 +168,7 @@ impl RecordReader {
     /// Checks that the last record was complete.
     ///
     /// # Errors
-    /// If it was not.
+    /// Returns an error if the stream ends in the middle of a record.
     pub fn finish(self) -> Result<(), String> {
         if self.pending.is_empty() { Ok(()) } else { Err("the last record is cut short".to_owned()) }
     }

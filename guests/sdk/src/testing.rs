@@ -1,4 +1,4 @@
-//! Tests a backend in `cargo test`: a cluster with one replica, in this process, without WebAssembly.
+//! Runs a backend in `cargo test`, as an in-process cluster with one replica and no WebAssembly.
 //!
 //! ```
 //! # use zraft_backend::{Apply, Backend, Bincode, Query};
@@ -50,10 +50,10 @@ use timers::TimerFunctions;
 /// The chunk sizes with which snapshots are tested, in bytes.
 const CHUNK_BYTES: [usize; 3] = [7, 1000, 256 << 10];
 
-/// The memory budget of clusters for which nobody has chosen another.
+/// The default memory budget.
 const MEMORY_BUDGET_BYTES: u64 = 1 << 30;
 
-/// Milliseconds from one entry to the next.
+/// The time between consecutive entries, in milliseconds.
 const STEP_MS: u64 = 1;
 
 /// The time of the first entry: a day in 2026.
@@ -61,7 +61,7 @@ const START_MS: u64 = 1_780_000_000_000;
 
 /// A cluster with one replica of the backend `B`.
 ///
-/// Its methods panic if the backend breaks the contract with zraft, like the assertions of a test.
+/// Its methods panic, like test assertions, if the backend violates its contract with zraft.
 pub struct Cluster<B> {
     backend: B,
     config: Vec<u8>,
@@ -80,18 +80,18 @@ pub struct Cluster<B> {
 pub struct Session(u64);
 
 impl Session {
-    /// The session's ID, as the backend sees it: the log index that opened it.
+    /// Returns the session ID that the backend sees: the index of the log entry that opened the session.
     #[must_use]
     pub fn id(self) -> u64 {
         self.0
     }
 }
 
-/// A trigger, which fires once when an answer may have changed.
+/// A trigger, which fires once when the result of its query might have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trigger(usize);
 
-/// A call of the backend, and its result.
+/// A recorded call to the backend, with its result.
 #[derive(Clone, Debug)]
 struct Event {
     index: u64,
@@ -114,10 +114,10 @@ impl<B: Backend> Cluster<B>
 where
     B::Codec: Encode<B::Command> + Encode<B::Query> + Decode<B::Reply>,
 {
-    /// Creates a cluster with this config.
+    /// Creates a cluster with the given configuration.
     ///
     /// # Errors
-    /// The backend's refusal of the config.
+    /// Returns the backend's error if it refuses the configuration.
     pub fn start(config: &[u8]) -> Result<Self, String> {
         Ok(Self {
             backend: B::init(config)?,
@@ -136,7 +136,7 @@ where
     /// Applies a command.
     ///
     /// # Errors
-    /// The refusal.
+    /// Returns the backend's error if it refuses the command.
     pub fn write(&mut self, command: &B::Command) -> Result<B::Reply, String> {
         self.apply(None, encode::<B, _>(command))
     }
@@ -144,7 +144,7 @@ where
     /// Applies an ephemeral command of a session.
     ///
     /// # Errors
-    /// The refusal.
+    /// Returns the backend's error if it refuses the command.
     pub fn write_ephemeral(&mut self, session: Session, command: &B::Command) -> Result<B::Reply, String> {
         self.apply(Some(session.0), encode::<B, _>(command))
     }
@@ -152,7 +152,7 @@ where
     /// Applies raw bytes as a command, to test invalid input.
     ///
     /// # Errors
-    /// The refusal.
+    /// Returns an error if the bytes cannot be decoded or the backend refuses the command.
     pub fn write_bytes(&mut self, command: &[u8]) -> Result<B::Reply, String> {
         self.apply(None, command.to_vec())
     }
@@ -174,12 +174,12 @@ where
     /// Runs a query.
     ///
     /// # Errors
-    /// The refusal.
+    /// Returns the backend's error if it refuses the query.
     pub fn query(&mut self, query: &B::Query) -> Result<B::Reply, String> {
         self.watch(query).0
     }
 
-    /// Runs a query, and arms a trigger on its answer.
+    /// Runs a query, and sets a trigger on its result.
     pub fn watch(&mut self, query: &B::Query) -> (Result<B::Reply, String>, Trigger) {
         let request = encode::<B, _>(query);
         let (reply, watched) = calls::query(&self.backend, request.clone());
@@ -188,25 +188,25 @@ where
         (reply.map(decode::<B>), Trigger(self.triggers.len() - 1))
     }
 
-    /// Whether a trigger has fired, because a key that it watches has changed since its query.
+    /// Returns whether a trigger has fired, that is, whether a key that it watches has changed since its query ran.
     #[must_use]
     pub fn has_fired(&self, trigger: Trigger) -> bool {
         self.fired.contains(&trigger.0)
     }
 
-    /// The keys that the last command, end of a session or timer has changed.
+    /// Returns the keys changed by the most recent command, session expiry or timer.
     #[must_use]
     pub fn changed(&self) -> &[Vec<u8>] {
         &self.changed
     }
 
-    /// The log index of the last entry.
+    /// Returns the log index of the last entry.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// Lets time pass: the time of the next entry is this many milliseconds later.
+    /// Advances the clock by `ms` milliseconds.
     pub fn wait_ms(&mut self, ms: u64) {
         let end_ms = self.time_ms + ms;
         self.remember(Deed::Wait { ms });
@@ -214,31 +214,31 @@ where
         self.time_ms = end_ms;
     }
 
-    /// Sets the cluster's memory budget, in bytes, to test that the backend refuses commands for which it has no room.
-    /// It is 1 GiB at first.
+    /// Sets the cluster's memory budget, in bytes, to test that the backend refuses commands when it is full. The
+    /// default is 1 GiB.
     pub fn set_memory_budget(&mut self, bytes: u64) {
         self.memory_budget_bytes = bytes;
     }
 
-    /// The state.
+    /// Returns the current state.
     #[must_use]
     pub fn state(&self) -> &B {
         &self.backend
     }
 
-    /// Replaces the state by one that is restored from its snapshot, like on a replica that was down for a long time.
+    /// Takes a snapshot and restores the state from it, as a replica does after a long outage.
     ///
     /// # Panics
-    /// If the backend refuses its own snapshot, or if the restored state gives a different snapshot.
+    /// Panics if the backend refuses its own snapshot, or if the restored state produces a different snapshot.
     pub fn restart(&mut self) {
         self.backend = restored(&self.backend, &self.config);
     }
 
-    /// Repeats all calls so far in the ways in which replicas may run them: without the queries, and with a restore
-    /// before each entry. Every result and the final state must be the same.
+    /// Checks determinism by replaying all calls so far as other replicas might run them: once without the queries, and
+    /// once with a restore before each entry.
     ///
     /// # Panics
-    /// If they are not.
+    /// Panics if any result or the final state differs from the original run.
     pub fn check(&self) {
         let last = written(&self.backend);
         let init = || B::init(&self.config).expect("a config that was accepted is accepted again");
@@ -270,7 +270,7 @@ where
                 Deed::End { session, .. } => writeln!(lines, "end s{session}"),
                 Deed::Open => writeln!(lines, "session s{index}"),
                 Deed::Wait { ms } => writeln!(lines, "wait {ms}"),
-                // It follows from the time.
+                // Timer calls are implied by the `wait` lines.
                 Deed::Due { .. } => Ok(()),
             };
         }
@@ -383,7 +383,7 @@ fn restored<B: Backend>(backend: &B, config: &[u8]) -> B {
     first
 }
 
-/// The form of bytes in a file of samples: plain text if that can be parsed back, and otherwise hex.
+/// Formats bytes for a samples file: as plain text if that can be parsed back, and as hex otherwise.
 fn as_data(bytes: &[u8]) -> String {
     let is_plain = |text: &&str| {
         text.trim() == *text

@@ -1,8 +1,9 @@
-//! Timers: a backend acts at certain times, although no command comes.
+//! Timers, which let a backend act at a given time without a command.
 
 use crate::{Apply, Backend};
 
-/// A [`Backend`] that acts at certain times. Name the trait where the backend is exported, or nothing is ever due:
+/// A [`Backend`] that acts at given times. Pass `timers` to [`export!`](crate::export!), or zraft never calls these
+/// methods:
 ///
 /// ```
 /// # use std::collections::BTreeSet;
@@ -10,9 +11,7 @@ use crate::{Apply, Backend};
 /// # use zraft_backend::testing::Cluster;
 /// use zraft_backend::{Apply, Timers};
 ///
-/// /// Notes, each behind the time at which it is deleted.
-/// #[derive(serde::Serialize, serde::Deserialize)]
-/// struct Notes(BTreeSet<(u64, String)>);
+/// /// Notes, ordered by their expiry time.
 ///
 /// impl Timers for Notes {
 ///     fn next_due_ms(&self) -> Option<u64> {
@@ -56,13 +55,14 @@ use crate::{Apply, Backend};
 /// # cluster.check();
 /// ```
 ///
-/// Test it with [`Cluster::with_timers`](crate::testing::Cluster::with_timers). Nothing is due in a cluster that still has
-/// nodes with zraft 0.1.0.
+/// Test timers with [`Cluster::with_timers`](crate::testing::Cluster::with_timers). Timers do not fire while the
+/// cluster has nodes that are too old to support them.
 pub trait Timers: Backend {
-    /// When something is due next, in milliseconds since the Unix epoch. zraft asks after each call that may change it.
+    /// Returns the next deadline, in milliseconds since the Unix epoch. zraft calls this after every call that might
+    /// have changed it.
     fn next_due_ms(&self) -> Option<u64>;
 
-    /// Does what is due at [`Apply::time_ms`], which may be a little later than asked for. If it changes no key, and the
-    /// same time is due next, the next call is delayed.
+    /// Performs the work that is due at [`Apply::time_ms`], which can be slightly later than the deadline. If the call
+    /// changes no key and leaves the deadline unchanged, zraft delays the next call.
     fn due(&mut self, at: &mut Apply);
 }

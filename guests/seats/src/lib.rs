@@ -1,6 +1,8 @@
-//! Seats of events that are held for a while and then sold: an example of a service. Its interface is `wit/seats.wit`.
+//! An example service that sells seats for events, holding them for a limited time first. Its interface is
+//! `wit/seats.wit`.
 //!
-//! A hold ends by a timer, which gives its seats back. Presence ends by itself: its rows live as long as a session.
+//! A timer ends each hold and releases its seats. Presence needs no cleanup, because its rows expire with their
+//! session.
 
 #[cfg(feature = "second")]
 mod second;
@@ -25,7 +27,7 @@ const EVENTS: Table<String, Event> = Table::new("events");
 const HOLDS: Table<u64, Hold> = Table::new("holds");
 #[cfg(feature = "second")]
 use second::HOLDS;
-/// The sessions that look at an event.
+/// The sessions that are viewing each event.
 const PRESENT: Table<(String, u64), ()> = Table::new("present");
 /// Ends the hold with this ID.
 const HOLD_ENDS: Timer<u64> = Timer::new("hold");

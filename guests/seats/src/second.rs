@@ -1,5 +1,5 @@
-//! What the second version adds: it finds the holds of an event. The index needs a migration, since the holds that the first
-//! version has written are not in it.
+//! The second version of the service, which adds a lookup of holds by event. The new index needs a migration, because
+//! it does not contain the holds written by the first version.
 
 use zraft_service::{Index, Table};
 
@@ -7,7 +7,7 @@ use crate::exports::demo::seats::api::Ticket;
 use crate::exports::zraft::service::migration;
 use crate::{Hold, Seats};
 
-/// How many rows a piece of the migration writes.
+/// Maximum number of rows that one step of the migration rewrites.
 const PIECE: u32 = 1000;
 
 const BY_EVENT: Index<String, u64, Hold> = Index::new("holds.event", |_, hold| hold.event.clone());

@@ -1,4 +1,4 @@
-//! How rows are written: with the names of their fields, so that later versions can add and remove some.
+//! The encoding of rows. It includes field names, so that later versions can add and remove fields.
 
 mod decoder;
 mod encoder;
@@ -11,7 +11,7 @@ use encoder::Encoder;
 pub(crate) use format::Error;
 use format::{SMALL, tag};
 
-/// Writes a value behind some first bytes.
+/// Encodes a value, prefixed with the bytes of `start`.
 pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Error> {
     let mut encoder = Encoder::default();
     encoder.packs_bytes = true;
@@ -22,7 +22,7 @@ pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Er
     Ok(encoder.bytes)
 }
 
-/// Reads a value.
+/// Decodes a value.
 pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     format::read(bytes)
 }

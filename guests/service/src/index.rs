@@ -1,4 +1,4 @@
-//! Secondary indexes, which a table keeps in step.
+//! Secondary indexes, which their table keeps up to date.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,7 +10,7 @@ use crate::scan::Scan;
 use crate::table::{all_of, check_name, start_of, within};
 use crate::{Key, ToKey};
 
-/// Finds the rows of a [`Table`](crate::Table) by something else than their key.
+/// A secondary index, which finds the rows of a [`Table`](crate::Table) by something other than their key.
 ///
 /// ```
 /// use zraft_service::{Index, Table};
@@ -50,25 +50,25 @@ impl<I, K, V> fmt::Debug for Index<I, K, V> {
 }
 
 impl<I, K, V> Index<I, K, V> {
-    /// An index in which each row has one key. Its name must differ from those of all tables and other indexes.
+    /// Creates an index with one key per row. Its name must differ from those of all tables and other indexes.
     #[must_use]
     pub const fn new(name: &'static str, key: fn(&K, &V) -> I) -> Self {
         check_name(name);
         Self { name, keys: Keys::One(key) }
     }
 
-    /// An index in which each row has any number of keys, also none.
+    /// Creates an index with zero or more keys per row.
     #[must_use]
     pub const fn many(name: &'static str, keys: fn(&K, &V) -> Vec<I>) -> Self {
         check_name(name);
         Self { name, keys: Keys::Many(keys) }
     }
 
-    /// Removes up to `limit` entries, or fewer if they are long, and leaves the rows. Returns true if more are left: call it
-    /// again in another call or the next piece of a migration.
+    /// Removes up to `limit` index entries, or fewer if they are long, without touching the rows. Returns true if
+    /// entries remain: call it again from a later call or the next step of a migration.
     ///
-    /// Use it for an index that no table keeps any more, or before [`rewrite`](crate::Table::rewrite) if the function of
-    /// the index has changed.
+    /// Use it for an index that no table maintains any more, or before [`rewrite`](crate::Table::rewrite) if the index
+    /// function has changed.
     #[must_use = "there may be more entries"]
     pub fn clear_some(&self, limit: u32) -> bool {
         Piece::new(limit).delete_keys(all_of(self.name))
@@ -76,12 +76,12 @@ impl<I, K, V> Index<I, K, V> {
 }
 
 impl<I: Key, K: Key, V> Index<I, K, V> {
-    /// The keys of the rows that have this key in the index, in order.
+    /// Returns the keys of the rows that have the given index key, in order.
     pub fn keys(&self, key: impl ToKey<I>) -> RowKeys<I, K> {
         self.entries_in(self.place(&key), Bound::Unbounded, Bound::Unbounded).map(|(_, key)| key)
     }
 
-    /// The keys in the index within a range, in order, each with the key of its row.
+    /// Returns the index keys within a range, in order, each paired with the key of its row.
     #[must_use]
     pub fn range<T: ToKey<I>>(&self, range: impl RangeBounds<T>) -> Entries<I, K> {
         let place = |key: &T| self.place(key);
@@ -100,10 +100,10 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     }
 }
 
-/// Keys of rows that an index has found.
+/// An iterator over row keys, returned by [`Index::keys`].
 pub type RowKeys<I, K> = std::iter::Map<Entries<I, K>, fn((I, K)) -> K>;
 
-/// Entries of an index: its keys, each with the key of a row.
+/// An iterator over pairs of index key and row key, returned by [`Index::range`].
 #[derive(Debug)]
 pub struct Entries<I, K> {
     name: &'static str,
@@ -135,13 +135,13 @@ impl<I: Key, K: Key> DoubleEndedIterator for Entries<I, K> {
     }
 }
 
-/// An index of a table with these keys and rows. Only [`Index`] implements it.
+/// An index over a table with keys `K` and rows `V`. Only [`Index`] implements this trait.
 pub trait IndexOf<K, V>: Sync + sealed::Sealed {
-    /// Its name.
+    /// Returns the name of the index.
     #[doc(hidden)]
     fn name(&self) -> &'static str;
 
-    /// The entries of a row.
+    /// Returns the index entries for a row.
     #[doc(hidden)]
     fn entries(&self, key: &K, row: &V) -> Vec<Vec<u8>>;
 }

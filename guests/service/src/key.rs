@@ -1,26 +1,27 @@
-//! Keys whose bytes sort as the values do.
+//! An order-preserving encoding of keys: the encoded bytes sort in the same order as the values.
 //!
-//! Each key tells where it ends, so keys can follow one another in a tuple. Numbers are big-endian, those with a sign with
-//! that bit inverted. In texts and bytes, a zero is followed by 255, and the end is two zeros. Keys are stored, so this must
-//! never change.
+//! The encoding is self-delimiting, so a tuple is the concatenation of its parts. Integers are big-endian, with the
+//! sign bit of signed types inverted. In strings and byte strings, each zero byte is followed by 255, and two zero
+//! bytes mark the end. Keys are persistent, so this encoding must never change.
 
-/// A type for keys of a [`Table`](crate::Table): integers, `bool`, `char`, `String`, `Vec<u8>`, `Option`, tuples, and with
-/// [`key!`](crate::key!) your own.
+/// A type that can be the key of a [`Table`](crate::Table): integers, `bool`, `char`, `String`, `Vec<u8>`, `Option`,
+/// tuples, and your own types through [`key!`](crate::key!).
 pub trait Key: ToKey<Self> + Sized {
-    /// Reads a key from the beginning of `bytes`, and leaves the rest there. `None` if there is no such key.
+    /// Decodes a key from the start of `bytes` and advances the slice past it. Returns `None` if the bytes are not a
+    /// valid key.
     fn read(bytes: &mut &[u8]) -> Option<Self>;
 }
 
-/// What can stand for a key of type `K`: also references, and `str` for `String`.
+/// A value that can be used as a key of type `K`, such as `K` itself, a reference to it, or `str` for `String`.
 pub trait ToKey<K> {
-    /// Appends the key.
+    /// Appends the encoded key to `bytes`.
     fn write(&self, bytes: &mut Vec<u8>);
 }
 
-/// What can stand for the first parts of keys of type `K`: `("a",)` for the keys `("a".to_owned(), _)`, and `"a"` for all
-/// texts that begin so.
+/// A value that can be used as a prefix of keys of type `K`. For example, `("a",)` matches the keys
+/// `("a".to_owned(), _)`, and `"a"` matches all strings that start with `a`.
 pub trait ToPrefix<K> {
-    /// Appends the beginning that the keys have in common.
+    /// Appends the encoded prefix to `bytes`.
     fn write_prefix(&self, bytes: &mut Vec<u8>);
 }
 
@@ -181,7 +182,7 @@ impl<K: Key> Key for Option<K> {
     }
 }
 
-/// A single key, such as that of a table with one row.
+/// The unit key, for tables with a single row.
 impl ToKey<()> for () {
     fn write(&self, _bytes: &mut Vec<u8>) {}
 }
@@ -238,8 +239,8 @@ prefixes! {
     (A X 0, B Y 1, C Z 2, D W 3) of (E);
 }
 
-/// Makes a type of your own a [`Key`](crate::Key): a `struct` by its fields, or an `enum` without data by the order of its
-/// cases. List them as they are declared; then keys sort as with `derive(Ord)`.
+/// Implements [`Key`](crate::Key) for a struct, or for an enum without data. List the fields or variants in declaration
+/// order, so that keys sort as they do with `derive(Ord)`.
 ///
 /// ```
 /// #[derive(Clone, Copy)]
@@ -258,7 +259,7 @@ prefixes! {
 /// const SEATS: zraft_service::Table<(State, Seat), String> = zraft_service::Table::new("seats");
 /// ```
 ///
-/// New cases may be added behind the others.
+/// You can add new variants later, but only at the end.
 #[macro_export]
 macro_rules! key {
     (enum $name:ident { $($case:ident),+ $(,)? }) => {

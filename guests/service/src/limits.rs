@@ -1,15 +1,15 @@
 //! The limits of the host. The SDK checks them too, so that its errors can name the table or the index.
 
-/// The longest key in the store.
+/// Maximum size of a key, in bytes.
 pub(crate) const MAX_KEY_BYTES: usize = 1 << 10;
 
-/// The largest value in the store.
+/// Maximum size of a value, in bytes.
 pub(crate) const MAX_VALUE_BYTES: usize = 1 << 20;
 
-/// The most that a call may write or delete, in bytes of keys and values, with [`WRITE_COST`] for each key.
+/// Maximum number of bytes that one call may write or delete, counting keys, values and [`WRITE_COST`] per key.
 pub(crate) const MAX_WRITTEN_BYTES: usize = 16 << 20;
 
-/// What each write and each deletion counts besides its bytes.
+/// The fixed overhead charged for each write or deletion, in bytes.
 pub(crate) const WRITE_COST: usize = 64;
 
 /// Panics if a key of the store is too long. `kind` is "table" or "index".

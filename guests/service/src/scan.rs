@@ -4,34 +4,35 @@ use std::collections::VecDeque;
 
 use crate::store::{self, Order, Range};
 
-/// How many keys the first page has. Most loops end early, and a live query watches what was read.
+/// Number of keys in the first page. It is small because most loops end early, and a live query watches everything it
+/// reads.
 const FIRST_PAGE: u32 = 16;
 
-/// The most keys of a page.
+/// Maximum number of keys in a page.
 const LARGEST_PAGE: u32 = 1024;
 
 type Entry = (Vec<u8>, Vec<u8>);
 
-/// The keys of a range with their values.
+/// An iterator over the keys and values in a range.
 #[derive(Debug)]
 pub(crate) struct Scan {
-    /// What was not read yet. None if nothing is left.
+    /// The part of the range that has not been fetched yet, if any.
     rest: Option<Range>,
-    /// What was read at the beginning, in order.
+    /// Entries fetched from the start of the range, in ascending order.
     front: VecDeque<Entry>,
-    /// What was read at the end, in order.
+    /// Entries fetched from the end of the range, in ascending order.
     back: VecDeque<Entry>,
     page: u32,
 }
 
 impl Scan {
     pub(crate) fn new(range: Range) -> Self {
-        // Whoever asks for 5..3 gets nothing.
+        // A reversed range such as 5..3 is empty.
         let is_empty = range.end.as_ref().is_some_and(|end| *end <= range.start);
         Self { rest: (!is_empty).then_some(range), front: VecDeque::new(), back: VecDeque::new(), page: FIRST_PAGE }
     }
 
-    /// Reads only the first or the last key.
+    /// Starts with a page of one key, for callers that need only the first or the last.
     pub(crate) fn single(self) -> Self {
         Self { page: 1, ..self }
     }

@@ -14,10 +14,10 @@ use crate::scan::Scan;
 use crate::store::{self, Lifetime, Range};
 use crate::{Index, Key, ToKey, ToPrefix, described};
 
-/// The longest name of a table or an index.
+/// Maximum length of a table or index name, in bytes.
 const MAX_NAME_BYTES: usize = 100;
 
-/// Rows of type `V` by keys of type `K`, in the order of the keys.
+/// A table that maps keys of type `K` to rows of type `V`, ordered by key.
 ///
 /// ```
 /// use zraft_service::Table;
@@ -25,7 +25,7 @@ const MAX_NAME_BYTES: usize = 100;
 /// const STOCK: Table<String, u32> = Table::new("stock");
 ///
 /// fn take(item: String, number: u32) -> Result<u32, String> {
-///     let left = STOCK.get(&item).unwrap_or(0).checked_sub(number).ok_or("there are not so many")?;
+///     let left = STOCK.get(&item).unwrap_or(0).checked_sub(number).ok_or("not enough in stock")?;
 ///     STOCK.put(&item, &left);
 ///     Ok(left)
 /// }
@@ -35,29 +35,29 @@ const MAX_NAME_BYTES: usize = 100;
 /// # assert!(cluster.call(|| take("nails".to_owned(), 8)).is_err());
 /// ```
 ///
-/// # Later versions
+/// # Evolving rows
 ///
-/// A row can be any type with serde's traits. It is stored with the names of its fields, so a later version of the service
-/// can add some with `#[serde(default)]`, remove some, and use larger integer types. For larger changes, give the rows a
-/// [`version`](Self::version).
+/// A row can be any type that implements serde's traits. Rows are stored with their field names, so a later version of
+/// the service can add fields with `#[serde(default)]`, remove fields, and widen integer types. For larger changes,
+/// give the rows a [`version`](Self::version).
 ///
 /// # Limits
 ///
-/// A row takes at most 1 MiB as stored. A `Vec<u8>` or a `String` takes its length and up to 6 bytes, a field also its
-/// name, and the row's version 1 byte. A key takes at most 1 KiB, including the name of the table. So does an index entry,
-/// which consists of the name of the index, the key in the index and the key of the row.
+/// An encoded row is limited to 1 MiB. A `Vec<u8>` or a `String` takes its length plus up to 6 bytes, each field adds
+/// its name, and the row's version adds 1 byte. A key is limited to 1 KiB, including the table name. The same limit
+/// applies to an index entry, which consists of the index name, the index key and the row key.
 ///
 /// # Panics
 ///
-/// If a row cannot be read as the type that it has now, or if a row or a key exceeds its limit. The call then ends, and
-/// nothing is written.
+/// Methods panic if a stored row cannot be decoded as `V`, or if a row or key exceeds its limit. The call then fails,
+/// and its writes are rolled back.
 pub struct Table<K: 'static, V: 'static> {
     name: &'static str,
     version: u8,
     convert: Option<fn(OldRow<'_>) -> V>,
     indexes: &'static [&'static dyn IndexOf<K, V>],
-    /// Changes the index entries of the row at a place. It is a pointer so that a service without indexes does not import
-    /// the functions for lifetimes, and still runs on nodes that lack them.
+    /// Updates the index entries of the row with the given store key. This is a function pointer so that a service
+    /// without indexes does not import the lifetime functions, and still runs on nodes that lack them.
     change_entries: fn(EntryChanges, &[u8]),
 }
 
@@ -75,7 +75,7 @@ impl<K, V> fmt::Debug for Table<K, V> {
     }
 }
 
-/// A row that an earlier version of the service has written.
+/// A row written by an earlier version of the service.
 #[derive(Debug)]
 pub struct OldRow<'a> {
     table: &'static str,
@@ -84,16 +84,16 @@ pub struct OldRow<'a> {
 }
 
 impl OldRow<'_> {
-    /// The version of the table's rows when it was written. The first one is 1.
+    /// Returns the version that the row was written with. Versions start at 1.
     #[must_use]
     pub fn version(&self) -> u8 {
         self.version
     }
 
-    /// Reads the row as the type that it had.
+    /// Decodes the row as the type that it was written with.
     ///
     /// # Panics
-    /// If it had another one.
+    /// Panics if the row cannot be decoded as a `T`.
     #[must_use]
     pub fn read<T: DeserializeOwned>(&self) -> T {
         let Self { table, version, bytes } = self;
@@ -105,15 +105,15 @@ impl OldRow<'_> {
 }
 
 impl<K, V> Table<K, V> {
-    /// The table of this name. The name is part of every key, so it must stay, and a short one takes less space.
+    /// Declares a table. The name is part of every stored key, so it must never change, and a short name saves space.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         check_name(name);
         Self { name, version: 1, convert: None, indexes: &[], change_entries: |_, _| {} }
     }
 
-    /// Rows have this version from now on. They begin with 1. `convert` makes one of them of an older row, whenever such a
-    /// row is read.
+    /// Sets the version of newly written rows. The default is 1. Whenever a row with an older version is read,
+    /// `convert` turns it into the current type.
     ///
     /// ```
     /// # use zraft_service::Table;
@@ -135,9 +135,9 @@ impl<K, V> Table<K, V> {
         Self { version, convert: Some(convert), ..self }
     }
 
-    /// Keeps these indexes in step: `.indexed(&[&BY_USER])`.
+    /// Attaches indexes, which the table updates on every write: `.indexed(&[&BY_USER])`.
     ///
-    /// Rows that were written before a new index existed are not in it: call [`rewrite`](Self::rewrite) in a migration.
+    /// A new index does not contain existing rows. To add them, call [`rewrite`](Self::rewrite) in a migration.
     #[must_use]
     pub const fn indexed(self, indexes: &'static [&'static dyn IndexOf<K, V>]) -> Self {
         Self { indexes, change_entries: EntryChanges::apply, ..self }
@@ -145,28 +145,28 @@ impl<K, V> Table<K, V> {
 }
 
 impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
-    /// The row with this key.
+    /// Returns the row with the given key.
     #[must_use]
     pub fn get(&self, key: impl ToKey<K>) -> Option<V> {
         self.get_at(&self.place(&key))
     }
 
-    /// Whether there is a row with this key.
+    /// Returns whether a row with the given key exists.
     #[must_use]
     pub fn contains(&self, key: impl ToKey<K>) -> bool {
         store::get(&self.place(&key)).is_some()
     }
 
-    /// When the cluster removes this row by itself. `None` if the row is permanent or missing.
+    /// Returns the lifetime of a row, or `None` if the row is permanent or missing.
     #[must_use]
     pub fn lifetime(&self, key: impl ToKey<K>) -> Option<Lifetime> {
         store::lifetime_of(&self.place(&key))
     }
 
-    /// Writes a row, which may replace one, and makes it permanent. [`update`](Self::update) keeps its lifetime instead.
+    /// Inserts or replaces a row, and makes it permanent. Use [`update`](Self::update) to keep a row's lifetime.
     ///
-    /// In an ephemeral call, a new row belongs to the caller's session, and a row that belongs to a session stays with it.
-    /// In a migration, the row keeps its lifetime.
+    /// There are two exceptions. In an ephemeral call, a new row belongs to the caller's session, and a row that
+    /// already belongs to a session keeps that lifetime. In a migration, the row keeps its lifetime.
     pub fn put(&self, key: impl ToKey<K>, row: &V) {
         let place = self.place(&key);
         let entries = self.entry_changes(self.entries_at(&place), &place, row);
@@ -174,8 +174,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         (self.change_entries)(entries, &place);
     }
 
-    /// Writes a row that the cluster removes by itself: at a time, or when a session ends. Returns false, and writes nothing,
-    /// if that time has passed or that session has ended.
+    /// Writes a row that expires at a given time or when a session ends. Returns false, and writes nothing, if that
+    /// time has already passed or that session has ended.
     #[must_use = "it may not have been written"]
     pub fn put_for(&self, key: impl ToKey<K>, row: &V, lifetime: Lifetime) -> bool {
         let place = self.place(&key);
@@ -187,7 +187,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         is_written
     }
 
-    /// Changes a row and keeps its lifetime. Returns what `change` returns, or `None` if there is no such row.
+    /// Modifies a row and keeps its lifetime. Returns the result of `change`, or `None` if the row does not exist.
     ///
     /// ```
     /// # use zraft_service::{Lifetime, Table};
@@ -206,7 +206,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         let mut row = self.get_at(&place)?;
         let lifetime = store::lifetime_of(&place);
         let result = change(&mut row);
-        // The stored row is read again, since `change` may have written to the table.
+        // Read the stored row again, because `change` might have written to the table.
         let entries = self.entry_changes(self.entries_at(&place), &place, &row);
         put_with_lifetime(&place, &self.encode(&row), lifetime);
         (self.change_entries)(entries, &place);
@@ -228,20 +228,21 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         Some(row)
     }
 
-    /// All rows with their keys, in order. Use `.rev()` for the opposite order.
+    /// Returns all rows with their keys, in key order. Use `.rev()` for descending order.
     #[must_use]
     pub fn iter(&self) -> Rows<K, V> {
         self.rows(all_of(self.name))
     }
 
-    /// The rows whose keys are in a range, such as `5..` or `"a"..="c"`, in order.
+    /// Returns the rows whose keys are in a range, such as `5..` or `"a"..="c"`, in key order.
     #[must_use]
     pub fn range<T: ToKey<K>>(&self, range: impl RangeBounds<T>) -> Rows<K, V> {
         let place = |key: &T| self.place(key);
         self.rows(within(self.start(), range.start_bound().map(place), range.end_bound().map(place)))
     }
 
-    /// The rows whose keys begin like this, in order: with `(event,)` those with the keys `(event, _)`.
+    /// Returns the rows whose keys start with `prefix`, in key order. For example, `(event,)` matches the keys
+    /// `(event, _)`.
     #[must_use]
     pub fn prefix(&self, prefix: impl ToPrefix<K>) -> Rows<K, V> {
         let mut start = self.start();
@@ -250,19 +251,19 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         self.rows(within(start, Bound::Unbounded, Bound::Unbounded))
     }
 
-    /// The first row.
+    /// Returns the row with the smallest key.
     #[must_use]
     pub fn first(&self) -> Option<(K, V)> {
         self.iter().single().next()
     }
 
-    /// The last row.
+    /// Returns the row with the largest key.
     #[must_use]
     pub fn last(&self) -> Option<(K, V)> {
         self.iter().single().next_back()
     }
 
-    /// The rows that an index has under this key, in the order of their own keys.
+    /// Returns the rows that have the given key in `index`, ordered by row key.
     pub fn by<I: Key>(&self, index: &Index<I, K, V>, key: impl ToKey<I>) -> impl Iterator<Item = (K, V)> {
         let table = *self;
         index.keys(key).filter_map(move |key| {
@@ -273,15 +274,17 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
 
     /// Removes all rows and index entries in one call.
     ///
-    /// A call may delete 16 MiB, counting 64 bytes for each key besides its own: about 200,000 short keys, of rows and index
-    /// entries together. Beyond that the call fails and changes nothing. [`clear_some`](Self::clear_some) works at any size.
+    /// One call may delete up to 16 MiB, counting each key's length plus 64 bytes. That is about 200,000 short keys,
+    /// including index entries. If the table is larger, the call fails and is rolled back.
+    /// [`clear_some`](Self::clear_some) works for tables of any size.
     pub fn clear(&self) {
         let names = self.indexes.iter().map(|index| index.name()).chain([self.name]);
         names.for_each(|name| store::delete_range(&all_of(name)));
     }
 
-    /// Removes up to `limit` rows with their index entries, or fewer if they are large. Returns true if more are left: call
-    /// it again in another call, a timer or the next piece of a migration. The indexes match the rows in between.
+    /// Removes up to `limit` rows and their index entries, or fewer if the rows are large. Returns true if rows remain:
+    /// call it again from a later call, a timer or the next step of a migration. The indexes stay consistent between
+    /// calls.
     ///
     /// ```
     /// # use zraft_service::Table;
@@ -311,9 +314,9 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         self.indexes.iter().any(|index| piece.delete_keys(all_of(index.name())))
     }
 
-    /// Writes up to `limit` rows again, or fewer if they take more than 4 MiB: in their present version and into all
-    /// indexes. Rows keep their lifetimes. Returns where to continue, or `None` after the last row. It is made for
-    /// `migrate`, which runs in pieces:
+    /// Rewrites up to `limit` rows, or fewer if they exceed 4 MiB, in the current version and adds them to all indexes.
+    /// Rows keep their lifetimes. Returns the position from which to resume, or `None` after the last row. It is
+    /// intended for `migrate`, which runs in steps:
     ///
     /// ```
     /// # use zraft_service::Table;
@@ -352,7 +355,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         start_of(self.name)
     }
 
-    /// The key in the store.
+    /// Returns the store key of a row: the table's prefix, followed by the encoded key.
     fn place(&self, key: &impl ToKey<K>) -> Vec<u8> {
         let mut place = self.start();
         key.write(&mut place);
@@ -397,7 +400,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         }
     }
 
-    /// The index entries of a row, each with the name of its index.
+    /// Returns the index entries of a row, each with the name of its index.
     fn entries(&self, place: &[u8], row: &V) -> Vec<(&'static str, Vec<u8>)> {
         if self.indexes.is_empty() {
             return Vec::new();
@@ -407,14 +410,14 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         self.indexes.iter().flat_map(of).collect()
     }
 
-    /// The index entries that a stored row can have. A row that is older than an index may yield an entry that is too long
-    /// to exist, and must still be removable.
+    /// Returns the index entries that can exist for a stored row. Oversized entries are skipped: a row that predates an
+    /// index can yield one, and that row must still be removable.
     fn stored_entries(&self, place: &[u8], row: &V) -> Vec<Vec<u8>> {
         let entries = self.entries(place, row).into_iter().map(|(_, entry)| entry);
         entries.filter(|entry| entry.len() <= MAX_KEY_BYTES).collect()
     }
 
-    /// The index entries of the row that is there now.
+    /// Returns the index entries of the row that is currently stored under this key.
     fn entries_at(&self, place: &[u8]) -> Vec<Vec<u8>> {
         // Without an index, the old row need not be read.
         if self.indexes.is_empty() {
@@ -423,7 +426,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         self.get_at(place).map_or_else(Vec::new, |row| self.stored_entries(place, &row))
     }
 
-    /// What changes in the indexes when `row` replaces a row with the entries `before`.
+    /// Computes the index changes for replacing a row that has the entries `before` with `row`.
     fn entry_changes(&self, mut before: Vec<Vec<u8>>, place: &[u8], row: &V) -> EntryChanges {
         let entries = self.entries(place, row);
         entries.iter().for_each(|(index, entry)| check_key("index", index, entry));
@@ -433,14 +436,14 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 }
 
-/// The index entries that a write of a row deletes and writes.
+/// The index entries to delete and to write when a row changes.
 struct EntryChanges {
     deleted: Vec<Vec<u8>>,
     written: Vec<Vec<u8>>,
 }
 
 impl EntryChanges {
-    /// The row at `place` is already written, and the entries get its lifetime.
+    /// Applies the changes. The row must already be written, because the entries inherit its lifetime.
     fn apply(self, place: &[u8]) {
         let lifetime = store::lifetime_of(place);
         self.deleted.iter().for_each(|entry| store::delete(entry));
@@ -462,7 +465,8 @@ fn put_with_lifetime(key: &[u8], value: &[u8], lifetime: Option<Lifetime>) {
     }
 }
 
-/// Rows with their keys, read in pages as they are needed. Rows that the call writes meanwhile may be among them or not.
+/// An iterator over rows and their keys, which fetches pages on demand. It is unspecified whether it yields rows that
+/// are written during the iteration.
 pub struct Rows<K: 'static, V: 'static> {
     table: Table<K, V>,
     scan: Scan,
@@ -501,7 +505,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> DoubleEndedIterator for Rows<K, V>
     }
 }
 
-/// Names end with a zero in keys, so no name is the beginning of another.
+/// Panics if a name is empty, too long or contains a zero byte. A zero byte terminates the name in store keys, so the
+/// keys of different tables never overlap.
 pub(crate) const fn check_name(name: &str) {
     let bytes = name.as_bytes();
     assert!(!bytes.is_empty() && bytes.len() <= MAX_NAME_BYTES, "a name has 1 to 100 bytes");
@@ -512,7 +517,7 @@ pub(crate) const fn check_name(name: &str) {
     }
 }
 
-/// The first bytes of all keys of a table or an index.
+/// Returns the prefix shared by all keys of a table or an index.
 pub(crate) fn start_of(name: &str) -> Vec<u8> {
     let mut start = Vec::with_capacity(name.len() + 32);
     start.extend_from_slice(name.as_bytes());
@@ -520,12 +525,12 @@ pub(crate) fn start_of(name: &str) -> Vec<u8> {
     start
 }
 
-/// All keys of a table or an index.
+/// Returns the range that covers all keys of a table or an index.
 pub(crate) fn all_of(name: &str) -> Range {
     within(start_of(name), Bound::Unbounded, Bound::Unbounded)
 }
 
-/// The part of the keys beginning with `prefix` that lies between two keys.
+/// Returns the range of keys that start with `prefix` and lie between two bounds.
 pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Range {
     let end = match end {
         Bound::Included(key) => behind(key),
@@ -540,7 +545,8 @@ pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>
     Range { start, end }
 }
 
-/// What comes behind all keys that begin with these bytes. No whole key is the beginning of another one of its table.
+/// Returns the smallest key that is greater than all keys with this prefix. This also works for a complete key, because
+/// no key is a prefix of another key of the same table.
 fn behind(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
     while let Some(last) = prefix.pop() {
         if last < 0xff {

@@ -1,4 +1,4 @@
-//! Tests a service in `cargo test`: a cluster with one replica, in this process, without WebAssembly.
+//! Runs a service in `cargo test`, as an in-process cluster with one replica and no WebAssembly.
 //!
 //! ```
 //! use zraft_service::testing::Cluster;
@@ -22,7 +22,7 @@
 //! assert!(!cluster.query(|| HOLDS.contains("4a")), "the cluster has removed it");
 //! ```
 //!
-//! Time stands still until the test moves it.
+//! The clock advances only when the test calls [`Cluster::wait_ms`].
 
 pub(crate) mod host;
 
@@ -31,23 +31,24 @@ use std::panic::{self, AssertUnwindSafe};
 use crate::store::Lifetime;
 use host::{Call, CallKind, State};
 
-/// The time at the start: a day in 2026.
+/// The initial time: a day in 2026.
 const START_MS: u64 = 1_780_000_000_000;
 
-/// The pause before a timer that has failed is retried. It doubles with each failure, up to the longest one.
+/// The delay before the first retry of a failed timer. It doubles with each failure, up to [`LONGEST_RETRY_MS`].
 const FIRST_RETRY_MS: u64 = 1_000;
 const LONGEST_RETRY_MS: u64 = 300_000;
 
-/// `timer` of the interface `zraft:service/events`.
+/// The `timer` function of `zraft:service/events`.
 type OnTimer = fn(String, Vec<u8>);
 
-/// `session_ended` of the same interface.
+/// The `session_ended` function of `zraft:service/events`.
 type OnSessionEnded = fn(u64, Vec<Vec<u8>>);
 
-/// A piece of a migration: `migrate` of the interface `zraft:service/migration`.
+/// The `migrate` function of `zraft:service/migration`, which runs one step of a migration.
 type Migrate = fn(Vec<u8>, Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String>;
 
-/// A cluster with one replica. If a function panics, nothing is written, as on a node; the test sees the panic.
+/// A cluster with one replica. If a function panics, its writes are rolled back, as on a node, and the panic propagates
+/// to the test.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     state: State,
@@ -66,7 +67,7 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// A cluster without data.
+    /// Creates an empty cluster.
     #[must_use]
     pub fn new() -> Self {
         let (state, config) = (State::default(), Vec::new());
@@ -81,44 +82,45 @@ impl Cluster {
         }
     }
 
-    /// Sets the configuration that the cluster was created with.
+    /// Sets the configuration that `context::config` returns.
     #[must_use]
     pub fn with_config(self, config: &[u8]) -> Self {
         Self { config: config.to_vec(), ..self }
     }
 
-    /// Calls this function when a timer is due: `<Seats as exports::zraft::service::events::Guest>::timer`.
+    /// Sets the function to call when a timer is due, such as
+    /// `<Seats as exports::zraft::service::events::Guest>::timer`.
     #[must_use]
     pub fn on_timer(self, timer: OnTimer) -> Self {
         Self { timer: Some(timer), ..self }
     }
 
-    /// Calls this function when a session has ended: `session_ended` of the same trait.
+    /// Sets the function to call when a session ends, usually `session_ended` of the `events::Guest` trait.
     #[must_use]
     pub fn on_session_ended(self, session_ended: OnSessionEnded) -> Self {
         Self { session_ended: Some(session_ended), ..self }
     }
 
-    /// Hides the panics of timers from the test, so that it can watch their retries.
+    /// Stops panics in timers from failing the test, so that it can observe the retries.
     #[must_use]
     pub fn allow_failing_timers(self) -> Self {
         Self { allows_failing_timers: true, ..self }
     }
 
-    /// A client that is nobody in particular and has no session.
+    /// Returns an anonymous client without a session.
     pub fn client(&mut self) -> Client<'_> {
         Client { cluster: self, user: None, session: None, is_ephemeral: false }
     }
 
-    /// Calls a function that returns a result, as a command. If that is an error, nothing is written.
+    /// Calls a fallible function as a command. An error rolls back its writes.
     ///
     /// # Errors
-    /// What the function returns.
+    /// Returns the function's error.
     pub fn call<T, E>(&mut self, function: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.client().call(function)
     }
 
-    /// Calls a function that cannot refuse, as a command.
+    /// Calls an infallible function as a command.
     pub fn run<T>(&mut self, function: impl FnOnce() -> T) -> T {
         self.client().run(function)
     }
@@ -126,19 +128,19 @@ impl Cluster {
     /// Calls a function as a query.
     ///
     /// # Panics
-    /// If it writes.
+    /// Panics if the function writes.
     pub fn query<T>(&mut self, function: impl FnOnce() -> T) -> T {
         self.client().query(function)
     }
 
-    /// Opens a session. It can be the session of a [`Client`].
+    /// Opens a session and returns its ID, for use with [`Client::session`].
     pub fn open_session(&mut self) -> u64 {
         self.index += 1;
         self.state.sessions.insert(self.index);
         self.index
     }
 
-    /// Ends a session, as if its client had closed it or it had expired. The data that belongs to it is removed.
+    /// Ends a session and removes its data, as if its client had closed it or it had expired.
     pub fn end_session(&mut self, session: u64) {
         self.state.sessions.remove(&session);
         self.index += 1;
@@ -149,12 +151,12 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass. Timers are called and data ends on the way, each at its time.
+    /// Advances the clock by `ms` milliseconds. Timers fire and keys expire along the way, each at its scheduled time.
     ///
     /// A timer that panics is retried as on a node: after 1 s, 2 s, 4 s and so on, with at most 5 minutes between attempts.
     ///
     /// # Panics
-    /// If a timer does, except after [`allow_failing_timers`](Self::allow_failing_timers).
+    /// Panics if a timer panics, unless [`allow_failing_timers`](Self::allow_failing_timers) is set.
     pub fn wait_ms(&mut self, ms: u64) {
         let end_ms = self.now_ms + ms;
         while let Some(deadline_ms) = self.next_deadline_ms().filter(|deadline_ms| *deadline_ms <= end_ms) {
@@ -169,20 +171,20 @@ impl Cluster {
         self.now_ms = end_ms;
     }
 
-    /// The time in milliseconds since the Unix epoch.
+    /// Returns the current time in milliseconds since the Unix epoch.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// The names of the timers that have failed and wait for a retry.
+    /// Returns the names of the timers that have failed and are waiting for a retry.
     #[must_use]
     pub fn failing_timers(&self) -> Vec<String> {
         self.state.timers.iter().filter(|(_, timer)| timer.failures > 0).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Upgrades the service without a migration. Timers that have failed are due at once: [`wait_ms`](Self::wait_ms) runs
-    /// them, with the function that [`on_timer`](Self::on_timer) has set last.
+    /// Simulates an upgrade without a migration. Failed timers become due immediately: the next
+    /// [`wait_ms`](Self::wait_ms) runs them with the function most recently passed to [`on_timer`](Self::on_timer).
     pub fn upgrade(&mut self) {
         self.index += 1;
         for timer in self.state.timers.values_mut().filter(|timer| timer.failures > 0) {
@@ -190,11 +192,11 @@ impl Cluster {
         }
     }
 
-    /// [Upgrades](Self::upgrade) the service and migrates the data of the earlier version: calls the function until it is
-    /// done. Returns the number of pieces.
+    /// [Upgrades](Self::upgrade) the service and migrates its data by calling `migrate` until it returns `None`.
+    /// Returns the number of steps.
     ///
     /// # Errors
-    /// What the function returns. Nothing has changed then.
+    /// Returns the error from `migrate`. The cluster is then unchanged.
     pub fn migrate(&mut self, argument: &[u8], migrate: Migrate) -> Result<usize, String> {
         let mut migrated = self.clone();
         migrated.upgrade();
@@ -211,7 +213,7 @@ impl Cluster {
         }
     }
 
-    /// When the host has to do something next.
+    /// Returns the time of the next expiry or timer.
     fn next_deadline_ms(&self) -> Option<u64> {
         let lifetimes = self.state.keys.values().filter_map(|(_, lifetime)| match lifetime {
             Some(Lifetime::Until(until_ms)) => Some(*until_ms),
@@ -247,7 +249,7 @@ impl Cluster {
     }
 }
 
-/// Who calls. By default that is nobody in particular, without a session.
+/// The caller of a function. By default it is anonymous and has no session.
 #[derive(Debug)]
 pub struct Client<'a> {
     cluster: &'a mut Cluster,
@@ -257,28 +259,28 @@ pub struct Client<'a> {
 }
 
 impl Client<'_> {
-    /// The client with this name in its certificate or token.
+    /// Sets the user name, which a real client has in its certificate or token.
     #[must_use]
     pub fn user(self, name: &str) -> Self {
         Self { user: Some(name.to_owned()), ..self }
     }
 
-    /// The client that has this session.
+    /// Sets the client's session.
     #[must_use]
     pub fn session(self, session: u64) -> Self {
         Self { session: Some(session), ..self }
     }
 
-    /// The keys that this client's calls create belong to its session.
+    /// Makes calls ephemeral: the keys that they create belong to the client's session.
     #[must_use]
     pub fn ephemeral(self) -> Self {
         Self { is_ephemeral: true, ..self }
     }
 
-    /// Calls a function that returns a result, as a command. If that is an error, nothing is written.
+    /// Calls a fallible function as a command. An error rolls back its writes.
     ///
     /// # Errors
-    /// What the function returns.
+    /// Returns the function's error.
     pub fn call<T, E>(&mut self, function: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.cluster.index += 1;
         let (result, state) = host::run(self.as_call(self.command_kind()), function);
@@ -288,7 +290,7 @@ impl Client<'_> {
         result
     }
 
-    /// Calls a function that cannot refuse, as a command.
+    /// Calls an infallible function as a command.
     pub fn run<T>(&mut self, function: impl FnOnce() -> T) -> T {
         let Ok(result) = self.call(|| Ok::<_, std::convert::Infallible>(function()));
         result
@@ -297,7 +299,7 @@ impl Client<'_> {
     /// Calls a function as a query.
     ///
     /// # Panics
-    /// If it writes.
+    /// Panics if the function writes.
     pub fn query<T>(&mut self, function: impl FnOnce() -> T) -> T {
         host::run(self.as_call(CallKind::Query), function).0
     }

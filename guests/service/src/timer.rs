@@ -7,10 +7,11 @@ use serde::de::DeserializeOwned;
 
 use crate::{context, described};
 
-/// A kind of timers, each with data of type `T`.
+/// A named family of timers, each with an ID and data of type `T`.
 ///
-/// When one is due, the cluster calls the function `timer` of the interface `zraft:service/events`, which the service's
-/// world must export. [`due`](Self::due) tells there which kind it is:
+/// When a timer is due, the cluster calls the `timer` function of the `zraft:service/events` interface, which the
+/// service's world must export. In that function, use [`due`](Self::due) to check whether the timer belongs to this
+/// family:
 ///
 /// ```
 /// use zraft_service::{Table, Timer, context};
@@ -23,7 +24,7 @@ use crate::{context, described};
 ///     context::index()
 /// }
 ///
-/// /// Of the trait `exports::zraft::service::events::Guest`.
+/// // In a service, this is a function of the trait `exports::zraft::service::events::Guest`.
 /// fn timer(name: String, data: Vec<u8>) {
 ///     if let Some(text) = REMINDERS.due(&name, &data) {
 ///         MESSAGES.put(context::index(), &text);
@@ -38,8 +39,9 @@ use crate::{context, described};
 /// # assert_eq!(cluster.query(|| MESSAGES.first().unwrap().1), "tea");
 /// ```
 ///
-/// If `timer` panics or exceeds a limit, it writes nothing, and the cluster retries it after 1 s, 2 s, 4 s and so on, with at
-/// most 5 minutes between attempts, and at once after an upgrade. Setting or cancelling the timer ends the retries.
+/// If `timer` panics or exceeds a limit, its writes are rolled back. The cluster retries it after 1 s, 2 s, 4 s and so
+/// on, with at most 5 minutes between attempts, and immediately after an upgrade. Setting or cancelling the timer ends
+/// the retries.
 pub struct Timer<T> {
     name: &'static str,
     data: std::marker::PhantomData<fn(T) -> T>,
@@ -52,16 +54,17 @@ impl<T> fmt::Debug for Timer<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Timer<T> {
-    /// The kind of this name.
+    /// Declares a family of timers with the given name.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self { name, data: std::marker::PhantomData }
     }
 
-    /// Sets a timer for a time, in milliseconds since the Unix epoch. It replaces the timer of this kind with the same ID.
+    /// Schedules a timer for `at_ms`, in milliseconds since the Unix epoch. Replaces any timer of this family with the
+    /// same ID.
     ///
     /// # Panics
-    /// If the data cannot be serialized.
+    /// Panics if the data cannot be serialized.
     pub fn set(&self, id: impl Display, at_ms: u64, data: &T) {
         let data = described::write(data, &[]);
         let data =
@@ -74,10 +77,10 @@ impl<T: Serialize + DeserializeOwned> Timer<T> {
         context::cancel_timer(&self.named(id));
     }
 
-    /// The data of a timer that is due, if it is of this kind.
+    /// Decodes the data of a due timer. Returns `None` if the timer belongs to a different family.
     ///
     /// # Panics
-    /// If the data has another type.
+    /// Panics if the data cannot be decoded as a `T`.
     #[must_use]
     pub fn due(&self, name: &str, data: &[u8]) -> Option<T> {
         name.strip_prefix(self.name)?.strip_prefix('/')?;

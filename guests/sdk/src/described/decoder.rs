@@ -196,7 +196,7 @@ impl<'de> SeqAccess<'de> for PackedItems<'de> {
     }
 }
 
-/// An item of a packed sequence. It reads a number as [`Decoder`] does, in a fraction of the fuel.
+/// An item of a packed sequence. It decodes a number like [`Decoder`] does, but uses a fraction of the fuel.
 struct PackedItem(u8);
 
 impl<'de> Deserializer<'de> for PackedItem {

@@ -13,11 +13,11 @@ use super::{Error, SMALL, tag};
 #[derive(Default)]
 pub(super) struct Encoder {
     pub(super) bytes: Vec<u8>,
-    /// Whether to write [`tag::PACKED`] where that is shorter. Services do, since a row has a size limit. Backends do not,
-    /// since their messages may be read by clients with an older SDK.
+    /// Whether to write [`tag::PACKED`] where that is shorter. Services do, because rows have a size limit. Backends do
+    /// not, because clients with an older SDK might read their messages.
     pub(super) packs_bytes: bool,
-    /// The names that were written, with their numbers. Ordered, because the seeds of hash tables are random numbers,
-    /// and a component that imports those gets its commands one by one.
+    /// The names written so far, with their numbers. This is not a `HashMap` because that needs a random seed, and the
+    /// host does not batch commands for a component that imports random numbers.
     names: BTreeMap<&'static str, u64>,
 }
 
@@ -27,7 +27,7 @@ impl Encoder {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Writes a number in the shortest form, so that its type may change.
+    /// Writes a number in its shortest form, so that a later version can read it as a different integer type.
     fn unsigned(&mut self, number: u64) {
         if number < 0x80 {
             self.bytes.push(SMALL | number as u8);
@@ -70,8 +70,8 @@ impl Encoder {
         Compound { encoder: self, start }
     }
 
-    /// Packs the sequence that was written last, from `start` on, if it consists of bytes and gets shorter. serde presents
-    /// a `Vec<u8>` as a sequence of numbers, of which those from 128 on take two bytes.
+    /// Packs the last sequence, which begins at `start`, if it consists of bytes and packing shortens it. serde
+    /// presents a `Vec<u8>` as a sequence of numbers, and unpacked numbers of 128 or more take two bytes.
     fn pack(&mut self, start: usize) {
         let (mut items, mut packed) = (&self.bytes[start + 1..], Vec::new());
         loop {
@@ -142,7 +142,7 @@ impl<'a> Serializer for &'a mut Encoder {
         }
     }
 
-    // As `unsigned`, but small enough to become part of the loop over a `Vec<u8>`.
+    // Equivalent to `unsigned`, but small enough to be inlined into the loop over a `Vec<u8>`.
     #[inline]
     fn serialize_u8(self, value: u8) -> Result<(), Error> {
         if value >= SMALL {

@@ -1,10 +1,10 @@
-//! The bytes of the self-describing encoding. The SDKs for both kinds of components share them.
+//! The byte format of the self-describing encoding, shared by the backend and service SDKs.
 //!
-//! Small integers are one byte, from [`SMALL`]. All other values begin with a tag of [`tag`]. Numbers are little-endian
-//! and lengths are values themselves. Sequences and maps end with [`tag::END`]. An enum's variant without data is its
-//! name; one with data is a map with one entry.
+//! Small integers take one byte, starting at [`SMALL`]. All other values start with a [`tag`]. Numbers are
+//! little-endian, and lengths are encoded as values. Sequences and maps end with [`tag::END`]. An enum variant without
+//! data is encoded as its name, and a variant with data as a map with one entry.
 //!
-//! Values are stored, so the tags must never change.
+//! Values are persistent, so the tags must never change.
 
 use std::fmt;
 
@@ -36,9 +36,9 @@ pub(super) mod tag {
     pub const BYTES: u8 = 17;
     pub const SEQ: u8 = 18;
     pub const MAP: u8 = 19;
-    /// A name of a field or variant that was not written before.
+    /// The first occurrence of a field or variant name.
     pub const NEW_NAME: u8 = 20;
-    /// The number of a name that was.
+    /// A reference to an earlier name, by number.
     pub const NAME: u8 = 21;
     /// A sequence of integers below 256: its length, then one byte for each. Unlike [`BYTES`] it is read as a sequence,
     /// so every type that reads a [`SEQ`] also reads this.
@@ -55,7 +55,7 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     }
 }
 
-/// Why a value cannot be encoded or decoded.
+/// An error in encoding or decoding a value.
 #[derive(Debug)]
 pub(crate) struct Error(pub(super) String);
 

@@ -1,4 +1,4 @@
-//! States that bincode cannot carry, and states whose type has changed.
+//! Tests states that bincode cannot represent, and states whose type has changed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The optional interface `timers`. Its world is one of its own, so that a backend without [`Timers`] does not have it.
+//! The optional `timers` interface. It has a separate world, so that a backend without [`Timers`] does not export it.
 
 use super::{Component, with_state};
 use crate::{Apply, Timers};

@@ -1,4 +1,4 @@
-//! A backend for each broken rule that the test cluster must find.
+//! Checks that the test cluster detects each kind of contract violation.
 
 use std::cell::Cell;
 

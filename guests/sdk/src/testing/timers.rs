@@ -3,17 +3,17 @@
 use super::{Cluster, Deed};
 use crate::{Apply, Backend, Decode, Encode, Timers};
 
-/// Most calls at one time. A backend for which something is due even then never comes to an end.
+/// Maximum number of `due` calls without the clock advancing. A backend that needs more is assumed to loop forever.
 const MAX_CALLS_AT_A_TIME: usize = 1000;
 
-/// The functions of [`Timers`], since a cluster is for other backends too.
+/// Pointers to the methods of [`Timers`], because [`Cluster`] also supports backends that do not implement it.
 pub(super) struct TimerFunctions<B> {
     next_due_ms: fn(&B) -> Option<u64>,
     due: fn(&mut B, &mut Apply),
 }
 
 impl<B: Timers> Cluster<B> {
-    /// Has [`wait_ms`](Self::wait_ms) do what is due on the way, each at its time.
+    /// Enables timers: [`wait_ms`](Self::wait_ms) then calls [`Timers::due`] at each deadline that it passes.
     #[must_use]
     pub fn with_timers(self) -> Self {
         Self { timers: Some(TimerFunctions { next_due_ms: B::next_due_ms, due: B::due }), ..self }
@@ -24,7 +24,7 @@ impl<B: Backend> Cluster<B>
 where
     B::Codec: Encode<B::Command> + Encode<B::Query> + Decode<B::Reply>,
 {
-    /// Does what is due up to this time.
+    /// Runs all timers that are due up to `end_ms`.
     pub(super) fn run_timers(&mut self, end_ms: u64) {
         let mut calls = 0;
         while let Some(due_ms) = self.next_due_ms().filter(|due_ms| *due_ms <= end_ms) {
@@ -49,7 +49,8 @@ impl<B> TimerFunctions<B> {
         at.into_changed()
     }
 
-    /// Repeats a call. Any replica may have to make it, so each must know when.
+    /// Replays a `due` call. Also checks the deadline, because any replica might become the leader that schedules the
+    /// call.
     pub(super) fn repeat(&self, backend: &mut B, at: Apply, (due_ms, changed): (u64, &[Vec<u8>]), how: &str) {
         let next = (self.next_due_ms)(backend);
         assert!(next == Some(due_ms), "{how}, {next:?} is due next and not {due_ms} ms");
@@ -65,7 +66,7 @@ mod tests {
     use super::*;
     use crate::{Bincode, Query};
 
-    /// Rings at the times that were set. Its answers are the times at which it has rung, after its start.
+    /// Rings at the times set by commands. A query returns the times at which it has rung.
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Alarm {
         is_broken: bool,

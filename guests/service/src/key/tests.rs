@@ -1,10 +1,11 @@
-//! Random keys sort as their bytes do, and are read as they were written.
+//! Checks with random keys that the encoding preserves order and round-trips.
 
 use std::fmt::Debug;
 
 use super::*;
 
-/// A generator of random numbers (xorshift). Its values are small or near the limits of their type, where mistakes are.
+/// An xorshift random number generator. It favors small values and values near the limits of a type, where bugs are
+/// likely.
 struct Random(u64);
 
 impl Random {
@@ -29,7 +30,7 @@ impl Random {
         }
     }
 
-    /// Few different bytes, among them those with a meaning.
+    /// Draws from a small alphabet that includes the escape bytes.
     fn bytes(&mut self) -> Vec<u8> {
         (0..self.below(5)).map(|_| [0, 1, b'a', 0xfe, 0xff][self.below(5) as usize]).collect()
     }
@@ -51,7 +52,7 @@ fn check<K: Key + Ord + Debug>(mut draw: impl FnMut(&mut Random) -> K) {
         let (one, other) = (draw(&mut random), draw(&mut random));
         let (first, second) = (written(&one), written(&other));
         assert_eq!(first.cmp(&second), one.cmp(&other), "{one:?} is {first:?}, {other:?} is {second:?}");
-        // Followed by another key, it still ends where it ended.
+        // A key must still decode when another key follows it.
         let both = [first, second].concat();
         let mut rest = both.as_slice();
         assert_eq!((K::read(&mut rest), K::read(&mut rest)), (Some(one), Some(other)));

@@ -1,4 +1,4 @@
-//! Tables over the store of tests.
+//! Tests tables against the in-memory store.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ struct Hold {
 const BY_EVENT: Index<String, u64, Hold> = Index::new("holds.event", |_, hold| hold.event.clone());
 const BY_SEAT: Index<u32, u64, Hold> = Index::many("holds.seat", |_, hold| (0..hold.seats).collect());
 const HOLDS: Table<u64, Hold> = Table::new("holds").indexed(&[&BY_EVENT, &BY_SEAT]);
-/// Its name begins like the other's.
+/// A table whose name starts with the name of [`HOLDS`].
 const NEIGHBOUR: Table<(String, i8), u8> = Table::new("holds2");
 
 fn hold(event: &str, seats: u32) -> Hold {
@@ -46,7 +46,7 @@ fn ranges_are_read_from_both_ends() {
         let reversed = HOLDS.range(10..5);
         assert_eq!(ids(reversed), []);
         assert_eq!((HOLDS.first().unwrap().0, HOLDS.last().unwrap().0), (0, 598));
-        // Both ends meet, and nothing comes twice.
+        // Iterating from both ends yields each row exactly once.
         let (mut rows, mut taken) = (HOLDS.iter(), Vec::new());
         while let Some((id, _)) = if taken.len() % 3 == 0 { rows.next_back() } else { rows.next() } {
             taken.push(id);
@@ -72,7 +72,7 @@ fn prefixes_find_the_keys_that_begin_so() {
     });
 }
 
-/// Whatever is written, each index has exactly what the rows say.
+/// Every index matches the rows after any sequence of writes.
 #[test]
 fn indexes_keep_step() {
     let mut cluster = Cluster::new();
@@ -176,7 +176,7 @@ fn index_entries_have_the_lifetime_of_their_row_in_every_kind_of_call() {
     let mut empty = Cluster::new();
     let (own, other) = (empty.open_session(), empty.open_session());
     let (of_other, until) = (Lifetime::Session(other), Lifetime::Until(empty.now_ms() + 10));
-    // Each keeps one entry, deletes one and adds two.
+    // Each of these keeps one index entry, deletes one and adds two.
     let put = || HOLDS.put(1, &hold("b", 2));
     let update = || HOLDS.update(1, |row| *row = hold("b", 2)).unwrap();
     for before in [None, Some(of_other), Some(until)] {
@@ -222,7 +222,7 @@ fn a_rewritten_row_keeps_its_lifetime_and_shares_it_with_a_new_index() {
 
 const FILES: Table<u8, Vec<u8>> = Table::new("files");
 
-/// The most bytes in a row of [`FILES`].
+/// Maximum size of a file in [`FILES`], in bytes.
 const LARGEST_FILE: usize = MAX_VALUE_BYTES - 7;
 
 #[test]

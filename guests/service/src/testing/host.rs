@@ -1,4 +1,4 @@
-//! The store and the context of tests: what the host of a component offers, in this process.
+//! An in-process implementation of the host's store and context, for tests.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,7 @@ use std::ops::Bound;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST};
 use crate::store::{Lifetime, Order, Page, Range};
 
-/// Further limits of a node.
+/// Maximum size of a page, in bytes. This limit and the following ones match those of a node.
 const MAX_PAGE_BYTES: usize = 1 << 20;
 const MAX_PAGE_ENTRIES: u32 = 10_000;
 const MAX_TIMER_NAME_BYTES: usize = 256;
@@ -16,7 +16,7 @@ const MAX_TIMER_DATA_BYTES: usize = 64 << 10;
 /// A value with the lifetime of its key.
 type Stored = (Vec<u8>, Option<Lifetime>);
 
-/// What a cluster keeps. Keys are deleted at the moment when their time passes, so no read has to hide them.
+/// The state of a cluster. Keys are deleted as soon as they expire, so reads do not have to filter them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     pub(super) keys: BTreeMap<Vec<u8>, Stored>,
@@ -28,11 +28,11 @@ pub(super) struct State {
 pub(super) struct PendingTimer {
     pub(super) at_ms: u64,
     pub(super) data: Vec<u8>,
-    /// How often it has failed since it was set.
+    /// The number of failures since the timer was set.
     pub(super) failures: u32,
 }
 
-/// The kind of a call, which decides what `put` does.
+/// The kind of a call, which determines how `put` behaves.
 #[derive(Clone, Debug)]
 pub(super) enum CallKind {
     Query,
@@ -105,10 +105,10 @@ thread_local! {
     static CALL: RefCell<Option<Call>> = const { RefCell::new(None) };
 }
 
-/// Runs a function of the service. Returns what it has returned, and the state as it has left it.
+/// Runs a function of the service. Returns its result and the resulting state.
 pub(super) fn run<R>(call: Call, function: impl FnOnce() -> R) -> (R, State) {
     assert!(CALL.replace(Some(call)).is_none_or(|_| std::thread::panicking()), "a call within a call");
-    /// Also after a panic, which a test may expect.
+    /// Clears the current call on drop, including after a panic that the test expects.
     struct End;
     impl Drop for End {
         fn drop(&mut self) {
@@ -224,44 +224,44 @@ pub fn scan(range: &Range, order: Order, limit: u32) -> Page {
     })
 }
 
-/// The log index of the command; for a query, of the last command applied.
+/// Returns the log index of the command. In a query, returns the index of the last applied command.
 #[must_use]
 pub fn index() -> u64 {
     with(|call| call.index)
 }
 
-/// The time in milliseconds since the Unix epoch.
+/// Returns the time in milliseconds since the Unix epoch.
 #[must_use]
 pub fn now_ms() -> u64 {
     with(|call| call.now_ms)
 }
 
-/// The caller's session, if it uses one.
+/// Returns the caller's session, if it has one.
 #[must_use]
 pub fn session() -> Option<u64> {
     with(|call| call.session)
 }
 
-/// The name in the client's certificate or token; none for administrators and for timers.
+/// Returns the name in the client's certificate or token, or `None` for administrators and timers.
 #[must_use]
 pub fn user() -> Option<String> {
     with(|call| call.user.clone())
 }
 
-/// The configuration that the cluster was created with.
+/// Returns the configuration that the cluster was created with.
 #[must_use]
 pub fn config() -> Vec<u8> {
     with(|call| call.config.clone())
 }
 
-/// Has `events.timer` called at this time or soon after, and again until that call succeeds. A timer of the same name is
-/// replaced.
+/// Schedules a call to `events.timer` at or soon after `at_ms`, which is retried until it succeeds. Replaces any timer
+/// with the same name.
 pub fn set_timer(name: &str, at_ms: u64, data: &[u8]) {
     check_size("the name of a timer", name.len(), MAX_TIMER_NAME_BYTES);
     check_size("the data of a timer", data.len(), MAX_TIMER_DATA_BYTES);
     write(|call| {
         call.count_write(name.len() + data.len());
-        // One that is due at once would otherwise be called again and again at the same time.
+        // Otherwise a timer that reschedules itself for the current time would loop without the clock advancing.
         let at_ms = at_ms.max(call.now_ms + 1);
         call.state.timers.insert(name.to_owned(), PendingTimer { at_ms, data: data.to_vec(), failures: 0 });
     });

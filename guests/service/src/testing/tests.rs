@@ -1,4 +1,4 @@
-//! The store of tests does what that of a node does.
+//! Checks that the in-memory store behaves like the store of a node.
 
 use super::*;
 use crate::store::{self, Order, Range};
