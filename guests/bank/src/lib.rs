@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn money_moves_and_never_comes_or_goes() {
+    fn transfers_preserve_the_total() {
         let mut cluster = Cluster::<Bank>::start(b"3 100").unwrap();
         let mut transfer = |id, from, to, amount| {
             cluster.write(&Command::Transfer { id, from, to, amount }).map(|answer| answer.reply)
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_config_that_names_no_bank_is_refused() {
+    fn an_invalid_config_is_refused() {
         assert!(["", "8", "8 x", "-1 100", "8 100 "].iter().all(|config| Bank::init(config.as_bytes()).is_err()));
     }
 }

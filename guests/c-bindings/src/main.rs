@@ -18,11 +18,11 @@ const CONTRACT: &str = include_str!("../../sdk/wit/zraft.wit");
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [folder] = arguments.as_slice() else {
-        eprintln!("usage: c-bindings FOLDER");
+    let [dir] = arguments.as_slice() else {
+        eprintln!("usage: c-bindings DIR");
         return ExitCode::from(2);
     };
-    match write(Path::new(folder)) {
+    match write(Path::new(dir)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("c-bindings: {error}");
@@ -31,7 +31,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn write(folder: &Path) -> Result<(), Box<dyn Error>> {
+fn write(dir: &Path) -> Result<(), Box<dyn Error>> {
     let mut resolve = Resolve::new();
     let package = resolve.push_source("zraft.wit", CONTRACT)?;
     let world = resolve.select_world(&[package], None)?;
@@ -43,9 +43,9 @@ fn write(folder: &Path) -> Result<(), Box<dyn Error>> {
     };
     let mut files = Files::default();
     options.build().generate(&mut resolve, world, &mut files)?;
-    fs::create_dir_all(folder)?;
+    fs::create_dir_all(dir)?;
     for (name, contents) in files.iter() {
-        fs::write(folder.join(name), corrected(std::str::from_utf8(contents)?)?)?;
+        fs::write(dir.join(name), corrected(std::str::from_utf8(contents)?)?)?;
     }
     Ok(())
 }

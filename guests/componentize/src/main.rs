@@ -39,18 +39,18 @@ fn componentize(module: &str, component: &str, wit: &[String]) -> Result<(), Box
         // The alternate form prints the whole chain of causes.
         encoded = converted.map_err(|error| format!("{error:#}"))?;
     }
-    if let [folder, features @ ..] = wit {
-        let docs = docs(folder, features).map_err(|error| format!("{folder}: {error}"))?;
+    if let [dir, features @ ..] = wit {
+        let docs = docs(dir, features).map_err(|error| format!("{dir}: {error}"))?;
         append_section(&mut encoded, DOCS_SECTION, &docs);
     }
     Ok(fs::write(component, encoded)?)
 }
 
 /// Returns a JSON map from function names to doc comments, in the format that `zraft component build` writes.
-fn docs(folder: &str, features: &[String]) -> Result<Vec<u8>, Box<dyn Error>> {
+fn docs(dir: &str, features: &[String]) -> Result<Vec<u8>, Box<dyn Error>> {
     let mut resolve = Resolve::default();
     resolve.features.extend(features.iter().cloned());
-    let (package, _) = resolve.push_dir(folder).map_err(|error| format!("{error:#}"))?;
+    let (package, _) = resolve.push_dir(dir).map_err(|error| format!("{error:#}"))?;
     let interfaces = resolve.packages[package].interfaces.values();
     let functions = interfaces.flat_map(|id| resolve.interfaces[*id].functions.values());
     let docs = functions.filter_map(|function| Some((&function.name, function.docs.contents.as_ref()?)));

@@ -107,7 +107,7 @@ impl Backend for Kv {
         for key in self.owned.remove(&session).unwrap_or_default() {
             let stored = self.entries.remove(&key);
             self.size_bytes -= stored.map_or(0, |stored| stored.size_bytes(&key));
-            name_changed(key, at);
+            report_changed(key, at);
         }
     }
 }
@@ -139,7 +139,7 @@ impl Kv {
                 self.insert(key.clone(), stored);
             }
         }
-        name_changed(key, at);
+        report_changed(key, at);
         Ok(KvReply::Written { index: at.index() })
     }
 
@@ -149,7 +149,7 @@ impl Kv {
         };
         self.size_bytes -= stored.size_bytes(&key);
         self.disown(&key, stored.session);
-        name_changed(key, at);
+        report_changed(key, at);
         Ok(KvReply::Deleted { existed: true })
     }
 
@@ -241,7 +241,7 @@ fn folders(key: &[u8]) -> impl Iterator<Item = usize> {
     std::iter::once(0).chain(slashes.take(MAX_FOLDERS)).filter(|length| *length < key.len())
 }
 
-fn name_changed(key: Key, at: &mut Apply) {
+fn report_changed(key: Key, at: &mut Apply) {
     for length in folders(key.as_bytes()) {
         at.changed(&key.as_bytes()[..length]);
     }

@@ -32,7 +32,7 @@ fn watched(start: &str, end: Option<Vec<u8>>) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn what_was_put_is_read_until_it_is_deleted() {
+fn an_entry_is_readable_until_it_is_deleted() {
     let mut kv = Kv::default();
     put(&mut kv, 7, None, "a", "1");
     let expected = KvEntry { key: key("a"), value: key("1"), index: 7, session: None };
@@ -44,7 +44,7 @@ fn what_was_put_is_read_until_it_is_deleted() {
 }
 
 #[test]
-fn a_put_takes_the_place_of_the_value_before_whatever_its_length() {
+fn a_put_replaces_a_value_of_any_length() {
     let mut kv = Kv::default();
     for (index, value) in [(1, "one"), (2, "two"), (3, "three"), (4, "")] {
         put(&mut kv, index, None, "a", value);
@@ -56,7 +56,7 @@ fn a_put_takes_the_place_of_the_value_before_whatever_its_length() {
 }
 
 #[test]
-fn compare_and_set_changes_only_what_is_as_expected() {
+fn compare_and_set_writes_only_if_the_expectation_holds() {
     let mut kv = Kv::default();
     let mut cas = |index, expected, new: Option<&str>| {
         let command = KvCommand::CompareAndSet { key: key("a"), expected, new: new.map(key) };
@@ -71,7 +71,7 @@ fn compare_and_set_changes_only_what_is_as_expected() {
 }
 
 #[test]
-fn a_session_takes_its_entries_along_unless_they_were_taken_over() {
+fn ending_a_session_removes_the_entries_that_it_still_owns() {
     let mut kv = Kv::default();
     put(&mut kv, 1, Some(50), "mine", "1");
     put(&mut kv, 2, Some(50), "taken", "1");
@@ -111,7 +111,7 @@ fn a_range_ends_at_its_byte_bound() {
 }
 
 #[test]
-fn a_range_watches_a_folder_that_every_change_within_it_names() {
+fn a_range_watches_a_folder_that_every_change_in_it_reports() {
     let changed = put(&mut Kv::default(), 1, None, "a/b/c", "");
     assert_eq!(changed, [key(""), key("a/"), key("a/b/"), key("a/b/c")]);
     assert_eq!(watched("a/b/", prefix_end(b"a/b/")), [key("a/b/")]);
@@ -136,7 +136,7 @@ fn a_key_has_bounds() {
 }
 
 #[test]
-fn a_full_store_refuses_what_makes_it_larger_and_nothing_else() {
+fn a_full_store_refuses_only_commands_that_grow_it() {
     let mut cluster = Cluster::<Kv>::start(b"").unwrap();
     cluster.set_memory_budget(64 << 10);
     let put = |name: &str, bytes: usize| KvCommand::Put { key: key(name), value: vec![7; bytes] };
@@ -166,7 +166,7 @@ fn a_full_store_refuses_what_makes_it_larger_and_nothing_else() {
 }
 
 #[test]
-fn the_size_is_that_of_the_entries() {
+fn the_tracked_size_matches_the_entries() {
     let mut kv = Kv::default();
     for index in 1..200u64 {
         let session = [None, Some(1), Some(2)][index as usize % 3];
@@ -211,7 +211,7 @@ fn a_snapshot_gives_the_same_state_for_every_chunk_size() {
 
 /// Checks `samples.txt`, which zraft's own tests pass to `zraft component check`.
 #[test]
-fn the_samples_are_those_of_all_commands_and_queries() {
+fn the_samples_file_is_up_to_date() {
     let mut cluster = Cluster::<Kv>::start(b"").unwrap();
     let put = |name: &str, value: &str| KvCommand::Put { key: key(name), value: key(value) };
     let compare_and_set =

@@ -173,7 +173,8 @@ impl Locks {
         if lock.holder != session {
             lock.waiting.retain(|waiting| *waiting != session);
         } else if let Some(next) = lock.waiting.pop_front() {
-            (lock.holder, lock.token) = (next, at.index());
+            lock.holder = next;
+            lock.token = at.index();
             at.changed(turn_key(name, next));
         } else {
             self.locks.remove(name);

@@ -14,7 +14,7 @@ fn holder() -> Question {
 }
 
 /// Returns a cluster with three sessions: the first holds the lock and the others wait.
-fn line() -> (Cluster<Locks>, [Session; 3]) {
+fn contended_lock() -> (Cluster<Locks>, [Session; 3]) {
     let mut cluster = Cluster::start(b"").unwrap();
     let sessions = [(); 3].map(|()| cluster.open_session());
     assert_eq!(acquire(&mut cluster, sessions[0]), Answer::Granted { token: 4 });
@@ -24,8 +24,8 @@ fn line() -> (Cluster<Locks>, [Session; 3]) {
 }
 
 #[test]
-fn a_lock_is_handed_on_in_order_with_greater_tokens_and_each_is_told_of_its_own_turn() {
-    let (mut cluster, [first, second, third]) = line();
+fn a_lock_is_granted_in_order_with_increasing_tokens_and_notifies_only_the_next_holder() {
+    let (mut cluster, [first, second, third]) = contended_lock();
     let (_, of_second) = cluster.watch(&place(second));
     let (_, of_third) = cluster.watch(&place(third));
     // The first session ends.
@@ -41,13 +41,13 @@ fn a_lock_is_handed_on_in_order_with_greater_tokens_and_each_is_told_of_its_own_
     assert_eq!(cluster.query(&place(third)), Ok(Answer::Granted { token: cluster.index() }));
     assert_eq!(cluster.write_ephemeral(third, &release), Ok(Answer::Released));
     assert_eq!(cluster.query(&holder()), Ok(Answer::Free));
-    assert_eq!(*cluster.state(), Locks::default(), "nothing is left of what nobody wants");
+    assert_eq!(*cluster.state(), Locks::default(), "a free lock leaves no state behind");
     cluster.check();
 }
 
 #[test]
-fn who_asks_again_has_what_it_had() {
-    let (mut cluster, [first, second, third]) = line();
+fn acquiring_again_changes_nothing() {
+    let (mut cluster, [first, second, third]) = contended_lock();
     assert_eq!(acquire(&mut cluster, first), Answer::Granted { token: 4 });
     assert_eq!(acquire(&mut cluster, third), Answer::Waiting { ahead: 1 });
     assert!(cluster.changed().is_empty());
@@ -62,8 +62,8 @@ fn who_asks_again_has_what_it_had() {
 }
 
 #[test]
-fn who_waits_may_leave_and_nobody_behind_is_told_that_it_is_their_turn() {
-    let (mut cluster, [first, second, third]) = line();
+fn a_waiter_can_leave_without_notifying_later_waiters() {
+    let (mut cluster, [first, second, third]) = contended_lock();
     let (_, of_first) = cluster.watch(&place(first));
     let (_, of_second) = cluster.watch(&place(second));
     let (_, of_third) = cluster.watch(&place(third));
@@ -76,7 +76,7 @@ fn who_waits_may_leave_and_nobody_behind_is_told_that_it_is_their_turn() {
 }
 
 #[test]
-fn a_session_takes_all_its_locks_along() {
+fn ending_a_session_releases_all_its_locks() {
     let mut cluster = Cluster::<Locks>::start(b"").unwrap();
     let session = cluster.open_session();
     for name in ["a", "b"] {
@@ -87,7 +87,7 @@ fn a_session_takes_all_its_locks_along() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_and_changes_nothing() {
+fn invalid_commands_are_refused_and_change_nothing() {
     let mut cluster = Cluster::<Locks>::start(b"").unwrap();
     let acquire = |name: &str| Command::Acquire(name.to_owned());
     assert!(cluster.write(&acquire("door")).unwrap_err().contains("ephemeral"));
@@ -101,7 +101,7 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_line_has_an_end() {
+fn the_queue_is_bounded() {
     let mut locks = Locks::default();
     let mut acquire =
         |session| locks.apply(Command::Acquire("door".to_owned()), &mut Apply::at(1, 0).ephemeral(Some(session)));
@@ -113,8 +113,8 @@ fn a_line_has_an_end() {
 
 /// Checks `samples.txt`, which zraft's own tests pass to `zraft component check`.
 #[test]
-fn the_samples_are_those_of_a_line() {
-    let (mut cluster, [first, second, third]) = line();
+fn the_samples_file_is_up_to_date() {
+    let (mut cluster, [first, second, third]) = contended_lock();
     let attempt = Command::TryAcquire("door".to_owned());
     cluster.write_ephemeral(third, &Command::TryAcquire("window".to_owned())).unwrap();
     cluster.write_ephemeral(first, &Command::TryAcquire("window".to_owned())).unwrap();

@@ -39,12 +39,12 @@ fn items_are_taken_in_order_and_gone_once_they_are_acknowledged() {
     for id in [first, second] {
         assert_eq!(cluster.write_ephemeral(session, &Command::Ack(id)), Ok(Answer::Done));
     }
-    assert_eq!(*cluster.state(), Queues::init(b"").unwrap(), "nothing is left of what is done");
+    assert_eq!(*cluster.state(), Queues::init(b"").unwrap(), "acknowledged items leave no state behind");
     cluster.check();
 }
 
 #[test]
-fn what_a_dead_worker_had_comes_back_before_what_was_put_later_and_its_late_word_counts_for_nothing() {
+fn a_failed_workers_items_are_redelivered_first_and_its_late_ack_is_refused() {
     let mut cluster = Cluster::start(b"").unwrap();
     let ids = ["a", "b", "c"].map(|item| put(&mut cluster, item));
     let (worker, other) = (cluster.open_session(), cluster.open_session());
@@ -64,7 +64,7 @@ fn what_a_dead_worker_had_comes_back_before_what_was_put_later_and_its_late_word
 }
 
 #[test]
-fn what_is_never_acknowledged_dies_and_may_be_revived_or_discarded() {
+fn unacknowledged_items_die_and_can_be_revived_or_discarded() {
     let mut cluster = Cluster::start(br#"{"max_attempts":2}"#).unwrap();
     let (first, second) = (put(&mut cluster, "first"), put(&mut cluster, "second"));
     let (_, dies) = cluster.watch(&Question::Dead(mail()));
@@ -91,7 +91,7 @@ fn what_is_never_acknowledged_dies_and_may_be_revived_or_discarded() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_and_changes_nothing() {
+fn invalid_commands_are_refused_and_change_nothing() {
     let mut cluster = Cluster::<Queues>::start(b"").unwrap();
     let id = put(&mut cluster, "item");
     let session = cluster.open_session();
@@ -125,7 +125,7 @@ fn full_queues_refuse_items_until_some_are_done() {
 
 /// Checks `samples.txt`, which zraft's own tests pass to `zraft component check`.
 #[test]
-fn the_samples_are_those_of_a_working_day() {
+fn the_samples_file_is_up_to_date() {
     let mut cluster = Cluster::start(b"").unwrap();
     let ids = ["a", "b", "c"].map(|item| put(&mut cluster, item));
     let (worker, other) = (cluster.open_session(), cluster.open_session());

@@ -17,14 +17,14 @@ pub(crate) fn budget_bytes() -> Option<u64> {
 
     thread_local! {
         /// Caches the budget, which never changes once the host has reported it.
-        static TOLD: Cell<Option<u64>> = const { Cell::new(None) };
+        static CACHED: Cell<Option<u64>> = const { Cell::new(None) };
     }
-    if TOLD.get().is_none() {
+    if CACHED.get().is_none() {
         let arguments = bindings::wasi::cli::environment::get_arguments();
         let budget = arguments.iter().find_map(|argument| argument.strip_prefix("--memory-bytes=")?.parse().ok());
-        TOLD.set(budget);
+        CACHED.set(budget);
     }
-    TOLD.get()
+    CACHED.get()
 }
 
 /// Returns `None`: outside a component, tests set the budget explicitly.
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_may_take_most_of_the_budget_and_never_all() {
+    fn the_state_gets_most_of_the_budget_but_never_all() {
         let mib = |budget: u64| max_state_bytes(budget << 20) >> 20;
         assert_eq!([1, 2, 16, 64, 1024].map(mib), [0, 0, 6, 42, 762]);
         assert!(max_state_bytes(1 << 20) > 0);

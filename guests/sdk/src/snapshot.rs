@@ -102,7 +102,7 @@ impl RecordWriter {
     pub fn push<T: Serialize>(&mut self, record: &T) {
         let begin = self.pending.len();
         self.pending.extend_from_slice(&[0; LENGTH_BYTES]);
-        let encoded = bincode::serde::encode_into_writer(record, AtEnd(&mut self.pending), STANDARD);
+        let encoded = bincode::serde::encode_into_writer(record, Appender(&mut self.pending), STANDARD);
         encoded.expect("the record can be serialized");
         let (_, record) = self.pending.split_at_mut(begin);
         let (length, record) = record.split_at_mut(LENGTH_BYTES);
@@ -124,9 +124,9 @@ impl RecordWriter {
 }
 
 /// Appends encoded data to a buffer.
-struct AtEnd<'a>(&'a mut Vec<u8>);
+struct Appender<'a>(&'a mut Vec<u8>);
 
-impl Writer for AtEnd<'_> {
+impl Writer for Appender<'_> {
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         self.0.extend_from_slice(bytes);
         Ok(())
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_serde_state_is_cut_into_chunks_and_put_together() {
+    fn a_serde_state_round_trips_through_chunks() {
         let state: Vec<u32> = (0..100).collect();
         let mut reader = SerdeReader::default();
         let mut writer = Vec::<u32>::begin(&Origin::default()).unwrap();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn records_survive_any_cut() {
+    fn records_round_trip_at_any_chunk_size() {
         for size in 1..40 {
             let mut writer = RecordWriter::default();
             (0u32..10).for_each(|number| writer.push(&("record", number)));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_cut_short_is_noticed() {
+    fn a_truncated_record_is_detected() {
         let mut writer = RecordWriter::default();
         writer.push(&1234u32);
         let chunk = writer.take(writer.pending_bytes() - 1).unwrap();

@@ -97,11 +97,11 @@ struct Event {
     index: u64,
     time_ms: u64,
     memory_budget_bytes: u64,
-    deed: Deed,
+    action: Action,
 }
 
 #[derive(Clone, Debug)]
-enum Deed {
+enum Action {
     Apply { session: Option<u64>, data: Vec<u8>, outcome: (calls::Reply, Vec<Vec<u8>>) },
     Query { request: Vec<u8> },
     End { session: u64, changed: Vec<Vec<u8>> },
@@ -160,7 +160,7 @@ where
     /// Opens a session.
     pub fn open_session(&mut self) -> Session {
         self.next_entry();
-        self.remember(Deed::Open);
+        self.record(Action::Open);
         Session(self.index)
     }
 
@@ -168,7 +168,7 @@ where
     pub fn end_session(&mut self, Session(session): Session) {
         let at = self.next_entry();
         let changed = end(&mut self.backend, session, at);
-        self.note(Deed::End { session, changed: changed.clone() }, changed);
+        self.record_changes(Action::End { session, changed: changed.clone() }, changed);
     }
 
     /// Runs a query.
@@ -183,7 +183,7 @@ where
     pub fn watch(&mut self, query: &B::Query) -> (Result<B::Reply, String>, Trigger) {
         let request = encode::<B, _>(query);
         let (reply, watched) = calls::query(&self.backend, request.clone());
-        self.remember(Deed::Query { request });
+        self.record(Action::Query { request });
         self.triggers.push(watched.into_iter().collect());
         (reply.map(decode::<B>), Trigger(self.triggers.len() - 1))
     }
@@ -209,7 +209,7 @@ where
     /// Advances the clock by `ms` milliseconds.
     pub fn wait_ms(&mut self, ms: u64) {
         let end_ms = self.time_ms + ms;
-        self.remember(Deed::Wait { ms });
+        self.record(Action::Wait { ms });
         self.run_timers(end_ms);
         self.time_ms = end_ms;
     }
@@ -249,9 +249,9 @@ where
                 if restarts {
                     backend = restored(&backend, &self.config);
                 }
-                event.repeat(&mut backend, self.timers.as_ref(), how);
+                event.replay(&mut backend, self.timers.as_ref(), how);
             }
-            assert!(written(&backend) == last, "{how}, the state is written otherwise in the end");
+            assert!(written(&backend) == last, "{how}, the final snapshot differs");
         }
     }
 
@@ -259,19 +259,19 @@ where
     #[must_use]
     pub fn samples(&self) -> String {
         let mut lines = String::new();
-        for Event { index, deed, .. } in &self.history {
+        for Event { index, action, .. } in &self.history {
             // Writing to a string cannot fail.
-            let _ = match deed {
-                Deed::Apply { session: None, data, .. } => writeln!(lines, "write {}", as_data(data)),
-                Deed::Apply { session: Some(session), data, .. } => {
+            let _ = match action {
+                Action::Apply { session: None, data, .. } => writeln!(lines, "write {}", as_data(data)),
+                Action::Apply { session: Some(session), data, .. } => {
                     writeln!(lines, "ephemeral s{session} {}", as_data(data))
                 }
-                Deed::Query { request } => writeln!(lines, "query {}", as_data(request)),
-                Deed::End { session, .. } => writeln!(lines, "end s{session}"),
-                Deed::Open => writeln!(lines, "session s{index}"),
-                Deed::Wait { ms } => writeln!(lines, "wait {ms}"),
+                Action::Query { request } => writeln!(lines, "query {}", as_data(request)),
+                Action::End { session, .. } => writeln!(lines, "end s{session}"),
+                Action::Open => writeln!(lines, "session s{index}"),
+                Action::Wait { ms } => writeln!(lines, "wait {ms}"),
                 // Timer calls are implied by the `wait` lines.
-                Deed::Due { .. } => Ok(()),
+                Action::Due { .. } => Ok(()),
             };
         }
         lines
@@ -281,7 +281,7 @@ where
         let at = self.next_entry().ephemeral(session);
         let outcome = calls::apply(&mut self.backend, data.clone(), at);
         let (reply, changed) = outcome.clone();
-        self.note(Deed::Apply { session, data, outcome }, changed);
+        self.record_changes(Action::Apply { session, data, outcome }, changed);
         reply.map(decode::<B>)
     }
 
@@ -291,36 +291,39 @@ where
         Apply::at(self.index, self.time_ms).with_memory_budget(self.memory_budget_bytes)
     }
 
-    fn note(&mut self, deed: Deed, changed: Vec<Vec<u8>>) {
-        let is_concerned = |watched: &BTreeSet<Vec<u8>>| changed.iter().any(|key| watched.contains(key));
-        let concerned = self.triggers.iter().enumerate().filter(|(_, watched)| is_concerned(watched));
-        self.fired.extend(concerned.map(|(trigger, _)| trigger));
+    fn record_changes(&mut self, action: Action, changed: Vec<Vec<u8>>) {
+        let is_affected = |watched: &BTreeSet<Vec<u8>>| changed.iter().any(|key| watched.contains(key));
+        let affected = self.triggers.iter().enumerate().filter(|(_, watched)| is_affected(watched));
+        self.fired.extend(affected.map(|(trigger, _)| trigger));
         self.changed = changed;
-        self.remember(deed);
+        self.record(action);
     }
 
-    fn remember(&mut self, deed: Deed) {
+    fn record(&mut self, action: Action) {
         let Self { index, time_ms, memory_budget_bytes, .. } = *self;
-        self.history.push(Event { index, time_ms, memory_budget_bytes, deed });
+        self.history.push(Event { index, time_ms, memory_budget_bytes, action });
     }
 }
 
 impl Event {
-    fn repeat<B: Backend>(&self, backend: &mut B, timers: Option<&TimerFunctions<B>>, how: &str) {
-        let Self { index, time_ms, memory_budget_bytes, deed } = self;
+    fn replay<B: Backend>(&self, backend: &mut B, timers: Option<&TimerFunctions<B>>, how: &str) {
+        let Self { index, time_ms, memory_budget_bytes, action } = self;
         let at = Apply::at(*index, *time_ms).with_memory_budget(*memory_budget_bytes);
-        match deed {
-            Deed::Apply { session, data, outcome } => {
+        match action {
+            Action::Apply { session, data, outcome } => {
                 let again = calls::apply(backend, data.clone(), at.ephemeral(*session));
-                assert!(again == *outcome, "{how}, the command at {index} came to {again:?} and not {outcome:?}");
+                assert!(again == *outcome, "{how}, the command at {index} returned {again:?} instead of {outcome:?}");
             }
-            Deed::Query { .. } | Deed::Open | Deed::Wait { .. } => {}
-            Deed::End { session, changed } => {
+            Action::Query { .. } | Action::Open | Action::Wait { .. } => {}
+            Action::End { session, changed } => {
                 let again = end(backend, *session, at);
-                assert!(again == *changed, "{how}, the end of session {session} changed {again:?} and not {changed:?}");
+                assert!(
+                    again == *changed,
+                    "{how}, the end of session {session} changed {again:?} instead of {changed:?}"
+                );
             }
-            Deed::Due { due_ms, changed } => {
-                timers.into_iter().for_each(|timers| timers.repeat(backend, at.clone(), (*due_ms, changed), how));
+            Action::Due { due_ms, changed } => {
+                timers.into_iter().for_each(|timers| timers.replay(backend, at.clone(), (*due_ms, changed), how));
             }
         }
     }
@@ -360,7 +363,7 @@ fn written<B: Backend>(backend: &B) -> Vec<u8> {
         bytes
     };
     let [first, rest @ ..] = CHUNK_BYTES.map(cut);
-    assert!(rest.iter().all(|bytes| *bytes == first), "how a snapshot is cut shows in its bytes");
+    assert!(rest.iter().all(|bytes| *bytes == first), "the bytes of a snapshot depend on the chunk size");
     first
 }
 
@@ -377,7 +380,7 @@ fn restored<B: Backend>(backend: &B, config: &[u8]) -> B {
     let [first, ..] = CHUNK_BYTES.map(|chunk_bytes| {
         let restored: Result<B, String> = restore(chunk_bytes);
         let restored = restored.unwrap_or_else(|error| panic!("the backend refused its own snapshot: {error}"));
-        assert!(written(&restored) == bytes, "what was restored is written otherwise than what was snapshotted");
+        assert!(written(&restored) == bytes, "the restored state produces a different snapshot");
         restored
     });
     first

@@ -42,7 +42,7 @@ fn sold_seats_stay_sold() {
 }
 
 #[test]
-fn who_leaves_is_not_present_any_more() {
+fn presence_ends_with_the_session() {
     let mut cluster = start();
     let here = || Seats::here("rustconf".to_owned());
     assert!(cluster.call(here).is_err(), "without a session");

@@ -7,7 +7,7 @@ use std::ops::{Bound, RangeBounds};
 use crate::limits::check_key;
 use crate::piece::Piece;
 use crate::scan::Scan;
-use crate::table::{all_of, check_name, start_of, within};
+use crate::table::{check_name, prefix_of, range_of, within};
 use crate::{Key, ToKey};
 
 /// A secondary index, which finds the rows of a [`Table`](crate::Table) by something other than their key.
@@ -71,28 +71,28 @@ impl<I, K, V> Index<I, K, V> {
     /// function has changed.
     #[must_use = "there may be more entries"]
     pub fn clear_some(&self, limit: u32) -> bool {
-        Piece::new(limit).delete_keys(all_of(self.name))
+        Piece::new(limit).delete_keys(range_of(self.name))
     }
 }
 
 impl<I: Key, K: Key, V> Index<I, K, V> {
     /// Returns the keys of the rows that have the given index key, in order.
     pub fn keys(&self, key: impl ToKey<I>) -> RowKeys<I, K> {
-        self.entries_in(self.place(&key), Bound::Unbounded, Bound::Unbounded).map(|(_, key)| key)
+        self.entries_in(self.store_key(&key), Bound::Unbounded, Bound::Unbounded).map(|(_, key)| key)
     }
 
     /// Returns the index keys within a range, in order, each paired with the key of its row.
     #[must_use]
     pub fn range<T: ToKey<I>>(&self, range: impl RangeBounds<T>) -> Entries<I, K> {
-        let place = |key: &T| self.place(key);
-        self.entries_in(start_of(self.name), range.start_bound().map(place), range.end_bound().map(place))
+        let store_key = |key: &T| self.store_key(key);
+        self.entries_in(prefix_of(self.name), range.start_bound().map(store_key), range.end_bound().map(store_key))
     }
 
-    fn place(&self, key: &impl ToKey<I>) -> Vec<u8> {
-        let mut place = start_of(self.name);
-        key.write(&mut place);
-        check_key("index", self.name, &place);
-        place
+    fn store_key(&self, key: &impl ToKey<I>) -> Vec<u8> {
+        let mut store_key = prefix_of(self.name);
+        key.write(&mut store_key);
+        check_key("index", self.name, &store_key);
+        store_key
     }
 
     fn entries_in(&self, prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Entries<I, K> {
@@ -158,7 +158,7 @@ impl<I: Key, K: Key, V> IndexOf<K, V> for Index<I, K, V> {
 
     fn entries(&self, key: &K, row: &V) -> Vec<Vec<u8>> {
         let entry = |index_key: I| {
-            let mut entry = start_of(self.name);
+            let mut entry = prefix_of(self.name);
             ToKey::<I>::write(&index_key, &mut entry);
             ToKey::<K>::write(key, &mut entry);
             entry

@@ -28,7 +28,8 @@ impl Piece {
         let bytes = self.bytes + value_bytes + keys.into_iter().map(|key| WRITE_COST + key.len()).sum::<usize>();
         let fits = self.rows_left > 0 && (self.bytes == 0 || bytes <= MAX_PIECE_BYTES);
         if fits {
-            (self.rows_left, self.bytes) = (self.rows_left - 1, bytes);
+            self.rows_left -= 1;
+            self.bytes = bytes;
         }
         fits
     }

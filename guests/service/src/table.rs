@@ -148,19 +148,19 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// Returns the row with the given key.
     #[must_use]
     pub fn get(&self, key: impl ToKey<K>) -> Option<V> {
-        self.get_at(&self.place(&key))
+        self.get_at(&self.store_key(&key))
     }
 
     /// Returns whether a row with the given key exists.
     #[must_use]
     pub fn contains(&self, key: impl ToKey<K>) -> bool {
-        store::get(&self.place(&key)).is_some()
+        store::get(&self.store_key(&key)).is_some()
     }
 
     /// Returns the lifetime of a row, or `None` if the row is permanent or missing.
     #[must_use]
     pub fn lifetime(&self, key: impl ToKey<K>) -> Option<Lifetime> {
-        store::lifetime_of(&self.place(&key))
+        store::lifetime_of(&self.store_key(&key))
     }
 
     /// Inserts or replaces a row, and makes it permanent. Use [`update`](Self::update) to keep a row's lifetime.
@@ -168,21 +168,21 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// There are two exceptions. In an ephemeral call, a new row belongs to the caller's session, and a row that
     /// already belongs to a session keeps that lifetime. In a migration, the row keeps its lifetime.
     pub fn put(&self, key: impl ToKey<K>, row: &V) {
-        let place = self.place(&key);
-        let entries = self.entry_changes(self.entries_at(&place), &place, row);
-        store::put(&place, &self.encode(row));
-        (self.change_entries)(entries, &place);
+        let store_key = self.store_key(&key);
+        let entries = self.entry_changes(self.entries_at(&store_key), &store_key, row);
+        store::put(&store_key, &self.encode(row));
+        (self.change_entries)(entries, &store_key);
     }
 
     /// Writes a row that expires at a given time or when a session ends. Returns false, and writes nothing, if that
     /// time has already passed or that session has ended.
     #[must_use = "it may not have been written"]
     pub fn put_for(&self, key: impl ToKey<K>, row: &V, lifetime: Lifetime) -> bool {
-        let place = self.place(&key);
-        let entries = self.entry_changes(self.entries_at(&place), &place, row);
-        let is_written = store::put_for(&place, &self.encode(row), lifetime);
+        let store_key = self.store_key(&key);
+        let entries = self.entry_changes(self.entries_at(&store_key), &store_key, row);
+        let is_written = store::put_for(&store_key, &self.encode(row), lifetime);
         if is_written {
-            (self.change_entries)(entries, &place);
+            (self.change_entries)(entries, &store_key);
         }
         is_written
     }
@@ -202,22 +202,22 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// # assert_eq!(cluster.query(|| (VISITS.get("ann"), VISITS.lifetime("ann"))), (Some(2), Some(lifetime)));
     /// ```
     pub fn update<R>(&self, key: impl ToKey<K>, change: impl FnOnce(&mut V) -> R) -> Option<R> {
-        let place = self.place(&key);
-        let mut row = self.get_at(&place)?;
-        let lifetime = store::lifetime_of(&place);
+        let store_key = self.store_key(&key);
+        let mut row = self.get_at(&store_key)?;
+        let lifetime = store::lifetime_of(&store_key);
         let result = change(&mut row);
         // Read the stored row again, because `change` might have written to the table.
-        let entries = self.entry_changes(self.entries_at(&place), &place, &row);
-        put_with_lifetime(&place, &self.encode(&row), lifetime);
-        (self.change_entries)(entries, &place);
+        let entries = self.entry_changes(self.entries_at(&store_key), &store_key, &row);
+        put_with_lifetime(&store_key, &self.encode(&row), lifetime);
+        (self.change_entries)(entries, &store_key);
         Some(result)
     }
 
     /// Removes a row, if it exists.
     pub fn remove(&self, key: impl ToKey<K>) {
-        let place = self.place(&key);
-        self.entries_at(&place).iter().for_each(|entry| store::delete(entry));
-        store::delete(&place);
+        let store_key = self.store_key(&key);
+        self.entries_at(&store_key).iter().for_each(|entry| store::delete(entry));
+        store::delete(&store_key);
     }
 
     /// Removes a row and returns it.
@@ -231,14 +231,14 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// Returns all rows with their keys, in key order. Use `.rev()` for descending order.
     #[must_use]
     pub fn iter(&self) -> Rows<K, V> {
-        self.rows(all_of(self.name))
+        self.rows(range_of(self.name))
     }
 
     /// Returns the rows whose keys are in a range, such as `5..` or `"a"..="c"`, in key order.
     #[must_use]
     pub fn range<T: ToKey<K>>(&self, range: impl RangeBounds<T>) -> Rows<K, V> {
-        let place = |key: &T| self.place(key);
-        self.rows(within(self.start(), range.start_bound().map(place), range.end_bound().map(place)))
+        let store_key = |key: &T| self.store_key(key);
+        self.rows(within(self.start(), range.start_bound().map(store_key), range.end_bound().map(store_key)))
     }
 
     /// Returns the rows whose keys start with `prefix`, in key order. For example, `(event,)` matches the keys
@@ -267,7 +267,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     pub fn by<I: Key>(&self, index: &Index<I, K, V>, key: impl ToKey<I>) -> impl Iterator<Item = (K, V)> {
         let table = *self;
         index.keys(key).filter_map(move |key| {
-            let row = table.get_at(&table.place(&key))?;
+            let row = table.get_at(&table.store_key(&key))?;
             Some((key, row))
         })
     }
@@ -279,7 +279,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// [`clear_some`](Self::clear_some) works for tables of any size.
     pub fn clear(&self) {
         let names = self.indexes.iter().map(|index| index.name()).chain([self.name]);
-        names.for_each(|name| store::delete_range(&all_of(name)));
+        names.for_each(|name| store::delete_range(&range_of(name)));
     }
 
     /// Removes up to `limit` rows and their index entries, or fewer if the rows are large. Returns true if rows remain:
@@ -300,18 +300,18 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     pub fn clear_some(&self, limit: u32) -> bool {
         let mut piece = Piece::new(limit);
         if self.indexes.is_empty() {
-            return piece.delete_keys(all_of(self.name));
+            return piece.delete_keys(range_of(self.name));
         }
-        for (place, bytes) in Scan::new(all_of(self.name)) {
-            let mut keys = self.stored_entries(&place, &self.decode(&bytes));
-            keys.push(place);
+        for (store_key, bytes) in Scan::new(range_of(self.name)) {
+            let mut keys = self.stored_entries(&store_key, &self.decode(&bytes));
+            keys.push(store_key);
             if !piece.admit(&keys, bytes.len()) {
                 return true;
             }
             keys.iter().for_each(|key| store::delete(key));
         }
         // An index whose function has changed may still have entries.
-        self.indexes.iter().any(|index| piece.delete_keys(all_of(index.name())))
+        self.indexes.iter().any(|index| piece.delete_keys(range_of(index.name())))
     }
 
     /// Rewrites up to `limit` rows, or fewer if they exceed 4 MiB, in the current version and adds them to all indexes.
@@ -330,19 +330,19 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// ```
     #[must_use = "there may be more rows"]
     pub fn rewrite(&self, progress: Option<Vec<u8>>, limit: u32) -> Option<Vec<u8>> {
-        let mut range = all_of(self.name);
+        let mut range = range_of(self.name);
         range.start = progress.unwrap_or(range.start);
         let mut piece = Piece::new(limit);
-        for (place, bytes) in Scan::new(range) {
+        for (store_key, bytes) in Scan::new(range) {
             let row = self.decode(&bytes);
-            let (value, entries) = (self.encode(&row), self.entry_changes(Vec::new(), &place, &row));
+            let (value, entries) = (self.encode(&row), self.entry_changes(Vec::new(), &store_key, &row));
             // An entry may take a second write, for its lifetime.
-            let keys = entries.written.iter().chain(&entries.written).chain([&place]);
+            let keys = entries.written.iter().chain(&entries.written).chain([&store_key]);
             if !piece.admit(keys, value.len().max(bytes.len())) {
-                return Some(place);
+                return Some(store_key);
             }
-            put_with_lifetime(&place, &value, store::lifetime_of(&place));
-            (self.change_entries)(entries, &place);
+            put_with_lifetime(&store_key, &value, store::lifetime_of(&store_key));
+            (self.change_entries)(entries, &store_key);
         }
         None
     }
@@ -352,27 +352,27 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 
     fn start(&self) -> Vec<u8> {
-        start_of(self.name)
+        prefix_of(self.name)
     }
 
     /// Returns the store key of a row: the table's prefix, followed by the encoded key.
-    fn place(&self, key: &impl ToKey<K>) -> Vec<u8> {
-        let mut place = self.start();
-        key.write(&mut place);
-        check_key("table", self.name, &place);
-        place
+    fn store_key(&self, key: &impl ToKey<K>) -> Vec<u8> {
+        let mut store_key = self.start();
+        key.write(&mut store_key);
+        check_key("table", self.name, &store_key);
+        store_key
     }
 
-    fn key_at(&self, place: &[u8]) -> K {
-        let mut rest = &place[self.name.len() + 1..];
+    fn key_at(&self, store_key: &[u8]) -> K {
+        let mut rest = &store_key[self.name.len() + 1..];
         let key = K::read(&mut rest).filter(|_| rest.is_empty());
         key.unwrap_or_else(|| {
-            panic!("a key of the table '{}' is no {}: {place:?}", self.name, std::any::type_name::<K>())
+            panic!("a key of the table '{}' is no {}: {store_key:?}", self.name, std::any::type_name::<K>())
         })
     }
 
-    fn get_at(&self, place: &[u8]) -> Option<V> {
-        store::get(place).map(|bytes| self.decode(&bytes))
+    fn get_at(&self, store_key: &[u8]) -> Option<V> {
+        store::get(store_key).map(|bytes| self.decode(&bytes))
     }
 
     fn encode(&self, row: &V) -> Vec<u8> {
@@ -401,34 +401,34 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 
     /// Returns the index entries of a row, each with the name of its index.
-    fn entries(&self, place: &[u8], row: &V) -> Vec<(&'static str, Vec<u8>)> {
+    fn entries(&self, store_key: &[u8], row: &V) -> Vec<(&'static str, Vec<u8>)> {
         if self.indexes.is_empty() {
             return Vec::new();
         }
-        let key = self.key_at(place);
+        let key = self.key_at(store_key);
         let of = |index: &&'static dyn IndexOf<K, V>| std::iter::repeat(index.name()).zip(index.entries(&key, row));
         self.indexes.iter().flat_map(of).collect()
     }
 
     /// Returns the index entries that can exist for a stored row. Oversized entries are skipped: a row that predates an
     /// index can yield one, and that row must still be removable.
-    fn stored_entries(&self, place: &[u8], row: &V) -> Vec<Vec<u8>> {
-        let entries = self.entries(place, row).into_iter().map(|(_, entry)| entry);
+    fn stored_entries(&self, store_key: &[u8], row: &V) -> Vec<Vec<u8>> {
+        let entries = self.entries(store_key, row).into_iter().map(|(_, entry)| entry);
         entries.filter(|entry| entry.len() <= MAX_KEY_BYTES).collect()
     }
 
     /// Returns the index entries of the row that is currently stored under this key.
-    fn entries_at(&self, place: &[u8]) -> Vec<Vec<u8>> {
+    fn entries_at(&self, store_key: &[u8]) -> Vec<Vec<u8>> {
         // Without an index, the old row need not be read.
         if self.indexes.is_empty() {
             return Vec::new();
         }
-        self.get_at(place).map_or_else(Vec::new, |row| self.stored_entries(place, &row))
+        self.get_at(store_key).map_or_else(Vec::new, |row| self.stored_entries(store_key, &row))
     }
 
     /// Computes the index changes for replacing a row that has the entries `before` with `row`.
-    fn entry_changes(&self, mut before: Vec<Vec<u8>>, place: &[u8], row: &V) -> EntryChanges {
-        let entries = self.entries(place, row);
+    fn entry_changes(&self, mut before: Vec<Vec<u8>>, store_key: &[u8], row: &V) -> EntryChanges {
+        let entries = self.entries(store_key, row);
         entries.iter().for_each(|(index, entry)| check_key("index", index, entry));
         let written: Vec<_> = entries.into_iter().map(|(_, entry)| entry).collect();
         before.retain(|entry| !written.contains(entry));
@@ -444,8 +444,8 @@ struct EntryChanges {
 
 impl EntryChanges {
     /// Applies the changes. The row must already be written, because the entries inherit its lifetime.
-    fn apply(self, place: &[u8]) {
-        let lifetime = store::lifetime_of(place);
+    fn apply(self, store_key: &[u8]) {
+        let lifetime = store::lifetime_of(store_key);
         self.deleted.iter().for_each(|entry| store::delete(entry));
         self.written.iter().for_each(|entry| put_with_lifetime(entry, &[], lifetime));
     }
@@ -484,8 +484,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Rows<K, V> {
         Self { scan: self.scan.single(), ..self }
     }
 
-    fn row(&self, (place, bytes): (Vec<u8>, Vec<u8>)) -> (K, V) {
-        (self.table.key_at(&place), self.table.decode(&bytes))
+    fn row(&self, (store_key, bytes): (Vec<u8>, Vec<u8>)) -> (K, V) {
+        (self.table.key_at(&store_key), self.table.decode(&bytes))
     }
 }
 
@@ -510,15 +510,15 @@ impl<K: Key, V: Serialize + DeserializeOwned> DoubleEndedIterator for Rows<K, V>
 pub(crate) const fn check_name(name: &str) {
     let bytes = name.as_bytes();
     assert!(!bytes.is_empty() && bytes.len() <= MAX_NAME_BYTES, "a name has 1 to 100 bytes");
-    let mut place = 0;
-    while place < bytes.len() {
-        assert!(bytes[place] != 0, "a name has no zero");
-        place += 1;
+    let mut position = 0;
+    while position < bytes.len() {
+        assert!(bytes[position] != 0, "a name has no zero");
+        position += 1;
     }
 }
 
 /// Returns the prefix shared by all keys of a table or an index.
-pub(crate) fn start_of(name: &str) -> Vec<u8> {
+pub(crate) fn prefix_of(name: &str) -> Vec<u8> {
     let mut start = Vec::with_capacity(name.len() + 32);
     start.extend_from_slice(name.as_bytes());
     start.push(0);
@@ -526,20 +526,20 @@ pub(crate) fn start_of(name: &str) -> Vec<u8> {
 }
 
 /// Returns the range that covers all keys of a table or an index.
-pub(crate) fn all_of(name: &str) -> Range {
-    within(start_of(name), Bound::Unbounded, Bound::Unbounded)
+pub(crate) fn range_of(name: &str) -> Range {
+    within(prefix_of(name), Bound::Unbounded, Bound::Unbounded)
 }
 
 /// Returns the range of keys that start with `prefix` and lie between two bounds.
 pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Range {
     let end = match end {
-        Bound::Included(key) => behind(key),
+        Bound::Included(key) => prefix_end(key),
         Bound::Excluded(key) => Some(key),
-        Bound::Unbounded => behind(prefix.clone()),
+        Bound::Unbounded => prefix_end(prefix.clone()),
     };
     let start = match start {
         Bound::Included(key) => key,
-        Bound::Excluded(key) => behind(key).unwrap_or_default(),
+        Bound::Excluded(key) => prefix_end(key).unwrap_or_default(),
         Bound::Unbounded => prefix,
     };
     Range { start, end }
@@ -547,7 +547,7 @@ pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>
 
 /// Returns the smallest key that is greater than all keys with this prefix. This also works for a complete key, because
 /// no key is a prefix of another key of the same table.
-fn behind(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
+fn prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
     while let Some(last) = prefix.pop() {
         if last < 0xff {
             prefix.push(last + 1);

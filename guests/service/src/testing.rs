@@ -205,7 +205,8 @@ impl Cluster {
             pieces += 1;
             let call = migrated.client().as_call(CallKind::Migration);
             let (result, state) = host::run(call, || migrate(argument.to_vec(), progress));
-            (progress, migrated.state) = (result?, state);
+            progress = result?;
+            migrated.state = state;
             if progress.is_none() {
                 *self = migrated;
                 return Ok(pieces);

@@ -95,7 +95,7 @@ fn json_values_survive() {
 }
 
 #[test]
-fn fields_may_come_and_go_and_become_optional() {
+fn fields_can_be_added_removed_and_made_optional() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Later {
         #[serde(default)]
@@ -133,7 +133,7 @@ fn damaged_bytes_are_refused() {
 }
 
 #[test]
-fn a_chunk_is_not_cut_anew() {
+fn a_state_that_fits_is_returned_in_one_chunk() {
     let mut reader = SerdeReader::default();
     let first = 5u8.next_chunk(&mut reader, usize::MAX).unwrap();
     assert_eq!((first, 5u8.next_chunk(&mut reader, usize::MAX)), ([MAGIC, b"\x85"].concat(), None));

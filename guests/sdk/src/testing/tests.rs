@@ -6,7 +6,7 @@ use super::*;
 use crate::{Query, Raw, Snapshot};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Breach {
+enum Violation {
     None,
     QueriesChange,
     Forgets,
@@ -17,14 +17,14 @@ enum Breach {
 
 /// Appends the bytes of all commands.
 struct Text {
-    breach: Breach,
+    violation: Violation,
     bytes: Vec<u8>,
     queries: Cell<u8>,
 }
 
 impl Text {
-    fn start(breach: Breach) -> Cluster<Self> {
-        let mut cluster = Cluster::start(format!("{breach:?}").as_bytes()).unwrap();
+    fn start(violation: Violation) -> Cluster<Self> {
+        let mut cluster = Cluster::start(format!("{violation:?}").as_bytes()).unwrap();
         cluster.write(&b"some".to_vec()).unwrap();
         let session = cluster.open_session();
         cluster.write_ephemeral(session, &b"thing".to_vec()).unwrap();
@@ -42,9 +42,16 @@ impl Backend for Text {
     type Reply = Vec<u8>;
 
     fn init(config: &[u8]) -> Result<Self, String> {
-        let all = [Breach::None, Breach::QueriesChange, Breach::Forgets, Breach::Cuts, Breach::Refuses, Breach::Empty];
-        let breach = all.into_iter().find(|breach| format!("{breach:?}").as_bytes() == config);
-        Ok(Self { breach: breach.ok_or("no such breach")?, bytes: Vec::new(), queries: Cell::new(0) })
+        let all = [
+            Violation::None,
+            Violation::QueriesChange,
+            Violation::Forgets,
+            Violation::Cuts,
+            Violation::Refuses,
+            Violation::Empty,
+        ];
+        let violation = all.into_iter().find(|violation| format!("{violation:?}").as_bytes() == config);
+        Ok(Self { violation: violation.ok_or("no such violation")?, bytes: Vec::new(), queries: Cell::new(0) })
     }
 
     fn apply(&mut self, command: Vec<u8>, at: &mut Apply) -> Result<Vec<u8>, String> {
@@ -58,7 +65,7 @@ impl Backend for Text {
 
     fn query(&self, _query: Vec<u8>, at: &mut Query) -> Result<Vec<u8>, String> {
         at.watch("text");
-        self.queries.set(self.queries.get() + u8::from(self.breach == Breach::QueriesChange));
+        self.queries.set(self.queries.get() + u8::from(self.violation == Violation::QueriesChange));
         Ok(self.bytes.clone())
     }
 
@@ -74,18 +81,18 @@ impl Snapshot for Text {
 
     fn next_chunk(&self, (began, position): &mut (bool, usize), max_bytes: usize) -> Option<Vec<u8>> {
         if !std::mem::replace(began, true) {
-            let cut = if self.breach == Breach::Cuts { (max_bytes % 251) as u8 } else { 0 };
+            let cut = if self.violation == Violation::Cuts { (max_bytes % 251) as u8 } else { 0 };
             return Some(vec![cut ^ self.queries.get()]);
         }
         let end = self.bytes.len().min(*position + max_bytes);
         let chunk = self.bytes[*position..end].to_vec();
         *position = end;
-        (!chunk.is_empty() || self.breach == Breach::Empty).then_some(chunk)
+        (!chunk.is_empty() || self.violation == Violation::Empty).then_some(chunk)
     }
 
     fn begin(origin: &Origin) -> Result<(Text, Vec<u8>), String> {
         let text = Text::init(&origin.config)?;
-        if text.breach == Breach::Refuses { Err("no good".to_owned()) } else { Ok((text, Vec::new())) }
+        if text.violation == Violation::Refuses { Err("no good".to_owned()) } else { Ok((text, Vec::new())) }
     }
 
     fn take_chunk((_, bytes): &mut (Text, Vec<u8>), chunk: Vec<u8>) -> Result<(), String> {
@@ -94,7 +101,7 @@ impl Snapshot for Text {
     }
 
     fn finish((mut text, mut bytes): (Text, Vec<u8>)) -> Result<Text, String> {
-        if text.breach == Breach::Forgets && bytes.len() > 1 {
+        if text.violation == Violation::Forgets && bytes.len() > 1 {
             bytes.pop();
         }
         text.bytes = bytes.split_off(1);
@@ -102,8 +109,8 @@ impl Snapshot for Text {
     }
 }
 
-fn complaint(of: impl FnOnce() + std::panic::UnwindSafe) -> String {
-    let panic = std::panic::catch_unwind(of).expect_err("the breach is found");
+fn panic_message(of: impl FnOnce() + std::panic::UnwindSafe) -> String {
+    let panic = std::panic::catch_unwind(of).expect_err("the violation is found");
     match panic.downcast::<String>() {
         Ok(message) => *message,
         Err(panic) => panic.downcast::<&str>().expect("a message").to_string(),
@@ -111,31 +118,31 @@ fn complaint(of: impl FnOnce() + std::panic::UnwindSafe) -> String {
 }
 
 #[test]
-fn what_keeps_its_promises_passes() {
-    let mut cluster = Text::start(Breach::None);
+fn a_correct_backend_passes() {
+    let mut cluster = Text::start(Violation::None);
     cluster.restart();
     cluster.check();
     assert_eq!(cluster.state().bytes, b"something2");
 }
 
 #[test]
-fn each_breach_is_found() {
-    for (breach, expected) in [
-        (Breach::QueriesChange, "without the queries, the state is written otherwise"),
-        (Breach::Forgets, "what was restored is written otherwise"),
-        (Breach::Cuts, "how a snapshot is cut shows"),
-        (Breach::Refuses, "refused its own snapshot: no good"),
-        (Breach::Empty, "a chunk of 0 bytes"),
+fn each_violation_is_detected() {
+    for (violation, expected) in [
+        (Violation::QueriesChange, "without the queries, the final snapshot differs"),
+        (Violation::Forgets, "the restored state produces a different snapshot"),
+        (Violation::Cuts, "depend on the chunk size"),
+        (Violation::Refuses, "refused its own snapshot: no good"),
+        (Violation::Empty, "a chunk of 0 bytes"),
     ] {
-        let found = complaint(move || Text::start(breach).check());
-        assert!(found.contains(expected), "{breach:?}: {found}");
+        let found = panic_message(move || Text::start(violation).check());
+        assert!(found.contains(expected), "{violation:?}: {found}");
     }
     assert!(Cluster::<Text>::start(b"fast").is_err());
 }
 
 #[test]
-fn triggers_fire_for_what_changes_after_their_query() {
-    let mut cluster = Text::start(Breach::None);
+fn triggers_fire_for_changes_after_their_query() {
+    let mut cluster = Text::start(Violation::None);
     let (reply, trigger) = cluster.watch(&b"?".to_vec());
     assert_eq!(reply.unwrap(), b"something2");
     assert_eq!(cluster.write_bytes(b"\0"), Err("a zero".to_owned()));
@@ -147,8 +154,8 @@ fn triggers_fire_for_what_changes_after_their_query() {
 }
 
 #[test]
-fn samples_tell_what_was_done() {
-    let mut cluster = Text::start(Breach::None);
+fn samples_list_every_call() {
+    let mut cluster = Text::start(Violation::None);
     cluster.wait_ms(50);
     cluster.write(&b"hex:".to_vec()).unwrap();
     cluster.write(&vec![1, 255]).unwrap();

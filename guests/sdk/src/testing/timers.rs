@@ -1,6 +1,6 @@
 //! Timers in the test cluster.
 
-use super::{Cluster, Deed};
+use super::{Action, Cluster};
 use crate::{Apply, Backend, Decode, Encode, Timers};
 
 /// Maximum number of `due` calls without the clock advancing. A backend that needs more is assumed to loop forever.
@@ -34,7 +34,7 @@ where
             self.time_ms = self.time_ms.max(due_ms);
             let at = Apply::at(self.index, self.time_ms).with_memory_budget(self.memory_budget_bytes);
             let changed = self.timers.as_ref().map(|timers| timers.call(&mut self.backend, at)).unwrap_or_default();
-            self.note(Deed::Due { due_ms, changed: changed.clone() }, changed);
+            self.record_changes(Action::Due { due_ms, changed: changed.clone() }, changed);
         }
     }
 
@@ -51,11 +51,11 @@ impl<B> TimerFunctions<B> {
 
     /// Replays a `due` call. Also checks the deadline, because any replica might become the leader that schedules the
     /// call.
-    pub(super) fn repeat(&self, backend: &mut B, at: Apply, (due_ms, changed): (u64, &[Vec<u8>]), how: &str) {
+    pub(super) fn replay(&self, backend: &mut B, at: Apply, (due_ms, changed): (u64, &[Vec<u8>]), how: &str) {
         let next = (self.next_due_ms)(backend);
         assert!(next == Some(due_ms), "{how}, {next:?} is due next and not {due_ms} ms");
         let again = self.call(backend, at);
-        assert!(again == changed, "{how}, what was due at {due_ms} ms changed {again:?} and not {changed:?}");
+        assert!(again == changed, "{how}, the timer at {due_ms} ms changed {again:?} instead of {changed:?}");
     }
 }
 
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_is_done_at_its_time() {
+    fn timers_fire_at_their_deadlines() {
         let mut cluster = Cluster::<Alarm>::start(b"").unwrap().with_timers();
         cluster.wait_ms(0);
         for after_ms in [500, 99, 7000] {
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "None is due next and not")]
-    fn a_time_that_is_in_no_snapshot_is_found() {
+    fn a_deadline_lost_by_a_restore_is_detected() {
         let mut cluster = Cluster::<Alarm>::start(b"forgetful").unwrap().with_timers();
         cluster.write(&5).unwrap();
         cluster.restart();
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "after 1000 calls")]
-    fn a_backend_that_leaves_its_work_undone_is_found() {
+    fn a_deadline_that_never_advances_is_detected() {
         let mut cluster = Cluster::<Alarm>::start(b"broken").unwrap().with_timers();
         cluster.write(&5).unwrap();
         cluster.wait_ms(10);

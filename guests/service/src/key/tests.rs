@@ -106,7 +106,7 @@ fn bytes_sort_as_values_do() {
 }
 
 #[test]
-fn other_bytes_are_no_key() {
+fn invalid_bytes_do_not_decode() {
     assert_eq!(u32::read(&mut [1, 2, 3].as_slice()), None);
     assert_eq!(bool::read(&mut [2].as_slice()), None);
     assert_eq!(char::read(&mut [0, 0, 0xd8, 0].as_slice()), None);
@@ -117,7 +117,7 @@ fn other_bytes_are_no_key() {
 }
 
 #[test]
-fn a_prefix_is_the_beginning_of_its_keys_alone() {
+fn a_prefix_matches_exactly_its_keys() {
     let mut random = Random(7);
     for _ in 0..3000 {
         let (one, other) = (random.text(), random.text());

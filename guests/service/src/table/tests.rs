@@ -57,7 +57,7 @@ fn ranges_are_read_from_both_ends() {
 }
 
 #[test]
-fn prefixes_find_the_keys_that_begin_so() {
+fn a_prefix_finds_the_keys_that_start_with_it() {
     let mut cluster = Cluster::new();
     cluster.run(|| {
         for (name, number) in [("a", 1), ("a", -1), ("ab", 0), ("b", 2)] {
@@ -74,7 +74,7 @@ fn prefixes_find_the_keys_that_begin_so() {
 
 /// Every index matches the rows after any sequence of writes.
 #[test]
-fn indexes_keep_step() {
+fn indexes_match_the_rows() {
     let mut cluster = Cluster::new();
     let mut model = BTreeMap::new();
     for step in 0_u64..400 {
@@ -167,7 +167,7 @@ fn rows_of_later_versions_are_not_misread() {
 
 /// The lifetimes of a row and of all index entries in the store.
 fn lifetimes(cluster: &mut Cluster, id: u64) -> (Option<Lifetime>, Vec<Option<Lifetime>>) {
-    let entries = || Scan::new(all_of("holds.event")).chain(Scan::new(all_of("holds.seat")));
+    let entries = || Scan::new(range_of("holds.event")).chain(Scan::new(range_of("holds.seat")));
     cluster.query(|| (HOLDS.lifetime(id), entries().map(|(entry, _)| store::lifetime_of(&entry)).collect()))
 }
 

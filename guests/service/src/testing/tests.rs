@@ -29,7 +29,7 @@ fn a_refused_call_writes_nothing() {
 }
 
 #[test]
-fn a_panic_writes_nothing_and_the_cluster_goes_on() {
+fn a_panic_writes_nothing_and_the_cluster_stays_usable() {
     let mut cluster = Cluster::new();
     let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         cluster.run(|| {
@@ -71,7 +71,7 @@ fn timers_are_called_in_order_and_can_set_others() {
 }
 
 #[test]
-fn a_timer_that_sets_itself_again_at_once_lets_time_pass() {
+fn a_timer_that_reschedules_itself_immediately_lets_time_advance() {
     fn timer(name: String, _data: Vec<u8>) {
         log(name.clone());
         context::set_timer(&name, 0, b"");
@@ -83,7 +83,7 @@ fn a_timer_that_sets_itself_again_at_once_lets_time_pass() {
 }
 
 #[test]
-fn the_end_of_a_session_is_told_with_its_keys() {
+fn the_end_of_a_session_is_reported_with_its_keys() {
     fn session_ended(session: u64, deleted: Vec<Vec<u8>>) {
         log(format!("{session} {}", deleted.len()));
     }
@@ -101,7 +101,7 @@ fn the_end_of_a_session_is_told_with_its_keys() {
 }
 
 #[test]
-fn pages_are_limited_and_say_what_is_left() {
+fn pages_are_limited_and_return_the_remaining_range() {
     let mut cluster = Cluster::new();
     cluster.run(|| (0..5).for_each(|key| store::put(&[key], &vec![0; 400 << 10])));
     let range = |start: u8, end: u8| Range { start: vec![start], end: Some(vec![end]) };
@@ -158,7 +158,7 @@ fn a_lifetime_can_be_changed_and_a_migration_keeps_it() {
 }
 
 #[test]
-fn a_failing_timer_is_retried_with_growing_pauses_and_at_once_after_an_upgrade() {
+fn a_failing_timer_is_retried_with_backoff_and_immediately_after_an_upgrade() {
     thread_local! {
         static ATTEMPTS_S: std::cell::RefCell<Vec<u64>> = const { std::cell::RefCell::new(Vec::new()) };
     }
