@@ -35,13 +35,13 @@ typedef struct {
 
 // One committed command.
 typedef struct types_command_t {
-  // The command's log index. It grows with every command, with gaps.
+  // The command's log index. Indexes increase with every command, but are not consecutive.
   uint64_t   index;
-  // The time in milliseconds since the Unix epoch, set by the leader. It never goes back.
+  // The time in milliseconds since the Unix epoch, set by the leader. It never decreases.
   uint64_t   time_ms;
   // Set for an ephemeral command: the data that it writes must be removed when this session ends.
   types_option_session_id_t   session;
-  // The data of the command, from the client.
+  // The payload that the client sent.
   backend_list_u8_t   data;
 } types_command_t;
 
@@ -83,7 +83,7 @@ typedef struct {
 typedef struct types_origin_t {
   // The `version` of the backend that wrote the snapshot.
   backend_string_t   version;
-  // The config of the cluster.
+  // The cluster's configuration.
   backend_list_u8_t   config;
   // Set only during an upgrade of a running cluster: the operator's migration argument, which may be empty.
   backend_option_list_u8_t   migration;
