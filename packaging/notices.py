@@ -1,4 +1,4 @@
-"""Prints the licenses of the crates that the program consists of. Most demand it of whoever passes the program on."""
+"""Prints the licenses of the crates in the binary. Most of them must be included when it is redistributed."""
 
 import json
 import os
@@ -9,7 +9,7 @@ FILES = ("license", "licence", "copying", "copyright", "notice")
 
 
 def program_crates():
-    """The crates that are in the program, and not only needed to build or test it."""
+    """Returns the crates that are linked into the binary, excluding build and test dependencies."""
     platform = f"--filter-platform={os.uname().machine}-unknown-linux-gnu"
     command = ["cargo", "metadata", "--locked", "--format-version=1", platform]
     metadata = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
@@ -25,7 +25,7 @@ def program_crates():
 
 
 def notices():
-    """Each text once, with the crates that have it."""
+    """Maps each distinct license text to the crates that use it."""
     crates_by_text = {}
     for crate in program_crates():
         name = f"{crate['name']} {crate['version']}: {crate['license']}"

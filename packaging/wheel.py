@@ -1,7 +1,8 @@
-"""Writes a wheel that brings a program: wheel.py PREFIX VERSION FOLDER
+"""Writes a wheel that contains a prebuilt binary: wheel.py PREFIX VERSION DIR
 
-`bin` of the prefix becomes the environment's scripts. The rest becomes its data, where `man` and shells look for what belongs to the
-programs in its `bin`. Tools that make wheels of Rust projects build the program themselves; here all packages have the same one.
+The prefix's `bin` is installed as the environment's scripts. The rest is installed as data, where `man` and shells look
+for the pages and completions of those programs. The usual tools for Rust wheels build the binary themselves, but all
+zraft packages must contain the same one.
 """
 
 import base64
@@ -25,18 +26,18 @@ Description-Content-Type: text/markdown
 
 
 def platform(program):
-    """The tag for systems with the glibc that the program needs (PEP 600)."""
+    """Returns the platform tag for the glibc version that the binary needs (PEP 600)."""
     needs = subprocess.run(["objdump", "-p", program], check=True, capture_output=True, text=True).stdout
     minor = max(int(version) for version in re.findall(r"GLIBC_2\.(\d+)", needs))
     return f"manylinux_2_{minor}_{os.uname().machine}"
 
 
 def python_version(version):
-    """1.0.0-rc.1 is 1.0.0rc1 for Python (PEP 440)."""
+    """Converts a version such as 1.0.0-rc.1 to Python's form, 1.0.0rc1 (PEP 440)."""
     return re.sub(r"-(a|b|rc)[a-z]*\.?", r"\1", version)
 
 
-def write(prefix, version, folder):
+def write(prefix, version, directory):
     root = Path(__file__).parent.parent
     tag = f"py3-none-{platform(prefix / 'bin/zraft')}"
     info, data = f"zraft-{version}.dist-info", f"zraft-{version}.data"
@@ -51,9 +52,9 @@ def write(prefix, version, folder):
     digests = {name: base64.urlsafe_b64encode(hashlib.sha256(content).digest()) for name, content in files.items()}
     lines = [f"{name},sha256={digests[name].decode().rstrip('=')},{len(files[name])}\n" for name in files]
     files[f"{info}/RECORD"] = "".join([*lines, f"{info}/RECORD,,\n"]).encode()
-    with zipfile.ZipFile(folder / f"zraft-{version}-{tag}.whl", "w", zipfile.ZIP_DEFLATED) as wheel:
+    with zipfile.ZipFile(directory / f"zraft-{version}-{tag}.whl", "w", zipfile.ZIP_DEFLATED) as wheel:
         for name, content in files.items():
-            # With a fixed time, the same program gives the same wheel.
+            # ZipInfo has a fixed timestamp, which makes the wheel reproducible.
             entry = zipfile.ZipInfo(name)
             entry.compress_type = zipfile.ZIP_DEFLATED
             entry.external_attr = (0o100755 if "/scripts/" in name else 0o100644) << 16

@@ -49,7 +49,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: { severity: critical, cluster: kv }
-            exp_annotations: { summary: "Cluster kv has no leader: it answers nothing" }
+            exp_annotations: { summary: "Cluster kv has no leader and cannot serve requests" }
       - alertname: ZraftNodeDown
         eval_time: 2m
         exp_alerts:
@@ -65,7 +65,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: kv }
-            exp_annotations: { summary: "The leader of cluster kv does not hear 1 of its members" }
+            exp_annotations: { summary: "The leader of cluster kv gets no response from 1 of its members" }
 
   - name: disks that are nearly full, by share and by what a node needs
     interval: 15s
@@ -88,7 +88,7 @@ tests:
   - name: a certificate near its end
     interval: 15s
     input_series:
-      # The test begins at 1970: ten days are left.
+      # The test clock starts at the Unix epoch, so ten days are left.
       - { series: 'zraft_certificate_expiry_timestamp_seconds{instance="a"}', values: '864060x10' }
       - { series: 'zraft_certificate_expiry_timestamp_seconds{instance="b"}', values: '31536000x10' }
     alert_rule_test:
@@ -107,7 +107,7 @@ tests:
         eval_time: 4m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: kv }
-            exp_annotations: { summary: "The component of cluster kv dies of requests" }
+            exp_annotations: { summary: "The component of cluster kv is crashing on requests" }
 
   - name: a service near its quota, until that is raised
     interval: 15s
@@ -121,7 +121,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: shop }
-            exp_annotations: { summary: "Service shop takes 85% of its quota" }
+            exp_annotations: { summary: "Service shop uses 85% of its quota" }
       - alertname: ZraftStateNearlyFull
         eval_time: 4m
         exp_alerts: []
@@ -160,12 +160,12 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: critical, cluster: prod, exported_cluster: kv }
-            exp_annotations: { summary: "Cluster kv has no leader: it answers nothing" }
+            exp_annotations: { summary: "Cluster kv has no leader and cannot serve requests" }
       - alertname: ZraftPeerLost
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
-            exp_annotations: { summary: "The leader of cluster kv does not hear 1 of its members" }
+            exp_annotations: { summary: "The leader of cluster kv gets no response from 1 of its members" }
       - alertname: ZraftNotReady
         eval_time: 12m
         exp_alerts:
@@ -175,22 +175,22 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv, instance: a }
-            exp_annotations: { summary: "A member of cluster kv lacks 200000 entries" }
+            exp_annotations: { summary: "A member of cluster kv is 200000 entries behind" }
       - alertname: ZraftNoSnapshots
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv, instance: a }
-            exp_annotations: { summary: "The log of cluster kv grows on a: no snapshot is made" }
+            exp_annotations: { summary: "The log of cluster kv grows on a: no snapshot is being taken" }
       - alertname: ZraftBackendDies
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
-            exp_annotations: { summary: "The component of cluster kv dies of requests" }
+            exp_annotations: { summary: "The component of cluster kv is crashing on requests" }
       - alertname: ZraftStateNearlyFull
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
-            exp_annotations: { summary: "Service kv takes 90% of its quota" }
+            exp_annotations: { summary: "Service kv uses 90% of its quota" }
       - alertname: ZraftTimersFail
         eval_time: 12m
         exp_alerts:

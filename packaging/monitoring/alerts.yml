@@ -18,7 +18,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Cluster {{ or $labels.exported_cluster $labels.cluster }} has no leader: it answers nothing"
+          summary: "Cluster {{ or $labels.exported_cluster $labels.cluster }} has no leader and cannot serve requests"
 
       - alert: ZraftPeerLost
         expr: max by (cluster, exported_cluster) (zraft_cluster_silent_members) > 0
@@ -26,7 +26,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The leader of cluster {{ or $labels.exported_cluster $labels.cluster }} does not hear {{ $value }} of its members"
+          summary: "The leader of cluster {{ or $labels.exported_cluster $labels.cluster }} gets no response from {{ $value }} of its members"
 
       - alert: ZraftNotReady
         expr: zraft_cluster_ready == 0
@@ -42,7 +42,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A member of cluster {{ or $labels.exported_cluster $labels.cluster }} lacks {{ $value }} entries"
+          summary: "A member of cluster {{ or $labels.exported_cluster $labels.cluster }} is {{ $value }} entries behind"
 
       - alert: ZraftNoSnapshots
         expr: zraft_cluster_log_bytes > 2 * 1024 * 1024 * 1024
@@ -50,14 +50,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The log of cluster {{ or $labels.exported_cluster $labels.cluster }} grows on {{ $labels.instance }}: no snapshot is made"
+          summary: "The log of cluster {{ or $labels.exported_cluster $labels.cluster }} grows on {{ $labels.instance }}: no snapshot is being taken"
 
       - alert: ZraftBackendDies
         expr: sum by (cluster, exported_cluster) (increase(zraft_cluster_faults_total[10m])) > 0
         labels:
           severity: warning
         annotations:
-          summary: "The component of cluster {{ or $labels.exported_cluster $labels.cluster }} dies of requests"
+          summary: "The component of cluster {{ or $labels.exported_cluster $labels.cluster }} is crashing on requests"
 
       - alert: ZraftStateNearlyFull
         expr: max by (cluster, exported_cluster) (zraft_cluster_state_bytes / zraft_cluster_quota_bytes) >= 0.8
@@ -65,7 +65,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Service {{ or $labels.exported_cluster $labels.cluster }} takes {{ $value | humanizePercentage }} of its quota"
+          summary: "Service {{ or $labels.exported_cluster $labels.cluster }} uses {{ $value | humanizePercentage }} of its quota"
 
       - alert: ZraftTimersFail
         expr: max by (cluster, exported_cluster) (zraft_cluster_failing_timers) > 0
