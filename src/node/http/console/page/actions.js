@@ -1,5 +1,5 @@
 // @ts-check
-/** What an administrator can do here. The node checks each request again. */
+/** Administrative actions. The node authorizes each request itself. */
 
 import { byId } from "./dom.js";
 import { request } from "./live.js";
@@ -18,7 +18,7 @@ const post = (action, order) =>
   });
 
 /**
- * Has another peer lead a cluster. Returns what happened.
+ * Transfers leadership of a cluster to another peer. Returns a message that describes the result.
  * @param {ClusterView} cluster
  * @param {string} to
  * @returns {Promise<string>}
@@ -28,7 +28,7 @@ export async function transfer(cluster, to) {
   return `${leader} leads now.`;
 }
 
-/** Asks for the cluster's name, and deletes it. */
+/** A dialog that deletes a cluster once the user has typed its name. */
 export class Deletion {
   /** @param {(cluster: ClusterView) => void} onDeleted */
   constructor(onDeleted) {

@@ -1,5 +1,5 @@
 // @ts-check
-/** The load of the last minutes, in four small charts that share a cursor. */
+/** Four small charts of the recent load, which share a cursor. */
 
 import { h } from "./dom.js";
 import { duration, latency, number } from "./format.js";
@@ -18,7 +18,7 @@ const HEIGHT = 64;
  * @property {(load: Load) => Series} [median]
  * @property {(value: number | null | undefined) => string} show
  * @property {string} unit
- * @property {number} least the lowest top of the scale, so that next to nothing does not look like much
+ * @property {number} least the minimum top of the scale, so that a tiny load does not fill the chart
  */
 
 /** @param {number | null | undefined} value */
@@ -49,7 +49,7 @@ const CHARTS = [
 ];
 
 /**
- * The path of a line through the values, with gaps where there are none.
+ * Returns the SVG path of a line through the values, with gaps for missing ones.
  * @param {Series} values
  * @param {number} top the value at the upper edge
  * @param {{ width: number, height: number }} box
@@ -65,7 +65,7 @@ export function line(values, top, { width, height }) {
     }
     const y = height - 1 - (value / top) * (height - 3);
     path += `${isDrawing ? "L" : "M"}${(at * step).toFixed(1)} ${y.toFixed(1)}`;
-    // A value between gaps is a dot: a line of no length with round ends.
+    // Draw an isolated value as a dot: a very short line with round caps.
     if (!isDrawing && values[at + 1] == null) path += "h0.1";
     isDrawing = true;
   });
@@ -73,7 +73,7 @@ export function line(values, top, { width, height }) {
 }
 
 /**
- * The area below the line through values without gaps.
+ * Returns the SVG path of the area below the line. The values must have no gaps.
  * @param {Series} values
  * @param {number} top
  * @param {{ width: number, height: number }} box
@@ -82,7 +82,7 @@ const area = (values, top, box) => `${line(values, top, box)}V${box.height}H0Z`;
 
 /**
  * @param {Load} load
- * @param {number | null} cursor the sample that is looked at; the last one if null
+ * @param {number | null} cursor the index of the selected sample, or null for the latest
  */
 export function charts(load, cursor) {
   const box = { width: WIDTH, height: HEIGHT };
@@ -132,7 +132,7 @@ export function charts(load, cursor) {
 }
 
 /**
- * A line without scale or numbers, for beside a number.
+ * Draws a small line without axes or labels, to show next to a number.
  * @param {number[]} values
  */
 export function sparkline(values) {

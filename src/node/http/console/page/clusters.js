@@ -1,5 +1,5 @@
 // @ts-check
-/** The list of clusters: which are shown, in what order, and each one's peers, lag and details. */
+/** The list of clusters: filtering, sorting, and each cluster's peers, lag and details. */
 
 import { sparkline } from "./charts.js";
 import { h, prose } from "./dom.js";
@@ -24,7 +24,7 @@ import { fact } from "./nodes.js";
 
 const URGENCY = { down: 0, degraded: 1, changing: 2, fine: 3 };
 
-/** Fewer entries are on their way all the time under load. */
+/** A smaller lag is normal under load, because some entries are always in flight. */
 const MIN_SHOWN_LAG = 1000;
 
 /** @type {Record<string, (one: Cluster, other: Cluster) => number>} */
@@ -38,7 +38,7 @@ const ORDERS = {
 const names = new Intl.Collator("en", { numeric: true });
 
 /**
- * The clusters that match, in order.
+ * Filters and sorts the clusters.
  * @param {Iterable<Cluster>} clusters
  * @param {Filters} filters
  */
@@ -60,7 +60,7 @@ export function select(clusters, { search, which, order }) {
 const nodeOf = (peer) => peer.slice(peer.indexOf("@") + 1);
 
 /**
- * What a peer has of the leader's log: the line is as much shorter as it lacks, on a logarithmic scale.
+ * Draws a bar for a peer's share of the leader's log. The gap grows with the logarithm of its lag.
  * @param {PeerView} peer
  */
 function track({ role, behind = 0 }) {
@@ -85,7 +85,7 @@ export function clusterRow(cluster, context) {
   const { view, rate, rates } = cluster;
   const { condition, id, name, peers, problems } = view;
   const isOpen = context.opened.has(id);
-  // Beside the cluster's name, a peer is known by its node.
+  // The row already shows the cluster's name, so identify peers by their node.
   const hint = peers.reduce(
     (text, { peer }) => text.replaceAll(peer, context.shorten(nodeOf(peer))),
     problems[0] ?? "",

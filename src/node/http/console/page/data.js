@@ -1,5 +1,5 @@
 // @ts-check
-/** What the node sends, and what the page remembers of it. `overview.rs` and its neighbours write it. */
+/** The data that the node sends, and the page's copy of it. `overview.rs` and its sibling modules produce it. */
 
 /** @typedef {"down" | "degraded" | "changing" | "fine"} Condition */
 
@@ -7,9 +7,9 @@
  * @typedef {object} PeerView
  * @property {string} peer `name@host:port`
  * @property {"leader" | "follower" | "candidate" | "silent" | "missing" | "unknown"} role
- * @property {number} [behind] entries of the leader that it is not known to have
+ * @property {number} [behind] the number of the leader's entries that it has not acknowledged
  * @property {"joining" | "leaving"} [change]
- * @property {{ done_bytes: number, total_bytes: number }} [snapshot] what it has of a snapshot that it is being sent
+ * @property {{ done_bytes: number, total_bytes: number }} [snapshot] the progress of a snapshot transfer to it
  */
 
 /**
@@ -59,14 +59,14 @@
 /**
  * @typedef {object} EventView
  * @property {number} at_ms
- * @property {string[]} nodes that have noted it
+ * @property {string[]} nodes the nodes that recorded it
  * @property {"info" | "warning" | "error"} severity
  * @property {string | null} cluster
  * @property {string} text
  */
 
 /**
- * @typedef {object} Changes What has changed since the version that the page named.
+ * @typedef {object} Changes The changes since the version that the page requested.
  * @property {number} version
  * @property {boolean} is_whole whether `clusters` has all clusters
  * @property {number} time_ms
@@ -78,10 +78,10 @@
  * @property {EventView[]} [events]
  */
 
-/** How many rates the page remembers of each cluster. */
+/** The number of rate samples kept per cluster. */
 const MAX_RATES = 60;
 
-/** What the page knows of a cluster: what the node sends, and the page's own measurements. */
+/** A cluster's latest view from the node, and the commit rates that the page derives from it. */
 export class Cluster {
   /** @param {ClusterView} view */
   constructor(view) {
@@ -95,7 +95,7 @@ export class Cluster {
     return this.rates.at(-1) ?? 0;
   }
 
-  /** How far its furthest peer is behind. */
+  /** The lag of its slowest peer, in entries. */
   get behind() {
     return Math.max(0, ...this.view.peers.map((peer) => peer.behind ?? 0));
   }
@@ -108,7 +108,7 @@ export class Cluster {
   }
 }
 
-/** Everything that the page knows. */
+/** The page's copy of the state of all nodes and clusters. */
 export class Overview {
   /** @param {Changes} first */
   constructor(first) {

@@ -1,7 +1,6 @@
 // @ts-check
 /**
- * Makes elements, and changes those on the page to match new ones. Nothing here parses markup, so users' text stays
- * text.
+ * Creates elements, and patches the page to match them. Nothing here parses markup, so user input cannot inject HTML.
  */
 
 /** @typedef {Node | string | number | false | null | undefined} Child */
@@ -10,8 +9,8 @@
 const SVG_TAGS = new Set(["svg", "path", "rect", "circle", "line", "g"]);
 
 /**
- * Makes an element, as in `h("p.note", { id: "x" }, "text")`. Attributes that are false or missing are left out.
- * @param {string} tag with classes behind dots
+ * Creates an element, as in `h("p.note", { id: "x" }, "text")`. False and missing attributes are omitted.
+ * @param {string} tag the tag name, optionally followed by `.class` suffixes
  * @param {Attributes} [attributes]
  * @param {...(Child | Child[])} children
  * @returns {Element}
@@ -32,14 +31,14 @@ export function h(tag, attributes = {}, ...children) {
 }
 
 /**
- * A sentence of the node, in which commands stand between backquotes.
+ * Renders a message from the node, with the parts between backticks as code.
  * @param {string} text
  * @returns {Child[]}
  */
 export const prose = (text) => text.split("`").map((part, at) => (at % 2 === 1 ? h("code", {}, part) : part));
 
 /**
- * The element with this ID, which must be of this class.
+ * Returns the element with this ID. Throws unless it is an instance of `type`.
  * @template {Element} T
  * @param {string} id
  * @param {new () => T} type
@@ -52,15 +51,15 @@ export function byId(id, type) {
 }
 
 /**
- * Gives an element these children. Elements that are there already are changed and not replaced, so that focus,
- * selection and scrolling stay. Children with the same `data-key` belong together.
+ * Sets the children of an element. Existing elements are patched instead of replaced, which preserves focus, selection
+ * and scroll position. Children are matched by `data-key`.
  * @param {Element} parent
  * @param {...(Child | Child[])} children
  */
 export function update(parent, ...children) {
   const focused = document.activeElement;
   matchChildren(parent, h("div", {}, ...children));
-  // An element loses the focus when it is moved.
+  // An element loses focus when it is moved.
   if (focused !== document.activeElement && focused instanceof HTMLElement && focused.isConnected) {
     focused.focus({ preventScroll: true });
   }
@@ -117,7 +116,7 @@ function matchNode(node, wanted) {
     return;
   }
   for (const { name } of [...node.attributes]) {
-    // Whether <details> is open is for the user to say.
+    // The user controls whether a <details> element is open.
     if (name !== "open" && !wanted.hasAttribute(name)) node.removeAttribute(name);
   }
   for (const { name, value } of wanted.attributes) {

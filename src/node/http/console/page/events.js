@@ -1,5 +1,5 @@
 // @ts-check
-/** What has happened lately, newest first. */
+/** The list of recent events, newest first. */
 
 import { h, prose } from "./dom.js";
 import { time } from "./format.js";

@@ -1,5 +1,5 @@
 // @ts-check
-/** Numbers, times and names as people read them. */
+/** Formats numbers, times and node names for display. */
 
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
@@ -12,14 +12,14 @@ const dayAndTime = new Intl.DateTimeFormat("en-GB", {
 });
 
 /**
- * `1 cluster`, `2,000 clusters`.
+ * Formats a count with its noun, as in `1 cluster` or `2,000 clusters`.
  * @param {number} number
  * @param {string} noun
  */
 export const count = (number, noun) => `${whole.format(number)} ${noun}${number === 1 ? "" : "s"}`;
 
 /**
- * A rate or another number: small ones with a fraction.
+ * Formats a number, with decimals only if it is small.
  * @param {number} value
  */
 export const number = (value) => (value < 10 ? short : whole).format(value);
@@ -44,7 +44,7 @@ export function size(bytes) {
 }
 
 /**
- * How long ago that was, in the largest unit that fits.
+ * Formats a duration in the largest suitable unit.
  * @param {number} ms
  */
 export function duration(ms) {
@@ -55,7 +55,7 @@ export function duration(ms) {
 }
 
 /**
- * The time of day, with the date if that was not today.
+ * Formats the time of day, with the date unless it is today.
  * @param {number} ms
  */
 export function time(ms) {
@@ -64,7 +64,7 @@ export function time(ms) {
 }
 
 /**
- * Leaves out of the nodes' addresses what all have in common: the host, the domain or the port.
+ * Returns a function that shortens a node's address by omitting the host, domain or port that all nodes share.
  * @param {string[]} nodes
  * @returns {(node: string) => string}
  */

@@ -1,5 +1,5 @@
 // @ts-check
-/** Small drawings. Each stands beside words, or has a name for those who do not see it. */
+/** Icons. Each is either shown next to a text label, or has an accessible name. */
 
 import { h } from "./dom.js";
 
@@ -19,7 +19,7 @@ const CONDITION_PATHS = {
 
 /**
  * @param {Condition} condition
- * @param {string} [name] what a screen reader says; nothing if the words stand beside it
+ * @param {string} [name] the accessible name; omit it if the icon has a visible label
  */
 export function conditionIcon(condition, name) {
   const label = name ? { role: "img", "aria-label": name } : { "aria-hidden": "true" };
@@ -36,8 +36,10 @@ export const ROLE_WORDS = {
   unknown: "not known yet",
 };
 
-/** A full disc leads, a ring follows, half a disc runs for election, a cross is gone.
- * @param {Role} role */
+/**
+ * Draws a role: a disc for a leader, a ring for a follower, a half disc for a candidate, a cross for an absent peer.
+ * @param {Role} role
+ */
 export function roleIcon(role) {
   const ring = h("circle", { cx: 6, cy: 6, r: 4.25 });
   const cross = h("path", { d: "M2.5 2.5l7 7M9.5 2.5l-7 7" });

@@ -1,17 +1,17 @@
 // @ts-check
-/** Asks the node for news while somebody looks, and goes on by itself after a lost connection. */
+/** Polls the node for changes while the page is visible, and recovers from a lost connection. */
 
 /** @typedef {import("./data.js").Changes} Changes */
 
 const INTERVAL_MS = 2_000;
-/** A slow connection or a large system is asked less often: each answer is followed by this many times its own time. */
+/** The delay after a response is at least this multiple of its latency, so slow links and large systems poll less. */
 const REST_FACTOR = 2;
 const MAX_INTERVAL_MS = 6_000;
 const TIMEOUT_MS = 10_000;
-/** After a failure the page asks again in half a second, then in twice the time each. */
+/** After a failure, the page retries in half a second, and then doubles the delay up to this many times. */
 const MAX_DOUBLINGS = 4;
 
-/** The node has answered, but not with data. */
+/** The node responded with an error. */
 export class Refusal extends Error {}
 
 /**
@@ -27,28 +27,28 @@ export async function request(path, options) {
 }
 
 /**
- * Calls `onNews` with each answer, and `onFailure` when there is none.
- * @param {(changes: Changes) => void} onNews
+ * Starts polling. Calls `onChanges` with each response, and `onFailure` when a request fails.
+ * @param {(changes: Changes) => void} onChanges
  * @param {(error: Error) => void} onFailure
- * @returns {() => void} asks at once
+ * @returns {() => void} a function that polls immediately
  */
-export function follow(onNews, onFailure) {
+export function follow(onChanges, onFailure) {
   let version = 0;
   let failures = 0;
-  let isAsking = false;
-  let isAskedAgain = false;
+  let isPolling = false;
+  let pollsAgain = false;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   let timer;
 
-  async function ask() {
+  async function poll() {
     clearTimeout(timer);
-    // Once the page is looked at again, it asks at once.
+    // Polling resumes as soon as the page becomes visible again.
     if (document.hidden) return;
-    if (isAsking) {
-      isAskedAgain = true;
+    if (isPolling) {
+      pollsAgain = true;
       return;
     }
-    isAsking = true;
+    isPolling = true;
     const began = performance.now();
     const options = { signal: AbortSignal.timeout(TIMEOUT_MS) };
     /** @type {Changes | Error} */
@@ -56,21 +56,21 @@ export function follow(onNews, onFailure) {
     const took = performance.now() - began;
     const hasFailed = answer instanceof Error;
     const delay = hasFailed ? 500 * 2 ** Math.min(failures, MAX_DOUBLINGS) : Math.max(INTERVAL_MS, REST_FACTOR * took);
-    timer = setTimeout(ask, isAskedAgain ? 0 : Math.min(delay, MAX_INTERVAL_MS));
-    isAsking = false;
-    isAskedAgain = false;
+    timer = setTimeout(poll, pollsAgain ? 0 : Math.min(delay, MAX_INTERVAL_MS));
+    isPolling = false;
+    pollsAgain = false;
     if (hasFailed) {
       failures += 1;
       onFailure(answer);
     } else {
       failures = 0;
       ({ version } = answer);
-      onNews(answer);
+      onChanges(answer);
     }
   }
 
-  document.addEventListener("visibilitychange", () => void ask());
-  addEventListener("online", () => void ask());
-  void ask();
-  return () => void ask();
+  document.addEventListener("visibilitychange", () => void poll());
+  addEventListener("online", () => void poll());
+  void poll();
+  return () => void poll();
 }

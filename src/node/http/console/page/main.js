@@ -1,5 +1,5 @@
 // @ts-check
-/** The page: keeps what the node has sent and what the user has chosen, and draws both. */
+/** The page's entry point. It holds the data from the node and the user's selections, and renders them. */
 
 import { Deletion, transfer } from "./actions.js";
 import { charts } from "./charts.js";
@@ -16,13 +16,13 @@ import { visitor } from "./visitor.js";
 /** @typedef {import("./data.js").Condition} Condition */
 /** @typedef {import("./data.js").Cluster} Cluster */
 
-/** How many clusters and events are shown at first, and how many more at a click. */
+/** The number of clusters and events shown initially, and the number that each click adds. */
 const FIRST = 20;
 const MORE = 50;
 
 /** @type {Overview | null} */
 let overview = null;
-/** The sample of the load that is looked at; the latest if null. @type {number | null} */
+/** The index of the selected load sample, or null for the latest. @type {number | null} */
 let cursor = null;
 let shownClusters = FIRST;
 let shownEvents = FIRST;
@@ -30,9 +30,9 @@ let shownEvents = FIRST;
 const opened = new Set();
 /** @type {Map<string, { text: string, isError: boolean, isBusy: boolean }>} */
 const results = new Map();
-/** Since when the node does not answer. @type {number | null} */
+/** The time at which the node stopped responding. @type {number | null} */
 let lostSince = null;
-/** The summary that a screen reader has said. */
+/** The summary that was last announced to screen readers. */
 let announced = "";
 
 const search = byId("search", HTMLInputElement);
@@ -43,7 +43,7 @@ const slider = byId("cursor", HTMLInputElement);
 const chartList = byId("charts", HTMLElement);
 
 /**
- * The sentence that matters most.
+ * Returns the headline, which describes the most serious condition.
  * @param {Overview} overview
  * @returns {{ condition: Condition, text: string }}
  */
@@ -77,7 +77,7 @@ function drawSummary(/** @type {Overview} */ overview) {
   const { nodes } = overview.latest;
   const silent = nodes.filter((node) => node.condition === "down").length;
   const answering = silent === 0 ? "" : `, of which ${silent} ${silent === 1 ? "does" : "do"} not answer`;
-  const hint = overview.clusters.size === 0 ? h("p", {}, h("code", {}, "zraft create"), " makes one.") : null;
+  const hint = overview.clusters.size === 0 ? h("p", {}, h("code", {}, "zraft create"), " creates one.") : null;
   const sentence = h(
     "p",
     {},
@@ -90,7 +90,7 @@ function drawSummary(/** @type {Overview} */ overview) {
 }
 
 /**
- * Has a screen reader say something.
+ * Announces a message to screen readers.
  * @param {string} text
  */
 function announce(text) {
@@ -170,7 +170,7 @@ function draw() {
   update(byId("visitor", HTMLElement), visitor(latest));
 }
 
-/** Says whether what is shown is up to date. */
+/** Shows whether the data is up to date. */
 function drawFreshness() {
   const lost = byId("lost", HTMLElement);
   document.body.classList.toggle("stale", lostSince !== null);
@@ -185,13 +185,13 @@ function onFailure(error) {
   const node = overview?.latest.served_by ?? location.host;
   const reason = error instanceof Refusal ? `${node}: ${error.message}.` : `${node} does not answer.`;
   const age = overview === null ? "" : ` What you see is from ${time(lostSince)}.`;
-  const text = `${reason}${age} The page goes on by itself once there is an answer.`;
+  const text = `${reason}${age} The page reconnects automatically.`;
   const lost = byId("lost", HTMLElement);
   if (lost.textContent !== text) lost.textContent = text;
   drawFreshness();
 }
 
-const askNow = follow((changes) => {
+const pollNow = follow((changes) => {
   lostSince = null;
   if (overview === null) overview = new Overview(changes);
   else overview.apply(changes);
@@ -200,7 +200,7 @@ const askNow = follow((changes) => {
 }, onFailure);
 
 /**
- * Runs an action, and shows beside the cluster how it went.
+ * Runs an action, and shows its outcome next to the cluster.
  * @param {string} id
  * @param {string} beginning
  * @param {() => Promise<string>} action
@@ -217,14 +217,14 @@ async function act(id, beginning, action) {
   results.set(id, result);
   announce(result.text);
   draw();
-  askNow();
+  pollNow();
 }
 
 const deletion = new Deletion((cluster) => {
   opened.delete(cluster.id);
   announce(`${cluster.name} is deleted.`);
   byId("clusters", HTMLElement).focus();
-  askNow();
+  pollNow();
 });
 
 /** @type {Record<string, (button: HTMLElement, cluster: Cluster | undefined) => void>} */
@@ -281,6 +281,6 @@ update(
   /** @type {const} */ (["leader", "follower", "candidate", "silent"]).map((role) =>
     h("span", {}, roleIcon(role), ROLE_WORDS[role]),
   ),
-  h("span", {}, "The line under a peer is what it has of the log."),
+  h("span", {}, "The bar under a peer shows how much of the log it has."),
 );
 drawFreshness();

@@ -18,7 +18,7 @@ export function nodeCard(node, { now, servedBy }) {
   const state = {
     down: answered === null ? "No answer" : `No answer since ${time(answered)}`,
     degraded: "Needs attention",
-    changing: node.version === null ? "Being asked" : "Starting",
+    changing: node.version === null ? "Connecting" : "Starting",
     fine: "Answers",
   }[condition];
   const requests = node.requests.at(-1) ?? 0;

@@ -1,5 +1,5 @@
 // @ts-check
-/** Who looks at the page, and what it takes to act here. */
+/** Shows who the visitor is, and how to get administrator access. */
 
 import { h } from "./dom.js";
 
@@ -21,19 +21,19 @@ function steps() {
   return h(
     "ol",
     {},
-    h("li", {}, "Make an administrator's certificate: ", code("zraft cert client NAME --admin")),
+    h("li", {}, "Create an administrator certificate: ", code("zraft cert client NAME --admin")),
     h(
       "li",
       {},
-      "Make a file of it that browsers take, and import that and ",
+      "Convert it to PKCS #12, and import the result and ",
       code("ca.pem"),
-      " into yours: ",
+      " into your browser: ",
       code("openssl pkcs12 -export -in NAME.pem -inkey NAME-key.pem -out NAME.p12"),
     ),
     h(
       "li",
       {},
-      "Open this page by HTTPS. On a loopback address the node's setting ",
+      "Open this page over HTTPS. On a loopback address, the node's setting ",
       code('http_tls = "on"'),
       " turns it on.",
     ),
