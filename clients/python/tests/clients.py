@@ -1,4 +1,4 @@
-"""Both clients, as tests use them: the async one within a loop that has a thread of its own."""
+"""A blocking interface to both clients. The async client runs on an event loop in a separate thread."""
 
 import asyncio
 import threading
@@ -93,13 +93,13 @@ class WaitingClient:
 
 
 def core_of(client: Client | AsyncClient | WaitingClient) -> Core:
-    """The part of a client that has its nodes and its time limits."""
+    """Returns the client's core, which holds its nodes and timeouts."""
     return (client.client if isinstance(client, WaitingClient) else client)._core
 
 
 @contextmanager
 def opened(kind: str, nodes: Any, **options: Any) -> Iterator[Client]:
-    """Opens a client of a kind, `sync` or `async`."""
+    """Opens a `sync` or an `async` client."""
     if kind == "sync":
         with Client(nodes, **options) as client:
             yield client
@@ -107,7 +107,7 @@ def opened(kind: str, nodes: Any, **options: Any) -> Iterator[Client]:
     loop = Loop()
     asynchronous = AsyncClient(nodes, **options)
     try:
-        # It has the same methods.
+        # `WaitingClient` has the same methods as `Client`.
         yield cast(Client, WaitingClient(loop, asynchronous))
     finally:
         loop.run(asynchronous.close())

@@ -3,5 +3,5 @@ import pytest
 
 @pytest.fixture(params=["sync", "async"])
 def kind(request: pytest.FixtureRequest) -> str:
-    """Both clients pass the same tests."""
+    """Runs a test once for each client."""
     return str(request.param)

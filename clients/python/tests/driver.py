@@ -1,6 +1,6 @@
-"""Lets the conformance suite use a client: `driver.py sync` or `driver.py async`.
+"""Connects a client to the conformance suite: `driver.py sync` or `driver.py async`.
 
-clients/conformance/README.md describes the commands. Each runs in a thread of its own.
+clients/conformance/README.md describes the commands. Each runs in a separate thread.
 """
 
 import json
@@ -75,7 +75,7 @@ def pythonic(option: tuple[str, Any]) -> tuple[str, Any]:
 
 
 def revive(value: dict[str, Any]) -> Any:
-    """Makes the values that JSON cannot hold."""
+    """Decodes the values that JSON cannot represent."""
     for key, make in [("$float", float), ("$bytes", bytes), ("$set", set)]:
         if key in value:
             return make(value[key])

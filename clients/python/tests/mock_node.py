@@ -1,4 +1,4 @@
-"""A small node on loopback, whose answers each test chooses."""
+"""A mock node on loopback, whose responses each test chooses."""
 
 import json
 import ssl
@@ -22,7 +22,7 @@ class Received:
 
 @dataclass
 class Reply:
-    """An answer. The parts of a stream are sent one by one, and then the connection is closed."""
+    """A response. If it is a stream, its parts are sent one by one, and then the connection is closed."""
 
     status: int = 200
     body: Any = None
@@ -95,7 +95,7 @@ def serving(answering: Answering, tls: ssl.SSLContext | None = None) -> Iterator
 
 @contextmanager
 def sockets(tls: ssl.SSLContext | None = None) -> Iterator[str]:
-    """A node whose sessions get no answer to calls and resumes, and 1 to queries. The query `stop` ends the socket."""
+    """Serves sessions that ignore calls and resumes, and answer queries with 1. The query `stop` closes the socket."""
 
     def handle(socket: ServerConnection) -> None:
         with suppress(ConnectionClosed):

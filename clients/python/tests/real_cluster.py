@@ -16,11 +16,11 @@ SERVICE = "seats"
 
 
 class Cluster:
-    """A cluster of the service that comes with zraft."""
+    """A cluster that runs the bundled `seats` service."""
 
-    def __init__(self, zraft: str, folder: Path) -> None:
+    def __init__(self, zraft: str, directory: Path) -> None:
         self._zraft = zraft
-        self._folder = folder
+        self._directory = directory
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.nodes = [f"127.0.0.1:{port}" for port in free_ports(3)]
         self.urls = [f"http://{node}" for node in self.nodes]
@@ -38,7 +38,7 @@ class Cluster:
         self.token = self._run("token", "alice").strip()
 
     def leader(self) -> str:
-        """The node of the leader, once there is one."""
+        """Waits for a leader, and returns its node."""
         return until(self._leader)
 
     def kill(self, node: str) -> None:
@@ -52,18 +52,18 @@ class Cluster:
 
     def start_node(self, node: str) -> None:
         name = node.replace(":", "-")
-        certs = self._folder / "certs"
+        certs = self._directory / "certs"
         settings = {
             "node": node,
             "http-addr": node,
             "http-token-keys": certs / "token.pem",
-            "log-dir": self._folder / name,
+            "log-dir": self._directory / name,
             "ca": certs / "ca.pem",
             "cert": certs / f"{name}.pem",
             "key": certs / f"{name}-key.pem",
         }
         command = [self._zraft, "serve", *(f"--{setting}={value}" for setting, value in settings.items())]
-        with (self._folder / f"{name}.log").open("wb") as log:
+        with (self._directory / f"{name}.log").open("wb") as log:
             self._processes[node] = subprocess.Popen(command, stdout=log, stderr=log)
 
     def _peers(self) -> list[str]:
@@ -85,12 +85,12 @@ class Cluster:
         return subprocess.run(self._command(*arguments), check=True, stdout=subprocess.PIPE, text=True).stdout
 
     def _command(self, *arguments: str) -> list[str]:
-        return [self._zraft, *arguments, "--certs", str(self._folder / "certs")]
+        return [self._zraft, *arguments, "--certs", str(self._directory / "certs")]
 
 
 @contextmanager
-def running(folder: Path) -> Iterator[Cluster]:
-    cluster = Cluster(os.environ["ZRAFT"], folder)
+def running(directory: Path) -> Iterator[Cluster]:
+    cluster = Cluster(os.environ["ZRAFT"], directory)
     try:
         cluster.start()
         yield cluster
@@ -99,7 +99,7 @@ def running(folder: Path) -> Iterator[Cluster]:
 
 
 def until(look: Callable[[], T | None], timeout_s: float = 60) -> T:
-    """Waits for a true value."""
+    """Polls until `look` returns a truthy value, and returns it."""
     deadline = time.monotonic() + timeout_s
     while not (found := look()):
         assert time.monotonic() < deadline
@@ -108,7 +108,7 @@ def until(look: Callable[[], T | None], timeout_s: float = 60) -> T:
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports that neither TCP nor UDP uses now, below those that the system gives to clients."""
+    """Returns ports that are free for both TCP and UDP, below the ephemeral port range."""
     ports: list[int] = []
     port = 24_000 + os.getpid() % 900
     while len(ports) < count:

@@ -1,4 +1,4 @@
-"""Which node is asked when: without a network, and in simulated time."""
+"""Tests node selection and backoff, without a network and in simulated time."""
 
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -17,10 +17,10 @@ DONE = Answer(200, {}, b"null")
 
 
 class World:
-    """Nodes that answer as told, and a clock."""
+    """Scripted nodes and a simulated clock."""
 
     def __init__(self, answering: Callable[[Request], tuple[float, Outcome]], nodes: list[str] = NODES) -> None:
-        """`answering` returns how long the answer takes, and what it is."""
+        """`answering` returns the latency and the outcome of a request."""
         self.now = 100.0
         self.answering = answering
         self.requests: list[Request] = []
@@ -63,7 +63,7 @@ def test_a_node_that_is_down_is_asked_by_the_first_request_only() -> None:
     assert world.asked().count("http://b") <= 1
 
 
-def test_a_node_is_left_alone_for_as_long_as_it_wants() -> None:
+def test_retry_after_is_respected() -> None:
     def answering(_: Request) -> tuple[float, Outcome]:
         return 0, DONE if world.now >= 105 else refusal(429, **{"retry-after": "5"})
 
@@ -77,7 +77,7 @@ def test_a_node_is_left_alone_for_as_long_as_it_wants() -> None:
     assert (caught.value.status, caught.value.applied, len(world.requests)) == (429, "no", 3)
 
 
-def test_pauses_grow_and_the_time_is_kept() -> None:
+def test_the_backoff_grows_and_the_deadline_is_met() -> None:
     world = World(lambda _: (0, Lost("refused", was_sent=False)))
     with pytest.raises(UnavailableError, match="http://a: refused") as caught:
         world.call(timeout_s=20)
@@ -111,7 +111,7 @@ def test_refusals_inside_of_streams_count_towards_the_timeout() -> None:
     assert world.requests[0].headers["accept-encoding"] == "identity"
 
 
-def test_a_token_with_the_newline_of_its_file_is_refused_at_once() -> None:
+def test_a_token_with_a_trailing_newline_is_refused_immediately() -> None:
     with pytest.raises(InvalidRequestError, match="newline") as caught:
         next(Core(NODES, "secret\n", 30).call("seats", "hold", [], None, None))
     assert "secret" not in str(caught.value)
@@ -125,7 +125,7 @@ def test_an_async_token_function_is_refused_by_name() -> None:
         next(Core(NODES, token, 30).call("seats", "hold", [], None, None))  # type: ignore[arg-type]
 
 
-def test_wrong_settings_are_refused_at_once() -> None:
+def test_invalid_settings_are_refused_immediately() -> None:
     for nodes in [[], "10.0.0.1:7480", ["http://a", "ftp://b"]]:
         with pytest.raises(ValueError, match="http://"):
             Core(nodes, None, 30)

@@ -1,4 +1,4 @@
-"""Both clients against small nodes on loopback."""
+"""Tests both clients against mock nodes on loopback."""
 
 import asyncio
 import gc
@@ -36,7 +36,7 @@ def test_requests_and_sockets_trust_the_same_cas(kind: str, tmp_path: Path, monk
         assert session.query("free") == 1
 
 
-def test_a_live_query_that_nobody_can_read_any_more_closes_its_stream(kind: str) -> None:
+def test_a_garbage_collected_live_query_closes_its_stream(kind: str) -> None:
     with serving(lambda _: Reply(parts=[event(1)], stays_open=True)) as node, opened(kind, node.url) as client:
         assert next(client.live("seats", "free", {})) == 1
         gc.collect()
@@ -87,11 +87,11 @@ def test_arguments_of_live_queries_get_their_names(kind: str) -> None:
 
 
 def test_no_answer_is_lost_when_asyncio_stops_waiting() -> None:
-    go_on = threading.Event()
+    proceed = threading.Event()
 
     def parts() -> Iterator[bytes]:
         yield event(1)
-        go_on.wait(60)
+        proceed.wait(60)
         yield event(2)
 
     async def main(url: str) -> None:
@@ -99,7 +99,7 @@ def test_no_answer_is_lost_when_asyncio_stops_waiting() -> None:
             assert await anext(live) == 1
             with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(anext(live), 0.1)
-            go_on.set()
+            proceed.set()
             assert await anext(live) == 2
 
     with serving(lambda _: Reply(parts=parts())) as node:

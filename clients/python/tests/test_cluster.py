@@ -1,4 +1,4 @@
-"""Both clients on real nodes, whose leader dies meanwhile. `ZRAFT` is the program."""
+"""Tests both clients against real nodes, including failover. `ZRAFT` is the path of the binary."""
 
 import asyncio
 import os
@@ -21,8 +21,8 @@ SOLD_BY_EACH = 40
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    folder: Path = tmp_path_factory.mktemp("cluster")
-    with running(folder) as cluster:
+    directory: Path = tmp_path_factory.mktemp("cluster")
+    with running(directory) as cluster:
         yield cluster
 
 
@@ -44,7 +44,7 @@ def test_functions_return_values_and_errors(cluster: Cluster, kind: str) -> None
             assert next(live) == 7
 
 
-def test_a_session_has_data_that_lives_as_long(cluster: Cluster, kind: str) -> None:
+def test_ephemeral_data_ends_with_its_session(cluster: Cluster, kind: str) -> None:
     event = f"session-{kind}"
     with opened(kind, cluster.urls, token=cluster.token) as client:
         with client.session("seats") as session:
@@ -58,12 +58,12 @@ def test_a_session_has_data_that_lives_as_long(cluster: Cluster, kind: str) -> N
 
 
 def test_every_call_runs_once_and_no_change_is_missed_when_the_leader_dies(cluster: Cluster) -> None:
-    """A second run of `confirm` would return an error, and one of `hold` would leave seats that are not free."""
+    """A duplicate `confirm` would return an error, and a duplicate `hold` would leave seats held."""
     event = "failover"
     options: dict[str, Any] = {"token": cluster.token, "timeout": 60}
     total = 4 * SOLD_BY_EACH
     half_sold = threading.Event()
-    told: dict[str, list[int]] = {"sync": [], "async": []}
+    results: dict[str, list[int]] = {"sync": [], "async": []}
     failures: list[BaseException] = []
 
     def sell(client: Client) -> None:
@@ -79,7 +79,7 @@ def test_every_call_runs_once_and_no_change_is_missed_when_the_leader_dies(clust
     def follow(client: Client) -> None:
         with client.live("seats", "sold", [event]) as live:
             for sold in live:
-                told["sync"].append(sold)
+                results["sync"].append(sold)
                 if sold >= total / 2:
                     half_sold.set()
                 if sold == total:
@@ -88,7 +88,7 @@ def test_every_call_runs_once_and_no_change_is_missed_when_the_leader_dies(clust
     async def follow_async(client: AsyncClient) -> None:
         async with client.live("seats", "sold", {"event": event}) as live:
             async for sold in live:
-                told["async"].append(sold)
+                results["async"].append(sold)
                 if sold == total:
                     return
 
@@ -97,7 +97,7 @@ def test_every_call_runs_once_and_no_change_is_missed_when_the_leader_dies(clust
             begin_with(client, leader)
             await asyncio.gather(follow_async(client), sell_async(client), sell_async(client))
 
-    def note_failure(work: Any, *arguments: Any) -> None:
+    def record_failure(work: Any, *arguments: Any) -> None:
         try:
             work(*arguments)
         except BaseException as error:
@@ -109,11 +109,11 @@ def test_every_call_runs_once_and_no_change_is_missed_when_the_leader_dies(clust
         leader = cluster.leader()
         begin_with(client, leader)
         works: list[tuple[Any, ...]] = [(follow, client), (sell, client), (sell, client), (asyncio.run, work_async())]
-        threads = [threading.Thread(target=note_failure, args=work, daemon=True) for work in works]
+        threads = [threading.Thread(target=record_failure, args=work, daemon=True) for work in works]
         for thread in threads:
             thread.start()
         assert half_sold.wait(120)
-        # It may be another one by now.
+        # The leader might have changed.
         leader = cluster.leader()
         cluster.kill(leader)
         for thread in threads:
@@ -122,19 +122,19 @@ def test_every_call_runs_once_and_no_change_is_missed_when_the_leader_dies(clust
         assert not any(thread.is_alive() for thread in threads)
         assert client.query("seats", "sold", [event]) == total
         assert client.query("seats", "free", [event]) == SEATS - total
-        for answers in told.values():
+        for answers in results.values():
             assert answers == sorted(set(answers))
             assert answers[-1] == total
     cluster.start_node(leader)
 
 
 def begin_with(client: Client | AsyncClient, node: str) -> None:
-    """Lets the next requests come to this node, which is otherwise left to chance."""
+    """Directs the next requests to this node, instead of a random one."""
     nodes = core_of(client).nodes
     nodes._first = nodes._addresses.index(f"http://{node}")
 
 
-def test_a_session_goes_on_when_its_node_dies(cluster: Cluster, kind: str) -> None:
+def test_a_session_resumes_when_its_node_dies(cluster: Cluster, kind: str) -> None:
     event = f"move-{kind}"
     with opened(kind, cluster.urls, token=cluster.token) as client:
         begin_with(client, cluster.nodes[0])

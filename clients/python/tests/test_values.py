@@ -1,4 +1,4 @@
-"""Arguments, and what arrives in pieces."""
+"""Tests the encoding of arguments, the event parser and errors."""
 
 import json
 import pickle
@@ -22,11 +22,11 @@ def test_arguments_are_json_as_services_read_it() -> None:
             encode(value)
 
 
-def test_names_cannot_leave_their_place_in_a_path() -> None:
+def test_names_are_escaped_in_paths() -> None:
     assert path("seats", "call", "a/../b?c") == "/v1/seats/call/a%2F..%2Fb%3Fc"
 
 
-def test_events_are_read_however_they_are_cut() -> None:
+def test_events_are_parsed_at_any_chunk_size() -> None:
     text = b": hello\n\nid: 7\nevent: problem\ndata: a\ndata:b\r\n\r\nretry: 500\rdata\rdata: \xc3\xa9\r\rdata: cut"
     expected = [Event("problem", b"a\nb"), Event("message", "\né".encode())]
     for size in range(1, len(text) + 1):

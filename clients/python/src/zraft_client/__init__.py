@@ -1,4 +1,4 @@
-"""Calls services of zraft clusters: each call runs exactly once, also if nodes die meanwhile."""
+"""A client for zraft services. Each call runs exactly once, even if nodes fail while it is in flight."""
 
 from zraft_client._core.tokens import Token
 from zraft_client._core.values import Arguments

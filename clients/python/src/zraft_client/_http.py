@@ -1,4 +1,4 @@
-"""What both clients need of httpx."""
+"""httpx helpers shared by the sync and async clients."""
 
 import socket
 import ssl
@@ -15,14 +15,14 @@ CONNECT_TIMEOUT_S = 3.0
 """How long a node may take to accept a connection."""
 
 NODE_GRACE_S = 0.5
-"""A node gives up by itself, and then says more than a client could."""
+"""Extra time for the node's own timeout error to arrive, which is more informative than the client's."""
 
 LIMITS = httpx.Limits(max_connections=1_000, max_keepalive_connections=50)
-"""Each live query has a connection of its own."""
+"""Each live query uses a separate connection."""
 
 
 class Options(TypedDict):
-    """The options of both kinds of clients."""
+    """The httpx options of both clients."""
 
     verify: ssl.SSLContext
     limits: httpx.Limits
@@ -30,9 +30,9 @@ class Options(TypedDict):
 
 
 def default_tls(*, is_used: bool) -> ssl.SSLContext:
-    """For requests and sockets alike. It trusts the CAs that come with httpx, the system's, and `SSL_CERT_FILE`."""
+    """Returns the TLS context for requests and sockets. It trusts httpx's CAs, the system's, and `SSL_CERT_FILE`."""
     if not is_used:
-        # Loading the CAs takes longer than a call. This context trusts none.
+        # Loading the CAs takes longer than a call, so return a context that trusts none.
         return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls = httpx.create_ssl_context(trust_env=False)
     tls.load_default_certs()
@@ -40,12 +40,12 @@ def default_tls(*, is_used: bool) -> ssl.SSLContext:
 
 
 def options(tls: ssl.SSLContext) -> Options:
-    """The options of a client. Proxies would hold events back, and a `.netrc` would replace the token."""
+    """Ignores the environment, because proxies would buffer events and a `.netrc` would replace the token."""
     return {"verify": tls, "limits": LIMITS, "trust_env": False}
 
 
 def build(http: httpx.Client | httpx.AsyncClient, request: Request) -> httpx.Request:
-    """A request for httpx."""
+    """Converts a request for httpx."""
     timeout = httpx.Timeout(request.timeout_s + NODE_GRACE_S, connect=min(request.timeout_s, CONNECT_TIMEOUT_S))
     return http.build_request(
         request.method, request.url, headers=dict(request.headers), content=request.body, timeout=timeout
@@ -53,53 +53,53 @@ def build(http: httpx.Client | httpx.AsyncClient, request: Request) -> httpx.Req
 
 
 def wants_stream(request: Request) -> bool:
-    """Whether the answer should be a stream of events."""
+    """Returns whether the request asks for an event stream."""
     return request.headers.get("accept") == "text/event-stream"
 
 
 def is_stream(response: httpx.Response) -> bool:
-    """Whether events follow."""
+    """Returns whether the response is an event stream."""
     return response.status_code == 200 and response.headers.get("content-type", "").startswith("text/event-stream")
 
 
 def begin_stream(response: httpx.Response, max_silence_s: float) -> Answer:
-    """The head of an answer whose events follow. From now on, other pauses are normal."""
+    """Returns the head of a streaming response, and switches to the longer read timeout for streams."""
     timeouts: dict[str, Any] = response.request.extensions["timeout"]
     timeouts["read"] = max_silence_s
     return head(response)
 
 
 def no_stream(response: httpx.Response, body: bytes) -> Outcome:
-    """An answer instead of a stream."""
+    """Converts a plain response to a request that asked for a stream."""
     if response.status_code == 200:
-        return Lost("its answer is no stream of events", was_sent=True)
+        return Lost("its answer is not an event stream", was_sent=True)
     return head(response, body)
 
 
 def head(response: httpx.Response, body: bytes = b"") -> Answer:
-    """An answer as the core knows it."""
+    """Converts an httpx response for the core."""
     return Answer(response.status_code, dict(response.headers), body)
 
 
 def lost(error: httpx.HTTPError) -> Lost:
-    """Why there was no answer."""
+    """Converts a transport error for the core."""
     was_sent = not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
     return Lost(str(error) or type(error).__name__, was_sent, is_final=isinstance(error, TooLargeError))
 
 
 def interrupt(connection: socket.socket) -> None:
-    """Ends a connection, and wakes the threads that are blocked on it, which closing it would not."""
+    """Shuts a connection down. Unlike closing it, this wakes the threads that are blocked on it."""
     with suppress(OSError):
-        # The method of an `SSLSocket` would first turn TLS off, under a thread that is sending.
+        # `SSLSocket.shutdown` would first disable TLS, even while another thread is sending.
         socket.socket.shutdown(connection, socket.SHUT_RDWR)
 
 
 class TooLargeError(httpx.ReadError):
-    """The answer has more bytes than this client takes."""
+    """The response exceeds this client's size limit."""
 
 
 class Body:
-    """Collects the body of an answer, within limits."""
+    """Collects a response body, enforcing a size limit and a deadline."""
 
     def __init__(self, request: Request) -> None:
         self._deadline = time.monotonic() + request.timeout_s + NODE_GRACE_S
@@ -116,5 +116,5 @@ class Body:
             raise httpx.ReadTimeout("the answer did not arrive in time")
 
     def all(self) -> bytes:
-        """The whole body."""
+        """Returns the whole body."""
         return b"".join(self._parts)

@@ -1,4 +1,4 @@
-"""What both kinds of sessions need of websockets, which only they need."""
+"""websockets helpers shared by sync and async sessions. Only sessions need that package."""
 
 import asyncio
 import ssl
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
 CLOSE_TIMEOUT_S = 3.0
 
 FINAL = {1002: "the node counts the calls differently", 1009: "a message was too large for the node"}
-"""The close codes with which a node ends the session too."""
+"""The close codes with which a node also ends the session."""
 
 
 def check_installed() -> None:
-    """Says how to install websockets."""
+    """Raises `ImportError` with installation instructions if websockets is missing."""
     try:
         import websockets  # noqa: F401
     except ImportError:
@@ -26,19 +26,19 @@ def check_installed() -> None:
 
 
 def address(request: Request) -> str:
-    """`ws://` instead of `http://`, and `wss://` instead of `https://`."""
+    """Returns the request's URL with the scheme `ws` or `wss`."""
     return "ws" + request.url.removeprefix("http")
 
 
 def options(request: Request, tls: ssl.SSLContext) -> dict[str, Any]:
-    """The options of a connection."""
+    """Returns the options for `connect`."""
     return {
         "ssl": tls if request.url.startswith("https:") else None,
         "additional_headers": dict(request.headers),
         "subprotocols": PROTOCOLS,
         "open_timeout": request.timeout_s,
         "close_timeout": CLOSE_TIMEOUT_S,
-        # The session pings by itself, since the time for an answer depends on what else it waits for.
+        # The session sends its own pings, because their timeout depends on the requests in flight.
         "ping_interval": None,
         "max_size": MAX_ANSWER_BYTES,
         "compression": None,
@@ -47,14 +47,14 @@ def options(request: Request, tls: ssl.SSLContext) -> dict[str, Any]:
 
 
 def failures() -> tuple[type[Exception], ...]:
-    """What may go wrong while a connection is opened."""
+    """Returns the exceptions that opening a connection can raise."""
     from websockets.exceptions import WebSocketException
 
     return (OSError, asyncio.TimeoutError, EOFError, WebSocketException)
 
 
 def outcome(error: Exception) -> Outcome:
-    """Why there is no connection."""
+    """Converts a failure to connect for the core."""
     from websockets.exceptions import InvalidStatus
 
     if isinstance(error, InvalidStatus) and error.response.status_code >= 300:
@@ -65,7 +65,7 @@ def outcome(error: Exception) -> Outcome:
 
 
 def loss(closed: "ConnectionClosed") -> Loss:
-    """Why a connection has ended."""
+    """Converts the closing of a connection for the core."""
     if closed.rcvd is None:
         return Loss("broken", "the connection has broken")
     if closed.rcvd.code in FINAL:

@@ -1,4 +1,4 @@
-"""The client for programs with `asyncio`."""
+"""The `asyncio` client."""
 
 import asyncio
 import ssl
@@ -20,9 +20,9 @@ from zraft_client.async_session import AsyncSession, connected
 
 
 class AsyncClient:
-    """Calls services of clusters through any of these nodes.
+    """Calls services through any of the given nodes.
 
-    Close it, or use it in `async with`.
+    Close the client when done, or use it in an `async with` block.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class AsyncClient:
         timeout: float = DEFAULT_TIMEOUT_S,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """`nodes` are their HTTP addresses. `timeout` is in seconds, for a request with all its repetitions."""
+        """`nodes` are the HTTP URLs of the nodes. `timeout` limits a request including all retries, in seconds."""
         self._core = Core(nodes, token, timeout)
         self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
         self._http = httpx.AsyncClient(**_http.options(self._tls))
@@ -49,8 +49,8 @@ class AsyncClient:
     ) -> Any:
         """Calls a function as a command, which runs exactly once.
 
-        Raises `FunctionError` if the function returns an error, and `ZraftError` for all else. After one with `applied`
-        of `maybe`, repeat the call with its `request_id`, within two minutes.
+        Raises `FunctionError` if the function returns an error, and `ZraftError` for any other failure. If the error's
+        `applied` is `"maybe"`, retry with its `request_id` within two minutes.
         """
         return decode(await run(self._core.call(cluster, function, args, request_id, timeout), self._exchange))
 
@@ -63,20 +63,20 @@ class AsyncClient:
         request_id: str | None = None,
         timeout: float | None = None,
     ) -> tuple[Any, int]:
-        """Like `call`. The index grows with every command of the cluster, so it can serve as a fencing token."""
+        """Like `call`, but also returns the command's log index, which increases and can serve as a fencing token."""
         answer = await run(self._core.call(cluster, function, args, request_id, timeout), self._exchange)
         return decode(answer), int(answer.headers["zraft-index"])
 
     async def query(self, cluster: str, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:
-        """Calls a function as a query, which cannot write. It sees every call that was answered before."""
+        """Calls a function as a read-only query. It observes every call that completed before it."""
         return decode(await run(self._core.query(cluster, function, args, timeout), self._exchange))
 
     def live(
         self, cluster: str, function: str, args: Arguments = (), *, timeout: float | None = None
     ) -> AsyncLiveQuery[Any]:
-        """Returns the present answer to a query, and then each other one, for as long as you ask.
+        """Subscribes to a query. The iterator yields the current result, and then each new result.
 
-        `timeout` is how long it may be without a node; `math.inf` waits for ever.
+        `timeout` is how long to keep trying while no node is reachable. `math.inf` retries forever.
         """
         return AsyncHttpLiveQuery(Following(self._core, cluster, function, args, timeout, new_future), self._open)
 
@@ -84,9 +84,9 @@ class AsyncClient:
     async def session(
         self, cluster: str, *, timeout: float | None = None, resume_timeout: float = DEFAULT_RESUME_TIMEOUT_S
     ) -> AsyncIterator[AsyncSession]:
-        """Opens a session, for data that lives as long. It needs `pip install zraft-client[session]`.
+        """Opens a session, which can own ephemeral data. Requires `pip install zraft-client[session]`.
 
-        `resume_timeout` is for how long it tries to resume after it has lost its connection.
+        `resume_timeout` is how long the session tries to resume after losing its connection, in seconds.
         """
         timeout = self._core.timeout_s if timeout is None else timeout
         conversation = Conversation(self._core, cluster, resume_timeout, new_future)
@@ -94,7 +94,7 @@ class AsyncClient:
             yield session
 
     def cluster(self, name: str) -> "AsyncCluster":
-        """The same methods for one cluster, as generated clients want them."""
+        """Returns a view of this client that is bound to one cluster, as generated clients expect."""
         return AsyncCluster(self, name)
 
     async def close(self) -> None:
@@ -119,7 +119,7 @@ class AsyncClient:
         return _http.head(response, body.all())
 
     async def _open(self, steps: Steps[Answer]) -> httpx.Response:
-        """Returns the stream that the last of these requests has opened."""
+        """Runs the steps, and returns the event stream that the last request opened."""
         streams: list[httpx.Response] = []
 
         async def send(request: Request) -> Outcome:
@@ -140,7 +140,7 @@ class AsyncClient:
 
 
 class AsyncCluster:
-    """A cluster, through a client."""
+    """A client bound to one cluster."""
 
     def __init__(self, client: AsyncClient, name: str) -> None:
         self._client = client
@@ -167,12 +167,12 @@ class AsyncCluster:
 
 
 def new_future() -> asyncio.Future[Any]:
-    """A future of the running loop."""
+    """Creates a future on the running event loop."""
     return asyncio.get_running_loop().create_future()
 
 
 async def run(steps: Steps[T], send: Callable[[Request], Awaitable[Outcome]]) -> T:
-    """Does what the core asks for."""
+    """Performs the I/O steps that the core yields, and returns its result."""
     outcome: Outcome | None = None
     while True:
         try:

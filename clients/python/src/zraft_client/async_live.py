@@ -1,4 +1,4 @@
-"""Live queries for programs with `asyncio`."""
+"""Live queries for the `asyncio` client."""
 
 import asyncio
 from abc import abstractmethod
@@ -16,10 +16,11 @@ T = TypeVar("T")
 
 
 class AsyncLiveQuery(AsyncIterator[T], Generic[T]):
-    """The answers to a live query: the present one, and then each other one.
+    """An async iterator that yields the current result of a query, and then each new result.
 
-    If they change faster than they are read, some are left out, but never the last one. An error comes in place of an
-    answer, and the query can go on after it. So it can after `asyncio.wait_for`. Close it, or use it in `async with`.
+    If results change faster than you read them, intermediate ones are skipped, but the latest is always delivered. An
+    error is raised in place of a result, and you can keep iterating afterwards. The same holds after a timeout from
+    `asyncio.wait_for`. Close the query when done, or use it in an `async with` block.
     """
 
     @abstractmethod
@@ -34,7 +35,7 @@ class AsyncLiveQuery(AsyncIterator[T], Generic[T]):
 
 
 class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
-    """A live query that continues at another node if one fails."""
+    """A live query over HTTP, which fails over to another node."""
 
     def __init__(
         self,
@@ -57,7 +58,7 @@ class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
             else:
                 answer: T = update.unwrap()
                 return answer
-        # Another task may have closed the query while a stream was being opened.
+        # Another task might have closed the query while a stream was being opened.
         await self.close()
         raise StopAsyncIteration
 
@@ -66,7 +67,7 @@ class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
         if self._reader is not None and self._stream is not None:
             self._reader.cancel()
             await asyncio.wait([self._reader])
-            # A task that is cancelled before it begins cleans up nothing.
+            # A task that is cancelled before it starts does not run its cleanup.
             await self._stream.aclose()
             self._following.mailbox.end()
 
@@ -76,7 +77,7 @@ class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
 
 
 async def read(following: Following[asyncio.Future[Any]], stream: httpx.Response) -> None:
-    """Reads a stream in a task of its own, so that a slow program gets the newest answer."""
+    """Reads a stream in a separate task, so that a slow consumer still gets the latest result."""
     was_closed = True
     try:
         async with aclosing(stream):
@@ -90,7 +91,7 @@ async def read(following: Following[asyncio.Future[Any]], stream: httpx.Response
 
 
 async def take(mailbox: Mailbox[asyncio.Future[Any]]) -> Update | None:
-    """Waits for the next update. None after the end."""
+    """Waits for the next update. Returns None after the end."""
     while isinstance(taken := mailbox.take(), asyncio.Future):
         await taken
     return taken

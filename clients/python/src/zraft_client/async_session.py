@@ -1,4 +1,4 @@
-"""Sessions for programs with `asyncio`."""
+"""Sessions for the `asyncio` client."""
 
 import asyncio
 import ssl
@@ -23,15 +23,15 @@ if TYPE_CHECKING:
 
 Future: TypeAlias = asyncio.Future[Any]
 Run: TypeAlias = Callable[[Steps[Answer], Callable[[Request], Awaitable[Outcome]]], Awaitable[Answer]]
-"""Does what the core asks for, and sends its requests with the function."""
+"""Performs the I/O steps that the core yields, using the given function to send requests."""
 Opened: TypeAlias = "tuple[ClientConnection, Link, asyncio.Queue[str | None]]"
-"""A socket, and the messages that it has yet to send."""
+"""A socket, its protocol state, and its queue of outgoing messages."""
 
 
 class AsyncSession:
-    """A session with a cluster. Its calls run exactly once and in order, and data can live as long as it does.
+    """A session with a cluster. Its calls run exactly once and in order, and it can own ephemeral data.
 
-    If its connection is lost, it resumes at any node. Once it has ended, calls raise `SessionEndedError`.
+    If the connection is lost, the session resumes on any node. After it has ended, calls raise `SessionEndedError`.
     """
 
     def __init__(
@@ -44,50 +44,50 @@ class AsyncSession:
         self._conversation = conversation
         self._open = open_socket
         self._timeout_s = timeout_s
-        self._places = asyncio.Semaphore(MAX_UNANSWERED)
+        self._slots = asyncio.Semaphore(MAX_UNANSWERED)
         self._task = asyncio.create_task(self._serve_all(first), name="zraft session")
 
     @property
     def is_suspended(self) -> bool:
-        """Whether the cluster cannot be reached, so that others may hold what this session held."""
+        """Whether the cluster is unreachable. Other clients might then acquire what this session held."""
         return self._conversation.is_suspended
 
     async def call(
         self, function: str, args: Arguments = (), *, ephemeral: bool = False, timeout: float | None = None
     ) -> Any:
         """Calls a function as a command. With `ephemeral`, the keys that it creates live as long as the session."""
-        return await self._ask("call", function, args, timeout, ephemeral=ephemeral)
+        return await self._request("call", function, args, timeout, ephemeral=ephemeral)
 
     async def query(self, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:
         """Calls a function as a query."""
-        return await self._ask("query", function, args, timeout)
+        return await self._request("query", function, args, timeout)
 
     def live(self, function: str, args: Arguments = ()) -> AsyncLiveQuery[Any]:
-        """Returns the present answer to a query, and then each other one, until the session ends."""
+        """Subscribes to a query. Yields the current result, and then each new result until the session ends."""
         return AsyncSessionLiveQuery(self._conversation, self._conversation.new_live(function, args))
 
     async def close(self) -> None:
-        """Ends the session, and with it all data that lives as long. Without a connection, that data expires."""
+        """Ends the session and deletes its ephemeral data. If disconnected, the data expires later instead."""
         if not self._conversation.end("it was closed"):
             self._task.cancel()
         await asyncio.wait([self._task])
 
-    async def _ask(
+    async def _request(
         self, kind: Literal["call", "query"], function: str, args: Arguments, timeout: float | None, **options: bool
     ) -> Any:
         timeout = self._timeout_s if timeout is None else checked(timeout)
-        async with self._places:
-            request = self._conversation.ask(kind, function, args, **options)
+        async with self._slots:
+            request = self._conversation.submit(kind, function, args, **options)
             try:
                 return await asyncio.wait_for(request.target, timeout)
             except asyncio.TimeoutError:
                 pass
             finally:
-                applied = self._conversation.forget(request)
+                applied = self._conversation.abandon(request)
         raise UnavailableError(f"there was no answer within {timeout:g} s", applied=applied)
 
     async def _serve_all(self, opened: Opened) -> None:
-        """Serves one socket after the other, until the session ends."""
+        """Serves the socket and reconnects, until the session ends."""
         try:
             while True:
                 self._conversation.detach(await self._serve(*opened))
@@ -104,7 +104,7 @@ class AsyncSession:
             await asyncio.wait(watchers, return_when=asyncio.FIRST_COMPLETED)
             return next(task for task in watchers if task.done()).result()
         finally:
-            # Without a close frame, the node keeps the session.
+            # Abort without a close frame, so that the node keeps the session.
             socket.transport.abort()
             for task in [writer, *watchers]:
                 task.cancel()
@@ -127,7 +127,7 @@ class AsyncSession:
 
 
 async def write(socket: "ClientConnection", outbox: asyncio.Queue[str | None]) -> None:
-    """Sends messages in a task of its own, so that a caller who gives up cannot leave a numbered call unsent."""
+    """Sends messages in a separate task, so that a cancelled caller cannot leave a numbered call unsent."""
     from websockets.exceptions import ConnectionClosed
 
     with suppress(ConnectionClosed):
@@ -160,7 +160,7 @@ class AsyncSessionLiveQuery(AsyncLiveQuery[Any]):
 async def open_socket(
     conversation: Conversation[Future], run: Run, tls: ssl.SSLContext, steps: Steps[Answer]
 ) -> Opened:
-    """Opens a socket at any node, and attaches the session to it."""
+    """Opens a socket to any node, and attaches the session to it."""
     from websockets.asyncio.client import connect
 
     sockets: list[ClientConnection] = []
@@ -183,7 +183,7 @@ async def open_socket(
 async def connected(
     conversation: Conversation[Future], run: Run, tls: ssl.SSLContext, timeout_s: float
 ) -> AsyncIterator[AsyncSession]:
-    """Opens a session, and closes it in the end."""
+    """Opens a session, and closes it on exit."""
     _sockets.check_installed()
     open_one = partial(open_socket, conversation, run, tls)
     session = AsyncSession(conversation, open_one, await open_one(conversation.dialer.open(timeout_s)), timeout_s)

@@ -1,4 +1,4 @@
-"""The client for programs without `asyncio`."""
+"""The synchronous client."""
 
 import ssl
 import time
@@ -21,9 +21,9 @@ from zraft_client.session import Session, connected
 
 
 class Client:
-    """Calls services of clusters through any of these nodes.
+    """Calls services through any of the given nodes.
 
-    Threads may share it. Close it, or use it in `with`.
+    The client is thread-safe. Close it when done, or use it in a `with` block.
     """
 
     def __init__(
@@ -34,7 +34,7 @@ class Client:
         timeout: float = DEFAULT_TIMEOUT_S,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """`nodes` are their HTTP addresses. `timeout` is in seconds, for a request with all its repetitions."""
+        """`nodes` are the HTTP URLs of the nodes. `timeout` limits a request including all retries, in seconds."""
         self._core = Core(nodes, token, timeout)
         self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
         self._http = httpx.Client(**_http.options(self._tls))
@@ -50,8 +50,8 @@ class Client:
     ) -> Any:
         """Calls a function as a command, which runs exactly once.
 
-        Raises `FunctionError` if the function returns an error, and `ZraftError` for all else. After one with `applied`
-        of `maybe`, repeat the call with its `request_id`, within two minutes.
+        Raises `FunctionError` if the function returns an error, and `ZraftError` for any other failure. If the error's
+        `applied` is `"maybe"`, retry with its `request_id` within two minutes.
         """
         return decode(run(self._core.call(cluster, function, args, request_id, timeout), self._exchange))
 
@@ -64,20 +64,20 @@ class Client:
         request_id: str | None = None,
         timeout: float | None = None,
     ) -> tuple[Any, int]:
-        """Like `call`. The index grows with every command of the cluster, so it can serve as a fencing token."""
+        """Like `call`, but also returns the command's log index, which increases and can serve as a fencing token."""
         answer = run(self._core.call(cluster, function, args, request_id, timeout), self._exchange)
         return decode(answer), int(answer.headers["zraft-index"])
 
     def query(self, cluster: str, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:
-        """Calls a function as a query, which cannot write. It sees every call that was answered before."""
+        """Calls a function as a read-only query. It observes every call that completed before it."""
         return decode(run(self._core.query(cluster, function, args, timeout), self._exchange))
 
     def live(
         self, cluster: str, function: str, args: Arguments = (), *, timeout: float | None = None
     ) -> LiveQuery[Any]:
-        """Returns the present answer to a query, and then each other one, for as long as you ask.
+        """Subscribes to a query. The iterator yields the current result, and then each new result.
 
-        `timeout` is how long it may be without a node; `math.inf` waits for ever.
+        `timeout` is how long to keep trying while no node is reachable. `math.inf` retries forever.
         """
         return HttpLiveQuery(Following(self._core, cluster, function, args, timeout, Future), self._open)
 
@@ -85,9 +85,9 @@ class Client:
     def session(
         self, cluster: str, *, timeout: float | None = None, resume_timeout: float = DEFAULT_RESUME_TIMEOUT_S
     ) -> Iterator[Session]:
-        """Opens a session, for data that lives as long. It needs `pip install zraft-client[session]`.
+        """Opens a session, which can own ephemeral data. Requires `pip install zraft-client[session]`.
 
-        `resume_timeout` is for how long it tries to resume after it has lost its connection.
+        `resume_timeout` is how long the session tries to resume after losing its connection, in seconds.
         """
         timeout = self._core.timeout_s if timeout is None else timeout
         conversation: Conversation[Future[Any]] = Conversation(self._core, cluster, resume_timeout, Future)
@@ -95,7 +95,7 @@ class Client:
             yield session
 
     def cluster(self, name: str) -> "Cluster":
-        """The same methods for one cluster, as generated clients want them."""
+        """Returns a view of this client that is bound to one cluster, as generated clients expect."""
         return Cluster(self, name)
 
     def close(self) -> None:
@@ -120,7 +120,7 @@ class Client:
         return _http.head(response, body.all())
 
     def _open(self, steps: Steps[Answer]) -> httpx.Response:
-        """Returns the stream that the last of these requests has opened."""
+        """Runs the steps, and returns the event stream that the last request opened."""
         streams: list[httpx.Response] = []
 
         def send(request: Request) -> Outcome:
@@ -141,7 +141,7 @@ class Client:
 
 
 class Cluster:
-    """A cluster, through a client."""
+    """A client bound to one cluster."""
 
     def __init__(self, client: Client, name: str) -> None:
         self._client = client
@@ -168,7 +168,7 @@ class Cluster:
 
 
 def run(steps: Steps[T], send: Callable[[Request], Outcome]) -> T:
-    """Does what the core asks for."""
+    """Performs the I/O steps that the core yields, and returns its result."""
     outcome: Outcome | None = None
     while True:
         try:

@@ -1,4 +1,4 @@
-"""What can go wrong, and whether a command may have been applied."""
+"""The client's exceptions. Each reports whether the command might have been applied."""
 
 from typing import Any, Literal, TypeAlias
 
@@ -6,7 +6,7 @@ Applied: TypeAlias = Literal["no", "maybe"]
 
 
 class ZraftError(Exception):
-    """A request failed. The text has cause and cure."""
+    """A request failed. The message explains why, and what to do about it."""
 
     def __init__(
         self,
@@ -21,16 +21,18 @@ class ZraftError(Exception):
         super().__init__(detail)
         self.detail = detail
         self.status = status
-        """The HTTP status; none if no node answered."""
+        """The HTTP status, or None if no node responded."""
         self.applied = applied
-        """Whether the command may have been applied, or may still be. After `maybe`, repeat it only with `request_id`,
-        within two minutes."""
+        """`"maybe"` if the command might have been applied, or might still be.
+
+        In that case, retry it only with the same `request_id`, and within two minutes.
+        """
         self.error = error
-        """What the function has returned as its error."""
+        """The error value that the function returned."""
         self.request_id = request_id
         """The request ID of the call."""
         self.type = type
-        """The kind of the problem, as `urn:zraft:problem:NAME`, if a node has named it."""
+        """The problem type, as `urn:zraft:problem:NAME`, if the node sent one."""
 
 
 class InvalidRequestError(ZraftError, TypeError, ValueError):
@@ -38,12 +40,12 @@ class InvalidRequestError(ZraftError, TypeError, ValueError):
 
 
 class FunctionError(ZraftError):
-    """The function has returned an error, which is in `error`. Nothing was written."""
+    """The function returned an error, which is in `error`. Its writes were rolled back."""
 
 
 class UnavailableError(ZraftError):
-    """No node could answer in time."""
+    """No node could serve the request in time."""
 
 
 class SessionEndedError(ZraftError):
-    """The session has ended, and with it all data that lives as long. Open a new one."""
+    """The session has ended, and its ephemeral data is gone. Open a new session."""

@@ -1,4 +1,4 @@
-"""Live queries for programs without `asyncio`."""
+"""Live queries for the synchronous client."""
 
 import threading
 from abc import abstractmethod
@@ -18,10 +18,11 @@ T = TypeVar("T")
 
 
 class LiveQuery(Iterator[T], Generic[T]):
-    """The answers to a live query: the present one, and then each other one.
+    """An iterator that yields the current result of a query, and then each new result.
 
-    If they change faster than they are read, some are left out, but never the last one. An error comes in place of an
-    answer, and the query can go on after it. Close it, or use it in `with`.
+    If results change faster than you read them, intermediate ones are skipped, but the latest is always delivered. An
+    error is raised in place of a result, and you can keep iterating afterwards. Close the query when done, or use it in
+    a `with` block.
     """
 
     @abstractmethod
@@ -36,7 +37,7 @@ class LiveQuery(Iterator[T], Generic[T]):
 
 
 class HttpLiveQuery(LiveQuery[T]):
-    """A live query that continues at another node if one fails."""
+    """A live query over HTTP, which fails over to another node."""
 
     def __init__(
         self, following: Following[Future[Any]], open_stream: Callable[[Steps[Answer]], httpx.Response]
@@ -55,7 +56,7 @@ class HttpLiveQuery(LiveQuery[T]):
             else:
                 answer: T = update.unwrap()
                 return answer
-        # Another thread may have closed the query while a stream was being opened.
+        # Another thread might have closed the query while a stream was being opened.
         self.close()
         raise StopIteration
 
@@ -69,7 +70,7 @@ class HttpLiveQuery(LiveQuery[T]):
 
 
 class Reader:
-    """Reads a stream in a thread of its own, so that a slow program gets the newest answer."""
+    """Reads a stream in a separate thread, so that a slow consumer still gets the latest result."""
 
     def __init__(self, following: Following[Future[Any]], stream: httpx.Response) -> None:
         self._following = following
@@ -78,9 +79,9 @@ class Reader:
         threading.Thread(target=self._read, name="zraft live query", daemon=True).start()
 
     def stop(self) -> None:
-        """Has the thread close the stream."""
+        """Interrupts the thread, which then closes the stream."""
         self._is_stopped = True
-        # The connection of a stream that has ended may carry another request by now.
+        # If the stream has ended, its connection might already be serving another request.
         if not self._stream.is_closed:
             _http.interrupt(self._stream.extensions["network_stream"].get_extra_info("socket"))
 
@@ -95,7 +96,7 @@ class Reader:
 
 
 def take(mailbox: Mailbox[Future[Any]]) -> Update | None:
-    """Waits for the next update. None after the end."""
+    """Waits for the next update. Returns None after the end."""
     while isinstance(taken := mailbox.take(), Future):
         taken.result()
     return taken

@@ -1,4 +1,4 @@
-"""Sessions for programs without `asyncio`."""
+"""Sessions for the synchronous client."""
 
 import ssl
 import threading
@@ -25,14 +25,14 @@ if TYPE_CHECKING:
 
 Future: TypeAlias = futures.Future[Any]
 Run: TypeAlias = Callable[[Steps[Answer], Callable[[Request], Outcome]], Answer]
-"""Does what the core asks for, and sends its requests with the function."""
+"""Performs the I/O steps that the core yields, using the given function to send requests."""
 
 
 class Session:
-    """A session with a cluster. Its calls run exactly once and in order, and data can live as long as it does.
+    """A session with a cluster. Its calls run exactly once and in order, and it can own ephemeral data.
 
-    If its connection is lost, it resumes at any node. Once it has ended, calls raise `SessionEndedError`. Threads may
-    share it.
+    If the connection is lost, the session resumes on any node. After it has ended, calls raise `SessionEndedError`. A
+    session is thread-safe.
     """
 
     def __init__(self, conversation: Conversation[Future], run: Run, tls: ssl.SSLContext, timeout_s: float) -> None:
@@ -40,53 +40,53 @@ class Session:
         self._run = run
         self._tls = tls
         self._timeout_s = timeout_s
-        self._places = threading.BoundedSemaphore(MAX_UNANSWERED)
+        self._slots = threading.BoundedSemaphore(MAX_UNANSWERED)
         first = self._open(conversation.dialer.open(timeout_s))
         self._reader = threading.Thread(target=self._read_all, args=first, name="zraft session", daemon=True)
         self._reader.start()
 
     @property
     def is_suspended(self) -> bool:
-        """Whether the cluster cannot be reached, so that others may hold what this session held."""
+        """Whether the cluster is unreachable. Other clients might then acquire what this session held."""
         return self._conversation.is_suspended
 
     def call(
         self, function: str, args: Arguments = (), *, ephemeral: bool = False, timeout: float | None = None
     ) -> Any:
         """Calls a function as a command. With `ephemeral`, the keys that it creates live as long as the session."""
-        return self._ask("call", function, args, timeout, ephemeral=ephemeral)
+        return self._request("call", function, args, timeout, ephemeral=ephemeral)
 
     def query(self, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:
         """Calls a function as a query."""
-        return self._ask("query", function, args, timeout)
+        return self._request("query", function, args, timeout)
 
     def live(self, function: str, args: Arguments = ()) -> LiveQuery[Any]:
-        """Returns the present answer to a query, and then each other one, until the session ends."""
+        """Subscribes to a query. Yields the current result, and then each new result until the session ends."""
         live = self._conversation.new_live(function, args)
         self._conversation.begin_live(live)
         return SessionLiveQuery(self._conversation, live)
 
     def close(self) -> None:
-        """Ends the session, and with it all data that lives as long. Without a connection, that data expires."""
+        """Ends the session and deletes its ephemeral data. If disconnected, the data expires later instead."""
         if self._conversation.end("it was closed"):
             self._reader.join()
 
-    def _ask(
+    def _request(
         self, kind: Literal["call", "query"], function: str, args: Arguments, timeout: float | None, **options: bool
     ) -> Any:
         timeout = self._timeout_s if timeout is None else checked(timeout)
-        with self._places:
-            request = self._conversation.ask(kind, function, args, **options)
+        with self._slots:
+            request = self._conversation.submit(kind, function, args, **options)
             try:
                 return request.target.result(min(timeout, threading.TIMEOUT_MAX))
             except futures.TimeoutError:
                 pass
             finally:
-                applied = self._conversation.forget(request)
+                applied = self._conversation.abandon(request)
         raise UnavailableError(f"there was no answer within {timeout:g} s", applied=applied)
 
     def _open(self, steps: Steps[Answer]) -> "tuple[ClientConnection, Link]":
-        """Opens a socket at any node, and attaches the session to it."""
+        """Opens a socket to any node, and attaches the session to it."""
         from websockets.sync.client import connect
 
         sockets: list[ClientConnection] = []
@@ -95,7 +95,7 @@ class Session:
             if self._conversation.ended is not None:
                 raise SessionEndedError(self._conversation.ended)
             try:
-                # The session closes it, which may be long after this.
+                # The socket outlives this function. The session closes it.
                 connecting = connect(_sockets.address(request), **_sockets.options(request, self._tls))
                 sockets.append(ExitStack().enter_context(connecting))
             except _sockets.failures() as error:
@@ -111,13 +111,13 @@ class Session:
         return socket, link
 
     def _read_all(self, socket: "ClientConnection", link: Link) -> None:
-        """Reads one socket after the other, until the session ends."""
+        """Reads from the socket and reconnects, until the session ends."""
         try:
             while True:
                 try:
                     loss = self._read(socket, link)
                 finally:
-                    # Without a close frame, the node keeps the session. The writer then finds nothing to close.
+                    # Shut down first, so that the writer sends no close frame and the node keeps the session.
                     _http.interrupt(socket.socket)
                     link.send(None)
                 self._conversation.detach(loss)
@@ -145,7 +145,7 @@ class Session:
 
 
 def write(socket: "ClientConnection", outbox: SimpleQueue[str | None]) -> None:
-    """Sends messages in a thread of its own, so that a slow link blocks neither callers nor the reader."""
+    """Sends messages in a separate thread, so that a slow link blocks neither callers nor the reader."""
     from websockets.exceptions import ConnectionClosed
 
     with suppress(ConnectionClosed):
@@ -172,7 +172,7 @@ class SessionLiveQuery(LiveQuery[Any]):
 
 @contextmanager
 def connected(conversation: Conversation[Future], run: Run, tls: ssl.SSLContext, timeout_s: float) -> Iterator[Session]:
-    """Opens a session, and closes it in the end."""
+    """Opens a session, and closes it on exit."""
     _sockets.check_installed()
     session = Session(conversation, run, tls, timeout_s)
     try:

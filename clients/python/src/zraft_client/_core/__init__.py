@@ -1,11 +1,15 @@
-"""What both clients share. Nothing here does I/O, sleeps or reads a clock.
+"""The logic shared by the sync and async clients. Nothing here does I/O, sleeps or reads a clock directly.
 
-- `steps`: what a client does for the rest of this package
-- `nodes`: which node is asked next
-- `attempts`: one request, sent until a node answers it
+- `steps`: the I/O actions that a client performs for this package
+- `nodes`: node selection
+- `attempts`: the retry loop of one request
 - `requests`: calls, queries and sessions as HTTP requests
-- `values`, `tokens`: arguments and tokens, checked before they are sent; `limits`: time limits
-- `events`: a stream of server-sent events; `following`: a live query across several of them
-- `mailbox`: the newest answer to a live query
-- `conversation`: the messages of a session; `calls`: their numbering; `link`: one socket; `dialer`: the next one
+- `values`, `tokens`: validation and encoding of arguments and tokens
+- `limits`: timeouts
+- `events`: the parser for server-sent events
+- `following`: a live query that reconnects when its event stream ends
+- `mailbox`: the latest result of a live query
+- `conversation`: the protocol state of a session
+- `calls`: the sequence numbers of a session's calls
+- `link`, `dialer`: the current socket of a session, and reconnection
 """

@@ -1,4 +1,4 @@
-"""The messages of a session, on one socket after the other."""
+"""The protocol state of a session, which outlives its sockets."""
 
 import json
 from collections.abc import Callable, Mapping
@@ -15,43 +15,43 @@ from zraft_client._core.values import MAX_ARGUMENTS_BYTES, Arguments, check_argu
 from zraft_client.errors import Applied, SessionEndedError, UnavailableError, ZraftError
 
 DEFAULT_RESUME_TIMEOUT_S = 60.0
-"""A cluster without a leader keeps its sessions, so only a node can say that one has ended."""
+"""A cluster without a leader keeps its sessions, so only a node can tell whether one has expired."""
 
 MAX_UNANSWERED = 200
-"""A node stops reading the socket when it has 256 calls and queries to answer."""
+"""A node stops reading from the socket when it has 256 calls and queries in flight."""
 
 MAX_CALLS = 250
-"""Calls from the oldest without an answer on, also if nobody waits for it any more. The cluster keeps 256 answers."""
+"""Maximum calls since the oldest unanswered one, including abandoned ones. The cluster keeps 256 responses."""
 
 MAX_BYTES = {1: 1 << 20, 2: MAX_ARGUMENTS_BYTES}
-"""The largest arguments for each version of the protocol. A node drops the socket for more."""
+"""Maximum size of the arguments, by protocol version. A node closes the socket if they are larger."""
 
 ENVELOPE_BYTES = 4_000
-"""A message may be 4 KiB larger. This much of it is for the function's name and options, the rest for numbers."""
+"""Room for the function name and options. A message may exceed the limit by 4 KiB, and the rest is for numbers."""
 
 MAX_LOSSES = 5
-"""A request fails when this many sockets have broken while it waited. The link may be too slow for it or its answer."""
+"""A request fails after this many sockets broke while it waited. The link might be too slow for it or its response."""
 
 FINAL = 400, 403, 410
-"""Refusals of a resume that every node would repeat."""
+"""The statuses of a refused resume that every other node would also return."""
 
 T = TypeVar("T")
 
 
 class Conversation(Generic[F]):
-    """What a session has asked and not been answered.
+    """Tracks the requests of a session that are in flight.
 
-    One thread reads the sockets while others ask. Messages are queued under the lock, so calls are sent in the order of
-    their numbers.
+    One thread reads from the socket while others submit requests. Messages are queued under the lock, so calls are sent
+    in sequence order.
     """
 
     def __init__(self, core: Core, cluster: str, resume_timeout_s: float, new_future: Callable[[], F]) -> None:
         self.dialer = Dialer(core, cluster, checked(resume_timeout_s))
         self.limits = core.limits
         self.is_suspended = False
-        """Whether the cluster cannot be reached, so that others may hold what this session held."""
+        """Whether the cluster is unreachable. Other clients might then acquire what this session held."""
         self.ended: str | None = None
-        """Why the session has ended."""
+        """The reason why the session ended, or None while it is open."""
         self._core = core
         self._new_future = new_future
         self._lock = Lock()
@@ -61,9 +61,9 @@ class Conversation(Generic[F]):
         self._live: dict[int, Pending[Mailbox[F]]] = {}
         self._link: Link | None = None
         self._is_ready = False
-        """Whether the node of the link serves the session. Until then, nothing but the resume is sent."""
+        """Whether the connected node is serving the session. Until then, only the resume message is sent."""
 
-    def ask(self, kind: Literal["call", "query"], function: str, args: Arguments, **options: bool) -> Pending[F]:
+    def submit(self, kind: Literal["call", "query"], function: str, args: Arguments, **options: bool) -> Pending[F]:
         """Sends a call or a query, now or on the next socket."""
         members = members_of(kind, function, args, options)
         with self._lock:
@@ -77,8 +77,8 @@ class Conversation(Generic[F]):
             self._send(request)
             return request
 
-    def forget(self, request: Pending[F]) -> Applied:
-        """Nobody waits for this answer any more. A call that was sent keeps its place, and any other one never runs."""
+    def abandon(self, request: Pending[F]) -> Applied:
+        """Abandons a request. A call that was already sent keeps its number. Any other call never runs."""
         with self._lock:
             if request.may_be_applied:
                 return "maybe"
@@ -88,7 +88,7 @@ class Conversation(Generic[F]):
             return "no"
 
     def new_live(self, function: str, args: Arguments) -> Pending[Mailbox[F]]:
-        """Returns a live query that has not begun."""
+        """Creates a live query without starting it."""
         members = members_of("live", function, args, {})
         with self._lock:
             return self._prepare("live", members, Mailbox(self._new_future))
@@ -106,7 +106,7 @@ class Conversation(Generic[F]):
                 self._link.send(f'{{"id":{live.id},"cancel":true}}')
 
     def attach(self, link: Link) -> None:
-        """Continues on a new socket."""
+        """Attaches the session to a new socket."""
         with self._lock:
             self._link = link
             if self._calls.ticket is not None:
@@ -117,20 +117,20 @@ class Conversation(Generic[F]):
                 self._resume(link)
 
     def receive(self, link: Link, text: str | bytes) -> Loss | None:
-        """Passes a message of the node on. Returns why the socket must be abandoned, if it must."""
+        """Handles a message from the node. Returns a `Loss` if the socket must be abandoned."""
         link.quiet_ticks = 0
         try:
             message = json.loads(text)
         except ValueError:
             message = None
         if not isinstance(message, dict):
-            return Loss("broken", "the node has sent a message that is no JSON object")
+            return Loss("broken", "the node has sent a message that is not a JSON object")
         error = error_of_problem(message["error"]) if "error" in message else None
         with self._lock:
             if self.ended is not None:
                 return None
             if message.get("id", 0) is None and link.version == 2:
-                # Nobody knows whether that message has taken a number. With version 1, this is the answer to a ping.
+                # It is unknown whether that message consumed a number. (In version 1, a null ID answers a ping.)
                 self._end(f"the node could not read a message: {error}")
             elif message.get("id") == RENEWAL:
                 link.renewed(is_accepted=error is None)
@@ -141,19 +141,19 @@ class Conversation(Generic[F]):
             return None
 
     def tick(self, link: Link) -> Loss | None:
-        """Is called every `limits.tick_s`. Returns why the socket must be abandoned, if it must."""
+        """Must be called every `limits.tick_s`. Returns a `Loss` if the socket must be abandoned."""
         link.quiet_ticks += 1
         with self._lock:
             is_ready = self._is_ready
             if link.quiet_ticks * self.limits.tick_s > self._max_silence_s():
-                # A node that has lost its power does not close the connection.
+                # A node that loses power does not close the connection.
                 return Loss("broken", "the node does not answer")
         if is_ready:
             link.keep_alive(self._core.token, self._core.unix_time())
         return None
 
     def detach(self, loss: Loss) -> None:
-        """The socket has ended. Unless the session has ended too, the dialer opens the next one."""
+        """Handles the loss of the socket. Unless the session has also ended, the dialer opens the next one."""
         with self._lock:
             self._link = None
             if loss.kind == "final":
@@ -164,7 +164,7 @@ class Conversation(Generic[F]):
                     self._suspend(loss)
 
     def end(self, reason: str) -> bool:
-        """Ends the session. Returns whether it has a socket, which is being closed."""
+        """Ends the session. Returns whether it had a socket, which is now closing."""
         with self._lock:
             self._end(reason)
             return self._link is not None
@@ -184,19 +184,19 @@ class Conversation(Generic[F]):
             raise too_large(size, max_size)
 
     def _send(self, request: Pending[Any]) -> None:
-        """Without a connection, the next one begins with all that has no answer."""
+        """Sends a request if connected. Otherwise it is sent with all unanswered requests after reconnecting."""
         if self._link is not None and self._is_ready:
             request.sends += 1
             is_call = request.kind == "call"
             self._link.send(self._calls.message(request) if is_call else f'{{"id":{request.id},{request.members}}}')
 
     def _waiting(self) -> list[Pending[Any]]:
-        """The requests that wait for an answer, in the order in which a new socket sends them."""
+        """Returns the unanswered requests, in the order in which a new socket resends them."""
         live = [live for live in self._live.values() if not live.is_answered]
         return [*self._calls.unanswered(), *self._queries.values(), *live]
 
     def _max_silence_s(self) -> float:
-        """On a slow link, a large message holds back the answer to a ping. So each loss doubles the time."""
+        """Returns the silence timeout. Each loss doubles it, since a large message can delay pongs on a slow link."""
         if not self._is_ready and self.ended is None:
             return self.dialer.max_silence_s()
         return self.limits.silence_s * (1 << max((request.losses for request in self._waiting()), default=0))
@@ -204,14 +204,14 @@ class Conversation(Generic[F]):
     def _suspend(self, loss: Loss) -> None:
         self._is_ready, self.is_suspended = False, True
         if self._calls.ticket is None:
-            # They may have opened a session that nobody can resume.
+            # These calls might have opened a session, which cannot be resumed without its ticket.
             for call in self._calls.unanswered():
                 self._fail(call, UnavailableError(f"the connection is lost: {loss.reason}"))
         if loss.kind == "broken":
             waiting = self._waiting()
             for request in waiting:
                 request.losses = min(request.losses + 1, MAX_LOSSES)
-            # The others may only have been stuck behind the first one.
+            # Fail only the first request: the others might just have been stuck behind it.
             first = next((request for request in waiting if request.losses == MAX_LOSSES), None)
             if first is not None:
                 detail = f"the connection was lost {MAX_LOSSES} times before the answer; it may be too slow"
@@ -229,7 +229,7 @@ class Conversation(Generic[F]):
         return None
 
     def _resume(self, link: Link) -> None:
-        """Sends all that has no answer."""
+        """Resends all unanswered requests."""
         self._is_ready, self.is_suspended = True, False
         max_size = MAX_BYTES[link.version]
         for request in self._waiting():
@@ -259,7 +259,7 @@ class Conversation(Generic[F]):
         elif (query := self._queries.pop(request_id, None)) is not None:
             complete(query, message.get("result"), error)
         elif (call := next((call for call in self._calls.unanswered() if call.id == request_id), None)) is not None:
-            # With version 1, only the function's own answer is known to come from the log.
+            # In version 1, only the function's own result is known to come from the log.
             is_settled = link.version == 2 or error is None or error.status == 422
             self._calls.answer(call, is_settled=is_settled)
             if error is not None and not is_settled and call.sends > 1:
@@ -267,7 +267,7 @@ class Conversation(Generic[F]):
             complete(call, message.get("result"), error)
 
     def _fail(self, request: Pending[Any], error: ZraftError) -> None:
-        """Ends a request with an error. A call that was sent may have been applied."""
+        """Fails a request. A call that was already sent is reported as possibly applied."""
         if request.may_be_applied:
             error.applied = "maybe"
         if request.kind == "live":
@@ -291,14 +291,14 @@ class Conversation(Generic[F]):
 
 
 def members_of(kind: str, function: str, args: Arguments, options: Mapping[str, bool]) -> str:
-    """The members of a message as JSON."""
+    """Encodes the members of a message as JSON, without the enclosing braces."""
     check_arguments(args)
     flags = "".join(f',"{name}":{json.dumps(bool(value))}' for name, value in options.items())
     return f'"{kind}":{encode_value(str(function))},"arguments":{encode_value(args)}{flags}'
 
 
 def complete(request: Pending[F], result: Any, error: ZraftError | None) -> None:
-    """Wakes each caller that still waits for an answer."""
+    """Delivers a result or an error, unless the caller has stopped waiting."""
     if request.target.done():
         return
     if error is None:

@@ -1,4 +1,4 @@
-"""How a session finds its next socket."""
+"""Connects and reconnects a session."""
 
 from zraft_client._core.attempts import MAX_PAUSE_S, stretch
 from zraft_client._core.requests import Core
@@ -7,7 +7,7 @@ from zraft_client.errors import UnavailableError, ZraftError
 
 
 class Dialer:
-    """Opens the sockets of one session: at one node after the other, with growing pauses."""
+    """Opens the sockets of one session, trying the nodes in turn with exponential backoff."""
 
     def __init__(self, core: Core, cluster: str, resume_timeout_s: float) -> None:
         self._core = core
@@ -20,24 +20,24 @@ class Dialer:
         self._reason = ""
 
     def open(self, timeout_s: float) -> Steps[Answer]:
-        """Opens a socket. Raises `ZraftError` if the time is over, or if a node refuses for good."""
+        """Opens a socket. Raises `ZraftError` on timeout, or if a node refuses permanently."""
         answer = yield from self._core.session(self._cluster, timeout_s, self._failures)
         self._node, self._opened_at = answer.node, self._core.now()
         return answer
 
     def lost(self, reason: str, *, has_served: bool) -> None:
-        """The last socket has ended. `has_served`: its node had accepted the session."""
-        self._core.nodes.has_failed(self._node)
+        """Records the loss of the socket. `has_served` means that its node had accepted the session."""
+        self._core.nodes.mark_failed(self._node)
         self._reason = reason
         self._failures += 1
         if has_served:
             self._deadline = self._core.now() + self._resume_timeout_s
-            # A socket that ends soon counts as a failed attempt, so that the pauses grow.
+            # A short-lived socket counts as a failed attempt, so that the backoff keeps growing.
             if self._core.now() - self._opened_at > self._core.limits.silence_s:
                 self._failures = 0
 
     def reopen(self) -> Steps[Answer]:
-        """Like `open`, within the time that is left for resuming."""
+        """Like `open`, but limited to the remainder of the resume timeout."""
         while (left_s := self._deadline - self._core.now()) > 0:
             try:
                 return (yield from self.open(left_s))
@@ -47,14 +47,14 @@ class Dialer:
             except ZraftError:
                 raise
             except Exception as error:
-                # Whatever has cut the session off may have cut off the source of its tokens too.
+                # The outage that disconnected the session might also affect its token provider.
                 self._reason = f"there is no token: {error}"
                 yield Wait(min(self._core.limits.first_pause_s * 2 ** min(self._failures, 16), MAX_PAUSE_S))
                 self._failures += 1
         raise UnavailableError(f"no node has accepted the session within {self._resume_timeout_s:g} s: {self._reason}")
 
     def max_silence_s(self) -> float:
-        """How long the node of the present attempt may take to answer the resume."""
+        """Returns how long the current node may take to answer the resume message."""
         if self._core.now() >= self._deadline:
             return 0.0
         return self._core.limits.silence_s * stretch(self._failures, len(self._core.nodes))

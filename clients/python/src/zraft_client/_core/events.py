@@ -8,17 +8,17 @@ LINE_END = re.compile(rb"\r\n|\n|\r")
 
 @dataclass(frozen=True)
 class Event:
-    """An event. `kind` is `message` if the node has not said otherwise."""
+    """A server-sent event. `kind` defaults to `message`."""
 
     kind: str
     data: bytes
 
 
 class EventReader:
-    """Reads events from the parts of a stream, however they are cut."""
+    """Parses events incrementally from chunks of any size."""
 
     def __init__(self, max_bytes: int) -> None:
-        """`max_bytes` is the size of the largest event."""
+        """`max_bytes` is the maximum size of an event."""
         self._max_bytes = max_bytes
         self._bytes = 0
         self._line: list[bytes] = []
@@ -53,7 +53,7 @@ class EventReader:
         return events
 
     def _field(self, line: bytes) -> None:
-        # Comments begin with a colon, and so have no name.
+        # A comment starts with a colon, so its field name is empty.
         name, _, value = line.partition(b":")
         value = value.removeprefix(b" ")
         if name == b"data":

@@ -1,4 +1,4 @@
-"""A live query, across all the streams that it takes."""
+"""A live query over HTTP, which reconnects when its event stream ends."""
 
 import json
 from collections.abc import Callable
@@ -13,16 +13,16 @@ from zraft_client._core.values import Arguments
 from zraft_client.errors import UnavailableError, ZraftError
 
 STABLE_S = 5.0
-"""A stream that ends sooner counts as a failed attempt, so that the pauses grow."""
+"""A stream that ends sooner counts as a failed attempt, so that the backoff keeps growing."""
 
 FINAL = 400, 401, 403, 404, 413
-"""Errors that another stream would have too."""
+"""The statuses that reconnecting would not fix."""
 
 
 class Following(Generic[F]):
-    """Fills a mailbox from one stream after the other. The mailbox ends with each of them.
+    """Fills a mailbox from successive streams. The mailbox is ended whenever a stream ends.
 
-    The first event of a stream has the present answer, so nothing is missed between two streams.
+    The first event of each stream carries the current result, so no change is missed between streams.
     """
 
     def __init__(
@@ -36,7 +36,7 @@ class Following(Generic[F]):
     ) -> None:
         self.mailbox = Mailbox(new_future)
         self._core = core
-        self._asked = cluster, function, args
+        self._query = cluster, function, args
         self._timeout_s = core.timeout_s if timeout_s is None else timeout_s
         self._events = EventReader(MAX_ANSWER_BYTES)
         self._node = ""
@@ -45,17 +45,17 @@ class Following(Generic[F]):
         self._has_answered = False
         self._final: ZraftError | None = None
         self._refusal: tuple[ZraftError, float] | None = None
-        """A passing problem that streams have in place of answers, and since when."""
+        """A transient error that streams have been returning instead of results, and when it first occurred."""
 
     def open(self) -> Steps[Answer]:
-        """Opens the next stream. Raises `ZraftError` if no node answers in time, or one refuses."""
+        """Opens the next stream. Raises `ZraftError` on timeout, or if a node refuses."""
         refusal, failures, left_s = self._refusal, self._failures, self._timeout_s
-        # After an error, the next read begins anew.
+        # Reset the state first, so that the next read starts afresh if this raises.
         self._refusal, self._failures = None, 0
         if refusal is not None:
             left_s = max(left_s - (self._core.now() - refusal[1]), 0.001)
         try:
-            answer = yield from self._core.live(*self._asked, left_s, failures)
+            answer = yield from self._core.live(*self._query, left_s, failures)
         except UnavailableError:
             if refusal is None:
                 raise
@@ -68,29 +68,29 @@ class Following(Generic[F]):
         return answer
 
     def read(self, part: bytes) -> bool:
-        """Reads a part of the stream. Returns whether the stream is still of use."""
+        """Processes a chunk of the stream. Returns whether to keep reading."""
         try:
-            return all(self._note(event) for event in self._events.read(part))
+            return all(self._handle_event(event) for event in self._events.read(part))
         except ValueError as error:
             self._final = ZraftError(f"the node has sent an event that cannot be read: {error}")
             return False
 
     def has_ended(self, *, was_closed: bool) -> None:
-        """The stream has ended. `was_closed`: by this client."""
+        """Records the end of the stream. `was_closed` means that this client closed it."""
         if not was_closed:
-            self._core.nodes.has_failed(self._node)
+            self._core.nodes.mark_failed(self._node)
         is_stable = self._core.now() - self._opened_at > STABLE_S
         self._failures = 1 if is_stable else self._failures + 1
         self.mailbox.end(self._final)
 
-    def _note(self, event: Event) -> bool:
+    def _handle_event(self, event: Event) -> bool:
         if event.kind == "message":
             update = Update(result=json.loads(event.data))
         elif event.kind == "problem":
             error = error_of_problem(json.loads(event.data))
-            # A function that has failed need not fail with other data.
+            # A function that failed might succeed once the data changes.
             if error.status not in (422, 500):
-                self._note_refusal(error)
+                self._handle_refusal(error)
                 return False
             update = Update(error=error)
         else:
@@ -99,8 +99,8 @@ class Following(Generic[F]):
         self.mailbox.put(update)
         return True
 
-    def _note_refusal(self, error: ZraftError) -> None:
-        # The next stream may have a newer token.
+    def _handle_refusal(self, error: ZraftError) -> None:
+        # The next stream might use a fresh token.
         has_expired = error.status == 401 and self._has_answered
         if error.status in FINAL and not has_expired:
             self._final, self._refusal = error, None

@@ -1,22 +1,22 @@
-"""The time limits of a client."""
+"""The timeouts of a client."""
 
 from dataclasses import dataclass
 
 
 @dataclass
 class Limits:
-    """Tests shorten them.
+    """Timeouts and intervals, which tests shorten.
 
-    A session survives for 10 s without a node: enough to notice that its node is dead, and the next one too.
+    A session survives for 10 s without a node, which is long enough to detect two dead nodes in a row.
     """
 
     tick_s: float = 1.0
     """How often a session checks its socket and its token."""
     silence_s: float = 5.0
-    """How long the node of a session may be silent, although it is pinged."""
+    """How long a session waits for any message from its node, despite pings."""
     connect_s: float = 3.0
     """How long a node may take to accept a socket, in the first round of attempts."""
     first_pause_s: float = 0.05
-    """The first pause between two attempts."""
+    """The initial backoff between attempts."""
     stream_silence_s: float = 35.0
     """How long an event stream may be silent. Nodes send a comment every 15 s."""

@@ -1,4 +1,4 @@
-"""One socket of a session: its version, its pings and its token."""
+"""One socket of a session: its protocol version, keepalive and token renewal."""
 
 import json
 import math
@@ -10,7 +10,7 @@ from typing import Literal
 from zraft_client._core.tokens import Token, expiry_of, token_of
 
 PROTOCOLS = "zraft.2", "zraft"
-"""The subprotocols of the versions 2 and 1."""
+"""The WebSocket subprotocols of versions 2 and 1."""
 
 QUIET_TICKS = 2
 """A node is pinged after this many ticks without a message."""
@@ -21,27 +21,30 @@ RENEWAL = "token"
 
 @dataclass(frozen=True)
 class Loss:
-    """Why a socket has ended."""
+    """The reason why a socket was lost."""
 
     kind: Literal["broken", "refused", "final"]
-    """`broken`: it broke or fell silent. `refused`: the node cannot serve now. `final`: the session ends too."""
+    """`broken`: it broke or timed out. `refused`: the node cannot serve now. `final`: the session also ends."""
     reason: str
 
 
 class Link:
-    """An open socket. Only the thread that reads the socket changes it."""
+    """An open socket. Only the thread that reads from the socket modifies this object."""
 
     def __init__(self, protocol: str | None, token: str | None, send: Callable[[str | None], None]) -> None:
-        """`token` has opened it. `send` queues a message without blocking; None closes the socket and the session."""
+        """`token` authenticated the socket. `send` queues a message; passing None closes the socket and the session.
+
+        `send` must not block.
+        """
         self.version = 2 if protocol == PROTOCOLS[0] else 1
         self.send = send
         self.quiet_ticks = 0
-        """Ticks and not time are counted, since a program that was paused has not had the chance to hear the node."""
+        """Counts ticks instead of time, because a suspended process had no chance to hear from the node."""
         self._token = token
         self._offered: str | None = None
         """The token that the node has yet to accept."""
         self._renew_at: float | None = None
-        """In seconds since 1970. None until the next tick plans it."""
+        """A Unix time in seconds, or None until the next tick schedules the renewal."""
 
     def keep_alive(self, tokens: Token, unix_time: float) -> None:
         """Pings a quiet node, and renews the token before it expires. `tokens` may block."""
@@ -52,18 +55,18 @@ class Link:
         if self._renew_at is not None and unix_time >= self._renew_at:
             self._renew(tokens)
         if self._renew_at is None:
-            # After half of the remaining time. A function with a cache is thus asked ever more often.
+            # Renew after half of the remaining lifetime. A provider that caches is then polled increasingly often.
             self._renew_at = (unix_time + expiry_of(self._token)) / 2
 
     def renewed(self, *, is_accepted: bool) -> None:
-        """The node has answered a renewal."""
+        """Handles the node's response to a renewal."""
         if is_accepted:
             self._token = self._offered
         self._renew_at = None
 
     def _renew(self, tokens: Token) -> None:
         self._renew_at = self._offered = None
-        # The present token still holds if the function fails.
+        # If the provider fails, the current token is still valid.
         with suppress(Exception):
             self._offered = token_of(tokens)
         if self._offered not in (None, self._token):

@@ -1,4 +1,4 @@
-"""The newest answer to a live query."""
+"""Holds the latest result of a live query."""
 
 import json
 from collections.abc import Callable
@@ -10,10 +10,10 @@ from zraft_client.errors import ZraftError
 
 
 class Future(Protocol):
-    """A future of `concurrent.futures` or of `asyncio`."""
+    """A future from `concurrent.futures` or `asyncio`."""
 
     def done(self) -> bool:
-        """Whether it has a result, or nobody waits any more."""
+        """Returns whether the future is resolved or cancelled."""
 
     def set_result(self, result: Any, /) -> None:
         """Wakes the waiting reader."""
@@ -27,25 +27,25 @@ F = TypeVar("F", bound=Future)
 
 @dataclass(frozen=True)
 class Update:
-    """An answer, or the error in its place."""
+    """A result of a live query, or an error."""
 
     result: Any = None
     error: ZraftError | None = None
 
     def unwrap(self) -> Any:
-        """Returns the answer, or raises the error."""
+        """Returns the result, or raises the error."""
         if self.error is not None:
             raise self.error
         return self.result
 
     def content(self) -> str:
-        """What two updates are compared by. It is JSON, since Python takes 1, 1.0 and True for the same."""
+        """Returns a key for comparing updates. It is JSON because Python considers 1, 1.0 and True equal."""
         error = self.error and (self.error.status, self.error.detail, self.error.error)
         return json.dumps([self.result, error], sort_keys=True)
 
 
 class Mailbox(Generic[F]):
-    """Keeps the newest answer until it is read. One thread may fill it while another one reads."""
+    """Keeps the latest result until it is read. One thread may write while another reads."""
 
     def __init__(self, new_future: Callable[[], F]) -> None:
         self._new_future = new_future
@@ -57,24 +57,24 @@ class Mailbox(Generic[F]):
         self._filled: F | None = None
 
     def put(self, update: Update) -> None:
-        """Replaces the answer that nobody has read."""
+        """Stores an update, replacing any unread one."""
         with self._lock:
             self._unread = update
             self._wake()
 
     def end(self, error: ZraftError | None = None) -> None:
-        """No answer comes any more. The error is read after the last one."""
+        """Marks the end of the updates. `error` is delivered after the last one."""
         with self._lock:
             self._has_ended, self._error = True, error
             self._wake()
 
     def reopen(self) -> None:
-        """Answers come again."""
+        """Undoes `end`, for a new stream."""
         with self._lock:
             self._has_ended = False
 
     def take(self) -> Update | F | None:
-        """An update that differs from the last one, or what to wait for before the next look. None after the end."""
+        """Returns an update that differs from the last one, a future to wait for, or None after the end."""
         with self._lock:
             update, self._unread = self._unread, None
             if update is not None and (content := update.content()) != self._last_read:

@@ -1,4 +1,4 @@
-"""Which node is asked next."""
+"""Selects the node for the next attempt."""
 
 from collections.abc import Iterable, Mapping
 from random import Random
@@ -6,9 +6,9 @@ from urllib.parse import urlsplit
 
 
 class Nodes:
-    """The nodes that a client knows. All its requests share what they have found out.
+    """The nodes that a client knows, and their health, shared by all its requests.
 
-    Any thread may use it: each change is a single assignment, and an old value costs only an attempt.
+    No lock is needed: each change is a single assignment, and a stale value costs at most one attempt.
     """
 
     def __init__(self, addresses: str | Iterable[str], random: Random) -> None:
@@ -21,7 +21,7 @@ class Nodes:
             if parts.scheme not in ("http", "https") or not parts.hostname:
                 raise ValueError(f"the address of a node begins with http:// or https://, but this is {address!r}")
         self.uses_tls = any(urlsplit(address).scheme == "https" for address in self._addresses)
-        # Clients with the same list spread over the nodes.
+        # Start at a random node, so that clients with the same list spread their load.
         self._first = random.randrange(len(self._addresses))
         self._busy_until: dict[str, float] = {}
 
@@ -29,7 +29,7 @@ class Nodes:
         return len(self._addresses)
 
     def choose(self, now: float, tries: Mapping[str, int]) -> tuple[str, float]:
-        """Returns a node and how long to wait before it may be asked. `tries` are those of the same request."""
+        """Returns a node and how long to wait before trying it. `tries` counts this request's attempts per node."""
         in_order = self._addresses[self._first :] + self._addresses[: self._first]
 
         def rank(address: str) -> tuple[float, int]:
@@ -38,8 +38,8 @@ class Nodes:
         best = min(in_order, key=rank)
         return best, rank(best)[0]
 
-    def has_failed(self, address: str, busy_until: float | None = None) -> None:
-        """Has others begin with the next node. `busy_until`: the node has asked for a pause."""
+    def mark_failed(self, address: str, busy_until: float | None = None) -> None:
+        """Makes later requests start with the next node. `busy_until` is set if the node asked for a delay."""
         if busy_until is not None:
             self._busy_until[address] = busy_until
         if self._addresses[self._first] == address:

@@ -9,7 +9,7 @@ from random import Random
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from zraft_client._core.attempts import Ask, Attempts, Surroundings
+from zraft_client._core.attempts import Attempts, ClientContext, RequestSpec
 from zraft_client._core.limits import Limits
 from zraft_client._core.nodes import Nodes
 from zraft_client._core.steps import Answer, Steps
@@ -19,20 +19,20 @@ from zraft_client.errors import InvalidRequestError, ZraftError
 
 DEFAULT_TIMEOUT_S = 30.0
 MAX_CALL_TIMEOUT_S = 100.0
-"""A cluster that gets thousands of calls a second remembers request IDs for two minutes. No attempt comes later."""
+"""A cluster with thousands of calls per second remembers request IDs for two minutes. Retries must end sooner."""
 
 MAX_ANSWER_BYTES = 128 << 20
-"""A node has no larger answers."""
+"""Maximum size of a node's response."""
 
 MAX_URL_BYTES = 60 << 10
-"""No node reads a longer URL. It may drop the connection without an answer, which looks like a fault that passes."""
+"""Maximum URL length. A node might drop the connection on a longer one, which would look like a transient error."""
 
 REQUEST_ID = re.compile("[!-~]([ -~]{0,126}[!-~])?")
-"""HTTP has no spaces at the ends of a header."""
+"""HTTP strips spaces from both ends of a header value."""
 
 
 class Core:
-    """Turns what users ask for into steps for a client."""
+    """Translates API calls into the I/O steps that a client performs."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class Core:
         self.limits = Limits()
         self.unix_time = time.time
         self.nodes = Nodes(nodes, random)
-        self._around = Surroundings(self.nodes, token, self.limits, random, now)
+        self._context = ClientContext(self.nodes, token, self.limits, random, now)
 
     def call(
         self, cluster: str, function: str, args: Arguments, request_id: str | None, timeout_s: float | None
@@ -61,17 +61,17 @@ class Core:
         if request_id and not REQUEST_ID.fullmatch(request_id):
             detail = "a request ID has 1 to 128 ASCII characters, with no space at either end"
             raise InvalidRequestError(detail, status=400)
-        ask = Ask("POST", path(cluster, "call", function), JSON, encode(args), request_id or new_request_id())
-        return self.attempts(ask, timeout_s)
+        spec = RequestSpec("POST", path(cluster, "call", function), JSON, encode(args), request_id or new_request_id())
+        return self.attempts(spec, timeout_s)
 
     def query(self, cluster: str, function: str, args: Arguments, timeout_s: float | None) -> Steps[Answer]:
         """Calls a function as a query."""
-        return self.attempts(Ask("POST", path(cluster, "query", function), JSON, encode(args)), timeout_s)
+        return self.attempts(RequestSpec("POST", path(cluster, "query", function), JSON, encode(args)), timeout_s)
 
     def live(
         self, cluster: str, function: str, args: Arguments, timeout_s: float | None, failures: int
     ) -> Steps[Answer]:
-        """Opens a stream with the answers to a query."""
+        """Opens an event stream with the results of a query."""
         where = path(cluster, "query", function)
         check_arguments(args)
         if args and not isinstance(args, Mapping):
@@ -82,32 +82,32 @@ class Core:
             args = dict(zip(names, args, strict=False))
             left_s = (self.timeout_s if timeout_s is None else timeout_s) - (self.now() - began)
             timeout_s = max(left_s, 0.001)
-        # Each argument is JSON, since a text may look like something else.
+        # Encode every argument as JSON, because a bare string could be mistaken for another type.
         arguments = {name: encode_value(value) for name, value in dict(args).items()}
         address = f"{where}?{urlencode(arguments)}" if arguments else where
         if len(address) > MAX_URL_BYTES:
             raise ZraftError("the arguments are too large for a URL: use a live query of a session", status=413)
-        # A proxy that compresses may hold events back.
+        # A compressing proxy might buffer events.
         headers = {"accept": "text/event-stream", "accept-encoding": "identity", "cache-control": "no-store"}
-        ask = Ask("GET", address, headers)
-        return (yield from self.attempts(ask, timeout_s, failures))
+        spec = RequestSpec("GET", address, headers)
+        return (yield from self.attempts(spec, timeout_s, failures))
 
     def session(self, cluster: str, timeout_s: float, failures: int) -> Steps[Answer]:
         """Opens the WebSocket of a session."""
-        return self.attempts(Ask("GET", path(cluster, "session"), is_socket=True), timeout_s, failures)
+        return self.attempts(RequestSpec("GET", path(cluster, "session"), is_socket=True), timeout_s, failures)
 
-    def attempts(self, ask: Ask, timeout_s: float | None, failures: int = 0) -> Steps[Answer]:
+    def attempts(self, spec: RequestSpec, timeout_s: float | None, failures: int = 0) -> Steps[Answer]:
         """Sends a request until a node answers it."""
         timeout_s = self.timeout_s if timeout_s is None else checked(timeout_s)
-        return Attempts(self._around, ask, timeout_s, failures).steps()
+        return Attempts(self._context, spec, timeout_s, failures).steps()
 
     def now(self) -> float:
-        """The time in seconds, from any beginning."""
-        return self._around.now()
+        """Returns the monotonic time in seconds."""
+        return self._context.now()
 
     def _parameters(self, cluster: str, where: str, timeout_s: float | None) -> Steps[list[str]]:
-        """The names of a function's parameters, which an address needs."""
-        answer = yield from self.attempts(Ask("GET", path(cluster, "openapi.json")), timeout_s)
+        """Fetches the parameter names of a function, which the query string needs."""
+        answer = yield from self.attempts(RequestSpec("GET", path(cluster, "openapi.json")), timeout_s)
         paths = decode(answer)["paths"]
         operation = paths.get(where.replace(path(cluster), "/v1/{cluster}", 1), {}).get("get")
         if operation is None:
@@ -120,26 +120,26 @@ JSON = {"content-type": "application/json"}
 
 
 def path(cluster: str, *parts: str) -> str:
-    """The path of a route."""
+    """Builds the URL path of a route."""
     return "/".join(["/v1", *(quote(part, safe="") for part in (cluster, *parts))])
 
 
 def checked(timeout_s: float) -> float:
-    """A timeout, which is positive."""
+    """Returns the timeout, or raises `ValueError` if it is not positive."""
     if not timeout_s > 0:
         raise ValueError(f"a timeout is a positive number of seconds: {timeout_s}")
     return timeout_s
 
 
 def new_request_id() -> str:
-    """96 random bits, as short as possible: the cluster remembers each ID for minutes."""
+    """Returns 96 random bits. IDs are kept short because the cluster stores each one for minutes."""
     return secrets.token_urlsafe(12)
 
 
 def decode(answer: Answer) -> Any:
-    """What a function has returned."""
+    """Decodes the return value of a function."""
     try:
         return json.loads(answer.body)
     except ValueError:
-        detail = "the answer is no JSON: does something between this client and the node change it?"
+        detail = "the answer is not JSON: does something between this client and the node change it?"
         raise ZraftError(detail, status=answer.status, applied="maybe") from None

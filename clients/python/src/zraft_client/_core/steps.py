@@ -1,4 +1,4 @@
-"""What a client does for the core: it sends requests and waits, with or without `await`."""
+"""The I/O steps that the core asks a client to perform, with or without `await`: send a request, or wait."""
 
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field
@@ -18,37 +18,37 @@ class Request:
 
 @dataclass(frozen=True)
 class Answer:
-    """A node's answer. The names of headers are in lower case."""
+    """A node's response. Header names are lowercase."""
 
     status: int
     headers: Mapping[str, str]
     body: bytes = b""
     node: str = ""
-    """The address of the node, once the answer was accepted."""
+    """The URL of the node. Set once the response has been accepted."""
     token: str | None = field(default=None, repr=False)
-    """The token of the request, once the answer was accepted."""
+    """The token used for the request. Set once the response has been accepted."""
 
 
 @dataclass(frozen=True)
 class Lost:
-    """There was no answer."""
+    """A request that got no response."""
 
     reason: str
     was_sent: bool
     is_final: bool = False
-    """Whether another attempt would end in the same way."""
+    """Whether a retry would fail in the same way."""
 
 
 @dataclass(frozen=True)
 class Wait:
-    """A pause."""
+    """A delay."""
 
     seconds: float
 
 
 Outcome: TypeAlias = Answer | Lost
 T = TypeVar("T")
-# A client sends the outcome of each request back.
+# The client sends the outcome of each request back into the generator.
 Steps: TypeAlias = Generator[Request | Wait, Outcome | None, T]
 
 

@@ -11,11 +11,11 @@ from typing import TypeAlias
 from zraft_client.errors import InvalidRequestError
 
 Token: TypeAlias = str | Callable[[], str] | None
-"""A bearer token, or what returns the present one for each request."""
+"""A bearer token, or a function that returns the current token and is called for each request."""
 
 
 def token_of(token: Token) -> str | None:
-    """The present token. Raises `InvalidRequestError` if no header could carry it; the error never shows the token."""
+    """Returns the current token. Raises `InvalidRequestError`, without revealing it, if it is not valid in a header."""
     value: object = token() if callable(token) else token
     if inspect.iscoroutine(value):
         value.close()
@@ -28,7 +28,7 @@ def token_of(token: Token) -> str | None:
 
 
 def expiry_of(token: str) -> float:
-    """When a JWT expires, in seconds since 1970. Never, if the token does not say so."""
+    """Returns the expiry of a JWT as a Unix time in seconds, or infinity if the token has none."""
     try:
         return float(json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))["exp"])
     except (LookupError, OverflowError, TypeError, ValueError):

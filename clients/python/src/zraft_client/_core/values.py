@@ -1,4 +1,4 @@
-"""Arguments as the JSON that nodes read. What a node could not read is refused here, before it is sent."""
+"""Encodes arguments as JSON. Values that a node could not parse are rejected before they are sent."""
 
 import base64
 import json
@@ -10,17 +10,17 @@ from typing import Any, TypeAlias
 from zraft_client.errors import InvalidRequestError, ZraftError
 
 Arguments: TypeAlias = Sequence[Any] | Mapping[str, Any]
-"""All arguments in order, or by their names in WIT. `bytes` become base64."""
+"""All arguments, either in order or keyed by their WIT names. `bytes` are encoded as base64."""
 
 MAX_ARGUMENTS_BYTES = 2 << 20
-"""The largest JSON of a function's arguments."""
+"""Maximum size of a function's arguments as JSON."""
 
 MAX_DEPTH = 126
-"""Nodes read 127 levels of arrays and objects, and a session's message takes one of them."""
+"""Nodes parse 127 levels of arrays and objects, and the envelope of a session message uses one of them."""
 
 
 def encode(args: Arguments) -> bytes:
-    """Arguments as the body of a request."""
+    """Encodes arguments as a request body."""
     check_arguments(args)
     body = encode_value(args).encode()
     if len(body) > MAX_ARGUMENTS_BYTES:
@@ -29,13 +29,13 @@ def encode(args: Arguments) -> bytes:
 
 
 def check_arguments(args: Arguments) -> None:
-    """A string is a sequence too, for Python."""
+    """Requires a sequence or a mapping, but rejects strings, which Python also treats as sequences."""
     if isinstance(args, str | bytes | bytearray) or not isinstance(args, Sequence | Mapping):
         raise invalid(f"they are a list, or a dictionary with their names, and not {type(args).__name__}")
 
 
 def encode_value(value: Any) -> str:
-    """A value as JSON."""
+    """Encodes a value as JSON."""
     converted = convert(value, MAX_DEPTH)
     try:
         text = json.dumps(converted, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
@@ -48,7 +48,7 @@ def encode_value(value: Any) -> str:
 
 
 def too_large(size: int, max_size: int) -> ZraftError:
-    """The error for arguments above a limit."""
+    """Returns the error for oversized arguments."""
     return ZraftError(
         f"the arguments have {size} bytes as JSON, and the node accepts {max_size}: send less", status=413
     )
