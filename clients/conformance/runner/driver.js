@@ -1,4 +1,4 @@
-// The process that holds a client, and does with it what lines of JSON say.
+// Controls a driver: a child process that wraps a client and executes one JSON command per line.
 
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";

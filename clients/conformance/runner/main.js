@@ -30,7 +30,7 @@ for (const { name, nodes = 1, each = [{}], steps } of scenarios) {
     } catch (error) {
       failed += 1;
       console.error(`FAILED: ${name} ${JSON.stringify(variables)}\n  ${/** @type {Error} */ (error).message}`);
-      // Its client may be in any state.
+      // Restart the driver, because its client could be in any state.
       driver.stop();
       driver = new Driver(program, args);
     }

@@ -1,4 +1,4 @@
-// Nodes on loopback that do nothing by themselves but answer pings. The steps of a scenario do the rest.
+// Mock nodes on loopback. They only answer pings, and the steps of a scenario control everything else.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -9,7 +9,7 @@ import { WebSocketServer } from "ws";
 /** @typedef {{ status: number }} Problem */
 
 /**
- * What has arrived, in order. A scenario bounds how much that is.
+ * A queue of arrivals. Its length is bounded by the scenario.
  *
  * @template T
  */
@@ -38,7 +38,7 @@ export class Nodes {
   /** @type {Inbox<Exchange | Handshake>} */
   arrivals = new Inbox();
   /**
-   * Why the last handshake was refused. A browser cannot see that, so its client asks for `openapi.json` to find out.
+   * The reason for refusing the last handshake. Browsers hide it, so their client requests `openapi.json` to find out.
    *
    * @type {Problem | undefined}
    */
@@ -99,7 +99,7 @@ export class Exchange {
     this.closed = new Promise((resolve) => response.on("close", () => resolve("abandoned")));
   }
 
-  /** Reads the body. Returns false if the client has given up before its end. */
+  /** Reads the body. Returns false if the client aborts before the end. */
   read() {
     return new Promise((resolve) => {
       this.request.setEncoding("utf8").on("data", (part) => {
@@ -109,7 +109,7 @@ export class Exchange {
     });
   }
 
-  /** What a scenario can match. */
+  /** Returns the parts of the request that a scenario can match. */
   describe() {
     const { method, url, headers } = this.request;
     return { method, url, headers, body: this.#body === "" ? undefined : JSON.parse(this.#body) };
@@ -126,10 +126,10 @@ export class Exchange {
   }
 
   /**
-   * Writes to an event stream, and waits until the system has taken all of it.
+   * Writes to an event stream, and waits until the data has been flushed.
    *
    * @param {string} text
-   * @param {boolean} isCompressed as by a proxy that ignores `Accept-Encoding`
+   * @param {boolean} isCompressed whether to gzip it, like a proxy that ignores `Accept-Encoding`
    */
   stream(text, isCompressed) {
     if (this.#events === undefined) {
@@ -169,7 +169,7 @@ export class Handshake {
   }
 
   /**
-   * Returns the socket; none if the client has given up.
+   * Accepts the handshake. Returns the socket, or `undefined` if the client has already disconnected.
    *
    * @param {number} version
    */
@@ -214,7 +214,7 @@ export class Socket {
   constructor(node, socket, version) {
     this.node = node;
     this.#socket = socket;
-    /** @type {Promise<string>} What a node makes of the client's close code. */
+    /** @type {Promise<string>} How a real node would interpret the client's close code. */
     this.closed = new Promise((resolve) => {
       socket.on("close", (code) => resolve([1000, 1001, 1005].includes(code) ? "ended" : "abandoned"));
     });

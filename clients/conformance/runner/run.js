@@ -8,10 +8,10 @@ import { check, expand, show } from "./values.js";
 
 /** @typedef {Record<string, any>} Step Its first member names its kind. */
 
-/** Only a step that fails takes this long. */
+/** Only a failing step reaches this timeout. */
 const STEP_TIMEOUT_MS = 30_000;
 
-/** No time limit runs out unless a scenario shortens it, so a slow machine changes no outcome. */
+/** No timeout expires unless a scenario shortens it, so a slow machine cannot change the outcome. */
 const LIMITS = { tickMs: 20, firstPauseMs: 2, silenceMs: 60_000, connectMs: 60_000, streamSilenceMs: 60_000 };
 
 export class Run {
@@ -26,7 +26,7 @@ export class Run {
   #current;
   /** When a step last ended a connection. */
   #endedAt = 0;
-  /** Whether the steps say how many attempts the client makes. */
+  /** Whether the steps specify exactly how many attempts the client makes. */
   #isExact = true;
 
   /**
@@ -219,7 +219,7 @@ function eventText({ result, problem, text }) {
 }
 
 /**
- * A lower bound, which a slow machine cannot break.
+ * Checks only a lower bound, which a slow machine cannot violate.
  *
  * @param {number} since
  * @param {number} minMs

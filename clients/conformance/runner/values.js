@@ -4,7 +4,8 @@
 const ABSENT = "$absent";
 
 /**
- * Replaces variables, and generates the values that a file cannot hold. Drivers make those that JSON cannot hold.
+ * Substitutes variables, and generates values that are impractical to write in a file. Values that JSON cannot
+ * represent are left to the drivers.
  *
  * @param {any} value
  * @param {Record<string, unknown>} variables

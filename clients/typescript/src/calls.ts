@@ -1,6 +1,6 @@
 import type { ZraftError } from "./error.js";
 
-/** A node holds at most this many calls of a session that the log has not settled. */
+/** Maximum number of calls per session that a node holds before the log has settled them. */
 const MAX_UNSETTLED = 256;
 
 /** A call, a query or a live query of a session. */
@@ -9,29 +9,30 @@ export interface Pending {
   /** The members of its message as JSON, without `id` and `answered`. */
   readonly members: string;
   readonly bytes: number;
-  /** On how many sockets it was sent. */
+  /** The number of sockets on which it was sent. */
   sends: number;
-  /** How many sockets broke or fell silent while it waited for an answer. */
+  /** The number of sockets that broke or timed out while it waited for a response. */
   losses: number;
   resolve(result: unknown): void;
   reject(error: ZraftError): void;
 }
 
 /**
- * The numbering of a session's calls. The cluster knows a call by its position among them, and runs each number once.
+ * The calls of a session. The cluster identifies each by its sequence number, and runs each number once.
  *
- * With version 1 of the protocol, a node's own refusal may overtake earlier answers, and the log may never learn of the number
- * that it has used up. So a call that has an answer is sent again after a resume, until its number is known to be in the log.
- * It is then a placeholder: a call of no function, which takes the number and cannot run.
+ * In version 1 of the protocol, a refusal by the node itself can overtake earlier responses, and the number that it
+ * consumed might never reach the log. An answered call is therefore resent after a resume, until its number is known to
+ * be in the log. It is resent as a placeholder: a call with an empty function name, which consumes the number but
+ * cannot run.
  */
 export class Calls {
-  /** The calls from the oldest unanswered one on. `undefined` stands for one that has its answer. */
+  /** The calls starting with the oldest unanswered one. Answered calls are `undefined`. */
   #window: (Pending | undefined)[] = [];
-  /** How many calls came before the window. */
+  /** The number of calls before the window. */
   #answered = 0;
-  /** The numbers up to this one are in the log. */
+  /** All numbers up to this one are in the log. */
   #settled = 0;
-  /** The node of the latest resume expects the calls after this number. */
+  /** The node that received the latest resume expects the calls after this number. */
   #resumedAfter = 0;
   #ticket: string | undefined;
   #epoch = 0;
@@ -40,12 +41,12 @@ export class Calls {
     return this.#window.length;
   }
 
-  /** Whether a node has opened the session. Until then, a refused call takes no number. */
+  /** Whether a node has opened the session. Before that, a refused call does not consume a number. */
   get isOpen(): boolean {
     return this.#ticket !== undefined;
   }
 
-  /** The calls without an answer, oldest first. */
+  /** The unanswered calls, oldest first. */
   get unanswered(): Pending[] {
     return this.#window.filter((call) => call !== undefined);
   }
@@ -58,19 +59,19 @@ export class Calls {
     this.#window.push(call);
   }
 
-  /** The message of an unanswered call. */
+  /** Returns the message for an unanswered call. */
   message({ id, members }: Pending): string {
     return `{"id":${id},${members},"answered":${this.#answered}}`;
   }
 
-  /** Notes a node's answer. `isSettled`: it comes from the log. */
+  /** Records a response. `isSettled` means that it comes from the log. */
   answer(call: Pending, isSettled: boolean): void {
     const number = this.#answered + this.#window.indexOf(call) + 1;
     if (this.isOpen) this.#settled = Math.max(this.#settled, isSettled ? number : number - MAX_UNSETTLED);
     this.remove(call);
   }
 
-  /** The call is never sent again. It keeps its number if it has taken one. */
+  /** Removes a call, so that it is never resent. If it has consumed a number, the number stays consumed. */
   remove(call: Pending): void {
     const at = this.#window.indexOf(call);
     if (this.isOpen && call.sends > 0) this.#window[at] = undefined;
@@ -81,7 +82,7 @@ export class Calls {
     }
   }
 
-  /** The message for another attempt to resume. */
+  /** Returns the message for the next attempt to resume the session. */
   resumption(hasEpoch: boolean): string {
     this.#epoch += 1;
     this.#resumedAfter = Math.min(this.#settled, this.#answered);
@@ -94,7 +95,7 @@ export class Calls {
     });
   }
 
-  /** What a resumed session sends first, in order: calls, and the messages of placeholders. */
+  /** Yields what a resumed session must resend, in order: calls, and placeholder messages. */
   *replay(): Generator<Pending | string> {
     for (let number = this.#resumedAfter + 1; number <= this.#answered + this.#window.length; number += 1) {
       const answered = Math.min(this.#answered, number - 1);

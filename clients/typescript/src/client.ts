@@ -10,24 +10,24 @@ import type { Token } from "./token.js";
 
 const DEFAULT_TIMEOUT_MS = 10_000;
 
-/** A cluster that gets thousands of calls a second remembers request IDs for two minutes. No attempt comes later. */
+/** A cluster with thousands of calls per second remembers request IDs for two minutes. Retries must end sooner. */
 const MAX_CALL_TIMEOUT_MS = 100_000;
 
-/** No node reads a longer URL. It may drop the connection without an answer, which looks like a fault that passes. */
+/** Maximum URL length. A node might drop the connection on a longer one, which would look like a transient error. */
 const MAX_URL_BYTES = 60 << 10;
 
-/** HTTP drops spaces at the ends of a header. */
+/** HTTP strips spaces from both ends of a header value. */
 const REQUEST_ID = /^[!-~]([ -~]{0,126}[!-~])?$/;
 
-/** Which nodes there are, and who asks. */
+/** Options for a {@link Zraft} client. */
 export interface ZraftOptions {
-  /** Nodes of the cluster, nearest first: `http://127.0.0.1:7400`. */
+  /** The URLs of the nodes, nearest first, such as `http://127.0.0.1:7400`. */
   nodes: readonly string[];
   /** The bearer token, or a function that returns a valid one. */
   token?: Token | undefined;
-  /** How long a call may take, with all repetitions: 10 s unless it says otherwise. */
+  /** The timeout of a request, including all retries. The default is 10 s. */
   timeoutMs?: number | undefined;
-  /** For sessions on Node.js before version 22, which has no `WebSocket`: that of the package `ws`. */
+  /** The WebSocket class for sessions. Node.js before version 22 has none, so pass the one from the `ws` package. */
   WebSocket?: new (
     url: string,
     protocols: string[],
@@ -38,31 +38,37 @@ export interface ZraftOptions {
 
 /** Options of a query. */
 export interface QueryOptions {
-  /** How long it may take, with all repetitions. */
+  /** The timeout of this request, including all retries. */
   timeoutMs?: number | undefined;
-  /** Gives up when it is aborted. */
+  /** Aborts the request. */
   signal?: AbortSignal | undefined;
 }
 
 /** Options of a command. */
 export interface CallOptions extends QueryOptions {
-  /** 1 to 128 ASCII characters, with no space at either end. The same call with the same ID runs once. Each call has one of its own otherwise. */
+  /**
+   * Makes the call idempotent: calls with the same request ID run only once. It consists of 1 to 128 ASCII characters,
+   * with no space at either end. By default each call gets a random ID.
+   */
   requestId?: string | undefined;
 }
 
 /** Options of a live query. */
 export interface LiveOptions {
-  /** Ends the query when it is aborted. */
+  /** Ends the query when aborted. */
   signal?: AbortSignal | undefined;
-  /** Is told when the function returns an error or fails. The query then goes on; without this, it ends with the error. */
+  /**
+   * Called when the function returns an error or fails. The query then continues. Without this callback, the error ends
+   * the query.
+   */
   onError?: ((error: ZraftError) => void) | undefined;
 }
 
 /**
- * A client for all clusters on some nodes. `cluster` is the name that its peers have there.
+ * A client for all clusters on a set of nodes. The `cluster` parameter is the name of a cluster's peers on those nodes.
  *
- * Arguments are an array of all, or an object with their names. Names are as in WIT. Integers above 2^53 - 1 are strings, and
- * as arguments `bigint` too. Bytes are base64, and as arguments `Uint8Array` too. Failed calls throw a {@link ZraftError}.
+ * Pass arguments as an array, or as an object keyed by their WIT names. Integers above 2^53 - 1 are strings, and bytes
+ * are base64. Arguments can also use `bigint` and `Uint8Array`. Failed calls throw a {@link ZraftError}.
  */
 export class Zraft {
   readonly #options: ZraftOptions;
@@ -74,13 +80,13 @@ export class Zraft {
   }
 
   /**
-   * Calls a function as a command. It runs once, however often it has to be sent. If nodes fail, others are asked until the
-   * time is over.
+   * Calls a function as a command, which runs exactly once even if it has to be resent. If a node fails, the client
+   * retries on other nodes until the timeout.
    */
   async call<T = unknown>(cluster: string, name: string, args: object = [], options: CallOptions = {}): Promise<T> {
     const { requestId = randomId() } = options;
     if (!REQUEST_ID.test(requestId)) {
-      // Programs catch a `TypeError` for this. It has the members that say what became of the call.
+      // Callers expect a `TypeError` here. It also gets the properties that describe the outcome of a call.
       const error = new TypeError("a request ID has 1 to 128 ASCII characters, with no space at either end");
       throw Object.assign(error, { status: 400, detail: error.message, applied: "no" });
     }
@@ -90,17 +96,18 @@ export class Zraft {
     return (await this.#request({ ...post(path(cluster, "call", name), args), requestId }, options)) as T;
   }
 
-  /** Calls a function as a query, which cannot write. It sees every command that was acknowledged before. */
+  /** Calls a function as a read-only query. It observes every command that was acknowledged before it. */
   async query<T = unknown>(cluster: string, name: string, args: object = [], options: QueryOptions = {}): Promise<T> {
     return (await this.#request(post(path(cluster, "query", name), args), options)) as T;
   }
 
   /**
-   * Calls a function as a query, now and whenever the answer has changed. Arguments need their names here. The query goes on at
-   * another node if one fails, misses no change and never gives the same answer twice in a row. If answers change faster than
-   * they are read, some in between are left out.
+   * Subscribes to a query: yields the current result, and then each new result. Arguments must be passed by name. The
+   * query fails over to another node without missing a change, and never yields the same result twice in a row. If
+   * results change faster than you read them, intermediate ones are skipped.
    *
-   * Browsers open only six connections to a node without HTTPS, and each of these queries takes one: use a session for many.
+   * Without HTTPS, browsers open at most six connections to a node, and each live query uses one. Use a session if you
+   * need many.
    */
   async *live<T = unknown>(
     cluster: string,
@@ -113,20 +120,20 @@ export class Zraft {
     }
     const given = Object.entries(args).filter(([, value]) => value !== undefined);
     const query = new URLSearchParams(given.map(([key, value]) => [key, toJson(value)]));
-    const wanted = {
+    const spec = {
       method: "GET",
       path: `${path(cluster, "query", name)}?${query}`,
       headers: { accept: "text/event-stream" },
     } as const;
-    if (wanted.path.length > MAX_URL_BYTES) {
+    if (spec.path.length > MAX_URL_BYTES) {
       throw new ZraftError(413, "the arguments are too large for a URL: use a live query of a session");
     }
     const { signal, onError } = options;
     const { token, limits = LIMITS } = this.#options;
-    yield* follow(this.#nodes, wanted, { token, limits, signal, onError }) as AsyncGenerator<T, void>;
+    yield* follow(this.#nodes, spec, { token, limits, signal, onError }) as AsyncGenerator<T, void>;
   }
 
-  /** Opens a session: calls that run in order, data that ends with it, and any number of live queries on one connection. */
+  /** Opens a session, which offers ordered calls, ephemeral data, and any number of live queries on one connection. */
   async session(cluster: string, options: SessionOptions = {}): Promise<Session> {
     const { token, limits = LIMITS } = this.#options;
     const WebSocket = this.#options.WebSocket ?? (globalThis as { WebSocket?: ZraftOptions["WebSocket"] }).WebSocket;
@@ -138,9 +145,9 @@ export class Zraft {
     return new Session(dialer, await dialer.open(options.signal), limits, options);
   }
 
-  #request(wanted: Parameters<typeof request>[1], { timeoutMs, signal }: QueryOptions): Promise<unknown> {
+  #request(spec: Parameters<typeof request>[1], { timeoutMs, signal }: QueryOptions): Promise<unknown> {
     const { token } = this.#options;
-    return request(this.#nodes, wanted, {
+    return request(this.#nodes, spec, {
       token,
       timeoutMs: timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS,
       signal,
@@ -155,11 +162,11 @@ function post(path: string, args: object) {
   return { method: "POST", path, body, headers: { "content-type": "application/json" } } as const;
 }
 
-function path(cluster: string, way: "call" | "query", name: string): string {
-  return `/v1/${encodeURIComponent(cluster)}/${way}/${encodeURIComponent(name)}`;
+function path(cluster: string, route: "call" | "query", name: string): string {
+  return `/v1/${encodeURIComponent(cluster)}/${route}/${encodeURIComponent(name)}`;
 }
 
-/** 128 random bits. Node.js 18 and pages without HTTPS lack `crypto.randomUUID`. */
+/** Returns 128 random bits. Node.js 18 and pages without HTTPS lack `crypto.randomUUID`. */
 function randomId(): string {
   const { crypto } = globalThis as { crypto?: Crypto };
   const words = crypto?.getRandomValues(new Uint32Array(4)) ?? Array.from({ length: 4 }, () => Math.random() * 2 ** 32);

@@ -1,25 +1,25 @@
 import { describe, ZraftError } from "./error.js";
 import type { Limits } from "./limits.js";
 import { backoffMs, type Node, type Nodes } from "./nodes.js";
-import { ask, headersOf, Refusal } from "./requests.js";
+import { headersOf, Refusal, send } from "./requests.js";
 import { abandon, PROTOCOLS, Socket } from "./socket.js";
 import { sleep, untilAborted, within } from "./time.js";
 import { type Token, tokenOf } from "./token.js";
 
-/** The time limits of an attempt double with each round of the nodes, up to this factor. */
+/** The timeouts of an attempt double after each round through the nodes, up to this factor. */
 const MAX_STRETCH = 4;
 
-/** What a subprotocol may consist of (RFC 9110, 5.6.2). */
+/** The characters allowed in a subprotocol (RFC 9110, 5.6.2). */
 const SUBPROTOCOL = /^[\w!#$%&'*+.^`|~-]+$/;
 
-/** What it takes to open sockets. */
+/** The client settings needed to open sockets. */
 export interface Access {
   token: Token | undefined;
   limits: Limits;
   WebSocket: new (url: string, protocols: string[]) => object;
 }
 
-/** Opens the sockets of one session: at one node after the other, with growing pauses. */
+/** Opens the sockets of one session, trying the nodes in turn with exponential backoff. */
 export class Dialer {
   readonly #nodes: Nodes;
   readonly #path: string;
@@ -39,13 +39,13 @@ export class Dialer {
     this.#access = access;
   }
 
-  /** Allows attempts for this long from now on. */
+  /** Sets the deadline for further attempts to `timeoutMs` from now. */
   allow(timeoutMs: number): void {
     this.#timeoutMs = timeoutMs;
     this.#deadline = performance.now() + timeoutMs;
   }
 
-  /** The time limit for a step of the present attempt, whose limit in the first round is `ms`. */
+  /** Scales the timeout `ms` for the current round of attempts. */
   limitMs(ms: number): number {
     return ms * Math.min(MAX_STRETCH, 2 ** Math.floor(this.#failures / this.#nodes.count));
   }
@@ -58,15 +58,15 @@ export class Dialer {
     return this.#deadline - performance.now();
   }
 
-  /** The last socket has ended. `hasServed`: its node had accepted the session. */
+  /** Records the loss of the socket. `hasServed` means that its node had accepted the session. */
   lost(reason: string, hasServed: boolean): void {
     this.#failed(new ZraftError(0, reason));
-    // A socket that ends soon counts as a failed attempt, so that the pauses grow.
+    // A short-lived socket counts as a failed attempt, so that the backoff keeps growing.
     const lastedMs = performance.now() - (this.#openedAt ?? 0);
     if (hasServed && lastedMs > this.#access.limits.silenceMs) this.#failures = 0;
   }
 
-  /** Opens the next socket. Throws if the time is over, or if a node refuses for good. */
+  /** Opens the next socket. Throws on timeout, or if a node refuses permanently. */
   async open(signal: AbortSignal | undefined): Promise<Socket> {
     const lacking = new Set<Node>();
     for (;;) {
@@ -75,7 +75,7 @@ export class Dialer {
       try {
         token = await within(this.#leftMs, signal, (signal) => untilAborted(this.#token(), signal));
       } catch (error) {
-        // Whatever has cut a session off may have cut off the source of its tokens too.
+        // The outage that disconnected the session might also affect its token provider.
         if (signal?.aborted || error instanceof ZraftError || this.#openedAt === undefined) throw error;
         this.#lastError = new ZraftError(0, `there is no token: ${describe(error)}`);
         this.#failures += 1;
@@ -87,7 +87,7 @@ export class Dialer {
       } catch (error) {
         signal?.throwIfAborted();
         if (!(error instanceof Refusal)) this.#failed(new ZraftError(0, `${node.url}: ${describe(error)}`));
-        else if (error.isPassing) this.#failed(error.problem, error.retryAfterMs);
+        else if (error.isTransient) this.#failed(error.problem, error.retryAfterMs);
         else if (error.problem.status === 404 && lacking.size < this.#nodes.count - 1) lacking.add(node);
         else throw error.problem;
       }
@@ -120,9 +120,9 @@ export class Dialer {
     }
     abandon(socket);
     signal.throwIfAborted();
-    // A browser does not say why a socket was refused. The same node's answer to a request does.
+    // Browsers do not reveal why a socket was refused, so send a plain request to the same node to find out.
     const probe = { method: "GET", path: `${this.#path}/openapi.json` } as const;
-    await (await ask(node, probe, await headersOf(probe, token), signal)).body?.cancel();
+    await (await send(node, probe, await headersOf(probe, token), signal)).body?.cancel();
     throw new Error("it answers requests and refuses WebSockets: check its `http_origins`, its limits and any proxy");
   }
 
@@ -139,11 +139,11 @@ export class Dialer {
   }
 }
 
-/** Waits until a socket is open; false if it will never be. */
+/** Waits until a socket is open. Returns false if it fails to open. */
 function opened(socket: WebSocket, signal: AbortSignal): Promise<boolean> {
   return new Promise((resolve) => {
     socket.addEventListener("open", () => resolve(true));
-    // An error comes first, and without a listener it would end a program on Node.js.
+    // `error` fires before `close`, and would crash a Node.js process if it had no listener.
     socket.addEventListener("error", () => resolve(false));
     socket.addEventListener("close", () => resolve(false));
     signal.addEventListener("abort", () => resolve(false));

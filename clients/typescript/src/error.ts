@@ -1,20 +1,20 @@
-/** Whether a command may have been applied, or may still be, although its call has failed. */
+/** Whether a command whose call failed might have been applied, or might still be. */
 export type Applied = "no" | "maybe";
 
-/** What went wrong with a call. */
+/** The error of a failed request. */
 export class ZraftError extends Error {
   override readonly name = "ZraftError";
-  /** The status of HTTP: 422 if the function has returned an error, 0 if no node has answered. */
+  /** The HTTP status: 422 if the function returned an error, and 0 if no node responded. */
   readonly status: number;
-  /** What is wrong and what to do, for people. */
+  /** A human-readable message that explains the problem and what to do about it. */
   readonly detail: string;
-  /** After `maybe`, retry a command only with `requestId`. */
+  /** If this is `maybe`, retry the command only with the same `requestId`. */
   readonly applied: Applied;
-  /** The error that the function has returned, if it has. */
+  /** The error value that the function returned, if any. */
   readonly error: unknown;
-  /** The kind of the problem, as `urn:zraft:problem:NAME`, if a node has named it. */
+  /** The problem type, as `urn:zraft:problem:NAME`, if the node sent one. */
   readonly type: string | undefined;
-  /** The request ID of a call by HTTP. */
+  /** The request ID, for a call over HTTP. */
   readonly requestId: string | undefined;
 
   constructor(
@@ -34,7 +34,7 @@ export class ZraftError extends Error {
   }
 }
 
-/** Returns a copy of an error with other members. */
+/** Returns a copy of an error with some properties replaced. */
 export function amended(
   original: ZraftError,
   changes: { detail?: string; applied?: Applied; requestId?: string | undefined },
@@ -43,7 +43,7 @@ export function amended(
   return new ZraftError(status, detail, applied, error, { type, requestId });
 }
 
-/** Reads a problem document. None if something else has answered, such as a proxy. */
+/** Parses a problem document. Returns `undefined` for anything else, such as a proxy's response. */
 export function readProblem(document: unknown): ZraftError | undefined {
   if (typeof document !== "object" || document === null) return undefined;
   const { status, detail, applied, error, type } = document as Record<string, unknown>;
@@ -53,17 +53,17 @@ export function readProblem(document: unknown): ZraftError | undefined {
   });
 }
 
-/** Reads a problem document that a node has sent in an event or a message. */
+/** Parses a problem document that a node sent in an event or a message. */
 export function toError(document: unknown): ZraftError {
   return readProblem(document) ?? new ZraftError(0, "the node has sent an error that cannot be read", "maybe");
 }
 
-/** Whether the function itself has failed. Nothing was written then, and another node would say the same. */
-export function isOfFunction(error: ZraftError): boolean {
+/** Whether the function itself failed. Its writes were then rolled back, and another node would fail the same way. */
+export function isFunctionError(error: ZraftError): boolean {
   return error.status === 422 || error.status === 500;
 }
 
-/** The message of an error, with its cause: `fetch` keeps the two apart. */
+/** Returns the message of an error together with its cause, which `fetch` reports separately. */
 export function describe(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   return error.cause instanceof Error ? `${error.message}: ${error.cause.message}` : error.message;

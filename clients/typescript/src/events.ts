@@ -1,16 +1,16 @@
-/** The largest event, in characters. An answer has up to 16 MiB, and more as JSON. */
+/** Maximum size of an event, in characters. A result can take 16 MiB, and more as JSON. */
 const MAX_CHARS = 128 << 20;
 
-/** An event of a server (`text/event-stream`). */
+/** A server-sent event (`text/event-stream`). */
 export interface ServerEvent {
-  /** Empty for ordinary ones. */
+  /** The event type, which is empty for ordinary events. */
   name: string;
   data: string;
 }
 
-/** Puts events together from the parts of a stream. */
+/** Parses events incrementally from chunks of any size. */
 export class EventParser {
-  /** What has come of the next line. */
+  /** The chunks of the current, incomplete line. */
   #parts: string[] = [];
   #chars = 0;
   #name = "";

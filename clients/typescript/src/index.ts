@@ -1,10 +1,10 @@
 /**
- * Calls services of zraft clusters, from browsers and Node.js.
+ * A client for zraft services, for browsers and Node.js.
  *
  * - `client`: {@link Zraft}, with calls, queries and live queries over HTTP
  * - `session`: {@link Session}, over a WebSocket
- * - `calls`, `socket`, `dialer`: the numbering of its calls, one of its sockets, and how it finds the next one
- * - `requests`, `nodes`: which node is asked, when, and how often
+ * - `calls`, `socket`, `dialer`: a session's sequence numbers, its current socket, and reconnection
+ * - `requests`, `nodes`: retries, node selection and backoff
  *
  * @module
  */

@@ -1,15 +1,15 @@
 import { describe, ZraftError } from "./error.js";
 
-/** The largest JSON of a function's arguments. */
+/** Maximum size of a function's arguments as JSON. */
 export const MAX_ARGUMENTS_BYTES = 2 << 20;
 
-/** Nodes read 127 levels of arrays and objects, and a session's message takes one of them. */
+/** Nodes parse 127 levels of arrays and objects, and the envelope of a session message uses one of them. */
 const MAX_DEPTH = 126;
 
-/** With the flag `u`, a whole pair is one character and does not match. */
+/** With the `u` flag, a valid surrogate pair is one character and does not match. */
 const LONE_SURROGATE = /[\ud800-\udfff]/u;
 
-/** JSON as zraft reads it. Throws a {@link ZraftError} for a value that a node could not read, or would read as another one. */
+/** Encodes a value as JSON for zraft. Throws a {@link ZraftError} if a node would reject or misread it. */
 export function toJson(value: unknown): string {
   const depths = new Map<unknown, number>();
   function replace(this: Record<string, unknown>, key: string, part: unknown): unknown {
@@ -30,17 +30,17 @@ export function toJson(value: unknown): string {
   }
 }
 
-/** The size of a string in UTF-8. */
+/** Returns the size of a string in UTF-8. */
 export function byteLength(text: string): number {
   return new TextEncoder().encode(text).length;
 }
 
-/** The error for arguments above a limit. */
+/** Returns the error for oversized arguments. */
 export function tooLarge(bytes: number, maxBytes: number): ZraftError {
   return new ZraftError(413, `the arguments have ${bytes} bytes as JSON, and the node accepts ${maxBytes}: send less`);
 }
 
-/** Parses JSON. None if it is something else. */
+/** Parses JSON. Returns `undefined` if it is invalid. */
 export function parsed(text: string): unknown {
   try {
     return JSON.parse(text);
@@ -59,7 +59,7 @@ function convert(value: unknown): unknown {
   return value;
 }
 
-/** Bytes become base64, and other typed arrays become lists. None for any other value. */
+/** Converts bytes to base64, and other typed arrays to lists. Returns `undefined` for any other value. */
 function convertBinary(value: unknown): unknown {
   if (value instanceof ArrayBuffer) return base64(new Uint8Array(value));
   if (!ArrayBuffer.isView(value)) return undefined;
@@ -69,7 +69,7 @@ function convertBinary(value: unknown): unknown {
 }
 
 function base64(bytes: Uint8Array): string {
-  // Engines limit the number of arguments of a call.
+  // JavaScript engines limit the number of arguments in a call.
   const step = 8192;
   let binary = "";
   for (let at = 0; at < bytes.length; at += step) binary += String.fromCharCode(...bytes.subarray(at, at + step));

@@ -1,15 +1,15 @@
-import { isOfFunction, toError, ZraftError } from "./error.js";
+import { isFunctionError, toError, ZraftError } from "./error.js";
 import { EventParser, type ServerEvent } from "./events.js";
 import type { Limits } from "./limits.js";
 import { Mailbox } from "./mailbox.js";
 import type { Node, Nodes } from "./nodes.js";
-import { ask, headersOf, Refusal, type Request } from "./requests.js";
+import { headersOf, Refusal, type Request, send } from "./requests.js";
 import type { Token } from "./token.js";
 
-/** How long a node may take to begin. It waits for the cluster for 10 s. */
+/** How long a node may take to start a stream. The node itself waits up to 10 s for the cluster. */
 const MAX_BEGIN_MS = 12_000;
 
-/** Problems in a stream that another stream would have too. */
+/** The statuses that reconnecting would not fix. */
 const FINAL = [400, 401, 403, 404, 413];
 
 export interface FollowOptions {
@@ -19,7 +19,9 @@ export interface FollowOptions {
   onError: ((error: ZraftError) => void) | undefined;
 }
 
-/** The answers to a live query. Streams are read in the background, so a slow reader gets the newest answer. */
+/**
+ * Yields the results of a live query. Streams are read in the background, so a slow consumer gets the latest result.
+ */
 export async function* follow(nodes: Nodes, query: Request, options: FollowOptions): AsyncGenerator<unknown, void> {
   options.signal?.throwIfAborted();
   const [mailbox, stopping] = [new Mailbox(), new AbortController()];
@@ -34,7 +36,7 @@ export async function* follow(nodes: Nodes, query: Request, options: FollowOptio
   }
 }
 
-/** Reads one node's stream after the other. Each begins with the present answer, so no change is missed. */
+/** Reads streams from one node after another. Each starts with the current result, so no change is missed. */
 async function fill(
   mailbox: Mailbox,
   nodes: Nodes,
@@ -50,7 +52,7 @@ async function fill(
     let hasAnswered = false;
     try {
       await read(node, query, headers, limits, signal, ({ name, data }) => {
-        if (name === "problem") mailbox.put({ error: errorOfFunction(data, hasAnswered) });
+        if (name === "problem") mailbox.put({ error: parseFunctionError(data, hasAnswered) });
         else if (name === "") mailbox.put({ result: JSON.parse(data) });
         hasAnswered = true;
         nodes.worked(node);
@@ -60,25 +62,28 @@ async function fill(
     } catch (error) {
       signal.throwIfAborted();
       if (error instanceof RangeError) throw error;
-      if (error instanceof SyntaxError) throw new ZraftError(0, `${node.url} has sent an event that is no JSON`);
+      if (error instanceof SyntaxError) throw new ZraftError(0, `${node.url} has sent an event that is not JSON`);
       if (!(error instanceof Refusal)) nodes.failed(node);
-      else if (error.isPassing) nodes.failed(node, error.retryAfterMs);
+      else if (error.isTransient) nodes.failed(node, error.retryAfterMs);
       else if (error.problem.status === 404 && lacking.size < nodes.count - 1) lacking.add(node);
       else throw error.problem;
     }
   }
 }
 
-/** Reads a `problem` event. Throws a {@link Refusal} unless the function has failed, which it need not do with other data. */
-function errorOfFunction(data: string, hasAnswered: boolean): ZraftError {
+/**
+ * Parses a `problem` event. Returns an error of the function, which might succeed once the data changes. Throws a
+ * {@link Refusal} for any other problem.
+ */
+function parseFunctionError(data: string, hasAnswered: boolean): ZraftError {
   const problem = toError(JSON.parse(data));
-  if (isOfFunction(problem)) return problem;
-  // The next stream may have a newer token.
+  if (isFunctionError(problem)) return problem;
+  // The next stream might use a fresh token.
   const hasExpired = problem.status === 401 && hasAnswered;
   throw new Refusal(problem, hasExpired || !FINAL.includes(problem.status), 0);
 }
 
-/** Passes on the events that one node sends, until its stream ends. */
+/** Passes the events from one node to `onEvent`, until the stream ends. */
 async function read(
   node: Node,
   query: Request,
@@ -93,7 +98,7 @@ async function read(
   signal.addEventListener("abort", abort);
   let timer = setTimeout(abort, MAX_BEGIN_MS);
   try {
-    const response = await ask(node, query, headers, controller.signal);
+    const response = await send(node, query, headers, controller.signal);
     const reader = response.body?.getReader();
     const [decoder, parser] = [new TextDecoder(), new EventParser()];
     for (;;) {

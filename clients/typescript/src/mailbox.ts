@@ -1,9 +1,9 @@
 import type { ZraftError } from "./error.js";
 
-/** An answer to a live query, or how the function has failed. */
+/** A result of a live query, or an error of its function. */
 export type Update = { result: unknown } | { error: ZraftError };
 
-/** Keeps the newest answer to a live query until it is read. */
+/** Keeps the latest result of a live query until it is read. */
 export class Mailbox {
   #unread: Update | undefined;
   #end: { reason: unknown } | undefined;
@@ -14,13 +14,13 @@ export class Mailbox {
     this.#wake();
   }
 
-  /** No answer comes any more. */
+  /** Marks the end of the updates. */
   end(reason: unknown): void {
     this.#end ??= { reason };
     this.#wake();
   }
 
-  /** Yields the answers, never the same one twice in a row. Throws the reason when no answer comes any more. */
+  /** Yields the results, never the same one twice in a row. After the last one, throws the reason passed to `end`. */
   async *read(
     signal: AbortSignal | undefined,
     onError: ((error: ZraftError) => void) | undefined,

@@ -6,15 +6,15 @@ const MAX_BACKOFF_MS = 2_000;
 /** A node of the cluster. */
 export interface Node {
   readonly url: string;
-  /** How often it has failed in a row. */
+  /** The number of consecutive failures. */
   failures: number;
-  /** Nothing is repeated there until then. */
+  /** The end of its backoff. No retry is sent to it earlier. */
   notBefore: number;
-  /** It has asked to be left alone until then. */
+  /** The end of the delay that it requested with `Retry-After`. */
   busyUntil: number;
 }
 
-/** Chooses which node is asked: the one that has answered last, until it fails. */
+/** Selects the node for each attempt. It sticks to the node that last responded, until that node fails. */
 export class Nodes {
   readonly #nodes: readonly Node[];
   #current = 0;
@@ -33,8 +33,9 @@ export class Nodes {
   }
 
   /**
-   * The node for a first attempt, which waits only if all nodes have asked for that: the pauses after the failures of others may
-   * be longer than the time of this one. Returns none if the wait would be longer than `maxWaitMs`.
+   * Returns the node for a first attempt. It waits only if all nodes have requested a delay, and ignores the backoff
+   * from other requests, which could exceed this request's timeout. Returns `undefined` if the wait would exceed
+   * `maxWaitMs`.
    */
   first(maxWaitMs: number, signal?: AbortSignal): Promise<Node | undefined> {
     const now = performance.now();
@@ -44,8 +45,8 @@ export class Nodes {
   }
 
   /**
-   * Waits until a node may be asked again, and returns it. Returns none if that would last longer than `maxWaitMs`.
-   * `except` has those that lack the cluster, and never all nodes.
+   * Waits until a node's backoff ends, and returns that node. Returns `undefined` if the wait would exceed `maxWaitMs`.
+   * `except` holds the nodes that lack the cluster, and must not hold all nodes.
    */
   next(maxWaitMs: number, except: ReadonlySet<Node>, signal?: AbortSignal): Promise<Node | undefined> {
     const now = performance.now();
@@ -54,8 +55,8 @@ export class Nodes {
   }
 
   /**
-   * The next node in turn after `last`, or the best one to begin with. Those that have asked for a pause come last. `except`
-   * never has all nodes.
+   * Returns the next node after `last` in round-robin order, or the best node to start with. Nodes that have requested
+   * a delay come last. `except` must not hold all nodes.
    */
   after(last: Node | undefined, except: ReadonlySet<Node>): Node {
     const now = performance.now();
@@ -71,7 +72,7 @@ export class Nodes {
     this.#current = this.#nodes.indexOf(node);
   }
 
-  /** The node is left alone for longer each time, and for as long as it has asked for. */
+  /** Records a failure. The node's backoff grows, and lasts at least `retryAfterMs`. */
   failed(node: Node, retryAfterMs = 0): void {
     const now = performance.now();
     node.busyUntil = Math.max(node.busyUntil, now + retryAfterMs);
@@ -79,7 +80,7 @@ export class Nodes {
     node.failures += 1;
   }
 
-  /** The nodes by the end of their pauses, and in turn from the one that has answered last. */
+  /** Returns the nodes ordered by the end of their backoff, and then in turn from the one that last responded. */
   #inOrder(now: number): Node[] {
     return this.#from(this.#current).sort((a, b) => Math.max(now, a.notBefore) - Math.max(now, b.notBefore));
   }
@@ -89,12 +90,12 @@ export class Nodes {
   }
 }
 
-/** A pause that doubles with each earlier failure. It is random, so that many clients do not come back at once. */
+/** Returns an exponential backoff, with jitter so that clients do not all retry together. */
 export function backoffMs(firstMs: number, earlierFailures: number): number {
   return (Math.min(MAX_BACKOFF_MS, firstMs * 2 ** earlierFailures) * (1 + Math.random())) / 2;
 }
 
-/** Returns the node after its pause, or none at once if that is too long. */
+/** Returns the node after its delay, or `undefined` immediately if the delay is too long. */
 async function afterPause(
   node: Node | undefined,
   pauseMs: (node: Node) => number,

@@ -4,16 +4,16 @@ import type { Node, Nodes } from "./nodes.js";
 import { within } from "./time.js";
 import { type Token, tokenOf } from "./token.js";
 
-/** The longest time that a node waits for the cluster. */
+/** Maximum time that a node waits for the cluster. */
 const MAX_NODE_TIMEOUT_MS = 10_000;
 
-/** What it takes at least until a silent node is given up for another one. */
+/** Minimum time to wait for an unresponsive node before trying another. */
 const MIN_ATTEMPT_MS = 1_000;
 
-/** What may differ at another node, or a moment later. */
-const PASSING = [408, 429, 502, 503, 504];
+/** The statuses of transient errors, which a retry might fix. */
+const TRANSIENT = [408, 429, 502, 503, 504];
 
-/** Nodes learn of an upgrade one after the other. Until then they refuse calls of functions that it has changed. */
+/** Maximum attempts that may end in a conflict. Until a node learns of an upgrade, it refuses changed functions. */
 const MAX_CONFLICTS = 3;
 
 export interface Request {
@@ -21,23 +21,23 @@ export interface Request {
   path: string;
   body?: string;
   headers?: Record<string, string>;
-  /** Only calls have one, and only they write. */
+  /** Set only for calls, which are the only requests that write. */
   requestId?: string;
 }
 
-/** How a node has refused a request. */
+/** An error response from a node. */
 export class Refusal extends Error {
   constructor(
     readonly problem: ZraftError,
-    /** Whether another node, or this one later, may answer. */
-    readonly isPassing: boolean,
+    /** Whether a retry might succeed, on this node or another. */
+    readonly isTransient: boolean,
     readonly retryAfterMs: number,
   ) {
     super(problem.detail);
   }
 }
 
-/** A request's headers. Fails if they cannot be sent, or if there is no token. */
+/** Builds the headers of a request. Throws if they are invalid, or if the token provider fails. */
 export async function headersOf({ headers, requestId }: Request, token: Token | undefined): Promise<Headers> {
   const all = new Headers(headers);
   if (requestId !== undefined) all.set("idempotency-key", requestId);
@@ -46,8 +46,8 @@ export async function headersOf({ headers, requestId }: Request, token: Token | 
   return all;
 }
 
-/** Sends a request to one node, and returns the response if it is not a refusal. */
-export async function ask(
+/** Sends a request to one node and returns the response. Throws a {@link Refusal} for an error status. */
+export async function send(
   node: Node,
   { method, path, body }: Request,
   headers: Headers,
@@ -67,25 +67,25 @@ export async function ask(
   const { status } = response;
   const unknown = new ZraftError(status, `${node.url} answers with status ${status}`, status < 500 ? "no" : "maybe");
   const retryAfterMs = 1_000 * (Number(response.headers.get("retry-after")) || 0);
-  // A node's own 502 is for an answer that cannot be read, which repeating does not change.
-  const isPassing = PASSING.includes(status) && !(status === 502 && problem !== undefined);
-  throw new Refusal(problem ?? unknown, isPassing, retryAfterMs);
+  // A 502 from the node itself means that it cannot decode the result, which a retry would not fix.
+  const isTransient = TRANSIENT.includes(status) && !(status === 502 && problem !== undefined);
+  throw new Refusal(problem ?? unknown, isTransient, retryAfterMs);
 }
 
-/** Sends a request to one node after the other, until one of them has the answer or the time is over. */
+/** Retries a request across nodes until one answers or the timeout expires. */
 export async function request(
   nodes: Nodes,
-  wanted: Request,
+  spec: Request,
   { token, timeoutMs, signal }: { token: Token | undefined; timeoutMs: number; signal: AbortSignal | undefined },
 ): Promise<unknown> {
   const end = performance.now() + timeoutMs;
   const lacking = new Set<Node>();
-  const { requestId } = wanted;
+  const { requestId } = spec;
   let applied: Applied = "no";
   let refusal: ZraftError | undefined;
   let reason = "";
   let conflicts = 0;
-  // A node's refusal describes one attempt, and an earlier one may have been applied.
+  // A refusal describes only one attempt. An earlier attempt might have been applied.
   const failure = (error: ZraftError) => amended(error, { applied, requestId });
   const first = await nodes.first(timeoutMs, signal);
   if (first === undefined) {
@@ -100,13 +100,13 @@ export async function request(
     }
     const attemptMs = nodes.count === 1 ? leftMs : Math.min(leftMs, Math.max(leftMs / 2, MIN_ATTEMPT_MS));
     const nodeTimeoutMs = Math.min(MAX_NODE_TIMEOUT_MS, Math.ceil(attemptMs));
-    const headers = await headersOf(wanted, token).catch((error) => {
+    const headers = await headersOf(spec, token).catch((error) => {
       throw error instanceof ZraftError ? failure(error) : error;
     });
     headers.set("zraft-timeout-ms", String(nodeTimeoutMs));
     try {
       const text = await within(attemptMs, signal, async (signal) => {
-        const response = await ask(node, wanted, headers, signal);
+        const response = await send(node, spec, headers, signal);
         return response.text();
       });
       nodes.worked(node);
@@ -115,17 +115,17 @@ export async function request(
       signal?.throwIfAborted();
       reason = `; the last error: ${describe(error)}`;
       if (!(error instanceof Refusal)) {
-        // The connection has failed, or the node was silent.
+        // The connection failed or timed out.
         if (requestId !== undefined) applied = "maybe";
         nodes.failed(node);
         continue;
       }
       refusal = error.problem;
-      // With its request ID, a function's error is the answer to earlier attempts too.
+      // Because of the request ID, a function's error is also the outcome of all earlier attempts.
       if (refusal.status === 422) applied = "no";
       else if (requestId !== undefined && refusal.applied === "maybe") applied = "maybe";
-      if (isOfUpgrade(refusal)) conflicts += 1;
-      if (error.isPassing || (isOfUpgrade(refusal) && conflicts < MAX_CONFLICTS))
+      if (isUpgradeConflict(refusal)) conflicts += 1;
+      if (error.isTransient || (isUpgradeConflict(refusal) && conflicts < MAX_CONFLICTS))
         nodes.failed(node, error.retryAfterMs);
       else if (refusal.status === 404 && lacking.size < nodes.count - 1) lacking.add(node);
       else throw failure(refusal);
@@ -133,7 +133,10 @@ export async function request(
   }
 }
 
-/** Whether an upgrade may be the cause of an error. A node that names no types has one status for that and for a reused ID. */
-function isOfUpgrade({ status, type }: ZraftError): boolean {
+/**
+ * Whether an upgrade might have caused an error. Older nodes send no problem type, and use the same status for an
+ * upgrade and for a reused request ID.
+ */
+function isUpgradeConflict({ status, type }: ZraftError): boolean {
   return status === 409 && (type === undefined || type === "urn:zraft:problem:interface-changed");
 }

@@ -6,63 +6,63 @@ import type { Limits } from "./limits.js";
 import { Mailbox } from "./mailbox.js";
 import type { Loss, Message, Socket } from "./socket.js";
 
-/** Calls and queries without an answer. A node reads no more messages when there are 256. */
+/** Maximum number of calls and queries in flight. A node stops reading from the socket at 256. */
 const MAX_UNANSWERED = 255;
 
-/** What may wait in the socket. */
+/** Maximum size of the socket's send buffer, in bytes. */
 const MAX_UNSENT_BYTES = 16 << 20;
 
-/** The largest arguments for each version of the protocol. A node drops the socket for more. */
+/** Maximum size of the arguments, by protocol version. A node closes the socket if they are larger. */
 const MAX_BYTES = { 1: 1 << 20, 2: MAX_ARGUMENTS_BYTES };
 
-/** A message may be 4 KiB larger than that. This much of it is for the function's name and options, the rest for numbers. */
+/** Room for the function name and options. A message may exceed the limit by 4 KiB, and the rest is for numbers. */
 const ENVELOPE_BYTES = 4_000;
 
-/** A request fails when this many sockets have broken while it waited. The link may be too slow for it, or for its answer. */
+/** A request fails after this many sockets broke while it waited. The link might be too slow for it or its response. */
 const MAX_LOSSES = 5;
 
-/** A cluster without a leader keeps its sessions, so only a node can say that one has ended. */
+/** A cluster without a leader keeps its sessions, so only a node can tell whether one has expired. */
 const DEFAULT_RESUME_TIMEOUT_MS = 60_000;
 
-/** Refusals of a resume that every node would repeat. */
+/** The statuses of a refused resume that every other node would also return. */
 const FINAL = [400, 403, 410];
 
 /**
- * `suspended`: no node is connected, or the node cannot reach the cluster. Then others may hold what the session held, until it is
- * `open` again.
+ * The state of a session. It is `suspended` while no node is connected, or the node cannot reach the cluster. Until it
+ * is `open` again, assume that other clients might have acquired what it held.
  */
 export type SessionState = "open" | "suspended" | "ended";
 
-/** What has become of a session. */
+/** A change in the state of a session. */
 export type SessionEvent = { type: "suspended" } | { type: "resumed" } | { type: "ended"; reason: string };
 
 /** Options of a session. */
 export interface SessionOptions {
-  /** How long it may take to open it. */
+  /** The timeout for opening the session. */
   timeoutMs?: number | undefined;
-  /** Gives up opening it when it is aborted. */
+  /** Aborts opening the session. */
   signal?: AbortSignal | undefined;
-  /** For how long it tries to resume after it has lost its connection: 60 s unless it says otherwise. */
+  /** How long the session tries to resume after losing its connection. The default is 60 s. */
   resumeTimeoutMs?: number | undefined;
-  /** Is told what becomes of the session. Once it has ended, open another one. */
+  /** Called when the state of the session changes. After `ended`, open a new session. */
   onEvent?: ((event: SessionEvent) => void) | undefined;
 }
 
 /** Options of a command in a session. */
 export interface SessionCallOptions {
-  /** The keys that the function creates live as long as the session. */
+  /** If true, the keys that the function creates are deleted when the session ends. */
   ephemeral?: boolean | undefined;
 }
 
 interface LiveQuery extends Pending {
   readonly mailbox: Mailbox;
-  /** Whether it has an answer on the present socket. */
+  /** Whether it has had a response on the current socket. */
   isAnswered: boolean;
 }
 
 /**
- * A session with a cluster. Commands run once each, in the order of the calls. Data can end with the session. If its connection is
- * lost, it resumes at any node. {@link Zraft.session} opens it.
+ * A session with a cluster, opened by {@link Zraft.session}. Its commands run exactly once and in order, and it can own
+ * ephemeral data. If the connection is lost, the session resumes on any node.
  */
 export class Session {
   readonly #dialer: Dialer;
@@ -74,7 +74,7 @@ export class Session {
   readonly #ending = new AbortController();
   /** The latest socket. */
   #socket: Socket;
-  /** Whether its node serves the session. */
+  /** Whether the connected node is serving the session. */
   #isReady = false;
   #lastId = 0;
   #state: SessionState = "open";
@@ -117,8 +117,8 @@ export class Session {
   }
 
   /**
-   * Calls a function as a query, now and whenever the answer has changed. If answers change faster than they are read, some in
-   * between are left out. With `onError`, errors of the function do not end it.
+   * Subscribes to a query: yields the current result, and then each new result. If results change faster than you read
+   * them, intermediate ones are skipped. With `onError`, errors of the function do not end the query.
    */
   async *live<T = unknown>(
     name: string,
@@ -143,7 +143,7 @@ export class Session {
     }
   }
 
-  /** Ends the session, and all data that lives as long. */
+  /** Ends the session and deletes its ephemeral data. */
   close(): void {
     this.#ended("it was closed");
   }
@@ -167,14 +167,14 @@ export class Session {
     return { id: this.#lastId, members, bytes, sends: 0, losses: 0 };
   }
 
-  /** Sends a request, unless the connection is lost. Then the next one begins with all that has no answer. */
+  /** Sends a request if connected. Otherwise it is sent with all unanswered requests after reconnecting. */
   #send(request: Pending, message = `{"id":${request.id},${request.members}}`): void {
     if (!this.#isReady) return;
     request.sends += 1;
     this.#socket.send(message);
   }
 
-  /** Uses one socket after the other. Returns why the session ends. */
+  /** Serves the socket and reconnects. Returns the reason why the session ended. */
   async #run(): Promise<string> {
     const { signal } = this.#ending;
     while (!signal.aborted) {
@@ -199,14 +199,14 @@ export class Session {
     else this.#resume();
   }
 
-  /** On a slow link, a large message holds back the answer to a ping. So each loss doubles the time for what still waits. */
+  /** Returns the silence timeout. Each loss doubles it, since a large message can delay pongs on a slow link. */
   #maxSilenceMs(): number {
     const { silenceMs } = this.#limits;
     if (!this.#isReady) return this.#dialer.isOverdue ? 0 : this.#dialer.limitMs(silenceMs);
     return silenceMs * 2 ** Math.max(0, ...this.#waiting().map(({ losses }) => losses));
   }
 
-  /** The requests that wait for an answer, in the order in which a new socket sends them. */
+  /** Returns the unanswered requests, in the order in which a new socket resends them. */
   #waiting(): Pending[] {
     const live = [...this.#live.values()].filter(({ isAnswered }) => !isAnswered);
     return [...this.#calls.unanswered, ...this.#queries.values(), ...live];
@@ -216,14 +216,14 @@ export class Session {
     this.#isReady = false;
     this.#dialer.allow(this.#options.resumeTimeoutMs ?? DEFAULT_RESUME_TIMEOUT_MS);
     if (!this.#calls.isOpen) {
-      // They may have opened a session that nobody can resume.
+      // These calls might have opened a session, which cannot be resumed without its ticket.
       for (const call of this.#calls.unanswered)
         this.#fail(call, new ZraftError(0, `the connection is lost: ${reason}`));
     }
     if (kind === "broken") {
       const waiting = this.#waiting();
       for (const request of waiting) request.losses = Math.min(MAX_LOSSES, request.losses + 1);
-      // The others may only have been stuck behind the first one.
+      // Fail only the first request: the others might just have been stuck behind it.
       const first = waiting.find(({ losses }) => losses === MAX_LOSSES);
       const detail = `the connection was lost ${MAX_LOSSES} times before the answer; it may be too slow for this request: ${reason}`;
       if (first !== undefined) this.#fail(first, new ZraftError(0, detail));
@@ -242,7 +242,7 @@ export class Session {
     this.#socket.close({ kind: FINAL.includes(status) ? "final" : "refused", reason: detail });
   }
 
-  /** Sends all that has no answer. */
+  /** Resends all unanswered requests. */
   #resume(): void {
     this.#isReady = true;
     const maxBytes = MAX_BYTES[this.#socket.version];
@@ -265,7 +265,7 @@ export class Session {
     const query = this.#queries.get(message.id);
     const live = this.#live.get(message.id);
     if (call !== undefined) {
-      // With version 1, only the function's own answer is known to come from the log.
+      // In version 1, only the function's own result is known to come from the log.
       const isSettled = this.#socket.version === 2 || error === undefined || error.status === 422;
       this.#calls.answer(call, isSettled);
       if (error === undefined) call.resolve(message.result);
@@ -283,7 +283,7 @@ export class Session {
     }
   }
 
-  /** Ends a request with an error. A call that was sent may have been applied. */
+  /** Fails a request. A call that was already sent is reported as possibly applied. */
   #fail(request: Pending, error: ZraftError): void {
     const isCall = !this.#queries.delete(request.id) && !this.#live.delete(request.id);
     if (isCall) this.#calls.remove(request);
@@ -311,7 +311,7 @@ export class Session {
   }
 }
 
-/** The members of a message that name a function and its arguments, as JSON. */
+/** Encodes the function name and arguments of a message as JSON, without the enclosing braces. */
 function membersOf(kind: "call" | "query" | "live", name: string, args: object): string {
   return `"${kind}":${toJson(String(name))},"arguments":${toJson(args)}`;
 }

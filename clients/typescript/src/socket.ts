@@ -2,19 +2,19 @@ import { parsed } from "./json.js";
 import type { Limits } from "./limits.js";
 import { expiryOf, type Token, tokenOf } from "./token.js";
 
-/** The subprotocols of the versions 2 and 1. */
+/** The WebSocket subprotocols of versions 2 and 1. */
 export const PROTOCOLS = ["zraft.2", "zraft"] as const;
 
 /**
- * Closes a socket whose session continues on another one. A node ends the session only with the codes that browsers use, and
- * the message may arrive late.
+ * The close code for abandoning a socket whose session continues on another. The close frame might arrive late, and a
+ * node ends the session only for the standard codes that browsers send.
  */
-const GIVEN_UP = 4000;
+const ABANDONED = 4000;
 
 /** The close code of a socket that has ended without a close frame. */
 const ABNORMAL = 1006;
 
-/** The close codes with which a node ends the session too. */
+/** The close codes with which a node also ends the session. */
 const FINAL = new Map([
   [1002, "the node counts the calls differently"],
   [1009, "a message was too large for the node"],
@@ -26,7 +26,7 @@ const QUIET_TICKS = 2;
 /** The `id` of a message that renews the token. */
 const RENEWAL = "token";
 
-/** A message of a node. */
+/** A message from a node. */
 export interface Message {
   id?: unknown;
   result?: unknown;
@@ -36,9 +36,9 @@ export interface Message {
   ticket?: string;
 }
 
-/** Why a socket has ended. */
+/** The reason why a socket was lost. */
 export interface Loss {
-  /** `broken`: it broke or fell silent. `refused`: the node cannot serve the session now. `final`: the session ends too. */
+  /** `broken`: it broke or timed out. `refused`: the node cannot serve now. `final`: the session also ends. */
   kind: "broken" | "refused" | "final";
   reason: string;
 }
@@ -46,12 +46,12 @@ export interface Loss {
 /** The session that uses a socket. */
 export interface Owner {
   receive(message: Message): void;
-  /** Whether the node serves the session. Until then, nothing but the resume is sent. */
+  /** Whether the node is serving the session. Until then, only the resume message is sent. */
   isReady(): boolean;
   maxSilenceMs(): number;
 }
 
-/** An open socket to a node. It pings the node, gives up a silent one, and renews the token. */
+/** An open socket to a node. It sends pings, detects an unresponsive node, and renews the token. */
 export class Socket {
   readonly version: 1 | 2;
   readonly lost: Promise<Loss>;
@@ -65,10 +65,10 @@ export class Socket {
   #renewAt = Number.POSITIVE_INFINITY;
   #quietTicks = 0;
   #timer: ReturnType<typeof setInterval> | undefined;
-  /** None once the socket has ended. */
+  /** `undefined` once the socket has ended. */
   #resolveLost: ((loss: Loss) => void) | undefined;
 
-  /** `token` has opened the socket, and came from `tokens`. */
+  /** `token` authenticated the socket, and came from the provider `tokens`. */
   constructor(socket: WebSocket, url: string, limits: Limits, tokens: Token | undefined, token: string | undefined) {
     this.version = socket.protocol === PROTOCOLS[0] ? 2 : 1;
     this.#socket = socket;
@@ -91,7 +91,7 @@ export class Socket {
     return this.#socket.bufferedAmount;
   }
 
-  /** Passes messages to the owner from now on. */
+  /** Starts passing messages to the owner. */
   start(owner: Owner): void {
     if (this.#resolveLost === undefined) return;
     this.#socket.addEventListener("message", ({ data }) => this.#receive(String(data), owner));
@@ -102,7 +102,7 @@ export class Socket {
     if (this.#resolveLost !== undefined) this.#socket.send(text);
   }
 
-  /** Ends the socket. A `final` loss ends the session at the node too. */
+  /** Closes the socket. A `final` loss also ends the session on the node. */
   close(loss: Loss): void {
     this.#end(loss);
     if (loss.kind === "final") this.#socket.close(1000);
@@ -120,9 +120,9 @@ export class Socket {
     this.#quietTicks = 0;
     const message = parsed(text) as Message | null | undefined;
     if (typeof message !== "object" || message === null) {
-      this.close({ kind: "broken", reason: `${this.#url} has sent a message that is no JSON object` });
+      this.close({ kind: "broken", reason: `${this.#url} has sent a message that is not a JSON object` });
     } else if (message.id === null && this.version === 2) {
-      // Nobody knows whether that message has taken a number. With version 1, this is the answer to a ping.
+      // It is unknown whether that message consumed a number. (In version 1, a null ID answers a ping.)
       this.close({ kind: "final", reason: `${this.#url} could not read a message: ${JSON.stringify(message.error)}` });
     } else if (message.id === RENEWAL) {
       if (message.error === undefined) this.#token = this.#offered;
@@ -132,11 +132,11 @@ export class Socket {
     }
   }
 
-  /** Counts ticks and not time, since a program that was paused has not had the chance to hear the node. */
+  /** Counts ticks instead of time, because a suspended process had no chance to hear from the node. */
   #tick(owner: Owner): void {
     this.#quietTicks += 1;
     if (this.#quietTicks * this.#limits.tickMs > owner.maxSilenceMs()) {
-      // A node that has lost its power does not close the connection.
+      // A node that loses power does not close the connection.
       this.close({ kind: "broken", reason: `${this.#url} does not answer` });
     } else if (owner.isReady()) {
       if (this.#quietTicks === QUIET_TICKS) this.send('{"id":0,"ping":true}');
@@ -144,7 +144,9 @@ export class Socket {
     }
   }
 
-  /** Asks for another token after half of the remaining time. A function with a cache is thus asked ever more often. */
+  /**
+   * Schedules a renewal after half the remaining lifetime. A provider that caches is thus polled increasingly often.
+   */
   #planRenewal(): void {
     if (this.version === 2 && typeof this.#tokens === "function") {
       this.#renewAt = (Date.now() + expiryOf(this.#token)) / 2;
@@ -153,15 +155,15 @@ export class Socket {
 
   async #renew(): Promise<void> {
     this.#renewAt = Number.POSITIVE_INFINITY;
-    // The present token still holds if the function fails.
+    // If the provider fails, the current token is still valid.
     this.#offered = await tokenOf(this.#tokens).catch(() => undefined);
     if (this.#offered === undefined || this.#offered === this.#token) this.#planRenewal();
     else this.send(JSON.stringify({ id: RENEWAL, token: this.#offered }));
   }
 }
 
-/** Leaves a socket without ending its session. The package `ws` can do so without waiting for a dead node. */
+/** Drops a socket without ending its session. With the `ws` package, this does not wait for a dead node. */
 export function abandon(socket: WebSocket & { terminate?: () => void }): void {
   if (socket.terminate !== undefined) socket.terminate();
-  else socket.close(GIVEN_UP);
+  else socket.close(ABANDONED);
 }

@@ -1,4 +1,4 @@
-/** Waits. Fails with the signal's reason if it is aborted before. */
+/** Waits for `ms` milliseconds. Rejects with the signal's reason if it is aborted first. */
 export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   await within(Number.POSITIVE_INFINITY, signal, (aborted) => {
     return new Promise<void>((resolve, reject) => {
@@ -11,7 +11,7 @@ export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
-/** Does work that is aborted after a time, or together with `signal`. */
+/** Runs `work` with a signal that is aborted after `ms` milliseconds, or when `signal` is. */
 export async function within<T>(
   ms: number,
   signal: AbortSignal | undefined,
@@ -34,7 +34,7 @@ export async function within<T>(
   }
 }
 
-/** Waits for a promise. Fails with the signal's reason if it is aborted before. */
+/** Waits for a promise. Rejects with the signal's reason if it is aborted first. */
 export function untilAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
     signal.addEventListener("abort", () => reject(signal.reason));

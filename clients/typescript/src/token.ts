@@ -1,20 +1,20 @@
 import { ZraftError } from "./error.js";
 import { parsed } from "./json.js";
 
-/** A token, or what returns one that is still valid. */
+/** A bearer token, or a function that returns a valid one. */
 export type Token = string | (() => string | Promise<string>);
 
-/** Returns the present token. Throws a {@link ZraftError} if no header could carry it; the error never shows the token. */
+/** Returns the current token. Throws a {@link ZraftError}, without revealing it, if it is not valid in a header. */
 export async function tokenOf(token: Token | undefined): Promise<string | undefined> {
   const value = typeof token === "function" ? await token() : token;
   if (value === undefined) return undefined;
-  // `fetch` ignores whitespace at the end of a header, so sockets do too.
+  // `fetch` trims whitespace from header values, so do the same for sockets.
   const trimmed = String(value).trim();
   if (/^[!-~]+$/.test(trimmed)) return trimmed;
   throw new ZraftError(401, "the token is empty, or has whitespace or characters that are not ASCII");
 }
 
-/** When a JWT expires, in milliseconds since 1970. Never, if the token does not say so. */
+/** Returns the expiry of a JWT in milliseconds since the Unix epoch, or infinity if the token has none. */
 export function expiryOf(token: string | undefined): number {
   const claims = token?.split(".")[1] ?? "";
   try {

@@ -5,7 +5,7 @@ import { Zraft, ZraftError } from "../dist/index.js";
 import { refuse, startNode } from "./mock.js";
 
 /**
- * A client of mock nodes, which stop with the test.
+ * Returns a client for mock nodes, which stop when the test ends.
  *
  * @param {import("node:test").TestContext} t
  * @param {Parameters<typeof startNode>[0][]} answers
@@ -41,7 +41,7 @@ test("a node is told how long to wait, and gets a token without the newline of i
   assert.deepEqual(await zraft.call("seats", "hold"), ["10000", "Bearer secret"]);
 });
 
-test("a silent node is given up for another one", async (t) => {
+test("the client fails over from an unresponsive node", async (t) => {
   const zraft = await client(
     t,
     () => {},
@@ -50,7 +50,7 @@ test("a silent node is given up for another one", async (t) => {
   assert.equal(await zraft.query("seats", "free", ["a"], { timeoutMs: 2_000 }), 7);
 });
 
-test("a node that is busy is left alone for as long as it says", async (t) => {
+test("Retry-After is respected", async (t) => {
   let refusedAt = 0;
   const zraft = await client(t, (_, response) => {
     if (refusedAt === 0) {
@@ -67,7 +67,7 @@ test("the failures of earlier calls do not keep a new one from being sent", asyn
   const zraft = await client(t, (request, response) =>
     request.url?.endsWith("/free") ? response.end("7") : refuse(response, 503),
   );
-  // Each failure doubles the pause, up to between one and two seconds.
+  // Each failure doubles the backoff, up to between one and two seconds.
   const failing = Array.from({ length: 8 }, () => zraft.query("seats", "sold", [], { timeoutMs: 900 }));
   await Promise.all(failing.map((query) => assert.rejects(query, failsWith({ status: 503 }))));
   assert.equal(await zraft.query("seats", "free", [], { timeoutMs: 900 }), 7);
@@ -84,13 +84,13 @@ test("a new call waits for a node that has asked for a pause", async (t) => {
   assert.equal(requests, 1);
 });
 
-test("a call can be given up", async (t) => {
+test("a call can be aborted", async (t) => {
   const controller = new AbortController();
   const zraft = await client(t, () => controller.abort(new Error("no longer wanted")));
   await assert.rejects(zraft.call("seats", "hold", [], { signal: controller.signal }), /no longer wanted/);
 });
 
-test("nodes have addresses of HTTP", () => {
+test("nodes must be HTTP URLs", () => {
   assert.throws(() => new Zraft({ nodes: [] }), TypeError);
   assert.throws(() => new Zraft({ nodes: ["seats@127.0.0.1:7400"] }), TypeError);
 });

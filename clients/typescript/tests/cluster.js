@@ -1,4 +1,4 @@
-// The client on three real nodes, of which the leader is killed. `check` runs it, with a program `zraft` that is built.
+// Tests the client against three real nodes while the leader is killed. `check` runs it with a built `zraft` binary.
 
 import assert from "node:assert/strict";
 import { WebSocket } from "ws";
@@ -13,7 +13,7 @@ try {
   await nodes.zraft("create", "--service", "seats", ...nodes.peers("seats"));
   const token = await nodes.token("alice");
   const leader = await nodes.leaderOf("seats");
-  // The leader's node is asked first.
+  // Try the leader's node first.
   const urls = [...nodes.urls.slice(leader), ...nodes.urls.slice(0, leader)];
   const zraft = new Zraft({ nodes: urls, token, timeoutMs: 30_000, WebSocket });
 
@@ -33,7 +33,7 @@ try {
   assert.equal(await zraft.query("seats", "present", ["rustconf"]), 1);
   await assert.rejects(session.call("hold", ["hi 😀".slice(0, 4), 1]), { status: 400, applied: "no" });
   await assert.rejects(session.call("hold", ["x".repeat(3 << 20), 1]), { status: 413, applied: "no" });
-  // The node refuses this one, and it takes a number.
+  // The node refuses this call, which consumes a sequence number.
   await assert.rejects(session.call("hold", ["rustconf", "two"]), { status: 400, applied: "no" });
   assert.equal((await session.live("present", ["rustconf"]).next()).value, 1);
 
@@ -55,7 +55,7 @@ try {
 
   await session.call("hold", ["other", 1]);
   assert.deepEqual([events, session.state], [["suspended", "resumed"], "open"]);
-  assert.equal(await zraft.query("seats", "present", ["rustconf"]), 1, "the session has gone on at another node");
+  assert.equal(await zraft.query("seats", "present", ["rustconf"]), 1, "the session has resumed on another node");
   session.close();
   await until("a closed session is gone", async () => (await zraft.query("seats", "present", ["rustconf"])) === 0);
   console.log(

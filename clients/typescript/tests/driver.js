@@ -1,4 +1,4 @@
-// Lets the conformance suite use this client. ../../conformance/README.md describes the commands.
+// Connects this client to the conformance suite. ../../conformance/README.md describes the commands.
 
 import { createInterface } from "node:readline";
 import { WebSocket } from "ws";
@@ -10,7 +10,7 @@ import { LIMITS } from "../dist/limits.js";
 
 const CLUSTER = "seats";
 
-/** A live query whose errors, like its answers, are the outcomes of `next`. */
+/** A live query that delivers errors, like results, through `next`. */
 class Live {
   #stopping = new AbortController();
   #answers;
@@ -94,7 +94,7 @@ class Scenario {
 }
 
 /**
- * Makes the values that JSON cannot hold.
+ * Decodes the values that JSON cannot represent.
  *
  * @param {string} _
  * @param {any} value

@@ -5,7 +5,7 @@ import { EventParser } from "../dist/events.js";
 import { Zraft } from "../dist/index.js";
 import { startNode } from "./mock.js";
 
-test("events are read however they are cut", () => {
+test("events are parsed at any chunk size", () => {
   const text = 'retry: 500\nid: 7\ndata: {"a":"é: b"}\n\n:\n\nevent: problem\r\ndata:1\r\ndata: 2\r\n\r\n';
   for (let size = 1; size <= text.length; size += 1) {
     const parser = new EventParser();

@@ -1,4 +1,4 @@
-// Nodes that answer as a test tells them.
+// Mock nodes, whose responses each test chooses.
 
 import { once } from "node:events";
 import { createServer } from "node:http";
