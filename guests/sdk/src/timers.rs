@@ -12,6 +12,8 @@ use crate::{Apply, Backend};
 /// use zraft_backend::{Apply, Timers};
 ///
 /// /// Notes, ordered by their expiry time.
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Notes(BTreeSet<(u64, String)>);
 ///
 /// impl Timers for Notes {
 ///     fn next_due_ms(&self) -> Option<u64> {
