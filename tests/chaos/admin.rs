@@ -1,4 +1,4 @@
-//! The harness as operator: asks nodes for their status, changes members, transfers leadership and upgrades clusters.
+//! Administrative operations of the harness: status queries, membership changes, leadership transfers and upgrades.
 
 use std::time::Duration;
 
@@ -7,43 +7,43 @@ use zraft::protocol::{NodeStatus, PeerStatus, ServiceUsage, TimerInfo, TimerPage
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{NodeAddr, PeerId, RoleName};
 
-/// The harness takes whatever lasts longer for broken. Faults at the same time may delay it, and on a busy machine a
-/// node may take minutes to compile a component.
+/// Timeout after which the harness considers an operation broken. It is generous because concurrent faults can delay an
+/// operation, and a node on a busy machine can take minutes to compile a component.
 pub const MAX_WAIT: Duration = Duration::from_secs(300);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1500);
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long the first attempt to change the members of a cluster may take. Each further attempt has twice the time, up
-/// to the limit of all changes: new peers that are not ready in time are discarded.
+/// Timeout of the first attempt at a membership change. New peers that are not ready in time are discarded, so each
+/// retry doubles the timeout, up to `MAX_CHANGE_TIMEOUT`.
 const FIRST_CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 
-/// A client with an admin certificate, for all nodes.
+/// A client that connects to all nodes with an admin certificate.
 pub struct Admin {
     client: Client,
     nodes: Vec<NodeAddr>,
 }
 
 impl Admin {
-    /// Connects with this certificate.
+    /// Creates a client that authenticates with `tls`.
     pub fn new(tls: &TlsFiles, nodes: Vec<NodeAddr>) -> Result<Self, String> {
         let credentials = Credentials::load(tls).map_err(|error| error.to_string())?;
         Ok(Self { client: Client::new(credentials).map_err(|error| error.to_string())?, nodes })
     }
 
-    /// The status of a node; none if it does not answer.
+    /// Returns the status of a node, or `None` if it does not respond.
     pub async fn status(&self, node: usize) -> Option<NodeStatus> {
         tokio::time::timeout(STATUS_TIMEOUT, self.client.status(&self.nodes[node])).await.ok()?.ok()
     }
 
-    /// The status of a cluster's peer on a node, if there is one.
+    /// Returns the status of the cluster's peer on `node`, if there is one.
     pub async fn peer(&self, cluster: &str, node: usize) -> Option<PeerStatus> {
         let status = self.status(node).await?;
         status.peers.into_iter().find(|peer| peer.peer.name() == cluster)
     }
 
-    /// The node that leads a cluster, and its term. If several report to lead, the one with the latest term counts.
+    /// Returns the node that leads the cluster, and its term. If several claim to lead, the highest term wins.
     pub async fn leader(&self, cluster: &str) -> Option<(usize, u64)> {
         let mut leader = None;
         for node in 0..self.nodes.len() {
@@ -62,12 +62,13 @@ impl Admin {
         until_some(&format!("cluster {cluster} has a leader"), async || self.leader(cluster).await).await
     }
 
-    /// Waits until a node answers.
+    /// Waits until a node responds.
     pub async fn until_answers(&self, node: usize) -> Result<(), String> {
         until_some(&format!("node {node} answers"), async || self.status(node).await.map(drop)).await
     }
 
-    /// Waits until a cluster's peer on a node meets a condition, which `what` names, or has left the cluster.
+    /// Waits until the cluster's peer on `node` satisfies `is_met` or has left the cluster. `what` describes the
+    /// condition in the timeout error.
     pub async fn until_peer(
         &self,
         cluster: &str,
@@ -82,7 +83,7 @@ impl Admin {
         until_some(&format!("the peer of {cluster} on node {node} {what}"), find).await
     }
 
-    /// A client of a service.
+    /// Connects to a service.
     pub async fn service(&self, cluster: &str) -> Result<Service, String> {
         let options = SessionOptions { request_timeout: CALL_TIMEOUT, ..SessionOptions::default() };
         let connect = async || {
@@ -92,26 +93,26 @@ impl Admin {
         until_some(&format!("service {cluster} answers"), connect).await
     }
 
-    /// What the status of a service's leader reports of its state and timers.
+    /// Returns the state and timer statistics that a service's leader reports.
     pub async fn usage(&self, cluster: &str) -> Option<ServiceUsage> {
         let (leader, _) = self.leader(cluster).await?;
         let report = tokio::time::timeout(STATUS_TIMEOUT, self.client.report(&self.nodes[leader])).await.ok()?.ok()?;
         report.services.get(cluster).copied()
     }
 
-    /// The timers that `zraft timers --failing` lists.
+    /// Returns the timers that `zraft timers --failing` would list.
     pub async fn failing_timers(&self, cluster: &str) -> Option<Vec<TimerInfo>> {
         let (leader, _) = self.leader(cluster).await?;
         let page = TimerPage { only_failing: true, ..TimerPage::default() };
         self.client.timers(&self.peer_on(cluster, leader), &page, STATUS_TIMEOUT).await.ok()
     }
 
-    /// The ID of a cluster's peer on a node.
+    /// Returns the ID of the cluster's peer on `node`.
     pub fn peer_on(&self, cluster: &str, node: usize) -> PeerId {
         PeerId::new(cluster, self.nodes[node].clone()).expect("the names of clusters are names of peers")
     }
 
-    /// The nodes that have a peer of a cluster, as its leader reports them, once no membership change is in progress.
+    /// Waits until no membership change is in progress, then returns the member nodes as reported by the leader.
     pub async fn members(&self, cluster: &str) -> Result<Vec<usize>, String> {
         let what = format!("the members of cluster {cluster} are known");
         until_some(&what, async || {
@@ -127,8 +128,7 @@ impl Admin {
         .await
     }
 
-    /// Changes the members of a cluster to its peers on exactly these nodes. Retries until that works in spite of
-    /// faults.
+    /// Changes the cluster's membership to exactly the nodes in `new`. Retries, since faults can make an attempt fail.
     pub async fn set_members(&self, cluster: &str, new: &[usize]) -> Result<(), String> {
         let (mut last, mut timeout) = (String::new(), FIRST_CHANGE_TIMEOUT);
         let deadline = tokio::time::Instant::now() + MAX_WAIT;
@@ -157,7 +157,8 @@ impl Admin {
         self.client.transfer(&self.peer_on(cluster, from), Some(&self.peer_on(cluster, to)), TRANSFER_TIMEOUT).await
     }
 
-    /// Upgrades a cluster to another backend. Returns the index of the entry, or none if the cluster runs that already.
+    /// Upgrades a cluster to another component. Returns the index of the upgrade entry, or `None` if the cluster
+    /// already runs that component.
     pub async fn upgrade(&self, cluster: &str, component: &bytes::Bytes) -> Result<Option<u64>, String> {
         let mut last = String::new();
         let deadline = tokio::time::Instant::now() + MAX_WAIT;
@@ -174,7 +175,7 @@ impl Admin {
         Err(format!("cannot upgrade cluster {cluster}: {last}"))
     }
 
-    /// Waits until all peers of a cluster have applied their whole logs and have equal states.
+    /// Waits until all peers of a cluster have applied their entire logs and have identical states.
     pub async fn until_equal(&self, cluster: &str) -> Result<(), String> {
         let mut seen = String::new();
         let deadline = tokio::time::Instant::now() + MAX_WAIT;
@@ -212,7 +213,7 @@ fn describe(node: usize, peer: Option<&PeerStatus>) -> String {
     )
 }
 
-/// Waits until `find` returns something. `what` names that in the error.
+/// Polls `find` until it returns a value. `what` describes the condition in the timeout error.
 pub async fn until_some<T>(what: &str, find: impl AsyncFn() -> Option<T>) -> Result<T, String> {
     let deadline = tokio::time::Instant::now() + MAX_WAIT;
     loop {

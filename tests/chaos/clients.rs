@@ -1,4 +1,4 @@
-//! Runs the workloads on a thread of their own, so that waiting in the harness does not delay a client.
+//! Runs the workloads on a dedicated thread, so that blocking in the harness does not delay clients.
 
 use std::time::Instant;
 
@@ -23,7 +23,7 @@ impl Clients {
         let runtime = runtime.map_err(|error| format!("cannot make a runtime: {error}"))?;
         let run = async move {
             let workloads = Workloads::start(target, seed, Recorder::new(start)).await;
-            // A send fails only if the harness has given the run up.
+            // A send fails only if the harness has aborted the run.
             match workloads {
                 Ok(workloads) => {
                     let _ = started.send(Ok(workloads.clusters()));
@@ -39,14 +39,14 @@ impl Clients {
         Ok(Self { clusters, stop, history })
     }
 
-    /// The clusters that they use.
+    /// Returns the clusters that the clients use.
     pub fn clusters(&self) -> &[ClusterInfo] {
         &self.clusters
     }
 
-    /// Stops the clients, and returns what they have recorded.
+    /// Stops the clients and returns the recorded history.
     pub async fn finish(self) -> Result<History, String> {
-        // This fails if the thread has panicked, which the next line reports.
+        // This fails only if the thread has panicked, which the next line reports.
         let _ = self.stop.send(());
         self.history.await.map_err(|_| "the clients have panicked".to_owned())
     }

@@ -1,12 +1,12 @@
-//! A wall clock for each node. The process runs with libfaketime, which reads the clock's offset from a file.
+//! Gives each node its own wall clock. Nodes run under libfaketime, which reads the clock's offset from a file.
 //!
-//! Monotonic time, which all timeouts use, stays that of the machine.
+//! The monotonic clock, which all timeouts use, is not affected.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Where Debian's package `faketime` has the library.
+/// The locations where Debian's `faketime` package installs the library.
 const LIBRARIES: [&str; 2] =
     ["/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1", "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1"];
 
@@ -17,7 +17,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that is right. Its file is in `folder`.
+    /// Creates a clock with no offset. Its offset file is stored in `folder`.
     pub fn new(folder: &Path, node: usize) -> Result<Self, String> {
         let library = LIBRARIES.iter().map(Path::new).find(|path| path.exists());
         let library = library.ok_or("libfaketime is needed for clocks that jump: install the package faketime")?;
@@ -26,46 +26,46 @@ impl Clock {
         Ok(clock)
     }
 
-    /// Makes the clock wrong by this much from now on. The node notices within a second.
+    /// Sets the clock's offset from real time. The node picks it up within a second.
     pub fn set(&self, offset_seconds: i64) -> Result<(), String> {
-        // The node may read the file at any time, so it is replaced by a rename.
+        // The node can read the file at any time, so replace it atomically.
         let new = self.file.with_extension("new");
         let written = fs::write(&new, format!("{offset_seconds:+}\n")).and_then(|()| fs::rename(&new, &self.file));
         written.map_err(|error| format!("{}: {error}", self.file.display()))
     }
 
-    /// The environment variables of a process with this clock.
+    /// Returns the environment variables that make a process use this clock.
     pub fn environment(&self) -> Vec<String> {
         vec![
             format!("LD_PRELOAD={}", self.library.display()),
             format!("FAKETIME_TIMESTAMP_FILE={}", self.file.display()),
             "FAKETIME_CACHE_DURATION=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
-            // File times stay true, and processes share no memory.
+            // Leave file timestamps alone, and do not share memory between processes.
             "NO_FAKE_STAT=1".to_owned(),
             "FAKETIME_DISABLE_SHM=1".to_owned(),
         ]
     }
 
-    /// The environment variables of a process at a fixed offset from the true time, such as `-30d`.
+    /// Returns the environment variables that give a process a fixed offset from real time, such as `-30d`.
     pub fn environment_at(&self, offset: &str) -> Vec<String> {
         vec![format!("LD_PRELOAD={}", self.library.display()), format!("FAKETIME={offset}")]
     }
 }
 
-/// The true time, in seconds since 1970.
+/// Returns the real time, in seconds since the Unix epoch.
 pub fn seconds_now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed()
 }
 
-/// Whether a log has a line of about this time, in seconds since 1970.
+/// Returns whether `log` has a line with a timestamp close to `seconds` since the Unix epoch.
 pub fn has_time(log: &str, seconds: i64) -> bool {
     let mut times = log.lines().filter_map(|line| line.split_whitespace().next()).filter_map(seconds_since_1970);
-    // Lines may be as old as the fault.
+    // The line might date from the start of the fault.
     times.any(|time| (time - seconds).abs() < 50)
 }
 
-/// Parses the time of a log line, such as `2026-01-31T12:00:00.000000Z`.
+/// Parses the timestamp of a log line, such as `2026-01-31T12:00:00.000000Z`.
 fn seconds_since_1970(stamp: &str) -> Option<i64> {
     let (date, time) = stamp.strip_suffix('Z')?.split_once('T')?;
     let numbers =

@@ -1,4 +1,4 @@
-//! Copies of nodes' files, and clones of nodes that run from them.
+//! Copies of a node's files, and cloned nodes that run from such copies.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::shell;
 pub struct FilesCopy(PathBuf);
 
 impl FilesCopy {
-    /// Copies a folder. Nothing may change it meanwhile.
+    /// Copies a directory. It must not be modified during the copy.
     pub fn take(from: &Path, to: PathBuf) -> Result<Self, String> {
         let copy = Self(to);
         copy_folder(from, &copy.0)?;
@@ -21,7 +21,7 @@ impl FilesCopy {
         &self.0
     }
 
-    /// Replaces a folder by this copy, durably: a power cut may follow.
+    /// Replaces a directory with this copy and syncs it, since a power cut might follow.
     pub fn put_back(&self, to: &Path) -> Result<(), String> {
         fs::remove_dir_all(to).map_err(|error| format!("{}: {error}", to.display()))?;
         copy_folder(&self.0, to)?;
@@ -41,7 +41,7 @@ fn copy_folder(from: &Path, to: &Path) -> Result<(), String> {
     shell::run("cp", &["-a".as_ref(), from.as_os_str(), to.as_os_str()]).map(drop)
 }
 
-/// A clone of a node, which runs beside it from a copy of its files. Killed when dropped.
+/// A clone that runs alongside the original node, from a copy of its files. Killed when dropped.
 pub struct ClonedNode {
     process: Child,
     log: PathBuf,
@@ -49,12 +49,12 @@ pub struct ClonedNode {
 }
 
 impl ClonedNode {
-    /// `process` has `files` for itself, and writes to `log`.
+    /// Takes ownership of `process`, which is the only user of `files` and writes to `log`.
     pub fn new(process: Child, files: FilesCopy, log: PathBuf) -> Self {
         Self { process, log, _files: files }
     }
 
-    /// What the clone has logged so far.
+    /// Returns the clone's log so far.
     pub fn log(&self) -> Result<String, String> {
         let log = fs::read(&self.log).map_err(|error| format!("{}: {error}", self.log.display()))?;
         Ok(String::from_utf8_lossy(&log).into_owned())
@@ -63,7 +63,7 @@ impl ClonedNode {
 
 impl Drop for ClonedNode {
     fn drop(&mut self) {
-        // The process may have ended by itself.
+        // The process might have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,5 +1,5 @@
-//! A cluster whose nodes and clients are far apart. Measures how long elections, requests and connections take, and
-//! fails if one of them does not work at all. docs/benchmarks.md has the figures.
+//! Measures elections, requests and connection setup on a high-latency network, and fails if any of them does not work
+//! at all. The results are in docs/benchmarks.md.
 
 use std::time::{Duration, Instant};
 
@@ -12,14 +12,14 @@ use crate::net::rules::Effect;
 use crate::run::Stage;
 
 const CLUSTER: &str = "kv";
-/// How often each request is measured.
+/// The number of samples per kind of request.
 const REQUESTS: usize = 9;
-/// How often the leader is killed.
+/// The number of times the leader is killed.
 const ELECTIONS: usize = 5;
-/// docs/settings.md asks for an election timeout of at least so many round trips.
+/// The minimum election timeout, in round trips, that docs/reference/settings.md recommends.
 const ROUND_TRIPS: u32 = 3;
 
-/// Delays each packet between two places by `one_way`, and prints what takes how long.
+/// Delays every packet by `one_way` and prints the measured times.
 pub async fn measure(options: &Options, one_way: Duration, seed: u64) -> Result<(), String> {
     let stage = Stage::prepare(options, seed)?;
     let Stage { nodes, network, admin, .. } = &stage;

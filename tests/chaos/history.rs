@@ -1,8 +1,8 @@
-//! Records what clients asked, when, and the outcome.
+//! Records each client operation with its timing and outcome.
 //!
-//! Times are nanoseconds since the start of the run. An operation with an unknown outcome stays open for ever: it may
-//! take effect once, at any time after its call, or never. Its process number is not used again, so the operations of
-//! one process never overlap, except calls on a WebSocket.
+//! Times are in nanoseconds since the start of the run. An operation with an unknown outcome stays open forever: it can
+//! take effect once, at any time after its call, or never. Its process number is retired, so the operations of one
+//! process never overlap, except for calls on a WebSocket.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// Limit for the events of a history. A run of an hour has half as many. A longer history is cut.
+/// Maximum number of events in a history. Longer histories are truncated. A one-hour run produces about half as many.
 pub const MAX_EVENTS: usize = 1 << 20;
 
 /// The kinds of clients.
@@ -26,7 +26,7 @@ pub enum Workload {
     List,
     /// `counter`, sessions: increments that run exactly once.
     Counter,
-    /// `bank`, sessions: transfers that are made exactly once.
+    /// `bank`, sessions: transfers that run exactly once.
     Bank,
     /// `kv`, sessions that end in different ways, and light sessions that list the remaining entries.
     Ephemeral,
@@ -84,7 +84,7 @@ pub enum Call {
         key: u32,
         value: u64,
     },
-    /// Puts `value` if the key has `expected`.
+    /// Puts `value` if the key's current value is `expected`.
     CompareAndSet {
         key: u32,
         expected: u64,
@@ -114,7 +114,7 @@ pub enum Call {
         session: u64,
         key: u32,
     },
-    /// Writes something in a session, which works only while the session lives.
+    /// Performs a write in a session, which proves that the session is alive.
     Live {
         session: u64,
     },
@@ -137,13 +137,13 @@ pub enum Call {
     ReadWatched {
         session: u64,
     },
-    /// Holds seats of an event. All attempts with the same request ID are one call.
+    /// Holds seats at an event. All attempts with the same request ID count as one call.
     Hold {
         request: u64,
         event: u32,
         seats: u32,
     },
-    /// Sells the seats that a ticket holds. All attempts with the same request ID are one call.
+    /// Sells the seats that a ticket holds. All attempts with the same request ID count as one call.
     Confirm {
         request: u64,
         ticket: u64,
@@ -152,7 +152,7 @@ pub enum Call {
         event: u32,
         seats: Seats,
     },
-    /// A live query tells how many seats there are.
+    /// A live query delivers a seat count.
     Told {
         live: u64,
         event: u32,
@@ -171,11 +171,11 @@ pub enum Call {
     CountPresent {
         event: u32,
     },
-    /// Writes rows that end at the same time.
+    /// Writes rows that expire at the same time.
     PutRows {
         count: u32,
     },
-    /// Looks for the row that ends first, by a query or a command.
+    /// Finds the row that expires first, using a query or a command.
     FirstEnd {
         is_query: bool,
     },
@@ -183,13 +183,13 @@ pub enum Call {
     SetTimer {
         timer: u64,
     },
-    /// Counts how often a timer has succeeded.
+    /// Counts how many times a timer has succeeded.
     CountRuns {
         timer: u64,
     },
 }
 
-/// Which seats of an event are counted.
+/// Selects which seats of an event to count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Seats {
@@ -203,12 +203,12 @@ pub enum Seats {
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
     Done,
-    /// The value of a key, if it has one. For a compare-and-set, the value that was not the expected one.
+    /// The value of a key, if it has one. For a failed compare-and-set, the value that was found.
     Value(Option<u64>),
     /// The length of a list after an append.
     Length(u64),
     List(Vec<u64>),
-    /// The count; for an increment, the new one.
+    /// A count. An increment returns the new count.
     Count(u64),
     Moved {
         number: u64,
@@ -239,32 +239,32 @@ pub enum Answer {
     },
     /// Keys, each with the log index of its last change.
     Indexes(Vec<(u32, u64)>),
-    /// Seats are held until a time of the log. The ID is the log index of the call.
+    /// The seats are held until log time `until_ms`. The ID is the log index of the call.
     Ticket {
         id: u64,
         until_ms: u64,
     },
-    /// Fewer seats are free than were wanted.
+    /// Fewer seats are free than were requested.
     TooFew {
         free: u64,
     },
-    /// The ticket does not hold seats, or not any more.
+    /// The ticket holds no seats, or no longer does.
     NotHeld,
     /// The answer to a live query, and the log index of the state that it shows.
     Seen {
         index: u64,
         count: u64,
     },
-    /// When rows end.
+    /// The expiry time of the rows.
     End {
         end_ms: u64,
     },
-    /// The time of the call, and the earliest end of the rows that it sees.
+    /// The time of the call and the earliest expiry time among the visible rows.
     FirstEnd {
         now_ms: u64,
         end_ms: Option<u64>,
     },
-    /// The service has failed, which it never does by itself, or a node has broken a protocol.
+    /// The service failed, which it never does on its own, or a node violated a protocol.
     Broken(String),
 }
 
@@ -273,9 +273,9 @@ pub enum Answer {
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Ok(Answer),
-    /// It changed nothing, and never will.
+    /// The operation had no effect and never will.
     Failed(String),
-    /// It may have taken effect, or may do so later.
+    /// The operation might have taken effect, or might do so later.
     Unknown(String),
 }
 
@@ -293,11 +293,11 @@ pub struct Operation {
     pub outcome: Outcome,
 }
 
-/// An event of a session that answers no call: sent by the cluster, or caused by the client.
+/// A session event that is not the answer to a call. It comes from the cluster or from the client itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Notice {
-    /// A trigger has fired. Without `data_changed`, the data may have changed.
+    /// A trigger has fired. If `data_changed` is false, the data might still have changed.
     Fired {
         trigger: u64,
         data_changed: bool,
@@ -322,7 +322,7 @@ pub struct SessionNotice {
     pub notice: Notice,
 }
 
-/// Everything that was recorded in a run. Operations and notices are each in the order in which they ended.
+/// Everything recorded in a run. Operations and notices are each ordered by their end time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     pub operations: Vec<Operation>,
@@ -341,12 +341,12 @@ enum Line {
 }
 
 impl History {
-    /// The operations of one workload.
+    /// Returns the operations of one workload.
     pub fn of(&self, workload: Workload) -> impl Iterator<Item = &Operation> {
         self.operations.iter().filter(move |operation| operation.workload == workload)
     }
 
-    /// How many operations of each workload were called after this time of the run, and succeeded.
+    /// Counts, for each workload, the successful operations that were called at or after `at`.
     #[must_use]
     pub fn successes_since(&self, at: Duration) -> BTreeMap<String, usize> {
         let mut counts: BTreeMap<_, _> = Workload::ALL.map(|workload| (workload.name().to_owned(), 0)).into();
@@ -359,10 +359,10 @@ impl History {
         counts
     }
 
-    /// Writes the history as lines of JSON.
+    /// Writes the history as JSON Lines.
     ///
     /// # Errors
-    /// If the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let mut file = BufWriter::new(File::create(path)?);
         let mut put = |line: Line| -> io::Result<()> {
@@ -380,7 +380,7 @@ impl History {
     /// Reads a history that [`write`](Self::write) wrote.
     ///
     /// # Errors
-    /// If the file cannot be read, or is no history.
+    /// Fails if the file cannot be read or is not a history.
     pub fn read(path: &Path) -> io::Result<Self> {
         let mut history = Self::default();
         for line in BufReader::new(File::open(path)?).lines() {
@@ -407,7 +407,7 @@ impl Recorder {
         Self { start, history: Arc::default() }
     }
 
-    /// The time since the start of the run.
+    /// Returns the time since the start of the run.
     #[must_use]
     pub fn now_ns(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
@@ -427,7 +427,7 @@ impl Recorder {
         }
     }
 
-    /// How many operations have succeeded in the workload with the fewest.
+    /// Returns the lowest number of successful operations in any workload.
     #[must_use]
     #[allow(dead_code, reason = "it is for tests/server, which shares the clients")]
     pub fn fewest_successes(&self) -> usize {

@@ -1,13 +1,13 @@
-//! Runs real nodes, injects faults into their network, disks, clocks and processes, and checks all answers to clients.
+//! Runs real nodes, injects network, disk, clock and process faults, and checks every answer that clients receive.
 //!
 //! ```text
-//! cargo test --test chaos -- --seconds 600            # faults of all kinds, from a new seed
+//!     cargo test --test chaos -- --seconds 600            # all kinds of faults, with a random seed
 //! cargo test --test chaos -- --seed 7 --only kill9,wipe
-//! cargo test --test chaos -- --distance-ms 300        # no faults, but all are far apart: measures what takes how long
+//!     cargo test --test chaos -- --distance-ms 300        # no faults; measures timings on a high-latency network
 //! ```
 //!
-//! Needs root on Linux, `/dev/net/tun`, `ip`, `mkfs.ext4`, `strace` and libfaketime, so `cargo test` leaves it out.
-//! docs/testing.md describes the faults and the report.
+//! The harness needs root on Linux, `/dev/net/tun`, `ip`, `mkfs.ext4`, `strace` and libfaketime, so a plain
+//! `cargo test` skips it. docs/internals/testing.md describes the faults and the report.
 
 mod admin;
 mod check;
@@ -41,14 +41,14 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::plan::Kind;
 
-/// Runs nodes under faults, and checks the answers that clients get. Exits with 0 only if every promise was kept and
-/// every kind of fault had an effect.
+/// Runs nodes under faults and checks the answers that clients receive. Exits with 0 only if no guarantee was violated
+/// and every kind of fault had an effect.
 #[derive(Debug, Parser)]
 pub struct Options {
-    /// The seed of the faults and the clients; random by default.
+    /// The seed for faults and clients. Random by default.
     #[arg(long)]
     seed: Option<u64>,
-    /// How long faults are injected, in seconds. It takes longer if a kind has had no effect by then.
+    /// How long to inject faults, in seconds. The run is extended if some kind of fault has had no effect yet.
     #[arg(long, default_value_t = 180)]
     seconds: u64,
     /// The number of nodes.
@@ -57,17 +57,17 @@ pub struct Options {
     /// The zraft binary.
     #[arg(long, default_value = env!("CARGO_BIN_EXE_zraft"))]
     binary: PathBuf,
-    /// The folder for the report, which must not exist; by default a new one in `target/chaos`.
+    /// The directory for the report, which must not exist. Defaults to a new one in `target/chaos`.
     #[arg(long)]
     out: Option<PathBuf>,
     /// Injects only these kinds of faults.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Kind>,
-    /// Gives all nodes this bug on purpose; the binary must be built with the feature `planted`.
+    /// Enables this planted bug on all nodes. The binary must be built with the `planted` feature.
     #[arg(long)]
     planted: Option<String>,
-    /// Injects no faults, but delays each packet by so many milliseconds, and measures how long elections, requests and
-    /// connections take.
+    /// Injects no faults. Instead, delays each packet by this many milliseconds and measures elections, requests and
+    /// connection setup.
     #[arg(long, value_name = "MS")]
     distance_ms: Option<u64>,
     /// Only checks the `history.jsonl` of an earlier run.
@@ -90,7 +90,7 @@ fn main() -> ExitCode {
             error = interruption() => Err(error),
         }
     });
-    // The tasks own the nodes and namespaces, which are removed with them.
+    // The tasks own the nodes and namespaces, so dropping them cleans those up.
     drop(tasks);
     exit_code(outcome)
 }

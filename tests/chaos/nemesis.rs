@@ -1,4 +1,4 @@
-//! Carries out the plan: up to two faults at a time, each kind at least once. No node may stop without a reason.
+//! Executes the plan: up to two faults at a time, and each kind at least once. Fails if a node exits unexpectedly.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -11,9 +11,9 @@ use crate::plan::{Kind, MAX_AT_ONCE, Plan, Planned};
 use crate::timeline::FaultRecord;
 use crate::world::World;
 
-/// How often the nodes are checked.
+/// The interval between checks of the nodes.
 const WATCH: Duration = Duration::from_millis(100);
-/// How many times the planned length a run may take until each kind has had an effect.
+/// A run can be extended to this multiple of its planned length so that every kind of fault has an effect.
 const MAX_TIMES_LONGER: u32 = 2;
 
 /// Injects the faults of a run.
@@ -26,23 +26,23 @@ pub struct Nemesis {
     records: Vec<FaultRecord>,
     running: JoinSet<(Planned, Duration, FaultResult)>,
     active: Vec<Kind>,
-    /// There is room for [`MAX_AT_ONCE`] faults. After each fault its room stays empty until such a time.
+    /// There are [`MAX_AT_ONCE`] slots for faults. After a fault ends, its slot stays empty until the time stored here.
     pauses: Vec<Instant>,
 }
 
 impl Nemesis {
-    /// `kinds` are those of the plan. The times of records count from `start`.
+    /// `kinds` lists the kinds of faults in `plan`. Recorded times are relative to `start`.
     pub fn new(world: Rc<World>, plan: Plan, kinds: &[Kind], start: Instant) -> Self {
         let missing = kinds.iter().copied().collect();
         let (records, running, active) = (Vec::new(), JoinSet::new(), Vec::new());
         Self { world, plan, start, missing, records, running, active, pauses: Vec::new() }
     }
 
-    /// Injects faults for `length`, and for longer if a kind has had no effect yet. Returns when everything is
-    /// repaired, or with an error as soon as something is wrong that no fault explains. All records are returned.
+    /// Injects faults for `length`, or longer if some kind has had no effect yet. Returns once everything is repaired,
+    /// or with an error as soon as something goes wrong that no fault explains. The records are returned in both cases.
     pub async fn run(mut self, length: Duration) -> (Vec<FaultRecord>, Result<(), String>) {
         let result = self.carry_out(length).await;
-        // Cancels the faults that are not over.
+        // Cancel the faults that are still running.
         self.running.shutdown().await;
         (self.records, result)
     }

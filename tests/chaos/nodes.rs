@@ -1,5 +1,5 @@
-//! The nodes: processes of the real binary, each with its own namespace, disk and clock. Nodes run with default
-//! settings but one wasm worker, with HTTP, and with more time to compile.
+//! The node processes. Each runs the real binary with its own namespace, disk and clock. The settings are the defaults,
+//! except that nodes have one wasm worker, serve HTTP, and get more time to compile.
 
 use std::cell::{RefCell, RefMut};
 use std::fs;
@@ -18,11 +18,11 @@ use crate::net::Network;
 use crate::program::Program;
 use crate::shell;
 
-/// How often the harness checks whether a process has ended.
+/// The interval at which the harness polls for process exit.
 const POLL: Duration = Duration::from_millis(20);
-/// How long a node may take to compile a component: the largest value allowed, since several runs may share the CPUs.
+/// The compilation deadline. This is the maximum allowed value, since several runs might share the CPUs.
 const COMPILE_DEADLINE_MS: u64 = 240_000;
-/// The names of the admin's certificate, and of the clients'.
+/// The names of the admin certificate and the client certificate.
 const ADMIN: &str = "admin";
 const CLIENT: &str = "client";
 
@@ -45,7 +45,7 @@ struct Node {
 #[derive(Default)]
 struct State {
     process: Option<Child>,
-    /// Whether a fault may make the process end.
+    /// Whether a fault is allowed to make the process exit.
     may_end: bool,
 }
 
@@ -82,7 +82,7 @@ impl Nodes {
         self.nodes.iter().try_for_each(|node| self.certificate(&["node", node.address.as_str()]))
     }
 
-    /// Makes a certificate that is valid since a month ago, so that nodes whose clocks are days slow accept it.
+    /// Issues a certificate backdated by a month, so that nodes whose clocks are days behind accept it.
     fn certificate(&self, arguments: &[&str]) -> Result<(), String> {
         let mut words = self.nodes[0].clock.environment_at("-30d");
         words.push(format!("ZRAFT_CERTS={}", self.certs().display()));
@@ -92,7 +92,7 @@ impl Nodes {
         shell::run("env", &words).map(drop)
     }
 
-    /// Gives all nodes more settings. Call this before they start.
+    /// Adds settings to the configuration of every node. Call this before starting them.
     pub fn set(&self, settings: &str) -> Result<(), String> {
         self.nodes.iter().enumerate().try_for_each(|(number, Node { address, .. })| {
             let http =
@@ -120,37 +120,37 @@ impl Nodes {
         self.nodes.iter().map(|node| node.address.clone()).collect()
     }
 
-    /// The folder of a node's data.
+    /// Returns a node's data directory.
     pub fn data(&self, number: usize) -> PathBuf {
         self.nodes[number].disk.path().join("data")
     }
 
-    /// The disk of a node.
+    /// Returns a node's disk.
     pub fn disk(&self, number: usize) -> &Disk {
         &self.nodes[number].disk
     }
 
-    /// The wall clock of a node.
+    /// Returns a node's wall clock.
     pub fn clock(&self, number: usize) -> &Clock {
         &self.nodes[number].clock
     }
 
-    /// The admin's certificate.
+    /// Returns the admin certificate.
     pub fn admin(&self) -> TlsFiles {
         TlsFiles::in_folder(&self.certs(), ADMIN)
     }
 
-    /// The clients' certificate.
+    /// Returns the client certificate.
     pub fn client(&self) -> TlsFiles {
         TlsFiles::in_folder(&self.certs(), CLIENT)
     }
 
-    /// The clients' token. It is also valid on nodes whose clocks are days fast.
+    /// Issues a client token that is valid even on nodes whose clocks are days ahead.
     pub fn token(&self) -> Result<String, String> {
         Ok(self.zraft(&["token", CLIENT, "--days", "60"])?.trim().to_owned())
     }
 
-    /// What a node has logged so far.
+    /// Returns a node's log so far.
     pub fn log(&self, number: usize) -> Result<String, String> {
         let path = self.log_file(number);
         fs::read(&path)
@@ -183,7 +183,7 @@ impl Nodes {
         Ok(ClonedNode::new(process, files, log))
     }
 
-    /// Sends SIGKILL to a node. Fails if the node had ended before: only planned faults may end it.
+    /// Sends SIGKILL to a node. Fails if the node had already exited, since only planned faults may stop it.
     pub fn kill(&self, number: usize) -> Result<(), String> {
         let process = self.state(number).process.take();
         let mut process = process.ok_or_else(|| format!("node {number} does not run"))?;
@@ -192,7 +192,7 @@ impl Nodes {
         if status.signal() == Some(9) { Ok(()) } else { Err(self.unexpected(number, status)) }
     }
 
-    /// Kills a node that may have ended by itself.
+    /// Kills a node that might have exited already.
     pub fn end(&self, number: usize) -> Result<(), String> {
         let process = self.state(number).process.take();
         let mut process = process.ok_or_else(|| format!("node {number} does not run"))?;
@@ -200,7 +200,7 @@ impl Nodes {
         ended.map(drop).map_err(|error| format!("node {number} cannot be killed: {error}"))
     }
 
-    /// The process ID of a node.
+    /// Returns the process ID of a node.
     pub fn process(&self, number: usize) -> Result<String, String> {
         let state = self.state(number);
         let process = state.process.as_ref().ok_or_else(|| format!("node {number} does not run"))?;
@@ -212,22 +212,22 @@ impl Nodes {
         shell::run("kill", &["-STOP", &self.process(number)?]).map(drop)
     }
 
-    /// Ends the pause with SIGCONT.
+    /// Resumes a node with SIGCONT.
     pub fn resume(&self, number: usize) -> Result<(), String> {
         shell::run("kill", &["-CONT", &self.process(number)?]).map(drop)
     }
 
-    /// Allows a node to end because of a fault, until its next start or [`Nodes::must_stay`].
+    /// Allows a node to exit because of a fault, until its next start or a call to [`Nodes::must_stay`].
     pub fn may_end(&self, number: usize) {
         self.state(number).may_end = true;
     }
 
-    /// Ends what [`Nodes::may_end`] allowed.
+    /// Undoes [`Nodes::may_end`].
     pub fn must_stay(&self, number: usize) {
         self.state(number).may_end = false;
     }
 
-    /// Waits until a node ends by itself; none if it does not within `limit`.
+    /// Waits for a node to exit on its own. Returns `None` if it is still running after `limit`.
     pub async fn wait_for_end(&self, number: usize, limit: Duration) -> Result<Option<ExitStatus>, String> {
         let deadline = tokio::time::Instant::now() + limit;
         loop {
@@ -242,7 +242,7 @@ impl Nodes {
         }
     }
 
-    /// Fails if a node has ended without a fault that may cause that.
+    /// Fails if a node has exited and no fault explains it.
     pub fn ended_unexpectedly(&self) -> Result<(), String> {
         for number in 0..self.nodes.len() {
             if let Some(status) = self.exit_status(number)?.filter(|_| !self.state(number).may_end) {
@@ -264,14 +264,14 @@ impl Nodes {
         format!("node {number} stopped unexpectedly: {status}; its last log line: {last}")
     }
 
-    /// Runs `zraft` with these arguments, which must succeed, and returns its output.
+    /// Runs `zraft` with `arguments` and returns its output. Fails if the command does.
     pub fn zraft(&self, arguments: &[&str]) -> Result<String, String> {
         let certs = format!("ZRAFT_CERTS={}", self.certs().display());
         let binary = self.program.binary.to_string_lossy();
         shell::run("env", &[&[certs.as_str(), &binary], arguments].concat())
     }
 
-    /// The first damage that `zraft store check` finds in the files of a stopped node.
+    /// Returns the first damage that `zraft store check` finds in the files of a stopped node.
     pub fn damage(&self, number: usize) -> Option<String> {
         let check = Command::new(&self.program.binary).args(["store", "check"]).arg(self.data(number)).output();
         let output = match check {
@@ -285,7 +285,7 @@ impl Nodes {
         Some(damaged.replace(&format!("{}/", self.data(number).display()), ""))
     }
 
-    /// Copies the data of all nodes to the folder of the report.
+    /// Copies the data of all nodes to the report directory.
     pub fn keep_data(&self) -> Result<(), String> {
         for number in 0..self.nodes.len() {
             let to = self.folder.join(format!("data-{number}"));
@@ -294,7 +294,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Repairs what interrupted faults may have left; returns what failed.
+    /// Repairs any damage left by interrupted faults. Returns the errors encountered.
     pub fn mend(&self) -> Vec<String> {
         let mut errors = Vec::new();
         for number in 0..self.nodes.len() {
@@ -308,11 +308,11 @@ impl Nodes {
         errors
     }
 
-    /// Kills all nodes that run.
+    /// Kills all running nodes.
     pub fn kill_all(&self) {
         for number in 0..self.nodes.len() {
             if let Some(mut process) = self.state(number).process.take() {
-                // The process may have ended already.
+                // The process might have exited already.
                 let _ = process.kill();
                 let _ = process.wait();
             }

@@ -1,7 +1,7 @@
-//! Which faults are injected, in which order. That depends on the seed alone.
+//! Decides which faults are injected and in which order, based only on the seed.
 //!
-//! When a fault begins also depends on the run, since each fault lasts until everything that it broke is repaired. Each
-//! kind comes once before any kind repeats.
+//! Start times also depend on the run, because each fault lasts until its damage is repaired. Every kind occurs once
+//! before any kind repeats.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-/// How many faults may be active at a time.
+/// Maximum number of concurrent faults.
 pub const MAX_AT_ONCE: usize = 2;
-/// How many other faults may overtake the first one in the queue.
+/// Maximum number of faults that can overtake the head of the queue.
 const MAX_OVERTAKEN: usize = 4;
-/// A far clock lasts this many times as long as other faults: up to a minute.
+/// A `FarClock` fault lasts this many times as long as other faults, up to a minute.
 const FAR_CLOCK_LASTS: u32 = 4;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A node is killed with SIGKILL, and started again.
+    /// A node is killed with SIGKILL and restarted.
     Kill,
     /// The leader is paused for longer than an election timeout.
     StopLeader,
@@ -42,9 +42,9 @@ pub enum Kind {
     Duplicate,
     /// The disk is full.
     FullDisk,
-    /// Syncs of the disk take longer.
+    /// Disk syncs are delayed.
     SlowDisk,
-    /// A sync of the log fails. The node must stop, and is started again.
+    /// A sync of the log fails. The node must stop, and is then restarted.
     FsyncError,
     /// The wall clock jumps.
     ClockJump,
@@ -56,42 +56,42 @@ pub enum Kind {
     Members,
     /// Leadership is transferred.
     Transfer,
-    /// A cluster is upgraded to another build of its backend.
+    /// A cluster is upgraded to another build of its component.
     Upgrade,
     /// A follower is paused until it needs a snapshot.
     Snapshot,
-    /// All nodes are killed with SIGKILL at once, and started again.
+    /// All nodes are killed with SIGKILL at the same time and restarted.
     RestartAll,
-    /// All nodes lose power at once, and all data that was not synced.
+    /// All nodes lose power at the same time, and with it all unsynced data.
     PowerCut,
-    /// The storage below a node's disk has less space than the disk reports, and becomes full.
+    /// A node's thinly provisioned storage fills up while its file system still reports free space.
     ThinDisk,
-    /// The disk is full when a node starts after it was killed.
+    /// A killed node restarts with a full disk.
     FullAtStart,
     /// An older copy replaces a node's files.
     OldCopy,
-    /// A clone of a node runs beside it, with its certificate.
+    /// A clone of a node runs alongside it, with the same certificate.
     ClonedNode,
     /// The wall clock is a month ahead, or at 1970.
     FarClock,
-    /// The compiled components are removed.
+    /// The cache of compiled components is deleted.
     NoCache,
-    /// One bit in a used page of a service's state is flipped, while its node runs or is stopped.
+    /// One bit is flipped in a used page of a service's state, while its node is running or stopped.
     StateFlip,
-    /// The disk of the services' states is full, and that of the log is not.
+    /// The disk that holds service state is full, but the log's disk is not.
     FullStateDisk,
-    /// Very many rows of a service end at the same moment.
+    /// Many rows of a service expire at the same instant.
     MassExpiry,
     /// Timers of a service fail several times before they succeed.
     FailingTimers,
 }
 
-/// What a kind of fault affects. Which faults may overlap depends on that.
+/// The scope of a kind of fault. It determines which faults may overlap.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
-    /// How well the network carries packets.
+    /// The quality of packet delivery.
     Quality,
-    /// Which nodes can reach each other.
+    /// Connectivity between nodes.
     Partition,
     /// One node, which keeps its data.
     Node,
@@ -140,7 +140,7 @@ impl Kind {
         Self::FailingTimers,
     ];
 
-    /// Its name on the command line and in reports.
+    /// Returns the name used on the command line and in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill9",
@@ -178,14 +178,14 @@ impl Kind {
         }
     }
 
-    /// Whether two faults may be active at the same time.
+    /// Returns whether two faults may be active at the same time.
     ///
-    /// No cluster survives when a majority of its replicas loses entries that they acknowledged. So the plan has no
-    /// faults that no system could survive:
-    /// - Only one node at a time loses data. The fault lasts until its replicas were replaced or have caught up.
-    /// - A node that runs from an older copy may vote for a candidate that lacks entries which the node had
-    ///   acknowledged. Until it has caught up, only the others have those entries. So no other fault may stop or
-    ///   isolate a node, or make the leader change.
+    /// No cluster survives a majority of its replicas losing acknowledged entries, so the plan avoids combinations that
+    /// no system could survive:
+    /// - Only one node at a time loses data. The fault lasts until its replicas have been replaced or have caught up.
+    /// - A node that runs from an older copy might vote for a candidate that lacks entries the node had acknowledged.
+    ///   Until it has caught up, only the other nodes have those entries, so no other fault may stop or isolate a node
+    ///   or change the leader.
     pub fn may_overlap(self, other: Self) -> bool {
         if self == other {
             return false;
@@ -198,7 +198,7 @@ impl Kind {
         if is_either(Self::runs_old_copy) {
             return is_either(Self::keeps_all_connected);
         }
-        // While one of three nodes is away for long, no other can replace a leader that is paused or cut off.
+        // While one of three nodes is down for a long time, a paused or isolated leader cannot be replaced.
         if is_either(Self::needs_successor) && is_either(Self::is_long) {
             return false;
         }
@@ -210,27 +210,27 @@ impl Kind {
         }
     }
 
-    /// Whether a node may lose entries that it has acknowledged.
+    /// Returns whether a node can lose acknowledged entries.
     fn risks_data(self) -> bool {
         self.class() == Class::Data || matches!(self, Self::FsyncError | Self::ThinDisk)
     }
 
-    /// Whether it changes the members of clusters, or fails if another fault does.
+    /// Returns whether this fault changes cluster membership, or would fail if another fault did.
     fn changes_members(self) -> bool {
         self.class() == Class::Data || matches!(self, Self::Members | Self::Snapshot)
     }
 
-    /// Whether it makes a clock wrong. Wrong clocks must stay a minority.
+    /// Returns whether this fault makes a clock wrong. Wrong clocks must remain a minority.
     fn sets_clock(self) -> bool {
         matches!(self, Self::ClockJump | Self::FarClock)
     }
 
-    /// Whether a node runs from a copy that lacks entries which the node has acknowledged.
+    /// Returns whether a node runs from a copy that lacks acknowledged entries.
     fn runs_old_copy(self) -> bool {
         matches!(self, Self::OldCopy | Self::ClonedNode)
     }
 
-    /// Whether all nodes stay up and connected, and keep their leaders.
+    /// Returns whether all nodes stay up and connected, and all leaders stay in place.
     fn keeps_all_connected(self) -> bool {
         matches!(self, Self::Reorder | Self::Duplicate | Self::Upgrade)
     }
@@ -282,13 +282,13 @@ impl std::str::FromStr for Kind {
 /// A planned fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
-    /// Its kind.
+    /// The kind of fault.
     pub kind: Kind,
-    /// The seed of its random choices, such as that of a node.
+    /// The seed for its random choices, such as the target node.
     pub seed: u64,
-    /// How long it lasts at least, where the harness decides that.
+    /// The minimum duration, for faults whose length the harness controls.
     pub duration: Duration,
-    /// How long no other fault takes its place afterwards.
+    /// How long its slot stays empty afterwards.
     pub pause: Duration,
 }
 
@@ -296,10 +296,10 @@ pub struct Planned {
 pub struct Plan {
     kinds: Vec<Kind>,
     random: ChaCha8Rng,
-    /// The longest duration of a fault, and the longest pause after it.
+    /// The maximum duration of a fault and the maximum pause after it.
     max_lengths: (Duration, Duration),
     queue: VecDeque<Planned>,
-    /// How many faults have overtaken the first one in the queue.
+    /// The number of faults that have overtaken the head of the queue.
     overtaken: usize,
 }
 
@@ -312,8 +312,9 @@ impl Plan {
         Self { kinds, random: ChaCha8Rng::seed_from_u64(seed), max_lengths, queue: VecDeque::new(), overtaken: 0 }
     }
 
-    /// Takes the first fault that may overlap with the active ones. Returns none if there is no such fault in the
-    /// queue, or if the first one was overtaken too often: kinds that rarely may overlap must get their turn, too.
+    /// Removes and returns the first fault that may overlap with the active ones. Returns `None` if there is none, or
+    /// if the head of the queue has been overtaken too often. The limit keeps kinds that can rarely overlap from
+    /// starving.
     pub fn next(&mut self, active: &[Kind]) -> Option<Planned> {
         if self.queue.len() < self.kinds.len() {
             self.add_round();
@@ -327,7 +328,7 @@ impl Plan {
         self.queue.remove(place)
     }
 
-    /// Repeats a kind of fault that had no effect, after the next fault in the queue, with other random choices.
+    /// Reschedules a kind of fault that had no effect. It runs after the next fault in the queue, with a new seed.
     pub fn again(&mut self, kind: Kind) {
         let planned = self.planned(kind);
         self.queue.insert(self.queue.len().min(1), planned);

@@ -1,4 +1,4 @@
-//! The program under test, and how its nodes are started.
+//! The binary under test and the command line that starts a node.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,12 +10,13 @@ use crate::clock::Clock;
 pub struct Program {
     /// The copy of the binary.
     pub binary: PathBuf,
-    /// The bug that nodes have on purpose, if the binary was built with the feature `planted`.
+    /// The deliberate bug to enable, if the binary was built with the `planted` feature.
     pub planted: Option<String>,
 }
 
 impl Program {
-    /// Copies the binary to `folder`: nodes start throughout a run, and `binary` may be rebuilt meanwhile.
+    /// Copies the binary to `folder`, because nodes start throughout a run and `binary` might be rebuilt in the
+    /// meantime.
     pub fn with_copy(binary: &Path, planted: Option<String>, folder: &Path) -> Result<Self, String> {
         let kept = folder.join("zraft");
         let copied = std::fs::copy(binary, &kept);
@@ -28,8 +29,8 @@ impl Program {
         let log = File::options().create(true).append(true).open(log);
         let log = log.map_err(|error| format!("cannot write a log: {error}"))?;
         let planted = self.planted.iter().map(|name| format!("ZRAFT_PLANTED={name}"));
-        // `nsenter` and `env` exec what they start, so the child process is the node itself. `ip netns exec` would also
-        // make a mount namespace, which keeps the disks of other nodes mounted.
+        // `nsenter` and `env` both exec their command, so the child process is the node itself. `ip netns exec` would
+        // also create a mount namespace, which would keep the disks of other nodes mounted.
         let child = Command::new("nsenter")
             .arg(format!("--net=/run/netns/{namespace}"))
             .arg("env")

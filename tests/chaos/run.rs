@@ -1,7 +1,7 @@
 //! One run: starts nodes and clients, injects faults, repairs everything, and checks what the clients saw.
 //!
-//! Runs can go on side by side: names have the process ID, each run has its own network 10.77.N.0/24, and nodes start
-//! from a copy of the binary. What killed runs left is removed first.
+//! Several runs can execute in parallel: names include the process ID, each run has its own subnet 10.77.N.0/24, and
+//! nodes start from a copy of the binary. Each run first removes the leftovers of killed runs.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -24,20 +24,20 @@ use crate::work::{ClusterInfo, Target};
 use crate::world::{Cluster, World};
 use crate::{Options, shell, verdict};
 
-/// How long clients go on after all faults are over.
+/// How long clients keep running after all faults are over.
 const CALM: Duration = Duration::from_secs(10);
-/// How long they may then take to finish. If a clock was wrong, the last held seats take over a minute to be free.
+/// How long clients then have to finish. After a clock fault, releasing the last held seats can take over a minute.
 const FINISH: Duration = Duration::from_secs(300);
-/// A node with a bug on purpose logs this.
+/// The log message of a node that has a planted bug.
 const INJECTED_BUG_LOG_LINE: &str = "planted on purpose";
 
-/// Nodes that do not run yet, with what they need. Dropped in this order.
+/// The nodes, not yet started, and their resources. The field order is the required drop order.
 pub struct Stage {
     pub nodes: Nodes,
     pub network: Network,
     pub admin: Admin,
     pub scratch: Scratch,
-    /// The folder of the report.
+    /// The report directory.
     pub folder: PathBuf,
 }
 
@@ -55,7 +55,7 @@ impl Stage {
     }
 }
 
-/// Returns whether the run has passed.
+/// Executes one run and returns whether it passed.
 pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     let mut kinds = if options.only.is_empty() { Kind::ALL.to_vec() } else { options.only.clone() };
     let Stage { nodes, network, admin, scratch, folder } = Stage::prepare(options, seed)?;
@@ -106,7 +106,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     };
     failures.extend(world.nodes.ended_unexpectedly().err());
     if failures.is_empty() {
-        // After a failure the replicas may never become equal, and waiting for that takes long.
+        // After a failure the replicas might never converge, and the timeout is long.
         failures.extend(verdict::unequal(&world).await);
     }
     failures.extend(verdict::wrong_in_logs(&world));
@@ -128,7 +128,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     Ok(is_pass)
 }
 
-/// Checks the history of an earlier run, and returns whether it has passed.
+/// Checks the history of an earlier run and returns whether it passed.
 pub fn check_again(history: &Path) -> Result<bool, String> {
     let history = History::read(history).map_err(|error| format!("{}: {error}", history.display()))?;
     let verdicts = check::check(&history);
@@ -137,7 +137,7 @@ pub fn check_again(history: &Path) -> Result<bool, String> {
     Ok(verdicts.iter().all(is_valid) && verdict::without_operations(&verdicts).is_empty())
 }
 
-/// Removes what killed runs have left. Only one run does that at a time, since others may start at the same moment.
+/// Removes the leftovers of killed runs. A lock serializes this, since several runs might start at the same time.
 fn remove_leftovers() -> Result<(), String> {
     let place = std::env::temp_dir();
     let lock = fs::File::open(&place).and_then(|folder| folder.lock().map(|()| folder));
@@ -146,7 +146,7 @@ fn remove_leftovers() -> Result<(), String> {
     scratch::remove_leftovers()
 }
 
-/// Checks that this machine has all that the harness needs.
+/// Checks that this machine has everything the harness needs.
 fn check_requirements() -> Result<(), String> {
     let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
     if !is_root {
@@ -187,7 +187,7 @@ fn cluster(info: &ClusterInfo) -> Cluster {
     Cluster { name: info.name.clone(), builds: vec![info.backend.clone(), other] }
 }
 
-/// The same component with an empty custom section, which changes its digest and nothing else.
+/// Appends an empty custom section to a component, which changes its digest and nothing else.
 fn another_build(component: &[u8]) -> Vec<u8> {
     const CUSTOM_SECTION: &[u8] = b"\x00\x06\x05chaos";
     [component, CUSTOM_SECTION].concat()

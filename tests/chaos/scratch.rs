@@ -1,14 +1,14 @@
-//! A folder for what is not kept after a run: disks and clocks.
+//! A scratch directory for files that are not kept after a run: disks and clocks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::{disk, shell};
 
-/// The prefix of such folders' names. The process ID of the run follows.
+/// The prefix of scratch directory names. It is followed by the process ID of the run.
 const PREFIX: &str = "zraft-chaos-";
 
-/// The folder of this run. Removed when dropped: unmount the disks in it before.
+/// The scratch directory of this run. It is removed when dropped, so unmount its disks first.
 pub struct Scratch(PathBuf);
 
 impl Scratch {
@@ -31,7 +31,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Removes the folders of killed runs, and the disks in them.
+/// Removes the directories of killed runs, including their disks.
 pub fn remove_leftovers() -> Result<(), String> {
     let parent = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let entries = fs::read_dir(parent).map_err(|error| format!("{}: {error}", parent.display()))?;

@@ -9,6 +9,6 @@ pub struct FaultRecord {
     pub nodes: Vec<usize>,
     pub from: Duration,
     pub to: Duration,
-    /// What shows that it had an effect, such as "412 packets dropped" or "new leader 2"; empty if nothing does.
+    /// Evidence that it had an effect, such as "412 packets dropped" or "new leader 2". Empty if there is none.
     pub proof: String,
 }

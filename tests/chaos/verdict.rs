@@ -1,4 +1,4 @@
-//! Decides whether a run has passed, apart from the checkers' verdicts.
+//! The conditions, other than the checkers' verdicts, that a run must meet to pass.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use crate::plan::Kind;
 use crate::timeline::FaultRecord;
 use crate::world::World;
 
-/// Kinds of faults that never had an effect, so that nothing was tested.
+/// Reports the kinds of faults that never had an effect and therefore tested nothing.
 pub fn without_effect(kinds: &[Kind], records: &[FaultRecord]) -> Option<String> {
     let had_effect = |kind: &Kind| records.iter().any(|record| record.kind == kind.name() && !record.proof.is_empty());
     let never: Vec<_> = kinds.iter().filter(|kind| !had_effect(kind)).map(|kind| kind.name()).collect();
     (!never.is_empty()).then(|| format!("without effect: {}", never.join(", ")))
 }
 
-/// Lines that the nodes must not log.
+/// Reports log lines that must never appear.
 pub fn wrong_in_logs(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for node in 0..world.nodes.count() {
@@ -22,7 +22,7 @@ pub fn wrong_in_logs(world: &World) -> Vec<String> {
             Ok(log) => {
                 let find = |word: &str| log.lines().find(|line| line.contains(word)).map(str::to_owned);
                 wrong.extend(find(" panicked").map(|line| format!("node {node}: {line}")));
-                // Only a node that was damaged on purpose may have a state that differs from the majority's.
+                // Only a deliberately damaged node is allowed to diverge from the majority.
                 let in_quarantine = find("in quarantine: ").filter(|_| !world.damaged().contains(&node));
                 wrong.extend(in_quarantine.map(|line| format!("node {node}, which was not damaged: {line}")));
             }
@@ -32,7 +32,7 @@ pub fn wrong_in_logs(world: &World) -> Vec<String> {
     wrong
 }
 
-/// Checks that all replicas of each cluster become equal, and that none has stopped or is in quarantine.
+/// Checks that the replicas of each cluster converge, and that none has stopped or is in quarantine.
 pub async fn unequal(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for cluster in &world.clusters {
@@ -41,13 +41,13 @@ pub async fn unequal(world: &World) -> Vec<String> {
     wrong
 }
 
-/// Workloads without a successful operation after all faults were over.
+/// Reports workloads that had no successful operation after all faults were over.
 pub fn without_success(successes: &BTreeMap<String, usize>) -> Vec<String> {
     let none = successes.iter().filter(|(_, count)| **count == 0);
     none.map(|(workload, _)| format!("{workload}: no operation succeeded after all faults were over")).collect()
 }
 
-/// Workloads without operations, so that nothing was checked.
+/// Reports workloads that had no operations to check.
 pub fn without_operations(verdicts: &[Verdict]) -> Vec<String> {
     let empty = verdicts.iter().filter(|verdict| verdict.outcome == Outcome::Valid { operations: 0 });
     empty.map(|verdict| format!("{}: there was nothing to check", verdict.workload)).collect()

@@ -18,26 +18,26 @@ use crate::scratch::Scratch;
 pub struct Cluster {
     /// The name of its peers.
     pub name: String,
-    /// The builds of its backend, between which it can be upgraded.
+    /// The builds of its component that upgrades can switch between.
     pub builds: Vec<Bytes>,
 }
 
 /// The nodes, their network and what runs on them.
 pub struct World {
-    /// Dropped before the network that nodes use: fields are dropped in this order.
+    /// Declared first so that the nodes are dropped before their network.
     pub nodes: Nodes,
     pub network: Network,
     pub admin: Admin,
     pub clusters: Vec<Cluster>,
-    /// The nodes that some fault has claimed.
+    /// The nodes that are currently claimed by a fault.
     claims: Rc<RefCell<BTreeSet<usize>>>,
-    /// The nodes whose files were damaged. Their peers may get into quarantine.
+    /// The nodes whose files were damaged. Their peers are allowed to enter quarantine.
     damaged: RefCell<BTreeSet<usize>>,
-    /// Has the nodes' disks, so it is dropped last.
+    /// Contains the nodes' disks, so it must be dropped last.
     pub scratch: Scratch,
 }
 
-/// A node that one fault has to itself, until this is dropped.
+/// A fault's exclusive claim on a node. It is released when dropped.
 pub struct Claim {
     claims: Rc<RefCell<BTreeSet<usize>>>,
     pub node: usize,
@@ -48,12 +48,12 @@ impl World {
         Self { nodes, network, admin, clusters, claims: Rc::default(), damaged: RefCell::default(), scratch }
     }
 
-    /// A random cluster.
+    /// Returns a random cluster.
     pub fn some_cluster(&self, random: &mut ChaCha8Rng) -> &Cluster {
         self.clusters.choose(random).expect("there is a cluster")
     }
 
-    /// The cluster with the most log entries, which is likely to make the next snapshot.
+    /// Returns the cluster with the most log entries, which is likely to take the next snapshot.
     pub async fn busiest_cluster(&self) -> &str {
         let (mut busiest, mut most) = (self.clusters[0].name.as_str(), 0);
         for cluster in &self.clusters {
@@ -66,12 +66,12 @@ impl World {
         busiest
     }
 
-    /// Claims a node for a fault; none if another fault has it.
+    /// Claims a node for a fault. Returns `None` if another fault has claimed it.
     pub fn claim(&self, node: usize) -> Option<Claim> {
         self.claims.borrow_mut().insert(node).then(|| Claim { claims: Rc::clone(&self.claims), node })
     }
 
-    /// Claims a random node that no fault has.
+    /// Claims a random unclaimed node.
     pub fn claim_any(&self, random: &mut ChaCha8Rng) -> Option<Claim> {
         let first = random.random_range(0..self.nodes.count());
         (0..self.nodes.count()).find_map(|step| self.claim((first + step) % self.nodes.count()))
@@ -95,12 +95,12 @@ impl World {
         self.claim_any(random)
     }
 
-    /// Notes that a node's files were damaged.
+    /// Records that a node's files were damaged.
     pub fn was_damaged(&self, node: usize) {
         self.damaged.borrow_mut().insert(node);
     }
 
-    /// The nodes whose files were damaged.
+    /// Returns the nodes whose files were damaged.
     pub fn damaged(&self) -> BTreeSet<usize> {
         self.damaged.borrow().clone()
     }

@@ -1,4 +1,4 @@
-//! Transfers: the ledger has their order. The checker repeats them in that order, and compares every answer.
+//! Checks bank transfers by replaying them in ledger order and comparing every answer with the replay.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,7 +6,7 @@ use super::order::{self, Placed};
 use super::{Outcome, describe};
 use crate::history::{Answer, Call, Operation, Outcome as Ended};
 
-/// The number of accounts, and the balance that each begins with.
+/// The number of accounts and the initial balance of each.
 pub const ACCOUNTS: u32 = 8;
 pub const INITIAL_BALANCE: u64 = 100;
 
@@ -74,7 +74,7 @@ fn check_all(operations: &[&Operation]) -> Result<bool, String> {
     Ok(true)
 }
 
-/// Repeats all transfers, and compares the answers with the balances after each.
+/// Replays all transfers and checks the answers against the balances after each one.
 fn replay(transfers: &[Option<(usize, usize, u64)>], seen: &[(u64, &Operation)]) -> Result<(), String> {
     let mut balances = vec![INITIAL_BALANCE; ACCOUNTS as usize];
     let mut seen = seen.iter().peekable();
@@ -112,7 +112,8 @@ fn replay(transfers: &[Option<(usize, usize, u64)>], seen: &[(u64, &Operation)])
     }
 }
 
-/// Upgrades are entries of the log, as transfers are: later answers show at least as many, and each brings one build.
+/// Checks that upgrades are ordered like transfers, since both are log entries: the upgrade count never decreases, and
+/// each count maps to one build.
 fn check_builds(mut placed: Vec<Placed<'_>>) -> Result<(), String> {
     placed.sort_by_key(|placed| placed.place);
     let mut builds = BTreeMap::new();

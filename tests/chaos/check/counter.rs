@@ -1,4 +1,4 @@
-//! A counter: each increment adds one, exactly once, and its answer is the new count.
+//! Checks a counter: each increment takes effect exactly once and returns the new count.
 
 use super::order::{self, Placed};
 use super::{Outcome, describe};
@@ -41,12 +41,12 @@ fn check_all(operations: &[&Operation]) -> Result<bool, String> {
     Ok(last_end.is_none_or(|last_end| last_read.is_some_and(|(called_ns, _)| called_ns > last_end)))
 }
 
-/// Each count that no answer shows must be that of an increment with an unknown outcome, which was called before
-/// anybody saw the effect. Filling these gaps in the order of the calls succeeds if any way does.
+/// Checks that every count missing from the answers can be attributed to an increment with an unknown outcome, called
+/// before any operation observed its effect. If any assignment exists, filling the gaps in call order finds it.
 fn fill_gaps(placed: &[Placed<'_>], mut open: Vec<&Operation>) -> Result<(), String> {
     open.sort_by_key(|operation| operation.called_ns);
     let mut open = open.into_iter();
-    // For each place, the operation there or later that ended first: it has seen all counts before the place.
+    // For each position, find the operation at or after it that ended first. It has observed all earlier counts.
     let mut by_place: Vec<_> = placed.iter().collect();
     by_place.sort_by_key(|placed| placed.place);
     let mut seen_by: Vec<&Placed<'_>> = Vec::new();

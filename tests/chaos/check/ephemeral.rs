@@ -1,15 +1,15 @@
-//! Ephemeral entries exist while their session lives, and are removed when it ends.
+//! Checks that ephemeral entries exist while their session is alive and are removed when it ends.
 //!
-//! An acknowledged write of a session shows that the session was alive when the write was called. A notice of the
-//! cluster shows that it has ended. A session whose client went away ends some time later. Keys are never reused.
+//! An acknowledged write proves that its session was alive when the write was called. A notice from the cluster proves
+//! that the session has ended. A session whose client has disappeared expires some time later. Keys are never reused.
 
 use std::collections::HashMap;
 
 use super::{Outcome, describe, seconds};
 use crate::history::{Answer, Call, Notice, Operation, Outcome as Ended, SessionNotice};
 
-/// After all faults, an entry must be gone this long after its session was closed or its client went away. That is
-/// several times the session timeout, which starts again with each new leader.
+/// Once all faults are over, an entry must disappear within this time after its session was closed or abandoned. This
+/// is several session timeouts, because each new leader restarts the timeout.
 pub const GONE_WITHIN_NS: u64 = 30_000_000_000;
 
 pub fn check(operations: &[&Operation], notices: &[&SessionNotice]) -> Outcome {
@@ -20,12 +20,12 @@ pub fn check(operations: &[&Operation], notices: &[&SessionNotice]) -> Outcome {
     }
 }
 
-/// What the history shows of a session.
+/// The bounds on a session's lifetime that the history proves.
 #[derive(Default)]
 struct SessionLifetime {
-    /// The latest time at which the session was alive.
+    /// The latest time at which the session is known to have been alive.
     alive_ns: u64,
-    /// The earliest time at which it had ended.
+    /// The earliest time at which it is known to have ended.
     over_ns: Option<u64>,
     /// When its client closed or dropped it.
     left_ns: Option<u64>,
@@ -37,7 +37,7 @@ struct Listing<'a> {
     owners: HashMap<u32, u64>,
 }
 
-/// Returns why the outcome is unknown, if it is.
+/// Returns `Ok(Some(reason))` if the check is inconclusive.
 fn check_all(operations: &[&Operation], notices: &[&SessionNotice]) -> Result<Option<String>, String> {
     let lifetimes = lifetimes(operations, notices);
     let mut listings: Vec<_> = operations
@@ -112,11 +112,11 @@ impl SessionLifetime {
     }
 }
 
-/// Checks what all listings show of an entry. They are in the order of their calls.
+/// Checks one entry against all listings, which must be sorted by call time.
 fn check_entry(key: u32, put: &Operation, lifetime: &SessionLifetime, listings: &[Listing<'_>]) -> Result<(), String> {
     let is_put = matches!(put.outcome, Ended::Ok(_));
     let from = listings.partition_point(|listing| listing.operation.called_ns <= put.ended_ns);
-    // Of the listings without the entry, the one that ended first.
+    // The earliest-ending listing that lacks the entry.
     let mut gone: Option<&Operation> = None;
     for Listing { operation, owners } in &listings[from..] {
         if !owners.contains_key(&key) {
@@ -146,7 +146,7 @@ fn check_entry(key: u32, put: &Operation, lifetime: &SessionLifetime, listings: 
     Ok(())
 }
 
-/// Checks that the entry is gone at the end. Returns why that is unknown, if it is.
+/// Checks that the entry is gone by the end of the run. Returns `Ok(Some(reason))` if the check is inconclusive.
 fn check_end(
     key: u32,
     put: &Operation,

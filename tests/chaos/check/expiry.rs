@@ -1,11 +1,12 @@
-//! Time in a service: a row is visible until its end and no longer, and a timer succeeds once, however often it fails.
+//! Checks time in a service: a row is visible exactly until it expires, and a timer succeeds exactly once, no matter
+//! how often it fails first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Outcome, describe};
 use crate::history::{Answer, Call, Operation, Outcome as Ended};
 
-/// After all faults, every timer must have run this long after the last call that did not count runs.
+/// Once all faults are over, every timer must run within this time after the last call other than `CountRuns`.
 pub const RUN_WITHIN_NS: u64 = 60_000_000_000;
 
 pub fn check(operations: &[&Operation]) -> Outcome {
@@ -16,9 +17,9 @@ pub fn check(operations: &[&Operation]) -> Outcome {
     }
 }
 
-/// Faults write rows too, so a call may see an end that the history lacks.
+/// Checks row visibility. Faults also write rows, so a call can see an expiry time that is not in the history.
 fn check_rows(operations: &[&Operation]) -> Result<(), String> {
-    // The ends of rows, each with the time at which its call was answered.
+    // Maps each expiry time to the time at which the write was acknowledged.
     let mut written = BTreeMap::new();
     for operation in operations {
         match operation.outcome {
@@ -39,7 +40,7 @@ fn check_rows(operations: &[&Operation]) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns why the outcome is unknown, if it is.
+/// Returns `Ok(Some(reason))` if the check is inconclusive.
 fn check_timers(operations: &[&Operation]) -> Result<Option<String>, String> {
     let (mut waiting, mut last_call_ns, mut last_miss) = (BTreeSet::new(), 0, None);
     for operation in operations {

@@ -1,5 +1,5 @@
-//! Lists that clients append to over HTTP. They are checked like other lists, and each has the values of one client in the order
-//! of its calls.
+//! Checks the lists that clients append to over HTTP. In addition to the usual list checks, each list must hold the
+//! values of its single client in call order.
 
 use super::{Outcome, describe, list};
 use crate::history::{Answer, Operation, Outcome as Ended};

@@ -1,11 +1,11 @@
-//! Checks that a register is linearizable: that its operations have an order, each at some moment between its call and
-//! its return, in which a single copy would have given the same answers. This is Wing and Gong's search with Lowe's
-//! cache: the same set of completed operations with the same value is tried only once.
+//! Checks that a register is linearizable: each operation can be placed at an instant between its call and its return
+//! so that a single copy of the register gives the same answers. This is Wing and Gong's search with Lowe's cache,
+//! which visits each combination of completed operations and register value only once.
 //!
-//! The simulator's checker (`tests/core/linearizable`) caches one bit for every operation. For the histories here, of
-//! some ten thousand operations, that would take gigabytes. But here every operation has returned (`register` makes
-//! sure of that), so the completed operations are all up to some operation, and a few that overlap it. The cache keeps
-//! just that.
+//! The simulator's checker (`tests/core/linearizable`) caches one bit per operation. That would take gigabytes for the
+//! histories here, which have tens of thousands of operations. However, `register` ensures that every operation here
+//! has returned, so the completed set is always a prefix of the history plus a few overlapping operations. The cache
+//! stores only those.
 
 #[path = "../../core/linearizable/links.rs"]
 mod links;
@@ -14,22 +14,22 @@ use std::collections::{BTreeSet, HashSet};
 
 use links::Links;
 
-/// Limit for the steps of one search. A valid history takes a few for each operation.
+/// Maximum number of steps in one search. A valid history takes a few steps per operation.
 pub const MAX_STEPS: u64 = 50_000_000;
-/// Limit for the states in the cache, of about a hundred bytes each.
+/// Maximum number of cached states. Each takes about 100 bytes.
 pub const MAX_STATES: usize = 5_000_000;
 
 /// An operation on a register, with its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegisterOp {
-    /// Returned this value.
+    /// A read that returned this value.
     Read(Option<u64>),
     Write(u64),
-    /// Replaced the first value by the second.
+    /// A compare-and-set that replaced the first value with the second.
     Exchange(u64, u64),
 }
 
-/// An operation, and when it was called and returned.
+/// An operation with its call and return times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval {
     pub op: RegisterOp,
@@ -40,15 +40,16 @@ pub struct Interval {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Linearizable {
     Yes,
-    /// No: the order that got furthest could not go on with this operation, by its index in the history.
+    /// Not linearizable. `stuck_at` is the history index of the operation that the longest partial order could not
+    /// place.
     No {
         stuck_at: usize,
     },
-    /// Unknown: the search has reached a limit.
+    /// Inconclusive: the search hit a limit.
     Exhausted,
 }
 
-/// Searches for an order, in at most `max_steps` steps.
+/// Searches for a linearization, taking at most `max_steps` steps.
 #[must_use]
 pub fn check(history: &[Interval], max_steps: u64) -> Linearizable {
     let mut search = Search::new(history);
@@ -63,7 +64,7 @@ pub fn check(history: &[Interval], max_steps: u64) -> Linearizable {
     Linearizable::Exhausted
 }
 
-/// The completed operations: all before `all_below` in the order of their calls, and `others`.
+/// The set of completed operations: the first `all_below` in call order, plus `others`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Done {
     all_below: usize,
@@ -98,14 +99,14 @@ enum Event {
     Return(usize),
 }
 
-/// A state of the search: the completed operations, and the value.
+/// A search state: the completed operations and the register's value.
 type Tried = ((usize, Box<[usize]>), Option<u64>);
 
-/// All calls and returns in the order of time, as a linked list. Completed operations are taken out, and put back when
-/// the search goes back.
+/// The search keeps all calls and returns in a linked list, ordered by time. It unlinks operations as it completes them
+/// and relinks them when it backtracks.
 struct Search<'a> {
     history: &'a [Interval],
-    /// Operations in the order of their calls: places in `history`.
+    /// Indexes into `history`, sorted by call time.
     order: Vec<usize>,
     events: Vec<Event>,
     links: Links,
@@ -114,10 +115,10 @@ struct Search<'a> {
     value: Option<u64>,
     done: Done,
     tried: HashSet<Tried>,
-    /// The completed operations in order, each with the value before it.
+    /// The completed operations in linearization order, each with the register's previous value.
     trail: Vec<(usize, Option<u64>)>,
     at: usize,
-    /// The length of the longest order that could not go on, and the operation that it lacked.
+    /// The length of the longest partial order, and the operation that it could not place.
     furthest: (usize, usize),
 }
 
@@ -125,7 +126,7 @@ impl<'a> Search<'a> {
     fn new(history: &'a [Interval]) -> Self {
         let mut order: Vec<usize> = (0..history.len()).collect();
         order.sort_by_key(|place| history[*place].called);
-        // Events at the same time overlap, so calls come first.
+        // Operations that touch at the same instant overlap, so calls sort before returns.
         let mut timed: Vec<_> = order
             .iter()
             .enumerate()
@@ -159,7 +160,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Handles one event. Returns the result once there is one.
+    /// Processes one event. Returns the result when the search is finished.
     fn step(&mut self) -> Option<Linearizable> {
         if self.trail.len() == self.order.len() {
             return Some(Linearizable::Yes);
@@ -171,7 +172,7 @@ impl<'a> Search<'a> {
                 }
                 None
             }
-            // The operation returns here without a place in the order, so an earlier choice was wrong: undo the last.
+            // The operation returned before it could be placed, so an earlier choice was wrong. Backtrack.
             Event::Return(number) => {
                 if self.trail.len() >= self.furthest.0 {
                     self.furthest = (self.trail.len(), self.order[number]);

@@ -1,4 +1,4 @@
-//! Lists that clients append to: every read is a prefix of the last one.
+//! Checks append-only lists: every read must be a prefix of the final read.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -38,7 +38,7 @@ fn check_list(operations: &[&Operation]) -> Result<bool, String> {
     let Some((last, whole)) = reads.clone().max_by_key(|(read, _)| read.called_ns) else {
         return Ok(acknowledged().next().is_none());
     };
-    // The last read must have begun after all other answers, or these may show more.
+    // The final read must start after all other operations have returned. Otherwise they could show more values.
     if acknowledged().any(|append| append.ended_ns > last.called_ns)
         || reads.clone().any(|(read, _)| read != last && read.ended_ns > last.called_ns)
     {

@@ -1,5 +1,5 @@
-//! Live queries of a service: what they tell is true at the entry that they name, never goes back, and the last change is
-//! told.
+//! Checks the live queries of a service: each update is correct as of the log index that it names, indexes never
+//! decrease, and the final change is delivered.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use super::seats::Sales;
 use super::{describe, seconds};
 use crate::history::{Answer, Call, Operation, Outcome as Ended, Seats};
 
-/// After all faults, a change must be told within this time.
+/// Once all faults are over, a change must be delivered within this time.
 pub const TOLD_WITHIN_NS: u64 = 15_000_000_000;
 
-/// Everything that a live query has told.
+/// All updates that one live query has delivered.
 struct Followed<'a> {
     event: u32,
     seats: Seats,

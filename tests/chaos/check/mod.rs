@@ -1,15 +1,15 @@
-//! Checks whether the clusters kept their promises, as far as clients can see.
+//! Checks the history that clients recorded against the guarantees of the clusters.
 //!
 //! | module | checks |
 //! |---|---|
-//! | `register`, `linearizable` | keys that are put, read and compared, by a search for an order |
-//! | `list`, `counter`, `bank`, `order` | operations whose answers show their place in the order, without a search |
+//! | `register`, `linearizable` | put, get and compare-and-set, by searching for a linearization |
+//! | `list`, `counter`, `bank`, `order` | operations whose answers reveal their order, so no search is needed |
 //! | `ephemeral` | entries that live as long as their session |
-//! | `trigger` | notices of changes |
-//! | `seats`, `live` | seats that a service holds and sells, each once, and what live queries tell of them |
-//! | `presence` | what a service keeps as long as a session lives |
-//! | `expiry` | rows that a service shows until their end, and timers that succeed once |
-//! | `journal` | calls over HTTP, which run once and in order, or never |
+//! | `trigger` | change notifications |
+//! | `seats`, `live` | that a service sells each seat once, and that live queries report seats correctly |
+//! | `presence` | data that a service keeps for the lifetime of a session |
+//! | `expiry` | rows that are visible until they expire, and timers that succeed once |
+//! | `journal` | HTTP calls, which run at most once and in order |
 //!
 //! A checker reports a violation only if no correct cluster could have given the same answers.
 
@@ -38,11 +38,11 @@ pub struct Verdict {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// No operation shows a broken promise.
+    /// No operation violates a guarantee.
     Valid { operations: usize },
-    /// A promise was broken, as described.
+    /// A guarantee was violated. The string describes how.
     Violation(String),
-    /// The history proves neither, as described.
+    /// The history is inconclusive. The string gives the reason.
     Unknown(String),
 }
 
@@ -71,7 +71,7 @@ fn outcome(history: &History, workload: Workload) -> Outcome {
     };
     match found {
         Outcome::Valid { .. } if history.is_cut => Outcome::Unknown("the history is incomplete".to_owned()),
-        // The end was not recorded, so a missing operation proves nothing.
+        // The history was truncated, so a missing operation proves nothing.
         Outcome::Violation(why) if history.is_cut => Outcome::Unknown(format!("the history is incomplete ({why})")),
         found => found,
     }

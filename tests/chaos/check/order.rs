@@ -1,37 +1,38 @@
-//! Operations whose place in the total order is known, from their answers or from the last read. So there is nothing to
-//! search: a history is linearizable if every operation comes after all that had ended when it was called.
+//! Checks linearizability when the total order is already known from the answers or from the final read. No search is
+//! needed: the history is linearizable if every operation is ordered after all operations that returned before its
+//! call.
 
 use super::describe;
 use crate::history::Operation;
 
-/// An operation and its place. Each write has an even place of its own, twice its number. A read that shows `n` writes
-/// has the odd place `2n + 1`.
+/// An operation and its position in the total order. Write number `n` has position `2n`, and a read that observes `n`
+/// writes has position `2n + 1`.
 #[derive(Clone, Copy, Debug)]
 pub struct Placed<'a> {
     pub operation: &'a Operation,
     pub place: u64,
-    /// None if the outcome is unknown: the operation may have taken effect long after its client gave up.
+    /// `None` if the outcome is unknown: the operation might have taken effect long after its client gave up.
     pub ended_ns: Option<u64>,
 }
 
 impl<'a> Placed<'a> {
-    /// The write with this number; numbers begin with 1.
+    /// Places the write with the given number, counting from 1.
     pub fn write(operation: &'a Operation, number: u64) -> Self {
         Self { operation, place: number.saturating_mul(2), ended_ns: Some(operation.ended_ns) }
     }
 
-    /// A read that shows this many writes.
+    /// Places a read that observed `behind` writes.
     pub fn read(operation: &'a Operation, behind: u64) -> Self {
         Self { operation, place: behind.saturating_mul(2).saturating_add(1), ended_ns: Some(operation.ended_ns) }
     }
 
-    /// The same operation with an unknown outcome.
+    /// Marks the outcome as unknown.
     pub fn open(self) -> Self {
         Self { ended_ns: None, ..self }
     }
 }
 
-/// Checks that the places agree with the order in time.
+/// Checks that the positions are consistent with real-time order.
 pub fn check(placed: &[Placed<'_>]) -> Result<(), String> {
     let mut by_call: Vec<_> = placed.iter().collect();
     by_call.sort_by_key(|placed| placed.operation.called_ns);

@@ -1,5 +1,5 @@
-//! Presence in a service: a session is present at an event from its call until it ends. Each session has an event of its
-//! own, so this is checked as an ephemeral entry is.
+//! Checks presence in a service: a session is present at an event from its call until it ends. Each session uses its
+//! own event, so the checker for ephemeral entries applies.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -33,7 +33,7 @@ pub fn check(operations: &[&Operation], notices: &[&SessionNotice]) -> Outcome {
     unknown.map_or(Outcome::Valid { operations: operations.len() }, Outcome::Unknown)
 }
 
-/// The session that an operation is about, and the same operation on an ephemeral entry.
+/// Translates an operation into the equivalent one on an ephemeral entry, and returns it with its session.
 fn as_entry(operation: &Operation, sessions: &HashMap<u32, u64>) -> Result<(u64, Operation), &'static str> {
     let with = |call, outcome| Operation { call, outcome, ..operation.clone() };
     match (operation.call, &operation.outcome) {

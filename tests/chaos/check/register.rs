@@ -1,4 +1,4 @@
-//! Registers. Each key is checked by itself: a history is linearizable if that of each key is.
+//! Checks registers one key at a time. A history is linearizable if the history of each key is.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -40,10 +40,11 @@ pub fn check(operations: &[&Operation]) -> Outcome {
     }
 }
 
-/// The operations that took effect, and when.
+/// Returns the operations that took effect, each with its time interval.
 ///
-/// No value is written twice. So a write with an unknown outcome took effect before the first operation that saw its
-/// value returned. If none saw it, leaving it out changes nothing for the others. So every interval has an end.
+/// No value is written twice, so a write with an unknown outcome took effect before the first operation that saw its
+/// value returned. If no operation saw the value, the write can be omitted without affecting the others. Every interval
+/// is therefore finite.
 fn intervals<'a>(operations: &[&'a Operation]) -> Result<Vec<(Interval, &'a Operation)>, String> {
     let mut seen = Sightings::default();
     let mut intervals = Vec::new();
@@ -64,7 +65,7 @@ fn intervals<'a>(operations: &[&'a Operation]) -> Result<Vec<(Interval, &'a Oper
             (call, Ended::Unknown(_)) => return Err(format!("{call:?} is no operation on a register")),
         }
     }
-    // A compare-and-set that took effect shows that its expected value was there, which may prove another write.
+    // A successful compare-and-set proves that its expected value was present, which can prove another write in turn.
     while let Some((value, returned)) = seen.pending.pop() {
         let Some(operation) = open.get(&value) else { continue };
         let op = match operation.call {
@@ -99,16 +100,16 @@ fn register_op(call: &Call, answer: &Answer) -> Option<RegisterOp> {
     }
 }
 
-/// Times by which values had been seen.
+/// The earliest time by which each value had been observed.
 #[derive(Default)]
 struct Sightings {
     first: HashMap<u64, u64>,
-    /// Values that were seen earlier than was known, which may show more.
+    /// Values whose earliest observation has changed and still has to be propagated.
     pending: Vec<(u64, u64)>,
 }
 
 impl Sightings {
-    /// Notes the value that an operation has seen, which returned at `by`.
+    /// Records the value observed by an operation that returned at `by`.
     fn note(&mut self, op: RegisterOp, by: u64) {
         if let RegisterOp::Read(Some(value)) | RegisterOp::Exchange(value, _) = op {
             let first = self.first.entry(value).or_insert(u64::MAX);

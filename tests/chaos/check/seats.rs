@@ -1,7 +1,7 @@
-//! Seats of events: none is sold twice or lost, and held seats are free again when their time is up.
+//! Checks seat sales: no seat is sold twice or lost, and held seats are released when their ticket expires.
 //!
-//! Answers show the log index of each call, and tickets show the log's time there. So it follows how many seats are free
-//! or sold at any index, except for tickets that end at about that time.
+//! Answers carry the log index of each call, and tickets carry the log time at that index. This determines the number
+//! of free and sold seats at any index, except for tickets that expire at around that time.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,15 +12,15 @@ use super::order::{self, Placed};
 use super::{Outcome, describe, live};
 use crate::history::{Answer, Call, Operation, Outcome as Ended, Seats};
 
-/// The seats of each event.
+/// The number of seats per event.
 pub const CAPACITY: u64 = 100;
-/// How long a ticket holds seats, by the log's time.
+/// How long a ticket holds its seats, in log time.
 pub const HOLD_MS: u64 = 30_000;
-/// After all faults, held seats must be free this long after the last call. After a clock was wrong, the log's time may
-/// pass at half the speed.
+/// Once all faults are over, held seats must be released within this time after the last call. Log time can run at half
+/// speed after a clock fault.
 pub const ENDED_WITHIN_NS: u64 = 90_000_000_000;
-/// A ticket's time is up at some entry. Its seats are free at the latest when so many further tickets were made, and so
-/// much time has passed in the log.
+/// The seats of an expired ticket must be released once `LATE_TICKETS` more tickets have been issued and `LATE_MS` of
+/// log time has passed.
 const LATE_TICKETS: usize = 20;
 const LATE_MS: u64 = 5_000;
 
@@ -32,7 +32,7 @@ pub fn check(operations: &[&Operation]) -> Outcome {
     }
 }
 
-/// Returns why the outcome is unknown, if it is.
+/// Returns `Ok(Some(reason))` if the check is inconclusive.
 fn check_all(operations: &[&Operation]) -> Result<Option<String>, String> {
     if let Some(broken) = operations.iter().find(|operation| matches!(operation.outcome, Ended::Ok(Answer::Broken(_))))
     {
@@ -54,21 +54,21 @@ fn check_all(operations: &[&Operation]) -> Result<Option<String>, String> {
     sales.check_end()
 }
 
-/// Everything that was held and sold.
+/// All holds and sales of a run.
 pub struct Sales {
-    /// All calls that write, each with all its attempts.
+    /// All write calls, with the attempts of each merged into one operation.
     calls: Vec<Operation>,
     events: BTreeMap<u32, Event>,
-    /// When calls had ended, each with the highest index by then.
+    /// The return times of calls, each with the highest index returned by then.
     ended: Vec<(u64, u64)>,
-    /// When calls began, each with the lowest index since then.
+    /// The start times of calls, each with the lowest index of any call from then on.
     called: Vec<(u64, u64)>,
-    /// After this time nobody has called, and the counts of each event in the order of time.
+    /// The time after which there were no more calls, followed by each event's counts in chronological order.
     quiet_ns: u64,
     last_counts: BTreeMap<(u32, bool), Vec<Counted>>,
 }
 
-/// What a query has counted.
+/// The result of a query that counts seats.
 struct Counted {
     called_ns: u64,
     ended_ns: u64,
@@ -78,31 +78,31 @@ struct Counted {
 #[derive(Default)]
 struct Event {
     tickets: Vec<Ticket>,
-    /// Calls without an answer that may hold seats: when they began, and how many seats.
+    /// Unanswered calls that might hold seats, as start time and number of seats.
     open: Vec<(u64, u64)>,
 }
 
 struct Ticket {
     id: u64,
     seats: u64,
-    /// The last entry at which the log's time was surely earlier than the ticket's end.
+    /// The last entry at which the ticket had definitely not expired.
     in_time_to: u64,
-    /// The first entry at which the ticket's time was surely up.
+    /// The first entry at which the ticket had definitely expired.
     late_from: u64,
-    /// From this entry on, its seats are free unless they were sold.
+    /// The first entry at which its seats must be free, unless they were sold.
     gone_from: u64,
     sale: Option<Sale>,
 }
 
 #[derive(Clone, Copy)]
 enum Sale {
-    /// At this entry.
+    /// Sold at this log index.
     At(u64),
-    /// By a call without an answer, which began then.
+    /// Possibly sold by an unanswered call that started at `called_ns`.
     Maybe { called_ns: u64 },
 }
 
-/// The log index of a call that has succeeded.
+/// Returns the log index of a successful call.
 fn index(call: &Operation) -> Option<u64> {
     match call.outcome {
         Ended::Ok(Answer::Ticket { id, .. }) => Some(id),
@@ -111,7 +111,7 @@ fn index(call: &Operation) -> Option<u64> {
     }
 }
 
-/// The log's time at the tickets' entries, in the order of the log.
+/// Returns the log index and log time of each ticket, in log order.
 fn times<'a>(operations: impl Iterator<Item = &'a Operation>) -> Vec<(u64, u64)> {
     let time = |operation: &Operation| match operation.outcome {
         Ended::Ok(Answer::Ticket { id, until_ms }) => Some((id, until_ms.saturating_sub(HOLD_MS))),
@@ -123,10 +123,10 @@ fn times<'a>(operations: impl Iterator<Item = &'a Operation>) -> Vec<(u64, u64)>
     times
 }
 
-/// Joins all attempts with the same request ID: such a call begins with the first attempt and ends with the first answer.
+/// Merges all attempts that share a request ID into one call, which lasts from the first attempt to the first answer.
 fn join_attempts(operations: &[&Operation]) -> Result<Vec<Operation>, String> {
     let times = times(operations.iter().copied());
-    // Then the cluster has forgotten request IDs, and may have run calls again.
+    // After such a jump in time the cluster has forgotten request IDs, so it might have run calls again.
     let has_leapt = times.windows(2).any(|pair| pair[1].1.saturating_sub(pair[0].1) >= REQUEST_ID_KEPT_MS);
     let mut by_request = BTreeMap::<u64, Vec<&Operation>>::new();
     for operation in operations {
@@ -209,7 +209,7 @@ impl Sales {
         Ok(Self { calls, events, ended, called, quiet_ns, last_counts })
     }
 
-    /// The entries after which a query or a call may have been answered.
+    /// Returns the range of log indexes at which an operation could have been answered.
     fn indexes(&self, operation: &Operation) -> RangeInclusive<u64> {
         let before = self.ended.partition_point(|(ended_ns, _)| *ended_ns < operation.called_ns);
         let behind = self.called.partition_point(|(called_ns, _)| *called_ns <= operation.ended_ns);
@@ -217,7 +217,7 @@ impl Sales {
         first..=self.called.get(behind).map_or(u64::MAX, |(_, index)| index - 1)
     }
 
-    /// Whether an event may have had this many free or sold seats after one of these entries, as seen by `by_ns`.
+    /// Returns whether the event could have had `count` free or sold seats at one of `indexes`, as observed by `by_ns`.
     pub fn explain(&self, event: u32, seats: Seats, indexes: RangeInclusive<u64>, count: u64, by_ns: u64) -> bool {
         let none = Event::default();
         let event = self.events.get(&event).unwrap_or(&none);
@@ -276,7 +276,7 @@ impl Sales {
         Ok(())
     }
 
-    /// Checks that no seats are held at the end. Returns why that is unknown, if it is.
+    /// Checks that no seats are held at the end of the run. Returns `Ok(Some(reason))` if the check is inconclusive.
     fn check_end(&self) -> Result<Option<String>, String> {
         let mut unknown = None;
         for (number, event) in self.events.iter().filter(|(_, event)| event.is_known()) {
@@ -299,7 +299,8 @@ impl Sales {
         Ok(unknown)
     }
 
-    /// The last count of an event's seats, and since when it had not changed; none if a late call may change it.
+    /// Returns the final count of an event's seats and the time since which it has been stable, or `None` if an
+    /// unanswered call could still change it.
     pub fn last_count(&self, event: u32, seats: Seats) -> Option<(u64, u64)> {
         if self.events.get(&event).is_some_and(|event| !event.is_known()) {
             return None;
@@ -312,13 +313,13 @@ impl Sales {
 }
 
 impl Event {
-    /// Whether all calls have answers.
+    /// Returns whether every call has been answered.
     fn is_known(&self) -> bool {
         let is_known = |ticket: &Ticket| !matches!(ticket.sale, Some(Sale::Maybe { .. }));
         self.open.is_empty() && self.tickets.iter().all(is_known)
     }
 
-    /// The seats that were held or sold after all of these entries.
+    /// Returns the number of seats that were definitely held or sold throughout `indexes`.
     fn surely_taken(&self, indexes: &RangeInclusive<u64>) -> u64 {
         let is_taken = |ticket: &&Ticket| {
             let is_sold = matches!(ticket.sale, Some(Sale::At(_)));
@@ -327,7 +328,8 @@ impl Event {
         self.tickets.iter().filter(is_taken).map(|ticket| ticket.seats).sum()
     }
 
-    /// The possible numbers of free or sold seats after one of these entries, among which no call has changed them.
+    /// Returns the possible numbers of free or sold seats at one of `indexes`. No call may change them within that
+    /// range.
     fn count(&self, seats: Seats, indexes: RangeInclusive<u64>, by_ns: u64) -> RangeInclusive<u64> {
         let first = *indexes.start();
         let sum = |is_counted: &dyn Fn(&Ticket) -> bool| -> u64 {
@@ -352,7 +354,7 @@ impl Event {
 }
 
 impl Ticket {
-    /// `times` has the log's time at some entries.
+    /// `times` holds the known pairs of log index and log time.
     fn new(id: u64, seats: u64, until_ms: u64, times: &[(u64, u64)]) -> Self {
         let late = times.partition_point(|(_, time_ms)| *time_ms < until_ms);
         let late_from = times.get(late).map_or(u64::MAX, |(index, _)| *index);
@@ -362,7 +364,7 @@ impl Ticket {
         Self { id, seats, in_time_to, late_from, gone_from: gone.map_or(u64::MAX, |(index, _)| *index), sale: None }
     }
 
-    /// Whether its seats were held at all entries up to this one, and not sold.
+    /// Returns whether the ticket's seats were definitely held, and not sold, up to and including index `to`.
     fn is_surely_held(&self, to: u64) -> bool {
         match self.sale {
             None => to <= self.in_time_to,

@@ -1,12 +1,12 @@
-//! Triggers: each fires once, for a change after it was armed, and none is lost while its session lives.
+//! Checks triggers: each fires once, for a change made after it was armed, and none is lost while its session is alive.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::{Outcome, describe, seconds};
 use crate::history::{Answer, Call, Notice, Operation, Outcome as Ended, SessionNotice};
 
-/// On a session's stream, a trigger comes before any answer that shows the change. Both then pass through tasks of the
-/// harness, which may delay them by this much.
+/// On a session's stream, a trigger fires before any answer that shows the change. Both then pass through tasks of the
+/// harness, which can delay them by up to this much.
 pub const GRACE_NS: u64 = 2_000_000_000;
 
 pub fn check(operations: &[&Operation], notices: &[&SessionNotice]) -> Outcome {
@@ -24,13 +24,13 @@ struct Armed<'a> {
     fired: Option<&'a SessionNotice>,
 }
 
-/// Everything recorded of a session.
+/// The recorded history of one session.
 #[derive(Default)]
 struct Session<'a> {
     triggers: BTreeMap<u64, Armed<'a>>,
-    /// What the session read, in the order of calls: the index of each key's last change.
+    /// The session's reads in call order, each with the index of every key's last change.
     reads: Vec<(&'a Operation, HashMap<u32, u64>)>,
-    /// The latest time at which a call began that was answered.
+    /// The start time of the latest call that was answered.
     served_ns: u64,
     ended_ns: Option<u64>,
 }
@@ -75,7 +75,7 @@ fn sessions<'a>(
         let session = sessions.entry(notice.session).or_default();
         match &notice.notice {
             Notice::Fired { trigger, .. } => {
-                // The client gave up the query that armed this trigger, so it does not know the trigger.
+                // The client abandoned the query that armed this trigger, so it never learned the trigger's ID.
                 let Some(armed) = session.triggers.get_mut(trigger) else { continue };
                 if armed.fired.replace(notice).is_some() {
                     return Err(format!("trigger {trigger} of session {} fired twice", notice.session));
@@ -102,7 +102,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Checks that a trigger fired if it had to.
+    /// Checks that a trigger fired if it was required to.
     fn check_kept(&self, armed: &Armed<'_>) -> Result<(), String> {
         let fired_ns = armed.fired.map_or(u64::MAX, |fired| fired.at_ns);
         if let Some(ended_ns) = self.ended_ns
@@ -123,7 +123,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Checks that a trigger fired for a reason, and that nothing older was read afterwards.
+    /// Checks that a change caused the trigger to fire, and that no later read returned older data.
     fn check_fired(
         &self,
         armed: &Armed<'_>,

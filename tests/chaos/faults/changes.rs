@@ -1,4 +1,4 @@
-//! Faults of clusters: membership changes, leader transfers, upgrades, and a follower that needs a snapshot.
+//! Cluster faults: membership changes, leadership transfers, upgrades, and a follower that needs a snapshot.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
 
-/// How long a follower is paused at most until it needs a snapshot.
+/// Maximum time to keep a follower paused while waiting for it to need a snapshot.
 const MAX_AWAY: Duration = Duration::from_secs(40);
 const POLL: Duration = Duration::from_millis(200);
 
 impl FaultContext<'_> {
-    /// A peer leaves, perhaps the leader. A new one joins, on the same node or on one that had no peer.
+    /// Removes a peer, possibly the leader, and adds a new one on the same node or on a node that had none.
     pub(super) async fn members(mut self) -> FaultResult {
         let admin = &self.world.admin;
         let cluster = &self.world.some_cluster(&mut self.random).name;
@@ -35,7 +35,7 @@ impl FaultContext<'_> {
         AppliedFault::on(leaves, format!("the peer of {cluster} on node {leaves} left, and a new one joined"))
     }
 
-    /// Leadership of random clusters is transferred to random peers.
+    /// Transfers leadership of random clusters to random peers.
     pub(super) async fn transfer(mut self) -> FaultResult {
         let admin = &self.world.admin;
         let begin = Instant::now();
@@ -45,7 +45,7 @@ impl FaultContext<'_> {
             let Some((leader, _)) = admin.leader(cluster).await else { continue };
             let members = admin.members(cluster).await?;
             let to = members.into_iter().filter(|member| *member != leader).choose(&mut self.random);
-            // The new leader may be down, or another may have been elected before.
+            // The transfer can fail if the target is down or another peer wins an election first.
             if let Some(to) = to
                 && admin.transfer(cluster, leader, to).await.is_ok()
             {
@@ -58,7 +58,7 @@ impl FaultContext<'_> {
         AppliedFault::of(nodes, proof)
     }
 
-    /// A running cluster is upgraded to another build of its backend.
+    /// Upgrades a running cluster to another build of its component.
     pub(super) async fn upgrade(mut self) -> FaultResult {
         let cluster = self.world.some_cluster(&mut self.random);
         let admin = &self.world.admin;
@@ -67,13 +67,13 @@ impl FaultContext<'_> {
         let others = cluster.builds.iter().filter(|build| runs != Some(zraft::types::Digest::of(build)));
         let Some(build) = others.choose(&mut self.random) else { return Ok(None) };
         let entry = admin.upgrade(&cluster.name, build).await?;
-        // None if an earlier attempt succeeded and its answer was lost.
+        // `None` means that an earlier attempt succeeded but its response was lost.
         let entry = entry.map_or(String::new(), |entry| format!(" at entry {entry}"));
         let proof = format!("{} upgraded to another build{entry}", cluster.name);
         AppliedFault::of(admin.members(&cluster.name).await?, proof)
     }
 
-    /// A follower is paused until the leader has compacted the entries that the follower needs next.
+    /// Pauses a follower until the leader has compacted the entries that the follower needs next.
     pub(super) async fn snapshot(mut self) -> FaultResult {
         let world = self.world;
         let cluster = if self.random.random_bool(0.7) {

@@ -1,4 +1,4 @@
-//! Faults of the data on a disk: all of it is lost, or one bit is flipped. New peers replace those of the node.
+//! Data faults: a node loses all its data, or one bit on its disk is flipped. New peers then replace the node's peers.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -12,11 +12,11 @@ use zraft::protocol::PeerStatus;
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
 
-/// How long a node may take to refuse to start with a damaged file.
+/// How long to wait for a node with a damaged file to refuse to start.
 const NOTICE: Duration = Duration::from_secs(20);
-/// How many bits are tried until `zraft store check` finds damage.
+/// Maximum number of bits to try before `zraft store check` must find damage.
 const MAX_FLIPS: usize = 40;
-/// The share of bits that are flipped in the log; the others are in snapshots.
+/// The fraction of bit flips that target the log. The rest target snapshots.
 const LOG_SHARE: f64 = 0.6;
 
 impl FaultContext<'_> {
@@ -64,7 +64,7 @@ impl FaultContext<'_> {
         AppliedFault::on(node, format!("{flipped}: the node started, and {stopped} of its peers stopped"))
     }
 
-    /// Flips one bit in a file of a stopped node, such that `zraft store check` finds the damage. Returns which bit.
+    /// Flips a bit in a stopped node's files that `zraft store check` detects. Returns a description of the bit.
     fn flip(&mut self, node: usize) -> Result<Option<String>, String> {
         let data = self.world.nodes.data(node);
         let snapshots = snapshots_below(&data.join("snapshots"))?;
@@ -83,18 +83,18 @@ impl FaultContext<'_> {
                 let name = path.strip_prefix(&data).unwrap_or(path).display();
                 return Ok(Some(format!("bit {bit} of byte {place} in {name} of node {node} flipped ({damage})")));
             }
-            // This byte is unused, or written before it is read. Flip the bit back.
+            // This byte is unused, or is overwritten before it is read. Flip the bit back.
             flip_bit(path, place, bit)?;
         }
         Ok(None)
     }
 
-    /// Restarts a stopped node without its data, and replaces its peers by new ones.
+    /// Restarts a stopped node without its data and replaces its peers with new ones.
     async fn replace(&mut self, node: usize) -> Result<String, String> {
         let world = self.world;
         let data = world.nodes.data(node);
         fs::remove_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
-        // The node may be back, without data, before its former peers have left the clusters.
+        // Sometimes restart the empty node before its former peers have been removed from their clusters.
         let is_early = self.random.random_bool(0.5);
         if is_early {
             world.nodes.start(node)?;
@@ -118,7 +118,7 @@ impl FaultContext<'_> {
         Ok(format!("{} of its peers replaced by new ones", replaced.len()))
     }
 
-    /// Replaces the peers of a node that stopped because of their data; returns how many.
+    /// Replaces the node's peers that stopped because of damaged data. Returns how many were replaced.
     async fn replace_stopped(&self, node: usize) -> Result<usize, String> {
         let world = self.world;
         let mut count = 0;
@@ -141,7 +141,7 @@ impl FaultContext<'_> {
     }
 }
 
-/// Whether a peer is known to run, or to have stopped, after a start.
+/// Returns whether a restarted peer is known to be either running or stopped.
 fn is_decided(peer: &PeerStatus) -> bool {
     peer.stopped.is_some() || peer.applied.0 > 0 && peer.quarantine.is_none()
 }

@@ -1,4 +1,4 @@
-//! Faults of a service's time: very many rows expire at once, or timers fail. The workload `expiry` runs meanwhile.
+//! Time-related faults in a service: mass expiry of rows, and failing timers. The `expiry` workload runs concurrently.
 
 use rand::Rng as _;
 use serde_json::json;
@@ -9,24 +9,24 @@ use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
 use crate::work::expiry::CLUSTER;
 
-/// More rows than one entry of the log deletes.
+/// More rows than a single log entry deletes.
 const ROWS: u64 = 15_000;
 /// The size of a row's key and value.
 const ROW_BYTES: u64 = 20;
-/// More timers than the workload has at a time.
+/// More timers than the workload has at any one time.
 const TIMERS: usize = 12;
 /// The attempts after 0, 1 and 3 seconds fail, and the one after 7 seconds succeeds.
 const FAILING_MS: u64 = 6_500;
-/// The pause before the first retry of a timer. It doubles with each attempt.
+/// The delay before the first retry of a timer. It doubles with each attempt.
 const FIRST_RETRY_MS: u64 = 1_000;
 
 impl FaultContext<'_> {
-    /// Many rows end at the same moment. The service must delete them by itself.
+    /// Makes many rows expire at the same instant. The service must delete them on its own.
     pub(super) async fn mass_expiry(mut self) -> FaultResult {
         let admin = &self.world.admin;
         let service = admin.service(CLUSTER).await?;
         let before = until_some("the size of the state is known", async || admin.usage(CLUSTER).await).await?;
-        // With a request ID, retries do not pile up behind a call that is slow.
+        // The request ID keeps retries from piling up behind a slow call.
         let (arguments, id) =
             (json!([ROWS, self.duration.as_millis() as u64]), self.random.random::<u64>().to_string());
         let put = async || service.call("put-rows", &arguments, Some(&id)).await.ok()?.result.as_u64();
@@ -41,7 +41,7 @@ impl FaultContext<'_> {
         AppliedFault::of(admin.members(CLUSTER).await?, proof)
     }
 
-    /// Timers fail for a while. They must be listed, counted, and retried with growing pauses until each has run once.
+    /// Makes timers fail for a while. They must be listed, counted, and retried with backoff until each has run once.
     pub(super) async fn failing_timers(mut self) -> FaultResult {
         let admin = &self.world.admin;
         let service = admin.service(CLUSTER).await?;
@@ -52,7 +52,7 @@ impl FaultContext<'_> {
             }
         }
         let runs = async |name: &String| service.query_as::<u64>("runs", (name,)).await.ok().filter(|runs| *runs > 0);
-        // Other faults may hide the failures until they are over.
+        // Other faults can hide the failures until the timers have succeeded.
         let observe = async || {
             if runs(&names[0]).await.is_some() {
                 return Some(false);
@@ -75,12 +75,12 @@ impl FaultContext<'_> {
     }
 }
 
-/// The time of the service.
+/// Returns the service's current time.
 async fn now_ms(service: &Service) -> Option<u64> {
     service.query_as("first-end", json!([])).await.ok().map(|(now_ms, _): (u64, Option<u64>)| now_ms)
 }
 
-/// Whether a timer has failed repeatedly, and its pauses have doubled. An upgrade cuts a pause short.
+/// Returns whether a timer has failed repeatedly with a doubling delay. An upgrade cuts the delay short.
 fn has_backed_off(timer: &TimerInfo, now_ms: u64) -> bool {
     let Some(failure) = timer.failure.as_ref().filter(|failure| (2..=3).contains(&failure.attempts)) else {
         return false;

@@ -1,4 +1,4 @@
-//! Faults of disks: full, slow, failing.
+//! Disk faults: full, slow and failing disks.
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -10,18 +10,19 @@ use super::tracer::Tracer;
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
 
-/// By default a node refuses writes with less free space than this.
+/// By default, a node rejects writes when it has less free space than this.
 const MIN_FREE_BYTES: u64 = 64 << 20;
-/// The most space that the pool below a disk has left before it runs out.
+/// Maximum free space to leave in the pool of a thinly provisioned disk.
 const MAX_THIN_BYTES: u64 = 64 << 10;
-/// A node with a full disk logs this. A node that started with a full disk may not answer before there is space.
+/// The log message of a node with a full disk. The harness checks the log because a node that starts with a full disk
+/// might not respond until space is freed.
 const FULL_DISK_LOG_LINE: &str = "until there is room";
-/// How long a node may take to notice a fault.
+/// How long to wait for a node to detect a fault.
 const NOTICE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 
 impl FaultContext<'_> {
-    /// The disk is full, or so full that the node refuses writes.
+    /// Fills the disk, either completely or enough that the node rejects writes.
     pub(super) async fn full_disk(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_leader_or_any(&mut self.random).await else { return Ok(None) };
@@ -33,7 +34,7 @@ impl FaultContext<'_> {
         AppliedFault::on(claim.node, if is_noticed { proof } else { String::new() })
     }
 
-    /// A node is started with a full disk. It must wait for space, and then go on by itself.
+    /// Starts a node with a full disk. The node must wait for space and then resume on its own.
     pub(super) async fn full_at_start(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_leader_or_any(&mut self.random).await else { return Ok(None) };
@@ -46,8 +47,8 @@ impl FaultContext<'_> {
         AppliedFault::on(claim.node, if is_noticed { proof } else { String::new() })
     }
 
-    /// Frees the space of a full disk after a while, and waits until its node has noticed. Returns whether the node had
-    /// reported the full disk after the first `logged` bytes of its log.
+    /// Frees a full disk after a while and waits until the node has noticed. Returns whether the node reported the full
+    /// disk after offset `logged` in its log.
     async fn until_room_is_back(&self, node: usize, logged: usize) -> Result<bool, String> {
         let (world, begin) = (self.world, Instant::now());
         let mut is_noticed = false;
@@ -63,9 +64,9 @@ impl FaultContext<'_> {
         Ok(is_noticed)
     }
 
-    /// The pool below the disk runs out of space while the file system reports free space, so written data is lost when
-    /// it is synced. The pool gets space, and the node is restarted if it stopped. Later its machine restarts, which
-    /// loses what only the page cache had.
+    /// Exhausts the pool while the file system still reports free space, so that written data is lost on sync. Then
+    /// restores the pool and restarts the node if it stopped. Finally simulates a reboot, which loses any data that was
+    /// only in the page cache.
     pub(super) async fn thin_disk(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_leader_or_any(&mut self.random).await else { return Ok(None) };
@@ -97,7 +98,7 @@ impl FaultContext<'_> {
         AppliedFault::on(node, if has_run_out { proof } else { String::new() })
     }
 
-    /// Syncs take longer.
+    /// Delays disk syncs.
     pub(super) async fn slow_disk(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_leader_or_any(&mut self.random).await else { return Ok(None) };
@@ -112,7 +113,7 @@ impl FaultContext<'_> {
         AppliedFault::on(node, if delayed > 0 { proof } else { String::new() })
     }
 
-    /// A sync of the log fails. What was written before may or may not be on the disk, so the node must stop at once.
+    /// Fails a sync of the log. Earlier writes might not have reached the disk, so the node must stop immediately.
     pub(super) async fn fsync_error(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_leader_or_any(&mut self.random).await else { return Ok(None) };
@@ -136,10 +137,10 @@ impl FaultContext<'_> {
         AppliedFault::on(node, format!("node {node} stopped after a failed sync of its log, and runs again"))
     }
 
-    /// Checks that a node stopped as it must after a failed sync. It must log that after the first `logged` bytes.
+    /// Checks that a node exited correctly after a failed sync, and logged the reason after offset `logged`.
     fn check_stop(&self, node: usize, status: ExitStatus, logged: usize) -> Result<(), String> {
         let log = self.world.nodes.log(node)?;
-        // The node logs the second one if the sync failed for lack of space.
+        // The node logs the second message if the sync failed for lack of space.
         let cures = ["check the disk, then restart the node", "make room there, then try again"];
         let has_cure = |log: &str| cures.iter().any(|cure| log.contains(cure));
         if status.code() == Some(1) && log.get(logged..).is_some_and(has_cure) {

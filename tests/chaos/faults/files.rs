@@ -1,4 +1,4 @@
-//! Faults of all files of a node: an older copy replaces them, a clone runs from a copy, or the cache is gone.
+//! Faults that affect a node's files as a whole: rollback to an older copy, a cloned node, and a deleted cache.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,12 +11,12 @@ use crate::admin::until_some;
 use crate::copies::FilesCopy;
 use crate::net::rules::Effect;
 
-/// The last entry of each cluster that has a peer on a node.
+/// The last log index of each peer on a node, by cluster.
 type LastEntries = BTreeMap<String, u64>;
 
 impl FaultContext<'_> {
-    /// A node's files are restored from an older copy, so it lacks entries that it has acknowledged. The cluster must
-    /// notice that, and bring the node up to date.
+    /// Restores a node's files from an older copy, so that it lacks entries that it has acknowledged. The cluster must
+    /// detect this and bring the node up to date.
     pub(super) async fn old_copy(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_member(&mut self.random).await? else { return Ok(None) };
@@ -27,7 +27,7 @@ impl FaultContext<'_> {
         let acknowledged = self.last_entries(node).await?;
         world.nodes.kill(node)?;
         copy.put_back(&world.nodes.data(node))?;
-        // If the node led, the others can elect a leader with all entries only while the node does not vote.
+        // If the node was the leader, the others are only sure to elect a leader with all entries while it cannot vote.
         for cluster in acknowledged.keys() {
             world.admin.until_leader(cluster).await?;
         }
@@ -40,8 +40,8 @@ impl FaultContext<'_> {
         AppliedFault::on(node, if lacking > 0 { proof } else { String::new() })
     }
 
-    /// A clone of a node runs beside it, as when a virtual machine is cloned: with the same name and certificate, and
-    /// an address of its own.
+    /// Runs a clone alongside a node, as when a virtual machine is cloned. The clone has the same name and certificate
+    /// but a different address.
     pub(super) async fn cloned_node(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_member(&mut self.random).await? else { return Ok(None) };
@@ -63,7 +63,7 @@ impl FaultContext<'_> {
         AppliedFault::on(node, if packets > 0 { proof } else { String::new() })
     }
 
-    /// The cache of compiled components is removed while a node is down. The node must compile them again.
+    /// Deletes the cache of compiled components while a node is down. The node must recompile them.
     pub(super) async fn no_cache(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_member(&mut self.random).await? else { return Ok(None) };
@@ -96,7 +96,7 @@ impl FaultContext<'_> {
         Ok(status.peers.iter().map(|peer| (peer.peer.name().to_owned(), peer.last.0)).collect())
     }
 
-    /// Waits until the peers of a node have applied these entries. Peers that have left their clusters need not.
+    /// Waits until the node's peers have applied `entries`. Peers that have left their clusters are exempt.
     async fn until_applied(&self, node: usize, entries: &LastEntries) -> Result<(), String> {
         for (cluster, last) in entries {
             let has_applied =

@@ -1,4 +1,4 @@
-//! Applies faults of each kind, looks for their effects, and repairs what they broke.
+//! Injects each kind of fault, verifies that it had an effect, and repairs the damage.
 
 mod changes;
 mod damage;
@@ -21,15 +21,15 @@ use rand_chacha::ChaCha8Rng;
 use crate::plan::{Kind, Planned};
 use crate::world::World;
 
-/// None if the fault could not be applied, for example because another fault uses the node. An error means that the
-/// nodes or the harness did something wrong.
+/// `Ok(None)` means that the fault could not be applied, for example because another fault is using the node. An error
+/// means that the nodes or the harness misbehaved.
 pub type FaultResult = Result<Option<AppliedFault>, String>;
 
 /// A fault that was applied.
 pub struct AppliedFault {
-    /// The nodes that it affected.
+    /// The affected nodes.
     pub nodes: Vec<usize>,
-    /// What shows that the fault had an effect; empty if nothing does.
+    /// Evidence that the fault had an effect, or an empty string if there is none.
     pub proof: String,
 }
 
@@ -43,7 +43,7 @@ impl AppliedFault {
     }
 }
 
-/// What a fault works with.
+/// The inputs of one fault.
 struct FaultContext<'a> {
     world: &'a World,
     random: ChaCha8Rng,

@@ -1,4 +1,4 @@
-//! Faults of the network: partitions, and packets that are lost, delayed, reordered or duplicated.
+//! Network faults: partitions, and lost, delayed, reordered or duplicated packets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::net::rules::{Disturbance, Effect, Path, Rules};
 
-/// A leader that is cut off must be replaced within this time, or the fault had no effect.
+/// If an isolated leader is not replaced within this time, the fault counts as having had no effect.
 const MAX_REPLACEMENT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -21,7 +21,7 @@ pub(super) struct DisturbanceGuard {
 }
 
 impl DisturbanceGuard {
-    /// How many packets the disturbance has affected so far.
+    /// Returns the number of packets affected so far.
     pub(super) fn affected(&self) -> u64 {
         self.disturbance.affected()
     }
@@ -43,14 +43,14 @@ impl FaultContext<'_> {
         DisturbanceGuard { disturbance: rules.begin(effect, paths), rules }
     }
 
-    /// Disturbs these paths for the duration of the fault; returns how many packets that affected.
+    /// Disturbs `paths` for the duration of the fault. Returns the number of affected packets.
     async fn disturb(&self, effect: Effect, paths: Vec<Path>) -> u64 {
         let disturbed = self.begin(effect, paths);
         tokio::time::sleep(self.duration).await;
         disturbed.affected()
     }
 
-    /// All nodes in random order, and how many of them are on the first side.
+    /// Returns all nodes in random order, and the number of nodes on the first side.
     fn split(&mut self) -> (Vec<usize>, usize) {
         let mut nodes = self.nodes();
         nodes.shuffle(&mut self.random);
@@ -62,7 +62,7 @@ impl FaultContext<'_> {
         let (nodes, side) = self.split();
         let (left, right) = nodes.split_at(side);
         let mut paths = both_ways(left, right);
-        // Clients reach all nodes, or those on the right alone.
+        // Clients reach either all nodes or only those on the right.
         let suffix = if self.random.random_bool(0.5) {
             paths.extend(both_ways(&[self.world.network.rules().clients()], left));
             ", with clients on the right"
@@ -154,7 +154,7 @@ fn dropped_packets(count: u64, what: &str) -> String {
     counted(count, &format!("packets dropped: {what}"))
 }
 
-/// Describes a count; empty if it is zero.
+/// Formats a count, or returns an empty string if it is zero.
 fn counted(count: u64, what: &str) -> String {
     if count == 0 { String::new() } else { format!("{count} {what}") }
 }

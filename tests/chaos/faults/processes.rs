@@ -1,4 +1,4 @@
-//! Faults of processes: they are killed or paused, or have a wrong wall clock.
+//! Process faults: nodes are killed, paused, or given a wrong wall clock.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
 use crate::clock::{Clock, has_time, seconds_now};
 
-/// A paused leader must be replaced within this time, or the fault had no effect.
+/// If a paused leader is not replaced within this time, the fault counts as having had no effect.
 const MAX_REPLACEMENT: Duration = Duration::from_secs(10);
-/// How long a wrong clock may take to show in the node's log.
+/// How long to wait for a wrong clock to show in the node's log.
 const NOTICE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 const HOUR_SECONDS: i64 = 3600;
 const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
 const MONTH_SECONDS: i64 = 31 * DAY_SECONDS;
-/// How wrong the time of a cluster may be. Clocks that jump are wrong by up to 20 days.
+/// Maximum error allowed in a cluster's time. Clock jumps are at most 20 days.
 const MAX_WRONG_SECONDS: i64 = 25 * DAY_SECONDS;
 
 impl FaultContext<'_> {
@@ -60,7 +60,7 @@ impl FaultContext<'_> {
         self.all_down(kill, "were killed at once, and went on").await
     }
 
-    /// All data that was not synced is lost on all disks.
+    /// Cuts the power to all disks, losing all unsynced data.
     pub(super) async fn power_cut(self) -> FaultResult {
         let nodes = &self.world.nodes;
         let cut = async |all: &[usize]| {
@@ -92,8 +92,8 @@ impl FaultContext<'_> {
         AppliedFault::of(all, proof)
     }
 
-    /// The clock of a node jumps while the node runs, or is wrong from its start. Then the node is made leader, since
-    /// the log has the time of the leader's clock.
+    /// Makes a node's clock jump, either while the node runs or before it starts. Then makes the node leader, since log
+    /// time comes from the leader's clock.
     pub(super) async fn clock_jump(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_member(&mut self.random).await? else { return Ok(None) };
@@ -112,7 +112,7 @@ impl FaultContext<'_> {
         let begin = Instant::now();
         let is_seen = self.lead_until_logged(node, before, offset).await?;
         tokio::time::sleep_until(begin + self.duration).await;
-        // The clock is set right, or stays wrong until its next jump.
+        // Either correct the clock or leave it wrong until its next jump.
         if self.random.random_bool(0.6) {
             world.nodes.clock(node).set(0)?;
         }
@@ -120,8 +120,8 @@ impl FaultContext<'_> {
         AppliedFault::on(node, if is_seen { proof } else { String::new() })
     }
 
-    /// A clock is absurdly wrong for a while: a month ahead, or at 1970, as with an empty battery. The time of the
-    /// clusters must not follow it.
+    /// Sets a clock far off for a while: a month ahead, or to 1970 as after a dead battery. Cluster time must not
+    /// follow it.
     pub(super) async fn far_clock(mut self) -> FaultResult {
         let world = self.world;
         let Some(claim) = world.claim_member(&mut self.random).await? else { return Ok(None) };
@@ -150,7 +150,7 @@ impl FaultContext<'_> {
         AppliedFault::on(node, if is_seen { proof } else { String::new() })
     }
 
-    /// Checks that the time in a cluster's log is about right, by that of its next snapshot.
+    /// Checks that a cluster's log time is roughly correct, using the time of its next snapshot.
     async fn check_time(&self, cluster: &str) -> Result<(), String> {
         let admin = &self.world.admin;
         let (leader, _) = admin.until_leader(cluster).await?;
@@ -169,7 +169,7 @@ impl FaultContext<'_> {
         Ok(())
     }
 
-    /// Transfers leadership back and forth until the node logs a line with this clock offset; false if it does not.
+    /// Transfers leadership back and forth until the node logs a line with this clock offset. Returns false on timeout.
     async fn lead_until_logged(&mut self, node: usize, before: usize, offset: i64) -> Result<bool, String> {
         let (world, begin) = (self.world, Instant::now());
         let mut is_seen = false;
@@ -182,7 +182,7 @@ impl FaultContext<'_> {
                 } else {
                     (leader, node)
                 };
-                // The other node may be down, or no member. Then another one is tried.
+                // The target might be down or not a member. The next iteration tries another one.
                 let _ = world.admin.transfer(cluster, from, to).await;
             }
             tokio::time::sleep(POLL).await;
@@ -192,7 +192,7 @@ impl FaultContext<'_> {
     }
 
     fn offset_seconds(&mut self) -> i64 {
-        // Certificates are valid for longer than that in both directions: see `nodes`.
+        // Certificates are valid for longer than this in both directions. See `nodes`.
         let size = match self.random.random_range(0..3) {
             0 => self.random.random_range(2 * DAY_SECONDS..20 * DAY_SECONDS),
             1 => self.random.random_range(HOUR_SECONDS..DAY_SECONDS),
@@ -202,7 +202,7 @@ impl FaultContext<'_> {
     }
 }
 
-/// A wrong clock, which is set right when this is dropped.
+/// A wrong clock that is corrected when dropped.
 struct WrongClock<'a>(&'a Clock);
 
 impl<'a> WrongClock<'a> {

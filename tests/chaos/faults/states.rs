@@ -1,4 +1,4 @@
-//! Faults of a service's state file: a bit is flipped, or its disk is full. The node must recover by itself.
+//! Faults in a service's state file: a flipped bit or a full disk. The node must recover on its own.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,17 +21,17 @@ use crate::nodes::Nodes;
 use crate::work::{MAX_LOG_COUNT, expiry};
 
 const SERVICES: [&str; 2] = ["seats", expiry::CLUSTER];
-/// How long a node may take to notice damage. The scrub pauses for 30 seconds between its passes.
+/// How long to wait for a node to detect damage. The scrub pauses for 30 seconds between passes.
 const NOTICE_DAMAGE: Duration = Duration::from_secs(150);
-/// How long a disk stays full at most until a checkpoint fails.
+/// Maximum time to keep a disk full while waiting for a checkpoint to fail.
 const NOTICE_FULL: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(250);
-/// How many calls are made at once to bring on a checkpoint.
+/// The number of concurrent calls used to trigger a checkpoint.
 const CALLS: usize = 50;
 
 impl FaultContext<'_> {
-    /// A bit is flipped in a used page, while the node runs or is stopped. A commit may free that page before anybody
-    /// reads it. Then another bit is flipped.
+    /// Flips a bit in a page that is in use, while the node is running or stopped. If a commit frees the page before it
+    /// is read, flips another bit.
     pub(super) async fn state_flip(mut self) -> FaultResult {
         let (world, cluster) = (self.world, *SERVICES.choose(&mut self.random).expect("there is a service"));
         let Some(claim) = world.claim_leader_or_any(&mut self.random).await else { return Ok(None) };
@@ -57,7 +57,7 @@ impl FaultContext<'_> {
         let (begin, report) = (Instant::now(), format!("{} is damaged", path.display()));
         let mut count = 1;
         loop {
-            // Before the log is read: a state that was replaced is intact as well.
+            // Read the pages before the log, because a state that has been replaced is also intact.
             let intact = used_pages(&path);
             if has_logged(&world.nodes, node, logged, &report)? {
                 break;
@@ -82,18 +82,18 @@ impl FaultContext<'_> {
         AppliedFault::on(node, format!("{proof}, and replaced the state"))
     }
 
-    /// Flips a bit that the checksum of one of these pages covers. Returns the offset of its byte.
+    /// Flips a bit that is covered by the checksum of one of `pages`. Returns the offset of its byte.
     fn flip_in(&mut self, path: &Path, pages: &[(PageRef, Vec<u8>)]) -> Result<u64, String> {
         let (at, bytes) = pages.choose(&mut self.random).expect("a checkpoint has pages");
-        // A page cannot be parsed without the bytes that it uses.
+        // The used length of a page is its shortest prefix that can be parsed.
         let lengths: Vec<_> = (0..bytes.len()).collect();
         let used = lengths.partition_point(|length| Page::parse(&bytes[..*length], at.layout).is_none());
         let place = at.offset + self.random.random_range(0..used as u64);
         flip_bit(path, place, self.random.random_range(0..8)).map(|()| place)
     }
 
-    /// The disk of `snapshot_dir` is full, and that of the log is not, so checkpoints fail. They must succeed once there
-    /// is space. The node is restarted only before and after all that, to move the directory.
+    /// Fills the disk of `snapshot_dir` but not that of the log, so that checkpoints fail. They must succeed once space
+    /// is freed. The node is restarted only before and after the fault, to move the directory.
     pub(super) async fn full_state_disk(mut self) -> FaultResult {
         let (world, cluster) = (self.world, expiry::CLUSTER);
         let Some(claim) = world.claim_leader_or_any(&mut self.random).await else { return Ok(None) };
@@ -138,7 +138,7 @@ impl FaultContext<'_> {
     }
 }
 
-/// A node's `snapshot_dir` while it is a link to another disk. It is moved back when this is dropped.
+/// A node's `snapshot_dir` that has been replaced with a symlink to another disk. It is moved back when dropped.
 struct MovedSnapshots<'a> {
     nodes: &'a Nodes,
     node: usize,
@@ -146,7 +146,7 @@ struct MovedSnapshots<'a> {
 }
 
 impl<'a> MovedSnapshots<'a> {
-    /// The node must be stopped.
+    /// Moves the directory to `disk`. The node must be stopped.
     fn to(disk: &Disk, nodes: &'a Nodes, node: usize) -> Result<Self, String> {
         let snapshots = snapshot_dir(nodes, node);
         let files = FilesCopy::take(&snapshots, disk.path().join("snapshots"))?;
@@ -158,7 +158,7 @@ impl<'a> MovedSnapshots<'a> {
 
 impl Drop for MovedSnapshots<'_> {
     fn drop(&mut self) {
-        // The node still runs only if the fault was cut short.
+        // The node is still running only if the fault was interrupted.
         let _ = self.nodes.end(self.node);
         if let Err(error) = self.files.put_back(&snapshot_dir(self.nodes, self.node)) {
             eprintln!("cannot move the snapshots of node {} back: {error}", self.node);
@@ -174,12 +174,13 @@ fn state_file(nodes: &Nodes, node: usize, peer: &PeerStatus) -> PathBuf {
     snapshot_dir(nodes, node).join(format!("{:016x}/state.redb", peer.incarnation.0))
 }
 
-/// Whether a node has logged this after the first `logged` bytes.
+/// Returns whether the node's log contains `report` after offset `logged`.
 fn has_logged(nodes: &Nodes, node: usize, logged: usize, report: &str) -> Result<bool, String> {
     Ok(nodes.log(node)?.get(logged..).is_some_and(|log| log.contains(report)))
 }
 
-/// The pages of a database's current commit. None if one is damaged, or the file has changed while it was read.
+/// Returns the pages of a database's current commit, or `None` if a page is damaged or the file changed during the
+/// read.
 fn used_pages(path: &Path) -> Option<Vec<(PageRef, Vec<u8>)>> {
     let file = fs::read(path).ok()?;
     let (mut pending, mut pages) = (page_format::catalogs(file.first_chunk()?).ok()?, Vec::new());

@@ -1,4 +1,4 @@
-//! Makes system calls of a running node fail or take longer, with strace.
+//! Uses strace to fail or delay the system calls of a running node.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::scratch::Scratch;
 use crate::shell;
 
-/// How long strace may take to attach to a process.
+/// How long to wait for strace to attach.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 
@@ -19,7 +19,8 @@ pub(super) struct Tracer {
 }
 
 impl Tracer {
-    /// Attaches strace to a process, and injects this into these system calls, in strace's syntax. Returns when done.
+    /// Attaches strace to a process and applies `injection` to `calls`, both in strace syntax. Returns once it is
+    /// attached.
     pub async fn attach(scratch: &Scratch, process: &str, calls: &str, injection: &str) -> Result<Self, String> {
         let output = scratch.path().join(format!("{process}.strace"));
         let (trace, inject) = (format!("trace={calls}"), format!("inject={calls}:{injection}"));
@@ -42,7 +43,7 @@ impl Tracer {
         Ok(tracer)
     }
 
-    /// How many system calls strace has marked like this, such as `(INJECTED)`.
+    /// Returns the number of system calls that strace has marked with `what`, such as `(INJECTED)`.
     pub fn count(&self, what: &str) -> usize {
         fs::read_to_string(&self.output).map_or(0, |trace| trace.matches(what).count())
     }
@@ -50,7 +51,7 @@ impl Tracer {
 
 impl Drop for Tracer {
     fn drop(&mut self) {
-        // On this signal strace detaches, and the process goes on. Both may have ended already.
+        // SIGINT makes strace detach and leaves the process running. Either might have exited already.
         let _ = shell::run("kill", &["-INT", &self.child.id().to_string()]);
         let _ = self.child.wait();
         let _ = fs::remove_file(&self.output);

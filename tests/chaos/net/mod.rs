@@ -1,7 +1,7 @@
-//! The harness's own network: each node is in a namespace, and a router that can disturb packets connects them.
+//! A virtual network: each node runs in its own namespace, and a router that can disturb packets connects them.
 //!
-//! Each place (a node's namespace, or the root namespace for the clients) has a TUN device whose other end the harness
-//! holds. So every packet between places passes through [`router`], which asks [`rules`] what to do with it.
+//! Each *place* (a node's namespace, or the root namespace for the clients) has a TUN device whose other end belongs to
+//! the harness. Every packet between places therefore passes through [`router`], which applies the [`rules`].
 
 mod router;
 pub mod rules;
@@ -19,9 +19,9 @@ use zraft::types::NodeAddr;
 
 use crate::shell;
 
-/// The prefix of all namespaces' names. The process ID of the harness and the node's number follow.
+/// The prefix of namespace names. It is followed by the harness's process ID and the node's number.
 const PREFIX: &str = "zraft-chaos-";
-/// The last byte of the clients' address, and of a clone's. Those of nodes begin with 1.
+/// The last octet of the clients' address and of a clone's address. Nodes are numbered from 1.
 const CLIENTS_HOST: u8 = 100;
 const SPARE_HOST: u8 = 101;
 const PORT: u16 = 7400;
@@ -30,14 +30,14 @@ const MTU: u16 = 1500;
 /// The namespaces, and the router between them. Removed when dropped.
 pub struct Network {
     subnet: Subnet,
-    /// One for each node, then the spare one.
+    /// One namespace per node, followed by the spare one.
     namespaces: Vec<String>,
     rules: Arc<Rules>,
     router: Option<Router>,
 }
 
 impl Network {
-    /// Makes namespaces for this many nodes, and a spare one for a clone. Clients use the root namespace.
+    /// Creates a namespace for each node and a spare one for a clone. Clients use the root namespace.
     pub fn make(nodes: usize, seed: u64) -> Result<Self, String> {
         let process = std::process::id();
         let (rules, subnet) = (Arc::new(Rules::new(nodes)), Subnet::claim()?);
@@ -57,7 +57,7 @@ impl Network {
         Ok(network)
     }
 
-    /// Makes a namespace with this address, and returns the other end of its device.
+    /// Creates a namespace with address `ip` and returns the harness's end of its TUN device.
     fn add_namespace(&mut self, runtime: &Runtime, ip: Ipv4Addr) -> Result<(Ipv4Addr, AsyncDevice), String> {
         let (process, number) = (std::process::id(), self.namespaces.len());
         let (namespace, device) = (format!("{PREFIX}{process}-{number}"), format!("zc{process}n{number}"));
@@ -71,22 +71,22 @@ impl Network {
         Ok((ip, end))
     }
 
-    /// The namespace of a node.
+    /// Returns the namespace of a node.
     pub fn namespace(&self, node: usize) -> &str {
         &self.namespaces[node]
     }
 
-    /// The spare namespace, and the address to listen on in it.
+    /// Returns the spare namespace and the address to listen on in it.
     pub fn spare(&self) -> (&str, String) {
         (&self.namespaces[self.rules.clients()], format!("{}:{PORT}", self.subnet.ip(SPARE_HOST)))
     }
 
-    /// The address that a node advertises.
+    /// Returns the address that a node advertises.
     pub fn address(&self, node: usize) -> NodeAddr {
         format!("{}:{PORT}", self.ip(node)).parse().expect("an IP address and a port")
     }
 
-    /// What the router does to packets.
+    /// Returns the router's rules.
     pub fn rules(&self) -> &Arc<Rules> {
         &self.rules
     }
@@ -98,7 +98,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // The router holds the other ends of the devices, so they are removed with it.
+        // The router owns the TUN devices, so dropping it removes them.
         self.router = None;
         for namespace in &self.namespaces {
             if let Err(error) = shell::run("ip", &["netns", "delete", namespace]) {
@@ -117,7 +117,7 @@ pub fn remove_leftovers() -> Result<(), String> {
             continue;
         }
         for process in shell::run("ip", &["netns", "pids", namespace])?.split_whitespace() {
-            // The process may have ended by itself.
+            // The process might have exited already.
             let _ = shell::run("kill", &["-KILL", process]);
         }
         shell::run("ip", &["netns", "delete", namespace])?;
@@ -131,10 +131,11 @@ fn tun(runtime: &Runtime, name: &str) -> Result<AsyncDevice, String> {
     device.map_err(|error| format!("cannot make the TUN device {name}: {error}"))
 }
 
-/// A network 10.77.N.0/24 that nothing else on this machine uses.
+/// A subnet 10.77.N.0/24 that nothing else on this machine uses.
 struct Subnet {
     number: u8,
-    /// An abstract socket, which only one process can bind. It is free again when the process ends for whatever reason.
+    /// An abstract socket that acts as a lock: only one process can bind it, and the kernel releases it when that
+    /// process exits.
     _claim: UnixListener,
 }
 

@@ -1,4 +1,4 @@
-//! Carries packets between devices, on a thread of its own.
+//! Forwards packets between TUN devices on a dedicated thread.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -16,18 +16,18 @@ use tun_rs::AsyncDevice;
 
 use super::rules::{Disturbance, Rules};
 
-/// Limit for the packets that wait for their time. More are dropped, as by a real router.
+/// Maximum number of delayed packets. Further packets are dropped, as a real router would drop them.
 const MAX_HELD_PACKETS: usize = 20_000;
 const MAX_PACKET_BYTES: usize = 2048;
 
-/// The router's thread. Dropping this ends the thread, and closes the devices.
+/// A handle to the router's thread. Dropping it stops the thread and closes the devices.
 pub struct Router {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Router {
-    /// Carries packets between these places, numbered as in [`Rules`]. `runtime` is that of the devices.
+    /// Starts forwarding packets between `places`, numbered as in [`Rules`]. The devices must belong to `runtime`.
     pub fn start(
         runtime: Runtime,
         places: Vec<(Ipv4Addr, AsyncDevice)>,
@@ -49,7 +49,7 @@ impl Router {
                     tokio::spawn(Arc::clone(&switch).receive_from(place));
                 }
                 tokio::spawn(Arc::clone(&switch).release());
-                // An error means that the sender was dropped, which ends the router as well.
+                // An error means that the sender was dropped, which also stops the router.
                 let _ = stopped.await;
             });
         });
@@ -67,7 +67,7 @@ impl Drop for Router {
     }
 }
 
-/// Makes the runtime of the router and its devices.
+/// Creates the runtime for the router and its devices.
 pub fn runtime() -> Result<Runtime, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| format!("cannot make a runtime: {error}"))
@@ -77,7 +77,7 @@ struct Switch {
     places: Vec<(Ipv4Addr, AsyncDevice)>,
     rules: Arc<Rules>,
     state: Mutex<State>,
-    /// Notified when a packet is held that is due before all others.
+    /// Notified when a newly held packet is due before all others.
     has_earlier: Notify,
 }
 
@@ -161,7 +161,7 @@ impl Switch {
             disturbance.count_packet();
         }
         *highest = packet.number.max(*highest);
-        // A full device drops packets, as networks do. So does the device of a node that is being removed.
+        // A full device drops the packet, as a real network would. So does a device that is being removed.
         let _ = self.places[to].1.try_send(&packet.bytes);
     }
 
@@ -170,7 +170,7 @@ impl Switch {
     }
 }
 
-/// The destination of an IPv4 packet; none for all others, such as IPv6 router solicitations.
+/// Returns the destination of an IPv4 packet, or `None` for other packets such as IPv6 router solicitations.
 fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     let is_v4 = packet.first()? >> 4 == 4;
     let bytes: [u8; 4] = packet.get(16..20)?.try_into().ok()?;

@@ -1,4 +1,4 @@
-//! What the router does to packets: the active disturbances, each with its paths and the number of packets it affected.
+//! The router's rules: the active disturbances, each with its paths and a count of affected packets.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,10 +7,10 @@ use std::time::Duration;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 
-/// From one place to another. The nodes come first, by number, then the clients, then a node's clone.
+/// A source place and a destination place. Nodes are numbered first, then the clients, then a node's clone.
 pub type Path = (usize, usize);
 
-/// What a disturbance does to a packet.
+/// The effect of a disturbance on a packet.
 #[derive(Clone, Copy, Debug)]
 pub enum Effect {
     /// Only counts packets.
@@ -19,11 +19,11 @@ pub enum Effect {
     Cut,
     /// Drops some packets.
     Lose { percent: u32 },
-    /// Delays all packets by `by`, and by up to `jitter` more.
+    /// Delays all packets by `by` plus a random amount up to `jitter`.
     Delay { by: Duration, jitter: Duration },
     /// Delays some packets, so that later ones overtake them.
     HoldBack { percent: u32, by: Duration },
-    /// Sends some packets twice, the second time after up to `within`.
+    /// Duplicates some packets. The copy follows after a delay of up to `within`.
     Repeat { percent: u32, within: Duration },
 }
 
@@ -31,12 +31,12 @@ pub enum Effect {
 pub struct Disturbance {
     effect: Effect,
     paths: Vec<Path>,
-    /// How many packets were affected: for [`Effect::HoldBack`] only those that others overtook.
+    /// The number of affected packets. [`Effect::HoldBack`] counts only packets that were overtaken.
     affected: AtomicU64,
 }
 
 impl Disturbance {
-    /// How many packets the disturbance has affected so far.
+    /// Returns the number of packets affected so far.
     pub fn affected(&self) -> u64 {
         self.affected.load(Ordering::Relaxed)
     }
@@ -46,10 +46,10 @@ impl Disturbance {
     }
 }
 
-/// What to do with one packet.
+/// The router's decision for one packet.
 #[derive(Default)]
 pub struct Fate {
-    /// The delay of each copy. Without copies the packet is dropped.
+    /// The delay of each copy to deliver. If this is empty, the packet is dropped.
     pub copies: Vec<Duration>,
     /// The disturbance that holds the packet back. It counts the packet if another overtakes it.
     pub held_by: Option<Arc<Disturbance>>,
@@ -62,29 +62,29 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// No disturbances, between this many nodes and the clients.
+    /// Creates rules without disturbances for `nodes` nodes and the clients.
     pub fn new(nodes: usize) -> Self {
         Self { nodes, disturbances: Mutex::default() }
     }
 
-    /// The place of the clients.
+    /// Returns the place of the clients.
     pub fn clients(&self) -> usize {
         self.nodes
     }
 
-    /// The place of a node's clone.
+    /// Returns the place of a node's clone.
     pub fn clone_of_node(&self) -> usize {
         self.nodes + 1
     }
 
-    /// All paths.
+    /// Returns all paths.
     pub fn everywhere(&self) -> Vec<Path> {
         let places = self.nodes + 2;
         let all = (0..places).flat_map(|from| (0..places).map(move |to| (from, to)));
         all.filter(|(from, to)| from != to).collect()
     }
 
-    /// Disturbs these paths until the result is given to [`Rules::stop`].
+    /// Disturbs `paths` until the result is passed to [`Rules::stop`].
     pub fn begin(&self, effect: Effect, paths: Vec<Path>) -> Arc<Disturbance> {
         let disturbance = Arc::new(Disturbance { effect, paths, affected: AtomicU64::new(0) });
         self.lock().push(Arc::clone(&disturbance));

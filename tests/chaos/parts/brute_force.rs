@@ -1,4 +1,5 @@
-//! Compares the checkers with brute force, which tries every order of a few operations on a single copy of the data.
+//! Compares the checkers with a brute-force search, which tries every order of a few operations on a single copy of the
+//! data.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +75,7 @@ impl SingleCopy {
     }
 }
 
-/// Whether some order explains all operations that are left.
+/// Returns whether some order explains all remaining operations.
 fn explains(single: &SingleCopy, left: &[&Operation]) -> bool {
     if left.iter().all(|operation| !matches!(operation.outcome, Ended::Ok(_))) {
         return true;
@@ -126,7 +127,7 @@ fn last_read(workload: Workload) -> Call {
     }
 }
 
-/// A correct history: the answers of a single copy to a few clients, and a last read.
+/// Generates a correct history: a few clients served by a single copy, followed by a final read.
 fn random_history(workload: Workload, rng: &mut ChaCha8Rng) -> Vec<Operation> {
     const END: u64 = 40;
     let count = rng.random_range(1..=6);
@@ -143,7 +144,7 @@ fn random_history(workload: Workload, rng: &mut ChaCha8Rng) -> Vec<Operation> {
     let (called_ns, ended_ns, call) = (2 * END, 2 * END, last_read(workload));
     let outcome = Ended::Ok(Answer::Done);
     operations.push(Operation { workload, client: 0, process: 0, call, called_ns, ended_ns, outcome });
-    // Each operation takes effect at some moment; with an unknown outcome perhaps late, or never.
+    // Pick the instant at which each operation takes effect. With an unknown outcome, that can be late or never.
     let mut moments = Vec::new();
     for (place, operation) in operations.iter_mut().enumerate() {
         match rng.random_range(0..10) {
@@ -167,7 +168,7 @@ fn random_history(workload: Workload, rng: &mut ChaCha8Rng) -> Vec<Operation> {
     operations
 }
 
-/// Changes one outcome, which may make the history incorrect.
+/// Changes one outcome, which might make the history incorrect.
 fn corrupt(operations: &mut [Operation], rng: &mut ChaCha8Rng) {
     let place = rng.random_range(0..operations.len());
     let is_last = place + 1 == operations.len();
@@ -223,7 +224,7 @@ fn checkers_find_what_brute_force_finds() {
     }
 }
 
-/// A correct history of clients that overlap all the time. Each makes one call after the other.
+/// Generates a correct history in which clients overlap constantly. Each client makes its calls sequentially.
 fn long_history(count: u64, rng: &mut ChaCha8Rng) -> Vec<Interval> {
     const CLIENTS: u64 = 6;
     let mut value = None;
@@ -253,7 +254,7 @@ fn a_long_history_is_searched_in_little_time() {
     let mut history = long_history(30_000, &mut rng);
     assert_eq!(linearizable::check(&history, 2_000_000), Linearizable::Yes);
     assert_eq!(linearizable::check(&history, 1_000), Linearizable::Exhausted);
-    // A read of a value that was overwritten long before.
+    // Insert a read of a value that was overwritten long before.
     let old = history.iter().find_map(|one| match one.op {
         RegisterOp::Write(value) => Some(value),
         _ => None,

@@ -1,7 +1,7 @@
-//! Tests the parts of the chaos harness that need no root: the checkers on small histories, the report, the plan, the
-//! router's rules, and the clients against nodes that run, are killed or are paused.
+//! Tests the parts of the chaos harness that do not need root: the checkers on small histories, the report, the plan,
+//! the router's rules, and the clients against nodes that are healthy, killed or paused.
 //!
-//! They are part of the tests of the binary (`tests/server`), so that others run while these wait.
+//! These tests are compiled into `tests/server`, so that other tests can run while they wait.
 #![allow(dead_code, reason = "only the harness uses all of it")]
 
 mod brute_force;

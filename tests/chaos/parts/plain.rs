@@ -1,8 +1,8 @@
-//! All clients against three nodes: undisturbed, or while nodes are killed and paused.
+//! Runs all workloads against three nodes, either undisturbed or while nodes are killed and paused.
 //!
-//! With the feature `planted` each node has a bug on purpose, which the checkers must find:
-//! `cargo test --features planted --test server planted`. Without it, the same disturbances must break no promise.
-//! Each test writes a report to `target/tmp`.
+//! With the `planted` feature, each node has a deliberate bug that the checkers must find: `cargo test --features
+//! planted --test server planted`. Without the feature, the same disturbances must not violate any guarantee. Each test
+//! writes a report to `target/tmp`.
 
 use std::path::Path;
 use std::sync::mpsc;
@@ -19,25 +19,25 @@ use crate::history::{History, Outcome as Ended, Recorder, Workload};
 use crate::timeline::FaultRecord;
 
 const SEED: u64 = 7;
-/// How long clients work undisturbed: long enough for several snapshots of each cluster.
+/// The length of an undisturbed run. It is enough for each cluster to take several snapshots.
 const UNDISTURBED: Duration = Duration::from_secs(15);
-/// How long clients work before each disturbance, and after the last.
+/// How long clients run before each disturbance and after the last one.
 const PAUSE: Duration = Duration::from_secs(6);
 
-/// How many operations of each workload must succeed.
+/// Minimum number of successful operations per workload.
 const MIN_SUCCESSES: usize = 40;
 
-/// The name of a disturbance, and a function that carries it out and starts the nodes again that it kills.
+/// The name of a disturbance and a function that applies it. The function restarts any nodes that it kills.
 type Disturbance = (&'static str, fn(&mut Nodes, Start<'_>));
 type Start<'a> = &'a dyn Fn(&mut Nodes, usize);
 
-/// Starts a node that serves HTTP, through a program if one is given.
+/// Starts a node that serves HTTP, under the wrapper `program` if one is given.
 fn start_under(nodes: &mut Nodes, program: &[&str], number: usize) {
     let http = format!("http_addr = \"{}\"\nhttp_token_keys = \"certs/token.pem\"", nodes.address(number));
     nodes.start_node_under(program, number, &http);
 }
 
-/// Starts three nodes, and runs clients through all disturbances. Returns their history, and the checkers' verdicts.
+/// Starts three nodes and runs the clients through all disturbances. Returns the history and the checkers' verdicts.
 fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History, Vec<Verdict>) {
     let nodes = &mut Nodes::prepare(3);
     nodes.run_ok(&["cert", "token-key"]);
@@ -57,7 +57,7 @@ fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History,
         runtime().block_on(async {
             let workloads = Workloads::start(target, SEED, recorder).await.unwrap();
             started.send(()).unwrap();
-            // An error means that the sender was dropped, which ends the work as well.
+            // An error means that the sender was dropped, which also stops the clients.
             let _ = is_over.await;
             workloads.finish().await
         })
@@ -72,7 +72,7 @@ fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History,
         faults.push(FaultRecord { kind, nodes: vec![], from, to, proof: "it was done".to_owned() });
         std::thread::sleep(PAUSE);
     }
-    // On a slow machine that time is not enough.
+    // A slow machine can need more time than that.
     until("all clients have done enough", || progress.fewest_successes() >= MIN_SUCCESSES);
     drop(end);
     let history = clients.join().unwrap();
@@ -125,13 +125,13 @@ mod sound {
         }
     }
 
-    /// Takes over 20 s: each cluster must make several snapshots.
+    /// Takes over 20 s, because each cluster must take several snapshots.
     #[test]
     fn everything_is_valid_when_nothing_fails() {
         let (history, verdicts) = work("quiet", &[], &start);
         for workload in Workload::ALL {
             let (all, ok) = count(&history, workload);
-            // The clients of the journal spoil some of their calls.
+            // The journal's clients deliberately send some malformed calls.
             assert!(
                 ok == all || workload == Workload::Journal,
                 "{}: {ok} of {all} operations succeeded",
@@ -141,7 +141,7 @@ mod sound {
         assert_valid(&verdicts);
     }
 
-    /// Takes over 20 s: each disturbance needs an election, and work before and after it.
+    /// Takes over 20 s, because each disturbance needs an election and some load before and after it.
     #[test]
     fn everything_is_valid_when_nodes_are_killed_and_stopped() {
         let disturbances = [STOP_LEADER, KILL_LEADER, KILL_ALL];
@@ -154,7 +154,7 @@ mod sound {
 mod planted {
     use super::*;
 
-    /// How often nodes are disturbed until the bug is found.
+    /// The number of disturbances within which the bug must be found.
     const DISTURBANCES: usize = 5;
 
     fn is_found(bug: &str, workload: Workload, disturbance: Disturbance) {

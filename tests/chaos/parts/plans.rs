@@ -1,4 +1,4 @@
-//! The plan of faults, the router's rules, and the harness's clocks and copies.
+//! Tests the fault plan, the router's rules, and the harness's clocks and file copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -65,7 +65,7 @@ fn while_a_node_runs_from_an_older_copy_all_others_stay_up_and_connected() {
 fn kinds_that_may_overlap_with_few_others_come_as_often() {
     let mut plan = Plan::new(1, Kind::ALL.to_vec(), RUN);
     let mut counts = BTreeMap::from(Kind::ALL.map(|kind| (kind, 0)));
-    // Two at a time. The older one ends first.
+    // Run two faults at a time. The older one ends first.
     let mut active = Vec::new();
     for _ in 0..100 * Kind::ALL.len() {
         if let Some(planned) = plan.next(&active) {

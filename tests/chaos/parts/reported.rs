@@ -1,4 +1,4 @@
-//! The report of a small run.
+//! Tests the report of a small run.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The checkers of a service's workloads, on histories of a simulated service: right ones, and ones with a bug.
+//! Tests the checkers of the service workloads on histories from a simulated service, with and without bugs.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +14,28 @@ const MS: u64 = 1_000_000;
 const CALLS: u32 = 250;
 const EVENT: u32 = 0;
 
-/// What is wrong with the service.
+/// A bug in the simulated service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
-    /// A repeated call runs again, and answers as the first time.
+    /// A retried call runs again but returns its first answer.
     RunsTwice,
-    /// A repeated call runs again, with a new answer.
+    /// A retried call runs again and returns a new answer.
     AnswersTwice,
     /// Some confirmed tickets are sold again.
     SellsTwice,
-    /// Some sales are answered and then lost.
+    /// Some sales are acknowledged and then lost.
     LosesSales,
-    /// Some tickets never end.
+    /// Some tickets never expire.
     LosesTimers,
-    /// Some tickets end early.
+    /// Some tickets expire early.
     EndsEarly,
-    /// The time is up, and the seats are sold nevertheless.
+    /// Seats are sold although their ticket has expired.
     SellsLate,
-    /// Some queries are answered from an old state.
+    /// Some queries read stale state.
     ReadsOldState,
-    /// The last changes are not told.
+    /// Live queries miss the final changes.
     MissesChanges,
-    /// A live query goes on at a replica that is behind.
+    /// A live query fails over to a replica that is behind.
     GoesBack,
 }
 
@@ -52,7 +52,7 @@ const BUGS: [Bug; 10] = [
     Bug::GoesBack,
 ];
 
-/// A ticket that the service knows.
+/// A ticket as the service stores it.
 #[derive(Clone, Copy)]
 struct Held {
     seats: u64,
@@ -60,7 +60,7 @@ struct Held {
     ends_ms: u64,
 }
 
-/// The service, its clients, and what they record.
+/// The service, its clients and their history.
 struct Simulation {
     rng: ChaCha8Rng,
     bug: Option<Bug>,
@@ -68,17 +68,17 @@ struct Simulation {
     index: u64,
     held: BTreeMap<u64, Held>,
     sold: u64,
-    /// All states: the index, and the free and sold seats.
+    /// Every state so far, as log index, free seats and sold seats.
     states: Vec<(u64, u64, u64)>,
-    /// Tickets that clients have.
+    /// The tickets issued to clients.
     tickets: Vec<u64>,
-    /// What the two live queries have told.
+    /// The last value that each of the two live queries delivered.
     told: [Option<u64>; 2],
     operations: Vec<Operation>,
 }
 
 impl Simulation {
-    /// All calls that write.
+    /// Simulates all write calls.
     fn work(seed: u64, bug: Option<Bug>) -> Self {
         let (rng, operations) = (ChaCha8Rng::seed_from_u64(seed), Vec::new());
         let (held, states, tickets) = (BTreeMap::new(), vec![(0, CAPACITY, 0)], Vec::new());
@@ -99,7 +99,7 @@ impl Simulation {
 
     fn run(seed: u64, bug: Option<Bug>) -> History {
         let mut this = Self::work(seed, bug);
-        // Nobody writes any more. Tickets end all the same.
+        // Writes have stopped, but tickets still expire.
         (0..400).for_each(|_| {
             this.pass(300);
             this.tell(bug == Some(Bug::MissesChanges));
@@ -115,7 +115,7 @@ impl Simulation {
         History { operations: self.operations, ..History::default() }
     }
 
-    /// Time passes, and tickets end.
+    /// Advances time and expires tickets.
     fn pass(&mut self, about_ms: u64) {
         self.now_ms += self.rng.random_range(about_ms / 2..about_ms * 2);
         let due: Vec<_> = self.held.iter().filter(|(_, held)| held.ends_ms <= self.now_ms).map(|(id, _)| *id).collect();
@@ -125,7 +125,7 @@ impl Simulation {
         }
     }
 
-    /// An entry has taken effect.
+    /// Records the state after an entry has been applied.
     fn changed(&mut self) {
         self.index += 1;
         let held: u64 = self.held.values().map(|held| held.seats).sum();
@@ -144,7 +144,7 @@ impl Simulation {
         self.operations.push(Operation { workload, client, process, call, called_ns, ended_ns, outcome });
     }
 
-    /// Records a call. Some answers are lost, and the client repeats the call.
+    /// Records a call. Sometimes the answer is lost and the client retries.
     fn record_call(&mut self, call: Call, answer: Answer, run_again: impl FnOnce(&mut Self) -> Answer) {
         if self.rng.random_ratio(4, 5) {
             return self.record(call, 400, Ended::Ok(answer));
@@ -189,13 +189,13 @@ impl Simulation {
     }
 
     fn confirm(&mut self, request: u64) {
-        // Clients have the ticket only when the call that made it was answered.
+        // A client knows a ticket only after the call that created it has returned.
         let known: Vec<_> = self.operations.iter().filter(|one| one.ended_ns < (self.now_ms - 400) * MS).collect();
         let has = |id: &u64| {
             known.iter().any(|one| matches!(one.outcome, Ended::Ok(Answer::Ticket { id: known, .. }) if known == *id))
         };
         let tickets: Vec<_> = self.tickets.iter().copied().filter(has).collect();
-        // One of the last, or the next that ends.
+        // Pick a recent ticket or the next one to expire.
         let next = self.held.keys().next().copied().filter(|id| tickets.contains(id) && self.rng.random_ratio(1, 2));
         let last = &tickets[tickets.len().saturating_sub(4)..];
         let Some(ticket) = next.or_else(|| last.choose(&mut self.rng).copied()) else { return };
@@ -224,7 +224,7 @@ impl Simulation {
         self.record(Call::CountSeats { event: EVENT, seats }, 400, Ended::Ok(Answer::Count(count)));
     }
 
-    /// The live queries tell what has changed, but not each change.
+    /// Delivers updates to the live queries, skipping some intermediate values.
     fn tell(&mut self, is_silent: bool) {
         for (live, seats) in [(0, Seats::Free), (1, Seats::Sold)] {
             let age = if self.has(Bug::GoesBack, 10) { 10 } else { 1 };
@@ -274,7 +274,8 @@ fn seats_that_are_still_held_at_the_end_need_a_longer_run() {
     assert!(matches!(&found, Outcome::Unknown(why) if why.contains("too short")), "{found:?}");
 }
 
-/// Session 9 is present at event 3 from 1 s on, and is closed at 5 s. Who is present is counted at these times.
+/// Checks a history in which session 9 joins event 3 at 1 s and is closed at 5 s. `counts` lists the times and results
+/// of presence queries.
 fn presence(counts: &[(u64, u64)]) -> Outcome {
     let operation = |at: u64, call, answer| {
         let (workload, at_ns) = (Workload::Presence, at * 1_000 * MS);

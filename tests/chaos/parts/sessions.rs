@@ -1,4 +1,4 @@
-//! The checkers of ephemeral entries, triggers, expiry and the journal on small histories.
+//! Tests the checkers for ephemeral entries, triggers, expiry and the journal on small histories.
 
 use crate::check::{self, Outcome};
 use crate::history::{Answer, Call, History, Notice, Operation, Outcome as Ended, SessionNotice, Workload};
@@ -96,7 +96,7 @@ fn an_entry_lives_as_long_as_its_session() {
     close().look(6, &[]).valid();
     close().look(6, &[(3, 9)]).wrong("its session was over");
     entry().look(2, &[]).alive(4).ended(5).look(6, &[]).wrong("its session was alive");
-    // Nothing shows that the session was still alive when the entry was gone.
+    // Nothing proves that the session was still alive when the entry disappeared.
     entry().alive(2).look(3, &[]).ended(4).valid();
     entry().alive(2).ended(4).look(5, &[(3, 9)]).look(6, &[]).wrong("its session was over");
     entry().look(3, &[]).look(4, &[(3, 9)]).ended(5).look(6, &[]).wrong("came back");
@@ -152,7 +152,7 @@ fn a_trigger_is_not_lost_while_its_session_lives() {
     seen().read(8, 11).wrong("was lost");
     seen().fired(4, true).read(8, 11).valid();
     seen().fired(7, true).read(8, 11).wrong("was lost");
-    // The session may have ended meanwhile.
+    // The session might have ended in the meantime.
     seen().valid();
     trigger().changed(2, 11).read(3, 10).read(8, 10).valid();
     trigger().ended(5).wrong("had not fired");

@@ -1,4 +1,4 @@
-//! The report of a run, as a page, as JSON and as a timeline.
+//! Writes the report of a run as Markdown, JSON and an SVG timeline.
 
 mod page;
 mod stats;
@@ -16,20 +16,20 @@ use crate::timeline::FaultRecord;
 
 pub use summary::summary;
 
-/// Facts about a run.
+/// Metadata about a run.
 #[derive(Clone, Debug)]
 pub struct RunInfo {
     pub seed: u64,
     pub nodes: usize,
     pub took: Duration,
-    /// Settings and versions, to be shown.
+    /// Settings and versions to show in the report.
     pub facts: Vec<(String, String)>,
-    /// Why the run failed, other than by a verdict.
+    /// Failures other than the checkers' verdicts.
     pub failures: Vec<String>,
 }
 
 impl RunInfo {
-    /// Whether nothing failed, and every verdict is valid.
+    /// Returns whether there were no failures and every verdict is valid.
     #[must_use]
     pub fn is_pass(&self, verdicts: &[Verdict]) -> bool {
         let is_valid = |verdict: &Verdict| matches!(verdict.outcome, Outcome::Valid { .. });
@@ -37,10 +37,10 @@ impl RunInfo {
     }
 }
 
-/// Writes `report.md`, `report.json`, `timeline.svg` and `history.jsonl` to a folder, which is made if needed.
+/// Writes `report.md`, `report.json`, `timeline.svg` and `history.jsonl` to `dir`, creating it if necessary.
 ///
 /// # Errors
-/// If a file cannot be written.
+/// Fails if a file cannot be written.
 pub fn write(
     dir: &Path,
     run: &RunInfo,

@@ -1,4 +1,4 @@
-//! The report as a page, and as JSON.
+//! Renders the report as Markdown and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use super::stats::WorkloadStats;
 use crate::check::{Outcome, Verdict};
 use crate::timeline::FaultRecord;
 
-/// How often each kind of fault was applied, and how often it had an effect.
+/// Counts how many times each kind of fault was applied and how many times it had an effect.
 pub(super) fn by_kind(faults: &[FaultRecord]) -> BTreeMap<&'static str, (usize, usize)> {
     let mut kinds = BTreeMap::<_, (usize, usize)>::new();
     for fault in faults {
@@ -29,7 +29,7 @@ fn outcome(verdict: &Verdict) -> (&'static str, String) {
     }
 }
 
-/// Escapes text for a cell of a table.
+/// Escapes a string for a Markdown table cell.
 fn cell(text: &str) -> String {
     text.replace('\\', "\\\\").replace('|', "\\|").replace('<', "&lt;").replace(['\r', '\n'], " ")
 }

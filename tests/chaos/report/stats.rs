@@ -1,8 +1,8 @@
-//! The numbers of each workload: outcomes, latencies, and the longest time without a success.
+//! Per-workload statistics: outcomes, latencies, and the longest time without a success.
 
 use crate::history::{History, Outcome, Workload};
 
-/// The numbers of one workload. Times are in milliseconds.
+/// The statistics of one workload. Times are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkloadStats {
     pub workload: &'static str,
@@ -12,12 +12,12 @@ pub struct WorkloadStats {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub max_ms: f64,
-    /// The longest time from one success to the next, and when it began, in seconds since the start of the run.
+    /// The longest gap between two successes, followed by its start in seconds since the start of the run.
     pub longest_gap_ms: f64,
     pub gap_from_s: f64,
 }
 
-/// The numbers of every workload.
+/// Computes the statistics of every workload.
 pub fn of(history: &History) -> Vec<WorkloadStats> {
     Workload::ALL.map(|workload| of_workload(history, workload)).into()
 }

@@ -5,10 +5,10 @@ use super::page::by_kind;
 use crate::check::{Outcome, Verdict};
 use crate::timeline::FaultRecord;
 
-/// Limit for the length of a line about a failure. The report has the whole text.
+/// Maximum length of a failure line, in characters. The report has the full message.
 const MAX_CHARS: usize = 300;
 
-/// A few lines: seed and time, faults by kind, the number of operations, and all failures.
+/// Summarizes a run in a few lines: seed and duration, faults by kind, the number of operations, and all failures.
 #[must_use]
 pub fn summary(run: &RunInfo, operations: usize, faults: &[FaultRecord], verdicts: &[Verdict]) -> String {
     let result = if run.is_pass(verdicts) { "PASS" } else { "FAIL" };

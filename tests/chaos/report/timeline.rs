@@ -1,7 +1,7 @@
-//! Draws a run as SVG. Time goes to the right. Each client has a row, coloured by the outcomes of its operations. Below
-//! are the latencies, and a row for each node with the faults that affected it.
+//! Draws a run as SVG, with time on the horizontal axis. Each client has a row, coloured by the outcomes of its
+//! operations. Below these are the latencies, and a row for each node with the faults that affected it.
 //!
-//! A run may have hundreds of thousands of operations, so each row is divided into columns, and adjacent columns of one
+//! A run can have hundreds of thousands of operations, so each row is divided into columns, and adjacent columns of one
 //! colour are drawn as one rectangle.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +81,7 @@ impl Scale {
         Self { end_ns: ends.chain(faults).max().unwrap_or(0).max(nanos(run.took)).max(1) }
     }
 
-    /// The column of a time, always below [`COLUMNS`].
+    /// Returns the column for a time. The result is always less than [`COLUMNS`].
     fn column(self, at_ns: u64) -> usize {
         (u128::from(at_ns) * COLUMNS as u128 / (u128::from(self.end_ns) + 1)) as usize
     }
@@ -91,7 +91,7 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The lanes in which faults are drawn: those of a node that overlap are below each other.
+/// The lanes in which faults are drawn. Overlapping faults on one node are stacked.
 struct Lanes {
     /// The first lane of each node, and its name.
     nodes: Vec<(usize, String)>,
@@ -109,7 +109,7 @@ fn lanes(faults: &[FaultRecord]) -> Lanes {
         let first = lanes.count;
         let name = node.map_or("all nodes".to_owned(), |node| format!("node {node}"));
         lanes.nodes.push((first, name));
-        // When each lane is free again.
+        // The time at which each lane becomes free.
         let mut free: Vec<Duration> = Vec::new();
         let mut here: Vec<_> = faults.iter().enumerate().filter(|(_, fault)| is_on(fault, node)).collect();
         here.sort_by_key(|(_, fault)| fault.from);
@@ -155,7 +155,7 @@ impl Picture {
         }
     }
 
-    /// Lines at round times.
+    /// Draws vertical grid lines at round times.
     fn axis(&mut self, bottom: usize) {
         let seconds = self.scale.end_ns as f64 / 1e9;
         let steps = [1, 2, 5, 10, 30, 60, 120, 300, 600];
@@ -171,7 +171,7 @@ impl Picture {
         }
     }
 
-    /// Colours the background while there were faults.
+    /// Shades the background wherever a fault was active.
     fn shades(&mut self, faults: &[FaultRecord], bottom: usize) {
         for fault in faults {
             let (from, to) = self.columns(fault);
@@ -208,7 +208,7 @@ impl Picture {
         }
     }
 
-    /// The median and the longest latency of each column, on a logarithmic scale.
+    /// Plots the median and maximum latency of each column on a logarithmic scale.
     fn latencies(&mut self, top: usize, history: &History) {
         let mut columns = vec![Vec::new(); COLUMNS];
         for operation in history.operations.iter().filter(|operation| matches!(operation.outcome, Outcome::Ok(_))) {
@@ -275,14 +275,14 @@ impl Picture {
     }
 }
 
-/// The colour of a kind. If there are too many kinds, some share a colour.
+/// Returns the colour for a kind of fault. Colours are reused if there are too many kinds.
 fn colour(kind: &str, faults: &[FaultRecord]) -> &'static str {
     let kinds: BTreeSet<&str> = faults.iter().map(|fault| fault.kind).collect();
     let place = kinds.iter().position(|other| *other == kind).unwrap_or(0);
     FAULTS[place % FAULTS.len()]
 }
 
-/// Escapes text for XML. Control characters, which XML does not allow, become spaces.
+/// Escapes a string for XML. Control characters, which XML does not allow, become spaces.
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {

@@ -1,4 +1,4 @@
-//! Transfers between accounts, each made exactly once.
+//! Transfers between accounts, each of which runs exactly once.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::history::{Answer, Call, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PACE: Duration = Duration::from_millis(200);
-/// How many requests a session makes.
+/// Maximum number of requests per session.
 const MAX_REQUESTS: u32 = 300;
 
 /// The backend's types.
@@ -56,7 +56,8 @@ pub async fn run(mut worker: Worker) {
     }
 }
 
-/// An invalid answer becomes a transfer with the number 0, which no correct backend returns, so the checker reports it.
+/// Submits a transfer. An invalid answer is mapped to transfer number 0, which no correct backend returns, so the
+/// checker reports it.
 async fn transfer(session: &Session, command: Command) -> Result<Answer, SessionFailure> {
     let bytes = Bincode::encode(&command).expect("a command has an encoding");
     let written = answered(session.submit(bytes).await?).await?;

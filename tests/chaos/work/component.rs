@@ -1,4 +1,4 @@
-//! Services that are written in WebAssembly's text format, so that tests need no toolchain.
+//! Builds services from the WebAssembly text format, so that the tests need no toolchain.
 
 use bytes::Bytes;
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};

@@ -1,5 +1,5 @@
-//! Increments that run exactly once, whatever happens to nodes and connections. Clients wait for each answer as long as
-//! the session lives.
+//! Increments that run exactly once, regardless of node and connection failures. Clients wait for each answer as long
+//! as the session is alive.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::history::{Answer, Call, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PACE: Duration = Duration::from_millis(200);
-/// How many requests a session makes.
+/// Maximum number of requests per session.
 const MAX_REQUESTS: u32 = 300;
-/// How long a client waits for an answer, which comes as soon as the client reaches the cluster.
+/// How long a client waits for an answer. The answer arrives as soon as the client can reach the cluster.
 pub const MAX_WAIT: Duration = Duration::from_secs(90);
 
 enum Counter {}
@@ -36,7 +36,7 @@ pub async fn run(mut worker: Worker) {
             } else {
                 worker.record(Call::ReadCounter, read(&counter)).await
             };
-            // After an unknown outcome the session may still try to write, so a new session goes on.
+            // After an unknown outcome the session might still retry the write, so continue with a new session.
             let is_over = session.is_suspended() || matches!(outcome, Outcome::Unknown(_));
             if is_over || worker.is_stopped() {
                 break;
@@ -59,7 +59,7 @@ pub async fn answered(pending: PendingWrite) -> Result<zraft::client::Written, S
     tokio::time::timeout(MAX_WAIT, pending).await.unwrap_or_else(unanswered)
 }
 
-/// The count in a reply; 0, which no increment returns, if there is none.
+/// Parses the count in a reply. An invalid reply is mapped to 0, which no increment returns.
 fn count(reply: &[u8]) -> Answer {
     Answer::Count(serde_json::from_slice(reply).unwrap_or(0))
 }

@@ -14,22 +14,22 @@ use crate::history::{Answer, Call, Notice, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PACE: Duration = Duration::from_millis(500);
-/// Limits for the entries of a session, and for its other writes after them.
+/// Maximum number of entries that a session puts, and of other writes that follow them.
 const MAX_ENTRIES: u32 = 3;
 const MAX_WRITES: u32 = 30;
 
 const PREFIX: &str = "ephemeral/";
-/// More than there are at a time.
+/// More entries than ever exist at the same time.
 const MAX_LISTED: usize = 1000;
 
-/// Opens one session after the other, each with entries.
+/// Opens sessions one after another and puts entries in each.
 pub async fn run_sessions(mut worker: Worker) {
     while let Some((session, notices)) = worker.session("kv", TIMEOUT).await {
         let reporter = worker.reporter(&session);
         let follow = tokio::spawn(reporter.clone().follow(notices, |_| {}));
         let is_served = use_session(&mut worker, &session).await;
         end(&mut worker, session, &reporter, is_served).await;
-        // The task ends when the session is dropped, or when it reports its end.
+        // The task exits when the session is dropped or reports that it has ended.
         follow.await.expect("notices are recorded without a panic");
     }
 }
@@ -44,7 +44,7 @@ pub async fn end(worker: &mut Worker, session: Session, reporter: &Reporter, is_
     worker.record(Call::Close { session: id }, async { of_write(session.close().await.map(|()| Answer::Done)) }).await;
 }
 
-/// Puts entries, then writes for a while to show that the session lives. Returns false if the session may have ended.
+/// Puts entries, then keeps writing to prove that the session is alive. Returns false if the session might have ended.
 async fn use_session(worker: &mut Worker, session: &Session) -> bool {
     let id = session.id().0;
     for _ in 0..worker.rng.random_range(1..=MAX_ENTRIES) {
@@ -81,7 +81,7 @@ async fn write(session: &Session, command: Vec<u8>) -> Result<Answer, SessionFai
     answered(session.submit(command).await?).await.map(|_| Answer::Done)
 }
 
-/// Lists all entries again and again.
+/// Lists all entries repeatedly.
 pub async fn list(mut worker: Worker) {
     let kv = Kv::new(worker.light("kv"));
     while !worker.is_stopped() {
@@ -98,7 +98,7 @@ async fn entries(kv: &Kv) -> Result<Answer, KvError> {
     Ok(Answer::Owners(entries.iter().filter_map(owner).collect()))
 }
 
-/// Lists the entries until all are gone, or should be.
+/// Lists the entries until all are gone or the deadline for that has passed.
 pub async fn list_until_gone(mut worker: Worker) {
     let kv = Kv::new(worker.light("kv"));
     let max_wait = Duration::from_nanos(GONE_WITHIN_NS) + Duration::from_secs(5);

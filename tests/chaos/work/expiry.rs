@@ -1,4 +1,4 @@
-//! A client of the service in `expiry.wit`: writes rows that expire and looks for them, and sets timers that fail at first.
+//! A client of the service in `expiry.wit`. It writes and queries expiring rows, and sets timers that fail at first.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use crate::history::{Answer, Call, Outcome};
 /// The name of the service's cluster.
 pub const CLUSTER: &str = "expiry";
 
-/// Short, since rows are deleted soon after their end.
+/// The pace is fast because rows are deleted soon after they expire.
 const PACE: Duration = Duration::from_millis(40);
 const MAX_ROWS: u32 = 20;
 const MAX_LIFE_MS: u64 = 2_000;
-/// So a timer succeeds at its second or third attempt.
+/// With this limit, a timer succeeds on its second or third attempt.
 const MAX_FAILING_MS: u64 = 2_500;
 
 /// Builds the service.
@@ -29,7 +29,7 @@ pub fn component() -> Result<Bytes, Box<dyn std::error::Error>> {
     super::component::service(include_str!("expiry.wit"), include_str!("expiry.wat"))
 }
 
-/// Works until the run ends, and then waits for the timers that have not run yet.
+/// Runs until the end of the run, then waits for the pending timers.
 pub async fn run(mut worker: Worker) {
     let Some(nodes) = Nodes::connect_to(&mut worker, CLUSTER).await else { return };
     let mut timers = VecDeque::new();
@@ -72,7 +72,7 @@ async fn first_end(worker: &mut Worker, nodes: &Nodes, is_query: bool) {
     worker.record(Call::FirstEnd { is_query }, act).await;
 }
 
-/// Returns the timer if it was surely set.
+/// Sets a timer. Returns its ID if it was definitely set.
 async fn set_timer(worker: &mut Worker, nodes: &Nodes) -> Option<u64> {
     let (timer, failing_ms) = (worker.value(), worker.rng.random_range(0..=MAX_FAILING_MS));
     let service = nodes.any(worker);
@@ -83,7 +83,7 @@ async fn set_timer(worker: &mut Worker, nodes: &Nodes) -> Option<u64> {
     (worker.record(Call::SetTimer { timer }, act).await == Outcome::Ok(Answer::Done)).then_some(timer)
 }
 
-/// Asks for the oldest timer, and forgets it if it has run.
+/// Queries the oldest timer and stops tracking it if it has run.
 async fn count_runs(worker: &mut Worker, nodes: &Nodes, timers: &mut VecDeque<u64>) {
     let Some(&timer) = timers.front() else { return };
     let service = nodes.any(worker);

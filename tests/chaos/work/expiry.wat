@@ -1,9 +1,10 @@
-;; The world of expiry.wit.
+;; Implements the world in expiry.wit.
 ;;
-;; A row's key is its end in big-endian order and a number, so a scan finds the earliest end first. Its value is the end.
-;; The runs of a timer are counted under its name. Ends begin with a zero byte, and names do not.
+;; A row's key is its big-endian expiry time followed by a number, so a scan finds the earliest expiry first. Its value
+;; is the expiry time. A timer's run count is stored under its name. Row keys start with a zero byte, and timer names do
+;; not.
 ;;
-;; Memory: a key at 16, a value at 32, the results of imports at 48, those of exports at 96.
+;; Memory layout: key at 16, value at 32, import results at 48, export results at 96.
 (module
   (import "zraft:service/store@0.1.0" "get" (func $get (param i32 i32 i32)))
   (import "zraft:service/store@0.1.0" "put" (func $put (param i32 i32 i32 i32)))
@@ -12,7 +13,7 @@
   (import "zraft:service/context@0.1.0" "now-ms" (func $now-ms (result i64)))
   (import "zraft:service/context@0.1.0" "set-timer" (func $set-timer (param i32 i32 i64 i32 i32)))
   (memory (export "memory") 1)
-  ;; The key after all rows.
+  ;; A key that sorts after all rows.
   (data (i32.const 8) "\01")
   (global $free (mut i32) (i32.const 128))
 
@@ -34,8 +35,8 @@
       (br_if $rows (local.tee $count (i32.sub (local.get $count) (i32.const 1)))))
     (local.get $end))
 
-  ;; The page has the address and the number of its entries at 48, whether there is a rest at 56, and the start of the
-  ;; rest at 60, which is empty at first. An entry has the address of its value at offset 8.
+  ;; Page layout: the address and number of entries at 48, a flag for more entries at 56, and the key to resume from at
+  ;; 60, which is initially empty. An entry has the address of its value at offset 8.
   (func (export "test:expiry/api#first-end") (result i32)
     (i64.store (i32.const 96) (call $now-ms))
     (loop $pages
@@ -57,7 +58,7 @@
     (call $get (local.get $name) (local.get $size) (i32.const 48))
     (if (result i64) (i32.load8_u (i32.const 48)) (then (i64.load (i32.load (i32.const 52)))) (else (i64.const 0))))
 
-  ;; Counts the run before it fails, which must roll the count back.
+  ;; Increments the count before trapping. The trap must roll the increment back.
   (func (export "zraft:service/events@0.1.0#timer") (param $name i32) (param $size i32) (param $data i32) (param i32)
     (i64.store (i32.const 32) (i64.add (call $runs (local.get $name) (local.get $size)) (i64.const 1)))
     (call $put (local.get $name) (local.get $size) (i32.const 32) (i32.const 8))

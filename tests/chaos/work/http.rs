@@ -1,4 +1,4 @@
-//! Requests by HTTP and over WebSockets. They share no code with the project's clients.
+//! A minimal HTTP and WebSocket client. It shares no code with the project's own clients.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub struct Endpoint {
     pub address: String,
     pub cluster: &'static str,
     pub token: String,
-    /// How long to wait for the node at each step.
+    /// The timeout for each step of a request.
     pub patience: Duration,
 }
 
@@ -41,7 +41,7 @@ impl Endpoint {
         parse().ok_or_else(|| format!("an incomplete answer: {answer}"))
     }
 
-    /// Opens a socket with the second version of the protocol.
+    /// Opens a WebSocket with version 2 of the protocol.
     pub async fn socket(&self) -> Result<Socket, String> {
         let Self { address, cluster, token, patience } = self;
         let uri = format!("ws://{address}/v1/{cluster}/session").parse().expect("the address is valid");
@@ -65,7 +65,7 @@ impl Socket {
         within(self.patience, self.stream.send(Message::text(text))).await
     }
 
-    /// Returns the next message, or why the socket has ended: for a close frame, its code and reason.
+    /// Returns the next message, or the reason that the socket closed. For a close frame, that is its code and reason.
     pub async fn receive(&mut self) -> Result<Value, String> {
         within(self.patience, async {
             loop {
@@ -79,7 +79,7 @@ impl Socket {
         .await
     }
 
-    /// Begins a message of this size, and sends none of its text.
+    /// Sends the header of a text frame of the given size, but no payload.
     #[allow(dead_code, reason = "it is for tests/server, which shares this client")]
     pub async fn send_head(&mut self, bytes: u64) {
         let head = [&[0x81, 0x80 | 127][..], &bytes.to_be_bytes(), &[0; 4]].concat();

@@ -1,6 +1,8 @@
-//! Clients of the service in `journal.wit`, over HTTP: calls with keys here, and sessions in `socket`.
+//! HTTP clients of the service in `journal.wit`. This module makes calls with idempotency keys, and `socket` uses
+//! sessions.
 //!
-//! Each list belongs to one client, whose values grow. So the lists show whether calls ran once and in order.
+//! Each list belongs to one client, which appends increasing values. The lists therefore show whether calls ran once
+//! and in order.
 
 use std::time::Duration;
 
@@ -16,22 +18,23 @@ use crate::history::{Answer, Call, Outcome};
 /// The name of the service's cluster.
 pub const CLUSTER: &str = "journal";
 
-/// The length at which a client leaves a list.
+/// The length at which a client moves on to a new list.
 pub const MAX_LENGTH: u64 = 100;
 
 pub const PACE: Duration = Duration::from_millis(100);
 
-/// How often a call is sent until its outcome counts as unknown. That takes less than the cluster remembers its key.
+/// Maximum number of attempts before a call's outcome counts as unknown. All attempts finish before the cluster forgets
+/// the key.
 const MAX_ATTEMPTS: usize = 20;
 
-/// Two builds of the service. They encode the arguments and the result of `append` differently.
+/// Returns two builds of the service that encode the arguments and result of `append` differently.
 pub fn components() -> Result<(Bytes, Bytes), Box<dyn std::error::Error>> {
     let (wit, wat) = (include_str!("journal.wit"), include_str!("journal.wat"));
     let signed = wit.replace("value: u64) -> u64", "value: s64) -> s64");
     Ok((component::service(wit, wat)?, component::service(&signed, wat)?))
 }
 
-/// Appends by calls with an `Idempotency-Key`. Some are repeated later, and must get their first answer.
+/// Appends values using an `Idempotency-Key`. Some calls are retried later and must return their original answer.
 pub async fn call_with_keys(mut worker: Worker) {
     let (mut list, mut earlier) = (worker.list(), None);
     while !worker.is_stopped() {
@@ -47,7 +50,8 @@ pub async fn call_with_keys(mut worker: Worker) {
             }
         }
         let Outcome::Ok(Answer::Length(length)) = outcome else {
-            // A call with an unknown outcome may still run, after later ones. It also shows that much time has passed.
+            // A call with an unknown outcome might still run after later calls. It also means that a long time has
+            // passed.
             (list, earlier) = (worker.list(), None);
             continue;
         };
@@ -59,13 +63,13 @@ pub async fn call_with_keys(mut worker: Worker) {
     }
 }
 
-/// Repeats a call at any node until it has an answer.
+/// Retries a call on random nodes until it gets an answer.
 async fn append(worker: &mut Worker, list: u32, value: u64) -> Outcome {
     let mut trouble = String::new();
     for _ in 0..MAX_ATTEMPTS {
         trouble = match worker.endpoint(CLUSTER).call("append", &json!([list, value]), value).await {
             Ok((200, length)) => return length_of(&length),
-            // No other call has this key.
+            // No other call uses this key, so a conflict is a bug.
             Ok((409, problem)) if problem.to_string().contains("request ID") => {
                 return Outcome::Ok(Answer::Broken(problem.to_string()));
             }
@@ -77,7 +81,7 @@ async fn append(worker: &mut Worker, list: u32, value: u64) -> Outcome {
     Outcome::Unknown(trouble)
 }
 
-/// What the result of `append` means.
+/// Converts the result of `append` to an outcome.
 pub fn length_of(result: &Value) -> Outcome {
     Outcome::Ok(result.as_u64().map_or_else(|| Answer::Broken(format!("{result} is no length")), Answer::Length))
 }

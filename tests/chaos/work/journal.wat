@@ -1,12 +1,12 @@
-;; The world of journal.wit. A list is one row, whose key is its number.
+;; Implements the world in journal.wit. Each list is one row, keyed by the list's number.
 ;;
-;; Memory: the key at 16, the result of `get` at 32, that of `read` at 48, the row from 64 on.
+;; Memory layout: key at 16, result of `get` at 32, result of `read` at 48, row from 64 on.
 (module
   (import "zraft:service/store@0.1.0" "get" (func $get (param i32 i32 i32)))
   (import "zraft:service/store@0.1.0" "put" (func $put (param i32 i32 i32 i32)))
   (memory (export "memory") 4)
 
-  ;; A call reads one row and nothing else.
+  ;; A call reads only one row, so one fixed buffer is enough.
   (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) (i32.const 64))
 
   ;; Returns the size of the row.

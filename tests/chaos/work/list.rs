@@ -1,4 +1,4 @@
-//! Lists that light sessions append to and read. When a list is long, clients go on with the next.
+//! Lists that light sessions append to and read. When a list gets long, clients move on to the next one.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::outcome::{of_read, of_write};
 use super::worker::Worker;
 use crate::history::{Answer, Call, Outcome};
 
-/// The length at which clients leave a list.
+/// The length at which clients move on to the next list.
 const MAX_LENGTH: u64 = 200;
 const PACE: Duration = Duration::from_millis(200);
 

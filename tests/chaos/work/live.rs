@@ -1,4 +1,4 @@
-//! Live queries of a service: clients are told how many seats are free and sold, from the first event on.
+//! Live queries that follow the number of free and sold seats, starting with the first event.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl Followed {
         None
     }
 
-    /// Records what was told. After an error the query goes on.
+    /// Records an update. The query continues after an error.
     async fn record(&mut self, worker: &mut Worker, told: Result<Answer, ServiceError>) {
         let call = Call::Told { live: self.id, event: self.event, seats: self.seats };
         match worker.record(call, async { of_read(told) }).await {
@@ -57,7 +57,7 @@ async fn next(live: &mut Live) -> Result<Answer, ServiceError> {
     }
 }
 
-/// Follows each event until all its seats are sold; the last one until nothing changes any more.
+/// Follows each event until it is sold out. The last event is followed until it stops changing.
 pub async fn follow_events(mut worker: Worker) {
     let Some(nodes) = Nodes::connect(&mut worker).await else { return };
     let Ok(service) = Service::new(worker.light("seats")).await else { return };
@@ -76,7 +76,7 @@ pub async fn follow_events(mut worker: Worker) {
     }
 }
 
-/// Returns true when all seats are sold, and false when nobody writes any more.
+/// Returns true when all seats are sold, or false when writes have stopped.
 async fn follow(worker: &mut Worker, free: &mut Followed, sold: &mut Followed) -> bool {
     let quiet = worker.until_quiet();
     tokio::pin!(quiet);
@@ -90,12 +90,12 @@ async fn follow(worker: &mut Worker, free: &mut Followed, sold: &mut Followed) -
     true
 }
 
-/// Waits until the live queries tell that no seats are held any more, and that this is so. Nobody calls meanwhile: the
-/// cluster must notice by itself that tickets end.
+/// Waits until the live queries report that no seats are held, and a regular query confirms it. No commands are sent in
+/// the meantime, so the cluster must expire the tickets on its own.
 async fn settle(worker: &mut Worker, nodes: &Nodes, free: &mut Followed, sold: &mut Followed) {
     let deadline = Instant::now() + Duration::from_nanos(ENDED_WITHIN_NS);
     let is_settled = |free: Option<u64>, sold: Option<u64>| free.zip(sold).is_some_and(|(a, b)| a + b == CAPACITY);
-    // After the deadline the seats are counted, and what that shows must be told in time.
+    // After the deadline, count the seats. The live queries must then deliver those counts in time.
     let end = deadline + Duration::from_nanos(2 * TOLD_WITHIN_NS);
     while Instant::now() < end {
         if is_settled(free.told, sold.told) || Instant::now() > deadline {

@@ -3,9 +3,9 @@
 //! | module | contents |
 //! |---|---|
 //! | `worker` | one client: its connections, its pace, and what it records |
-//! | `outcome` | tells from an error of the library whether a request changed nothing, or may have |
+//! | `outcome` | classifies errors of the client library as definite or indefinite |
 //! | `register`, `list`, `counter`, `bank`, `ephemeral`, `trigger` | the requests of each kind of client |
-//! | `seats`, `live`, `presence` | those of a service's clients |
+//! | `seats`, `live`, `presence` | the requests of a service's clients |
 //! | `expiry` | a service with rows that expire and timers that fail, and its client |
 //! | `journal`, `socket`, `http` | a service with lists, and its clients over HTTP |
 //! | `component` | builds these two services |
@@ -44,19 +44,19 @@ use crate::check::bank::{ACCOUNTS, INITIAL_BALANCE};
 use crate::history::{History, Recorder, Workload};
 use worker::{Stage, WorkerContext};
 
-/// On how many nodes clusters are created.
+/// The number of nodes on which each cluster is created.
 const MEMBERS: usize = 3;
 
-/// After so many entries a cluster takes a snapshot.
+/// The number of entries after which a cluster takes a snapshot.
 pub const MAX_LOG_COUNT: u64 = 200;
 
-/// How long all clients together may take to end. Each of them gives up much earlier.
+/// How long to wait for all clients to finish. Each client times out much earlier.
 const MAX_END: Duration = Duration::from_secs(240);
 
 /// The nodes, and the certificates to use.
 #[derive(Clone)]
 pub struct Target {
-    /// All nodes. Clusters are created on the first three; the others may become members.
+    /// All nodes. Clusters are created on the first three, and the others can join later.
     pub addresses: Vec<NodeAddr>,
     /// A client's certificate.
     pub tls: TlsFiles,
@@ -71,11 +71,11 @@ pub struct Target {
 pub struct ClusterInfo {
     /// The name of its peers.
     pub name: String,
-    /// The peers that it was created with.
+    /// The initial peers.
     pub peers: Vec<PeerId>,
-    /// The component that it was created with.
+    /// The initial component.
     pub backend: Bytes,
-    /// Another build, to which it may be upgraded and back at any time.
+    /// An alternative build. The cluster can be upgraded to it and back at any time.
     pub other_backend: Option<Bytes>,
 }
 
@@ -84,7 +84,7 @@ pub struct Workloads {
     shared: WorkerContext,
     clusters: Vec<ClusterInfo>,
     clients: JoinSet<()>,
-    /// Clients that never write, and end when all others have.
+    /// Read-only clients, which finish after all the others.
     followers: JoinSet<()>,
     stage: watch::Sender<Stage>,
 }
@@ -93,7 +93,7 @@ impl Workloads {
     /// Creates the clusters and starts the clients.
     ///
     /// # Errors
-    /// If a cluster or a client cannot be created.
+    /// Fails if a cluster or a client cannot be created.
     pub async fn start(target: Target, seed: u64, recorder: Recorder) -> Result<Self, String> {
         let clusters = clusters(&target)?;
         let admin = Credentials::load(&target.admin).map_err(|error| error.to_string())?;
@@ -131,10 +131,10 @@ impl Workloads {
         self.clusters.clone()
     }
 
-    /// Ends all clients, reads everything once more, and returns what was recorded. All faults must be over.
+    /// Stops all clients, performs the final reads, and returns the history. All faults must be over.
     ///
     /// # Panics
-    /// If a client has panicked, or does not end.
+    /// Panics if a client has panicked or does not finish.
     pub async fn finish(mut self) -> History {
         for (stage, clients) in [(Stage::End, &mut self.clients), (Stage::Quiet, &mut self.followers)] {
             // This fails if all clients have panicked, which is reported below.
@@ -156,7 +156,7 @@ impl Workloads {
                 Workload::Ephemeral => ephemeral::list_until_gone(worker).await,
                 Workload::Seats => seats::read_all(worker).await,
                 Workload::Journal => journal::read_all(worker).await,
-                // These clients report everything before they end.
+                // These clients do their final reads before they finish.
                 Workload::Trigger | Workload::Presence | Workload::Expiry => {}
             }
         }
@@ -185,13 +185,14 @@ fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
 }
 
 impl Target {
-    /// The peer with this name on each node.
+    /// Returns the ID of the peer called `name` on each node.
     fn peers(&self, name: &str) -> Vec<PeerId> {
         self.addresses.iter().map(|node| PeerId::new(name, node.clone()).expect("the name is valid")).collect()
     }
 }
 
-/// Snapshots every few seconds, with little log kept, so that a peer that was away for a while needs a snapshot.
+/// Returns settings that take a snapshot every few seconds and keep little log, so that a peer needs a snapshot after a
+/// short absence.
 fn settings() -> Settings {
     Settings { max_log_count: MAX_LOG_COUNT, kept_log_count: 20, min_log_percent: 0, ..Settings::default() }
 }

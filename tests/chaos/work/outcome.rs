@@ -1,10 +1,10 @@
-//! Tells from an error of the client library whether a request changed nothing, or may have changed something.
+//! Classifies errors of the client library by whether the request definitely had no effect.
 
 use zraft::client::{KvError, ServiceError, SessionError, SessionFailure, TypedError};
 
 use crate::history::{Answer, Outcome};
 
-/// The outcome of a write.
+/// Converts the result of a write to an outcome.
 pub fn of_write<E: WriteError>(result: Result<Answer, E>) -> Outcome {
     match result {
         Ok(answer) => Outcome::Ok(answer),
@@ -13,12 +13,12 @@ pub fn of_write<E: WriteError>(result: Result<Answer, E>) -> Outcome {
     }
 }
 
-/// The outcome of a read, which never changes anything.
+/// Converts the result of a read to an outcome. A read never has an effect, so every error is definite.
 pub fn of_read<E: std::fmt::Display>(result: Result<Answer, E>) -> Outcome {
     result.map_or_else(|error| Outcome::Failed(error.to_string()), Outcome::Ok)
 }
 
-/// An error of a write. If it is definite, the write changed nothing, and never will.
+/// An error from a write. A definite error means that the write had no effect and never will.
 pub trait WriteError: std::fmt::Display {
     fn is_definite(&self) -> bool;
 }

@@ -1,4 +1,4 @@
-//! Sessions that are present at an event of their own, which the service forgets when they end.
+//! Sessions that each join their own event. The service removes a session from its event when the session ends.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ use crate::history::{Answer, Call, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PACE: Duration = Duration::from_millis(300);
-/// Limit for the calls of a session after it is present.
+/// Maximum number of calls that a session makes after joining.
 const MAX_CALLS: u32 = 30;
 
-/// Opens one session after the other.
+/// Opens sessions one after another.
 pub async fn run(mut worker: Worker) {
     let Some(nodes) = Nodes::connect(&mut worker).await else { return };
-    // Events whose sessions have ended, or will.
+    // Events whose sessions have ended or are about to.
     let mut left = Vec::new();
     while let Some((session, notices)) = worker.session("seats", TIMEOUT).await {
         let reporter = worker.reporter(&session);
@@ -42,7 +42,7 @@ pub async fn run(mut worker: Worker) {
     }
 }
 
-/// Makes the session present, and goes on to show that it lives. Returns false if it may have ended.
+/// Joins the event, then keeps calling to prove that the session is alive. Returns false if it might have ended.
 async fn use_session(worker: &mut Worker, nodes: &Nodes, session: &Session, event: u32) -> bool {
     let id = session.id().0;
     let arguments = json!([name(event)]);
@@ -78,7 +78,7 @@ async fn call(session: &Session, call: &Prepared) -> Result<Answer, SessionFailu
     }
 }
 
-/// Counts who is present at an event.
+/// Counts the sessions that are present at an event.
 async fn count(worker: &mut Worker, nodes: &Nodes, event: u32) -> Option<u64> {
     let service = nodes.any(worker);
     let act = async {
@@ -91,7 +91,7 @@ async fn count(worker: &mut Worker, nodes: &Nodes, event: u32) -> Option<u64> {
     }
 }
 
-/// Keeps the events at which a session is still present.
+/// Counts each event's sessions and retains only the events that still have one.
 async fn count_all(worker: &mut Worker, nodes: &Nodes, events: &mut Vec<u32>) {
     for event in std::mem::take(events) {
         if count(worker, nodes, event).await != Some(0) {

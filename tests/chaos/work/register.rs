@@ -18,12 +18,12 @@ fn name(key: u32) -> String {
     format!("register/{key}")
 }
 
-/// The value of an entry; 0, which no client puts, if it is no number.
+/// Parses the value of an entry. Anything other than a number is mapped to 0, which no client writes.
 fn value(entry: Option<KvEntry>) -> Option<u64> {
     entry.map(|entry| String::from_utf8_lossy(&entry.value).parse().unwrap_or(0))
 }
 
-/// Reads and writes by way of any node.
+/// Reads and writes through any node.
 pub async fn run(mut worker: Worker) {
     let kv = Kv::new(worker.light("kv"));
     // The value of each key that this client saw last, for compare-and-set.
@@ -65,7 +65,7 @@ async fn read(worker: &mut Worker, kv: &Kv, key: u32) -> Outcome {
     worker.record(Call::Get { key }, get).await
 }
 
-/// Reads from one node only, even if other nodes disagree with it. So a leader that was replaced is asked as well.
+/// Reads from a single node, even if the other nodes disagree with it. This ensures that deposed leaders get reads too.
 pub async fn read_at(mut worker: Worker, node: usize) {
     let kv = Kv::new(worker.light_on("kv", node));
     while !worker.is_stopped() {

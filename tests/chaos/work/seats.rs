@@ -1,5 +1,5 @@
-//! Clients of a service that hold seats and sell them. Each call has a request ID, and is repeated at other nodes until
-//! its outcome is known.
+//! Clients of a service that holds and sells seats. Each call has a request ID and is retried on other nodes until its
+//! outcome is known.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::check::seats::{CAPACITY, ENDED_WITHIN_NS};
 use crate::history::{Answer, Call, Outcome, Seats};
 
 const PACE: Duration = Duration::from_millis(300);
-/// The most seats of a ticket.
+/// Maximum number of seats per ticket.
 const MAX_SEATS: u32 = 3;
-/// About how long tickets are held.
+/// The approximate lifetime of a ticket.
 const HOLD: Duration = Duration::from_secs(30);
 
-/// A service by way of each node.
+/// One client of a service for each node.
 pub struct Nodes(Vec<Service>);
 
 /// A ticket that the client wants to confirm.
@@ -37,7 +37,7 @@ impl Nodes {
         Self::connect_to(worker, "seats").await
     }
 
-    /// Asks a service for its functions. Returns none if that fails until the run ends.
+    /// Fetches the service's interface and connects. Returns `None` if that has not succeeded by the end of the run.
     pub async fn connect_to(worker: &mut Worker, cluster: &str) -> Option<Self> {
         loop {
             if let Ok(service) = Service::new(worker.light(cluster)).await {
@@ -52,18 +52,18 @@ impl Nodes {
         }
     }
 
-    /// By way of a random node.
+    /// Returns the client for a random node.
     pub fn any(&self, worker: &mut Worker) -> &Service {
         self.0.choose(&mut worker.rng).expect("there is a node")
     }
 }
 
-/// The name of an event.
+/// Returns the name of an event.
 pub fn name(event: u32) -> String {
     format!("event-{event}")
 }
 
-/// Holds seats and confirms most tickets. When an event is sold out, the client goes on with the next.
+/// Holds seats and confirms most tickets. When an event is sold out, the client moves on to the next one.
 pub async fn trade(mut worker: Worker) {
     let Some(nodes) = Nodes::connect(&mut worker).await else { return };
     let (mut first, mut tickets) = (0, Vec::<Ticket>::new());
@@ -78,9 +78,9 @@ pub async fn trade(mut worker: Worker) {
             let call = Call::Hold { request, event, seats };
             if let Some(Answer::Ticket { id, .. }) = call_once(&mut worker, &nodes, call).await {
                 let wait = match worker.rng.random_range(0..8) {
-                    // Nobody confirms this ticket.
+                    // Never confirm this ticket.
                     0..2 => None,
-                    // At about the time at which it ends.
+                    // Confirm it at around the time it expires.
                     2 => Some(HOLD.mul_f32(worker.rng.random_range(0.9..1.1))),
                     _ => Some(HOLD.mul_f32(worker.rng.random_range(0.0..0.1))),
                 };
@@ -95,7 +95,7 @@ pub async fn trade(mut worker: Worker) {
     }
 }
 
-/// Confirms a ticket, and sometimes tries to do so once more by another call.
+/// Confirms a ticket, and sometimes tries to confirm it again with a new request ID.
 async fn confirm(worker: &mut Worker, nodes: &Nodes, ticket: u64) {
     for _ in 0..worker.rng.random_range(1..=2) {
         let request = worker.value();
@@ -103,7 +103,7 @@ async fn confirm(worker: &mut Worker, nodes: &Nodes, ticket: u64) {
     }
 }
 
-/// Makes a call, and repeats it at other nodes until the outcome is known; sometimes once more after that.
+/// Makes a call and retries it on other nodes until the outcome is known. Sometimes retries once more after that.
 async fn call_once(worker: &mut Worker, nodes: &Nodes, call: Call) -> Option<Answer> {
     let deadline = Instant::now() + MAX_WAIT;
     let mut may_have_run = false;
@@ -117,7 +117,7 @@ async fn call_once(worker: &mut Worker, nodes: &Nodes, call: Call) -> Option<Ans
                 }
                 return Some(answer);
             }
-            // Only this attempt has changed nothing.
+            // A definite failure says nothing about earlier attempts.
             Outcome::Failed(_) if !may_have_run => return None,
             Outcome::Failed(_) => {}
             Outcome::Unknown(_) => may_have_run = true,
@@ -151,13 +151,13 @@ async fn run(service: &Service, call: Call) -> Result<Answer, ServiceError> {
     }
 }
 
-/// Reads the answer `97 seats are free`.
+/// Parses an answer such as `97 seats are free`.
 fn too_few(why: &Value) -> Answer {
     let free = why.as_str().and_then(|why| why.strip_suffix(" seats are free")?.parse().ok());
     free.map_or_else(|| Answer::Broken(why.to_string()), |free| Answer::TooFew { free })
 }
 
-/// Errors of the service itself, which the checker reports.
+/// Converts errors that indicate a broken service to `Answer::Broken`, which the checker reports.
 pub fn unless_broken(error: ServiceError) -> Result<Answer, ServiceError> {
     match error {
         ServiceError::Refused(_) | ServiceError::RequestIdReused | ServiceError::Malformed(_) => {
@@ -167,7 +167,7 @@ pub fn unless_broken(error: ServiceError) -> Result<Answer, ServiceError> {
     }
 }
 
-/// Counts the seats of an event by a query.
+/// Counts the seats of an event with a query.
 pub async fn count(worker: &mut Worker, nodes: &Nodes, event: u32, seats: Seats) -> Option<u64> {
     let service = nodes.any(worker);
     let act = async {
@@ -180,7 +180,7 @@ pub async fn count(worker: &mut Worker, nodes: &Nodes, event: u32, seats: Seats)
     }
 }
 
-/// The function that counts these seats.
+/// Returns the name of the function that counts these seats.
 pub fn function(seats: Seats) -> &'static str {
     match seats {
         Seats::Free => "free",
@@ -188,7 +188,7 @@ pub fn function(seats: Seats) -> &'static str {
     }
 }
 
-/// Counts the seats of all events, until none is held any more or should be.
+/// Counts the seats of all events until none are held or the deadline for that has passed.
 pub async fn read_all(mut worker: Worker) {
     let Some(nodes) = Nodes::connect(&mut worker).await else { return };
     let deadline = Instant::now() + Duration::from_nanos(ENDED_WITHIN_NS) + Duration::from_secs(5);
@@ -201,7 +201,7 @@ pub async fn read_all(mut worker: Worker) {
             tokio::time::sleep(PACE).await;
             continue;
         }
-        // Clients use one event more than the first that is not sold out.
+        // Clients also use the event after the first one that is not sold out.
         if last.is_none() && sold != Some(CAPACITY) {
             last = Some(event + 1);
         }

@@ -1,7 +1,7 @@
-//! A client of the journal with sessions over WebSockets, written from `docs/sessions.md`.
+//! A journal client that uses sessions over WebSockets, written from `docs/reference/websocket.md`.
 //!
-//! It adds faults of its own: it loses sockets, leaves them open behind it, and gives up attempts to resume. It also spoils
-//! calls, each time they are sent anew, so that one node refuses what another takes.
+//! It injects its own faults: it drops sockets, abandons them without closing them, and aborts attempts to resume. It
+//! also corrupts calls independently each time it sends them, so that one node rejects a call that another accepts.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use super::journal::{CLUSTER, MAX_LENGTH, PACE, length_of};
 use super::worker::Worker;
 use crate::history::{Answer, Call, Outcome};
 
-/// The most calls that are sent without waiting for an answer.
+/// Maximum number of calls sent without waiting for an answer.
 const MAX_BURST: usize = 4;
 
-/// A session is stuck if no call succeeds for so long after all faults are over.
+/// A session counts as stuck if no call succeeds for this long after all faults are over.
 const MAX_END: Duration = Duration::from_secs(90);
 
 pub async fn run(mut worker: Worker) {
@@ -31,31 +31,32 @@ pub async fn run(mut worker: Worker) {
     }
 }
 
-/// A session, which has a list of its own.
+/// A session, which appends to its own list.
 struct Session<'a> {
     worker: &'a mut Worker,
     list: u32,
     ticket: Option<Value>,
     epoch: u64,
-    /// How many calls of the session came before the unanswered ones.
+    /// The number of calls in the session that precede the unanswered ones.
     answered: usize,
-    /// The value of each call, which is also its ID, and when it was made.
+    /// The value of each unanswered call, which is also its ID, and its start time.
     unanswered: VecDeque<(u64, u64)>,
     link: Option<Socket>,
-    /// A socket that is no longer used, though its node does not know that.
+    /// An abandoned socket that its node still considers open.
     left: Option<Socket>,
 }
 
-/// Why a session does not continue.
+/// The reason that a session cannot continue.
 enum End {
-    /// The cluster has ended it, or its ticket has not arrived.
+    /// The cluster has ended the session, or its ticket never arrived.
     Lost(String),
-    /// The node has broken the protocol.
+    /// The node violated the protocol.
     Broken(String),
 }
 
 impl Session<'_> {
-    /// Works until the list is long or the run ends. Only a call that succeeds lets it leave, so a stuck session stays.
+    /// Runs until the list is full or the run ends. It only exits after a successful call, so a stuck session is
+    /// detected.
     async fn run(mut self) {
         let mut stopped_at = None;
         let end = loop {
@@ -82,12 +83,12 @@ impl Session<'_> {
             }
         }
         if let Some(socket) = self.link {
-            // After a failure it expires.
+            // If closing fails, the session expires.
             let _ = socket.close().await;
         }
     }
 
-    /// Makes some calls, and waits for all answers unless the socket is lost. Returns the last result if all have come.
+    /// Makes a few calls and waits for all answers, unless the socket is lost. Returns the last result if all arrived.
     async fn round(&mut self) -> Result<Option<u64>, End> {
         let sent = if self.link.is_some() { self.unanswered.len() } else { 0 };
         let Some(mut socket) = self.connect().await? else { return Ok(None) };
@@ -116,7 +117,7 @@ impl Session<'_> {
         Ok(length)
     }
 
-    /// Returns a socket that has the session, if there is one yet. Returns none if this attempt has failed.
+    /// Returns a socket, resuming the session on it if one exists. Returns `None` if this attempt failed.
     async fn connect(&mut self) -> Result<Option<Socket>, End> {
         if self.link.is_some() {
             return Ok(self.link.take());
@@ -153,7 +154,7 @@ impl Session<'_> {
         if self.ticket.is_some() { Ok(None) } else { Err(End::Lost(reason)) }
     }
 
-    /// The message of a call, which may be spoiled.
+    /// Builds the message for a call, which is sometimes deliberately malformed.
     fn message(&mut self, value: u64) -> String {
         let arguments = match self.worker.rng.random_range(0..20) {
             0 => "[]".to_owned(),
@@ -164,7 +165,7 @@ impl Session<'_> {
         format!(r#"{{"id": {value}, "call": "append", "answered": {}, "arguments": {arguments}}}"#, self.answered)
     }
 
-    /// Handles a message. Returns the result if it has one.
+    /// Handles a message and returns its result, if it has one.
     fn receive(&mut self, message: &Value) -> Result<Option<u64>, End> {
         if message["session"] == "opened" {
             self.ticket = Some(message["ticket"].clone());
@@ -178,15 +179,15 @@ impl Session<'_> {
         self.record(match message["error"]["applied"].as_str() {
             None => length_of(&message["result"]),
             Some("no") => Outcome::Failed(message["error"].to_string()),
-            // The cluster keeps every reply that this client may need.
+            // The cluster keeps every reply that this client might need.
             Some(_) => return Err(End::Broken(format!("an answer leaves the outcome open: {message}"))),
         });
-        // Calls before the session have no number.
+        // Calls made before the session is open are not numbered.
         self.answered += usize::from(self.ticket.is_some());
         Ok(message["result"].as_u64())
     }
 
-    /// Ends the oldest call.
+    /// Records the outcome of the oldest call.
     fn record(&mut self, outcome: Outcome) {
         if let Some((value, called_ns)) = self.unanswered.pop_front() {
             self.worker.record_since(called_ns, Call::Append { list: self.list, value }, outcome);

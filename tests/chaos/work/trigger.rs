@@ -12,12 +12,12 @@ use super::outcome::{of_read, of_write};
 use super::worker::Worker;
 use crate::history::{Answer, Call, Outcome};
 
-/// So many that each key changes only every few seconds. Otherwise the next change would hide a lost notice.
+/// There are enough keys that each changes only every few seconds. Otherwise the next change would mask a lost notice.
 const KEYS: u32 = 24;
 const CHANGE_PACE: Duration = Duration::from_millis(250);
 const READ_PACE: Duration = Duration::from_millis(400);
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// About how many reads a session makes.
+/// The average number of reads per session.
 const AVERAGE_READS: u32 = 150;
 
 const PREFIX: &str = "trigger/";
@@ -26,7 +26,7 @@ fn name(key: u32) -> String {
     format!("{PREFIX}{key}")
 }
 
-/// Watches all keys, each again when its trigger has fired, and now and then reads them all.
+/// Watches all keys, rearms each trigger when it fires, and periodically reads all keys.
 pub async fn watch(mut worker: Worker) {
     while let Some((session, notices)) = worker.session("kv", TIMEOUT).await {
         let (sender, mut fired) = mpsc::channel(2 * KEYS as usize);
@@ -62,7 +62,7 @@ pub async fn watch(mut worker: Worker) {
     }
 }
 
-/// Arms a trigger on a key. Returns none if that fails.
+/// Arms a trigger on a key. Returns `None` on failure.
 async fn arm(worker: &mut Worker, session: &Session, key: u32) -> Option<u64> {
     let call = Call::Watch { session: session.id().0, key };
     let query = codec::encode(&KvQuery::Get { key: name(key).into_bytes() });
@@ -76,14 +76,14 @@ async fn arm(worker: &mut Worker, session: &Session, key: u32) -> Option<u64> {
     }
 }
 
-/// The index of each key's last change.
+/// Reads the index of each key's last change.
 async fn indexes(session: &Session) -> Result<Answer, SessionFailure> {
     let end = zraft::client::kv_api::prefix_end(PREFIX.as_bytes());
     let query = KvQuery::Range { start: PREFIX.into(), end, limit: KEYS };
     let reply = session.query(codec::encode(&query)).await?;
     let entries = match codec::decode(&reply) {
         Ok(KvReply::Entries { entries, .. }) => entries,
-        // The checker takes this for a state before all changes.
+        // The checker treats this as the state before any change.
         _ => Vec::new(),
     };
     let key = |key: &[u8]| std::str::from_utf8(key).ok()?.strip_prefix(PREFIX)?.parse().ok();

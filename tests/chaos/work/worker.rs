@@ -15,7 +15,7 @@ use super::Target;
 use super::http::Endpoint;
 use crate::history::{Answer, Call, Notice, Operation, Outcome, Recorder, SessionNotice, Workload};
 
-/// How long a client waits for a request with all its attempts, and for one attempt.
+/// The timeouts for a whole request and for each attempt.
 const OPTIONS: SessionOptions = SessionOptions {
     request_timeout: Duration::from_secs(5),
     attempt_timeout: Duration::from_secs(2),
@@ -24,21 +24,21 @@ const OPTIONS: SessionOptions = SessionOptions {
     retry_pause: Duration::from_millis(30),
 };
 
-/// From time to time, all clients of a cluster [rest](Worker::rest) for so long at the end of each period.
+/// All clients of a cluster [rest](Worker::rest) for this long at the end of each `REST_PERIOD`.
 const REST: Duration = Duration::from_secs(45);
 const REST_PERIOD: Duration = Duration::from_secs(120);
 
-/// How far a run is.
+/// The stage of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     Work,
-    /// All faults are over. Clients end what they have begun.
+    /// All faults are over, and clients are finishing their work.
     End,
-    /// Nobody writes any more.
+    /// All writes have stopped.
     Quiet,
 }
 
-/// What all clients share.
+/// State shared by all clients.
 #[derive(Clone)]
 pub struct WorkerContext {
     pub target: Target,
@@ -63,7 +63,7 @@ impl WorkerContext {
         Self { target, recorder, seed, stage, numbers: Arc::default() }
     }
 
-    /// Makes a client with its own connections.
+    /// Creates a client with its own connections.
     pub fn worker(&self, workload: Workload) -> Result<Worker, String> {
         let credentials = Credentials::load(&self.target.tls).map_err(|error| error.to_string())?;
         let client = Client::new(credentials).map_err(|error| error.to_string())?;
@@ -89,10 +89,10 @@ impl Worker {
         *self.shared.stage.borrow() > Stage::Work
     }
 
-    /// Waits until nobody writes any more.
+    /// Waits until all writes have stopped.
     pub fn until_quiet(&self) -> impl Future<Output = ()> + use<> {
         let mut stage = self.shared.stage.clone();
-        // The sender is dropped only if the run was given up.
+        // The sender is dropped only if the run was aborted.
         async move { drop(stage.wait_for(|stage| *stage == Stage::Quiet).await) }
     }
 
@@ -102,7 +102,7 @@ impl Worker {
         self.wait(pause).await;
     }
 
-    /// If all clients of the cluster rest now, waits until that is over or the run ends.
+    /// If a rest period is in progress, waits until it or the run ends.
     pub async fn rest(&self) {
         let period_ns = REST_PERIOD.as_nanos() as u64;
         let left = Duration::from_nanos(period_ns - self.shared.recorder.now_ns() % period_ns);
@@ -116,44 +116,44 @@ impl Worker {
         let _ = tokio::time::timeout(time, stage.wait_for(|stage| *stage > Stage::Work)).await;
     }
 
-    /// A value that no other request of the run has.
+    /// Returns a value that is unique within the run.
     pub fn value(&self) -> u64 {
         self.shared.numbers.value.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// A key that no other client gets.
+    /// Returns a key that is unique within the run.
     pub fn key(&self) -> u32 {
         self.shared.numbers.key.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A list of the journal that no other client gets. Lists are numbered from 0 without gaps.
+    /// Allocates a journal list for this client. Lists are numbered from 0 without gaps.
     pub fn list(&self) -> u32 {
         self.shared.numbers.list.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A cluster's API on any node.
+    /// Returns the cluster's HTTP endpoint on a random node.
     pub fn endpoint(&mut self, cluster: &'static str) -> Endpoint {
         let Target { addresses, token, .. } = &self.shared.target;
         let address = addresses[self.rng.random_range(0..addresses.len())].to_string();
         Endpoint { address, cluster, token: token.clone(), patience: OPTIONS.request_timeout }
     }
 
-    /// The time of the run.
+    /// Returns the time since the start of the run.
     pub fn now_ns(&self) -> u64 {
         self.shared.recorder.now_ns()
     }
 
-    /// The number of nodes.
+    /// Returns the number of nodes.
     pub fn nodes(&self) -> usize {
         self.shared.target.addresses.len()
     }
 
-    /// A light session that uses any node.
+    /// Creates a light session that can use any node.
     pub fn light(&self, cluster: &str) -> LightSession {
         self.light_at(self.shared.target.peers(cluster))
     }
 
-    /// A light session that uses the peer on one node, unless that redirects it.
+    /// Creates a light session that uses the peer on `node` unless it is redirected.
     pub fn light_on(&self, cluster: &str, node: usize) -> LightSession {
         self.light_at(vec![self.shared.target.peers(cluster).swap_remove(node)])
     }
@@ -162,7 +162,7 @@ impl Worker {
         LightSession::with_options(self.client.clone(), peers, OPTIONS)
     }
 
-    /// Opens a session. Returns none if the run ends first.
+    /// Opens a session. Returns `None` if the run ends first.
     pub async fn session(&mut self, cluster: &str, timeout: Duration) -> Option<(Session, Notices)> {
         while !self.is_stopped() {
             let peers = self.shared.target.peers(cluster);
@@ -174,7 +174,7 @@ impl Worker {
         None
     }
 
-    /// Carries out an operation, and records it.
+    /// Performs an operation and records it.
     pub async fn record(&mut self, call: Call, act: impl Future<Output = Outcome>) -> Outcome {
         let called_ns = self.now_ns();
         let outcome = act.await;
@@ -191,7 +191,7 @@ impl Worker {
         self.shared.recorder.operation(Operation { workload, client, process, call, called_ns, ended_ns, outcome });
     }
 
-    /// Repeats a read until it succeeds, for up to a minute.
+    /// Retries a read until it succeeds, for up to a minute.
     pub async fn record_until_ok<F: Future<Output = Outcome>>(
         &mut self,
         call: Call,
@@ -208,7 +208,7 @@ impl Worker {
         None
     }
 
-    /// Records the session's notices in a task of its own.
+    /// Returns a reporter that can record the session's notices from a separate task.
     pub fn reporter(&self, session: &Session) -> Reporter {
         Reporter {
             recorder: self.shared.recorder.clone(),
@@ -252,7 +252,7 @@ impl Reporter {
                 ClientNotice::Ended(how @ (Ending::Closed | Ending::Expired)) => {
                     self.notice(Notice::Ended { how: how.to_string() });
                 }
-                // A refused client does not know whether its session has ended.
+                // A client that was refused does not know whether its session has ended.
                 ClientNotice::Ended(Ending::Refused(_)) => {}
             }
         }
