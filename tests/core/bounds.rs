@@ -1,4 +1,4 @@
-//! Limits of the core: cluster size, waiting reads, uncommitted bytes, and messages in flight.
+//! Tests the limits of the Raft core: cluster size, pending reads, uncommitted bytes, and messages in flight.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ fn start(voters: u64, values: &ConfigValues) -> Peer {
     peer
 }
 
-/// The leader of a cluster of one.
+/// Returns the leader of a single-peer cluster.
 fn leader(values: &ConfigValues) -> Peer {
     let mut peer = start(1, values);
     while !peer.raft.is_leader() || peer.raft.status().commit < peer.raft.status().last.index {

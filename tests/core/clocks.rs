@@ -1,4 +1,4 @@
-//! The times of log entries when the clocks of leaders are wrong.
+//! Tests the timestamps of log entries when leaders have wrong clocks.
 
 use bytes::Bytes;
 use zraft::raft::{ConfigValues, Entry, MemStorage, Write};
@@ -6,7 +6,7 @@ use zraft::types::Incarnation;
 
 use crate::peer::{Peer, configuration};
 
-/// Makes the only peer of its cluster lead and write one entry, with its clock at `clock_ms`.
+/// Elects the only peer of a cluster and makes it write one entry, with its clock at `clock_ms`.
 fn lead(peer: &mut Peer, clock_ms: u64) {
     for _ in 0..100 {
         peer.raft.tick(clock_ms);
@@ -22,8 +22,8 @@ fn lead(peer: &mut Peer, clock_ms: u64) {
     while peer.persist_one() {}
 }
 
-/// If entries had the leader's plain wall clock, a new leader with a fast clock would expire all sessions, and one with
-/// a slow clock would turn time back.
+/// If entries simply carried the leader's wall clock, a new leader with a fast clock would expire all sessions, and one
+/// with a slow clock would move time backwards.
 #[test]
 fn time_does_not_go_back_with_a_leader_whose_clock_is_behind() {
     let mut disk = MemStorage::default();
@@ -39,7 +39,7 @@ fn time_does_not_go_back_with_a_leader_whose_clock_is_behind() {
     assert!(times.iter().filter(|time| **time == 5_000).count() >= 5, "until then it stands still: {times:?}");
 }
 
-/// A clock that was ahead for a moment must not stop the log's time until all clocks have caught up.
+/// A clock that was briefly ahead must not freeze log time until all clocks have caught up.
 #[test]
 fn time_goes_on_slowly_while_the_log_is_ahead_of_the_clock() {
     let mut disk = MemStorage::default();
@@ -61,7 +61,7 @@ fn time_goes_on_slowly_while_the_log_is_ahead_of_the_clock() {
     assert_eq!([write_at(1_500), write_at(12_000), write_at(12_001)], [10_500, 12_000, 12_001]);
 }
 
-/// A node that starts with a clock of 1970 may lead before its clock is set.
+/// A node that boots with its clock at 1970 can become leader before the clock is set.
 #[test]
 fn time_does_not_leap_ahead_when_a_clock_is_set() {
     const NOW_MS: u64 = 1_800_000_000_000;
@@ -75,7 +75,7 @@ fn time_does_not_leap_ahead_when_a_clock_is_set() {
         peer.disk.entries().last().unwrap().time_ms
     };
     assert_eq!(write_at(5_000), NOW_MS);
-    // The clock is right again, and a little behind the log.
+    // The clock is correct again, and slightly behind the log.
     assert_eq!(
         [write_at(NOW_MS - 100), write_at(NOW_MS - 80), write_at(NOW_MS + 20)],
         [NOW_MS, NOW_MS + 10, NOW_MS + 20]

@@ -1,5 +1,5 @@
-//! Leaders that are frozen: their connections stay open, and they say nothing. A long silence must lead to an election
-//! soon, and a short one to none.
+//! Tests frozen leaders, whose connections stay open but silent. A long silence must quickly cause an election, and a
+//! short one must not.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use zraft::types::Incarnation;
 use crate::peer::{Peer, configuration};
 
 const SEEDS: u64 = 100;
-/// Ticks after which followers have measured their leader's heartbeats.
+/// The number of ticks that followers need to measure their leader's heartbeats.
 const MEASURED_TICKS: u32 = 1500;
 
-/// Three peers that replicate as nodes do. A message arrives in the tick in which it is sent.
+/// Three peers that replicate the way nodes do. Messages arrive in the tick in which they are sent.
 struct Cluster {
     peers: BTreeMap<Incarnation, Peer>,
     frozen: Option<Incarnation>,
@@ -24,7 +24,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster, and runs it until it has a leader whose heartbeats are measured.
+    /// Starts a cluster and runs it until it has a leader whose heartbeats the followers have measured.
     fn start(seed: u64) -> Self {
         let values = ConfigValues { is_quorum_first: true, ..ConfigValues::default() };
         let start = |id: u64| {
@@ -44,7 +44,7 @@ impl Cluster {
         self.peers.iter().find(leads).map(|(id, _)| *id)
     }
 
-    /// A tick of all running peers. Sometimes a client writes.
+    /// Ticks all running peers, and sometimes performs a write.
     fn tick(&mut self) {
         if self.rng.random_bool(0.3) {
             self.write();
@@ -55,7 +55,7 @@ impl Cluster {
         self.deliver_all();
     }
 
-    /// Commits an entry if there is a leader. Only one follower gets it before the next tick.
+    /// Commits an entry if there is a leader. Only one follower receives it before the next tick.
     fn write(&mut self) {
         if let Some(leader) = self.leader() {
             let peer = self.peers.get_mut(&leader).unwrap();
@@ -84,14 +84,14 @@ impl Cluster {
         }
     }
 
-    /// Freezes the leader for some ticks.
+    /// Freezes the leader for `ticks` ticks.
     fn pause_leader(&mut self, ticks: u32) {
         self.frozen = Some(self.leader().expect("there is a leader"));
         (0..ticks).for_each(|_| self.tick());
         self.frozen = None;
     }
 
-    /// Freezes the leader after a write, and returns the number of ticks until another one leads.
+    /// Freezes the leader after a write, and returns the number of ticks until another peer is elected.
     fn ticks_until_next_leader(&mut self) -> u32 {
         self.write();
         self.frozen = Some(self.leader().expect("there is a leader"));
@@ -124,7 +124,7 @@ fn a_leader_that_comes_back_follows_the_next_one() {
     assert!(leaders.iter().all(|leader| *leader == leaders[0]), "{leaders:?}");
 }
 
-/// Processes of busy nodes pause for 100 to 200 ms, which are up to four ticks.
+/// Processes on busy nodes stall for 100 to 200 ms, which is up to four ticks.
 #[test]
 fn a_short_pause_of_the_leader_causes_no_election() {
     for seed in 0..SEEDS {

@@ -1,4 +1,4 @@
-//! No message, however wrong, makes a peer panic or break a promise that it has made.
+//! Tests that no message, however malformed, makes a peer panic or break a promise that it has made.
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
@@ -17,7 +17,7 @@ const MESSAGES: usize = 300;
 struct Liar(ChaCha8Rng);
 
 impl Liar {
-    /// Mostly plausible numbers, sometimes extreme ones.
+    /// Returns a number that is usually plausible and sometimes extreme.
     fn number(&mut self) -> u64 {
         match self.0.random_range(0..20) {
             0 => u64::MAX,
@@ -104,8 +104,8 @@ fn no_message_makes_a_peer_panic_or_break_a_promise() {
         let mut disk = MemStorage::default();
         disk.write(&Write::bootstrap(configuration(3), 0)).expect("the first write fits");
         let mut peer = Peer::start(Incarnation(1), &ConfigValues::default(), disk, seed);
-        // The peer has followed a leader, so no message can convince it that its disk was rolled back. It would then
-        // ignore everything else.
+        // Let the peer follow a leader first, so that no message can convince it that its disk was rolled back. If one
+        // did, the peer would ignore all further messages.
         let (from, to) = (Incarnation(2), Incarnation(1));
         for (term, message) in
             [(1, Message::Heartbeat { commit: Index(1), round: 1 }), (2, Message::HeartbeatReply { round: 0 })]
@@ -174,7 +174,7 @@ fn invalid_messages_are_counted_and_change_nothing() {
         peer.raft.step(Envelope { from: Incarnation(2), to: Incarnation(1), term: Term(term), message }, 0);
         assert_eq!(peer.raft.status(), zraft::raft::Status { refused: count, ..before.clone() });
     }
-    // These contradict only the peer's own state, and the leader that it knows by then.
+    // These messages are invalid only given the peer's own state and the leader that it knows by then.
     let first = Message::Heartbeat { commit: Index(1), round: 1 };
     peer.raft.step(Envelope { from: Incarnation(3), to: Incarnation(1), term: Term(1), message: first }, 0);
     let invalid = [
@@ -200,7 +200,7 @@ fn messages_for_others_or_from_unknown_peers_change_nothing() {
     let strays = [
         (2, 3, vote.clone()),
         (1, 1, vote),
-        // An unknown peer may ask for votes, but its replies and reads are never valid.
+        // An unknown peer may request votes, but its replies and reads are never valid.
         (7, 1, Message::VoteReply { granted: false }),
         (7, 1, Message::PreVoteReply { granted: false }),
         (7, 1, Message::HeartbeatReply { round: 0 }),

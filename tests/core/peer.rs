@@ -1,5 +1,5 @@
-//! One Raft peer with what its driver would own: a disk, a state machine, snapshot files, and queues of the work that
-//! the core has asked for. Tests decide when each piece of work is done.
+//! A Raft peer together with everything that its driver would own: a disk, a state machine, snapshot files, and queues
+//! of the work that the core has requested. Tests decide when each piece of work is done.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -65,7 +65,7 @@ pub struct Peer {
     pub statuses: Vec<SoftState>,
 }
 
-/// Peers with these IDs, at generated addresses.
+/// Generates peers with these IDs and synthetic addresses.
 pub fn peers(ids: impl IntoIterator<Item = u64>) -> BTreeMap<Incarnation, PeerId> {
     let peer = |id: u64| (Incarnation(id), format!("p{id}@host:1").parse().expect("a peer's name"));
     ids.into_iter().map(peer).collect()
@@ -107,7 +107,7 @@ impl Peer {
         self.files = files;
     }
 
-    /// Queues what the core asks for, without doing it.
+    /// Queues the work that the core requests, without performing it.
     pub fn pump(&mut self) {
         while self.raft.has_ready() {
             let ready = self.raft.ready();
@@ -128,7 +128,7 @@ impl Peer {
         }
     }
 
-    /// Makes the oldest write durable, and reports it.
+    /// Makes the oldest write durable and reports it to the core.
     pub fn persist_one(&mut self) -> bool {
         let Some(write) = self.writes.pop_front() else { return false };
         self.disk.write(&write).expect("writes fit the disk");
@@ -143,7 +143,7 @@ impl Peer {
         true
     }
 
-    /// Runs the machine's oldest job, and returns the entries that it has applied.
+    /// Runs the machine's oldest job and returns the entries that it applied.
     pub fn work_one(&mut self) -> Option<Vec<Entry>> {
         let applied = match self.jobs.pop_front()? {
             Job::Install(meta) => {

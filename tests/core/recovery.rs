@@ -1,9 +1,9 @@
-//! A cluster is recovered from the disk of one peer, and its former members come back after all.
+//! Simulates disaster recovery: a cluster is recovered from one peer's disk, and then its former members come back.
 //!
-//! As on real nodes, the node of the recovered peer has nobody for messages to its former ID, and sooner or later tells
-//! their sender that the cluster was recovered without it. Until then former members may form a majority among
-//! themselves. Nothing of that may reach the recovered cluster, and whoever has acknowledged entries that it lacks must
-//! find them.
+//! As on real nodes, the recovered peer's node drops messages addressed to its former ID, and eventually notifies their
+//! sender that the cluster was recovered without it. Until then, former members can form a majority among themselves.
+//! Nothing that they do may reach the recovered cluster, and a former member must detect any acknowledged entries that
+//! the recovered cluster lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +19,9 @@ use crate::sample::number;
 
 const SAMPLED_SEEDS: u64 = 60;
 const SEEDS: u64 = 1000;
-/// The ID of the recovered peer. Those of peers that join it follow.
+/// The ID of the recovered peer. Peers that join it get the following IDs.
 const RECOVERED: Incarnation = Incarnation(100);
-/// The recovered cluster must have its new members after so many steps.
+/// The recovered cluster must have its new members within this many steps.
 const MAX_STEPS: u64 = 5000;
 
 /// The disk from which the cluster was recovered.
@@ -39,7 +39,7 @@ struct Cluster {
     /// Peers that are cut off.
     cut_off: BTreeSet<Incarnation>,
     now: u64,
-    /// The committed entries of the former cluster, and those of the recovered one.
+    /// The committed entries of the former cluster and of the recovered one.
     committed: [BTreeMap<Index, Term>; 2],
     recovery: Option<Recovery>,
 }
@@ -82,7 +82,7 @@ impl Cluster {
         }
     }
 
-    /// Does all that a peer asks for, and notes what it finds committed.
+    /// Performs all work that a peer requests, and records the entries that it commits.
     fn settle(&mut self, id: Incarnation) {
         let peer = self.peers.get_mut(&id).unwrap();
         loop {
@@ -118,9 +118,9 @@ impl Cluster {
         }
     }
 
-    /// Tells a former member that the cluster was recovered without it.
+    /// Notifies a former member that the cluster was recovered without it.
     fn tell(&mut self, id: Incarnation) {
-        // New members know better: see `HostedPeer::is_from_before`.
+        // New members ignore the notification. See `HostedPeer::is_from_before`.
         if !is_recovered(id) {
             self.peers.get_mut(&id).unwrap().raft.exclude();
             self.settle(id);
@@ -128,7 +128,7 @@ impl Cluster {
         }
     }
 
-    /// A former member must find every committed entry of its log that the recovered cluster lacks.
+    /// Asserts that a former member detects every committed entry in its log that the recovered cluster lacks.
     fn check_missing(&self, id: Incarnation) {
         let (Recovery { outline, log, .. }, peer) = (self.recovery.as_ref().unwrap(), &self.peers[&id]);
         let first = peer.raft.first_missing_in(outline);
@@ -140,7 +140,7 @@ impl Cluster {
         }
     }
 
-    /// All peers stop. One goes on alone, and the others start again.
+    /// Stops all peers, recovers one as a single-peer cluster, and restarts the others.
     fn recover(&mut self) {
         let former = self.peers.keys().copied().choose(&mut self.rng).unwrap();
         let mut disk = self.peers.remove(&former).unwrap().disk;
@@ -159,7 +159,7 @@ impl Cluster {
         self.peers.insert(id, Peer::start(id, &self.values, disk, self.rng.random()));
     }
 
-    /// Whether the recovered cluster has three members, and works.
+    /// Returns whether the recovered cluster has three members and is making progress.
     fn has_grown(&self) -> bool {
         self.peers.values().any(|peer| {
             let (raft, configuration) = (&peer.raft, peer.raft.configuration());

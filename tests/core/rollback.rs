@@ -1,11 +1,11 @@
-//! A peer whose files were rolled back, before anybody has noticed that.
+//! Tests a peer whose files were rolled back before the rollback is detected.
 
 use zraft::raft::{ConfigValues, Entry, Envelope, MemStorage, Message, Payload, Write};
 use zraft::types::{Incarnation, Index, LogPosition, Term};
 
 use crate::peer::{Peer, configuration};
 
-/// Delivers a message of the leader of a term, whose number it has.
+/// Delivers a message from the leader of `term`, whose ID equals the term.
 fn deliver(peer: &mut Peer, term: u64, message: Message) {
     peer.raft.step(Envelope { from: Incarnation(term), to: Incarnation(1), term: Term(term), message }, 0);
     peer.pump();
@@ -25,7 +25,8 @@ fn a_heartbeat_does_not_commit_an_entry_that_the_leader_had_overwritten() {
     disk.write(&Write::bootstrap(configuration(3), 0)).unwrap();
     let mut peer = Peer::start(Incarnation(1), &values, disk, 1);
     append_second_entry(&mut peer, 2);
-    // These are the older files. The leader of term 3 knows that the peer has acknowledged another second entry since.
+    // The peer now runs on its older files. The leader of term 3 knows that it has since acknowledged a different entry
+    // 2.
     peer.restart(&values, 2);
     let heartbeat = || Message::Heartbeat { commit: Index(2), round: 1 };
     deliver(&mut peer, 3, heartbeat());

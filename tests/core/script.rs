@@ -1,5 +1,5 @@
-//! Runs the golden scripts in `tests/raft/*.golden`. Each is one scenario of a small cluster; a command prints what the
-//! peers do. `UPDATE_GOLDENFILES=1 cargo test --test core` rewrites the outputs.
+//! Runs the golden scripts in `tests/raft/*.golden`. Each script is one scenario on a small cluster, and each command
+//! prints what the peers do. `UPDATE_GOLDENFILES=1 cargo test --test core` rewrites the expected output.
 //!
 //! | command | what it does |
 //! |---|---|
@@ -7,24 +7,24 @@
 //! | `join ID` | starts a peer with an empty log |
 //! | `members ID PEER...` | asks a leader to change the voters to these |
 //! | `transfer ID TO` | asks a leader to transfer leadership to a peer |
-//! | `disk ID TERM...` | replaces a peer by one whose log has entry 1 and then entries of these terms |
+//! | `disk ID TERM...` | replaces a peer with one whose log has entry 1 and then entries of these terms |
 //! | `campaign ID` | ticks a peer until its role changes |
-//! | `campaign-if-leaderless ID` | asks a peer to campaign at once if it knows no leader |
+//! | `campaign-if-leaderless ID` | asks a peer to campaign immediately if it knows no leader |
 //! | `tick ID [COUNT]` | ticks a peer once, or COUNT times |
-//! | `send-deferred ID` | has a leader send the appends that quorum-first replication has deferred |
+//! | `send-deferred ID` | makes a leader send the appends that quorum-first replication has deferred |
 //! | `propose ID DATA...`, `read ID` | proposes entries; asks for a read index |
-//! | `persist ID [COUNT]` | makes the oldest writes durable; without COUNT all |
-//! | `deliver`, `drop`, `repeat [from=ID] [to=ID] [nth=N]` | delivers, loses or copies these messages in flight |
-//! | `deliver ... report=lost`, `report=failed` | delivers a snapshot; its sender learns nothing, or of a failure |
-//! | `suspect ID` | tells a peer that its leader may be gone |
-//! | `forget ID` | tells a peer that the process of its leader has ended |
+//! | `persist ID [COUNT]` | makes the oldest COUNT writes durable; by default all |
+//! | `deliver`, `drop`, `repeat [from=ID] [to=ID] [nth=N]` | delivers, drops or duplicates these messages in flight |
+//! | `deliver ... report=lost`, `report=failed` | delivers a snapshot; its sender gets no report, or a failure |
+//! | `suspect ID` | notifies a peer that its leader might be gone |
+//! | `forget ID` | notifies a peer that its leader's process has exited |
 //! | `settle` | persists and delivers everything until nothing is left |
 //! | `stall ID`, `unstall ID` | excludes a peer's disk from `settle`, and includes it again |
-//! | `cut ID...`, `heal` | loses all messages between these peers and the others; ends that |
-//! | `crash ID`, `restart ID` | stops a peer, whose unpersisted writes are lost; starts it again |
-//! | `copy ID`, `restore ID` | copies a peer's disk; puts the copy in its place while the peer is down |
-//! | `rolled-back ID` | tells a peer that its disk was rolled back to an older copy |
-//! | `doubt ID TICKS` | tells a peer that is alone by its disk that this was rolled back; it waits for other leaders |
+//! | `cut ID...`, `heal` | drops all messages between these peers and the others; heals the partition |
+//! | `crash ID`, `restart ID` | stops a peer, whose unpersisted writes are lost; restarts it |
+//! | `copy ID`, `restore ID` | copies a peer's disk; restores the copy while the peer is down |
+//! | `rolled-back ID` | notifies a peer that its disk was rolled back to an older copy |
+//! | `doubt ID TICKS` | notifies a sole member that its disk was rolled back; it waits for other leaders |
 //! | `snapshot ID [KEEP]` | takes a snapshot and discards the log before it, except for the last KEEP entries |
 //! | `status [ID...]` | shows the state of peers |
 
@@ -45,11 +45,11 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 /// A message in flight, with the content of the snapshot that it announces.
 type InFlight = (Envelope, Option<Machine>);
 
-/// Whether a message arrives, and what its sender learns of that.
+/// Whether a message arrives, and what is reported to its sender.
 #[derive(Clone, Copy)]
 struct Fate {
     arrives: bool,
-    /// The report to the sender of a snapshot, whether it arrived; none if the report is lost.
+    /// The delivery status that is reported to the sender of a snapshot, or `None` if the report is lost.
     report: Option<bool>,
 }
 
@@ -57,7 +57,7 @@ impl Fate {
     const ARRIVES: Self = Self { arrives: true, report: Some(true) };
     const LOST: Self = Self { arrives: false, report: Some(false) };
 
-    /// The message arrives; `report` is the argument of `deliver`.
+    /// Returns a successful delivery. `report` is the argument of `deliver`.
     fn arrives(report: Option<&str>) -> Outcome<Self> {
         let report = match report {
             None => Some(true),
@@ -69,7 +69,7 @@ impl Fate {
     }
 }
 
-/// Rounds after which `settle` fails, and ticks after which `campaign` does.
+/// Maximum number of rounds in `settle`, and of ticks in `campaign`.
 const MAX_ROUNDS: usize = 200;
 
 #[derive(Default)]
@@ -188,7 +188,7 @@ impl Script {
         self.peers.get_mut(&id).ok_or(format!("there is no {id}").into())
     }
 
-    /// Calls the core of a peer, and prints what the peer does then.
+    /// Calls into a peer's core and prints what the peer does in response.
     fn call(&mut self, id: Incarnation, call: impl FnOnce(&mut Raft)) -> Outcome {
         call(&mut self.peer(id)?.raft);
         self.pump(id)
@@ -352,7 +352,7 @@ impl Script {
         Err("the cluster does not settle".into())
     }
 
-    /// Prints what the peer does. Its machine's jobs and its log reads are done at once.
+    /// Prints what the peer does. Its machine's jobs and its log reads complete immediately.
     fn pump(&mut self, id: Incarnation) -> Outcome {
         let output = &mut self.output;
         let peer = self.peers.get_mut(&id).ok_or("no such peer")?;

@@ -1,4 +1,4 @@
-//! Which snapshots of its own machine a peer accepts.
+//! Tests which locally taken snapshots a peer accepts.
 
 use bytes::Bytes;
 use zraft::raft::{ConfigValues, MemStorage, SnapshotMeta, Write};
@@ -6,8 +6,8 @@ use zraft::types::{Incarnation, Index, LogPosition, Term};
 
 use crate::peer::{Peer, configuration};
 
-/// A cluster of one whose peer has committed an entry of term 1, a no-op of term 2, and five commands. Its machine was
-/// given as many of them as `max_apply_bytes` allows.
+/// Returns the peer of a single-peer cluster that has committed an entry in term 1, a no-op in term 2, and five
+/// commands. Its machine has received as many of them as `max_apply_bytes` allows.
 fn peer(max_apply_bytes: usize) -> Peer {
     let mut disk = MemStorage::default();
     disk.write(&Write::bootstrap(configuration(1), 0)).unwrap();
@@ -29,7 +29,7 @@ fn settle(peer: &mut Peer) {
     }
 }
 
-/// Reports a snapshot to the peer. Returns whether the peer accepts it, which is when it writes to its disk.
+/// Reports a snapshot to the peer. Returns whether the peer accepted it, which shows as a write to its disk.
 fn report_snapshot(peer: &mut Peer, term: u64, index: u64, keep: u64) -> bool {
     let position = LogPosition::new(Term(term), Index(index));
     peer.raft.snapshot_taken(SnapshotMeta { position, time_ms: 0, configuration: configuration(1) }, keep);

@@ -1,4 +1,4 @@
-//! Power cuts, kills and failed syncs while the state of a service is committed to its database.
+//! Tests power cuts, kills and failed syncs while a service's state is being committed to its database.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ fn header(index: u64) -> SnapshotHeader {
     }
 }
 
-/// A service with the state of a checkpoint.
+/// Creates a service with the state of `checkpoint`.
 fn service(checkpoint: Option<&Arc<Checkpoint>>) -> Service {
     let factory = ServiceFactory::new(Arc::new(Seats::default()), 1 << 30);
     let state = checkpoint.map(|checkpoint| State::of_base(Arc::clone(checkpoint) as Arc<dyn Base>).unwrap());
@@ -85,7 +85,7 @@ fn change(service: &mut Service, index: u64, rng: &mut ChaCha8Rng) {
     }
 }
 
-/// What the database must have: the state that was committed last, or the one whose commit was interrupted.
+/// The states that the database may contain: the last committed one, or the one whose commit was interrupted.
 #[derive(Default)]
 struct Expected {
     committed: Option<(u64, Vec<u8>)>,
@@ -108,11 +108,11 @@ impl Expected {
     }
 }
 
-/// A process that commits until the disk fails it, or it has enough.
+/// Simulates one process, which commits a few times or until the disk fails.
 fn run(disk: &SimDisk, expected: &mut Expected, next: &mut u64, rng: &mut ChaCha8Rng) -> Result<(), StoreError> {
     let engine = open(disk)?;
     let snapshots = engine.snapshots();
-    // What was expected stays if the disk fails now.
+    // Keep the previous expectation if the disk fails now.
     let before = (expected.committed.clone(), expected.in_doubt.clone());
     let mut checkpoint = expected.find(&snapshots).inspect_err(|_| {
         (expected.committed, expected.in_doubt) = before.clone();

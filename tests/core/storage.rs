@@ -1,4 +1,4 @@
-//! What every storage of a peer must do: `MemStorage`, and the store on redb.
+//! Conformance tests for both implementations of a peer's storage: `MemStorage` and the store on redb.
 
 use zraft::raft::{
     Entry, HardState, LogRead, LogReadPurpose, MemStorage, Payload, PersistentState, SnapshotMeta, Write, WriteToken,
@@ -9,7 +9,7 @@ use crate::peer::configuration;
 
 /// The storage of one peer.
 trait Storage {
-    /// Makes a write durable, or refuses it. After a refusal the storage is unusable.
+    /// Makes a write durable or rejects it. The storage is unusable after a rejection.
     fn write(&mut self, write: &Write) -> Result<(), String>;
     fn read(&mut self, read: &LogRead) -> Vec<Entry>;
     /// Drops everything that is not durable, and returns the state that a restarted peer finds.

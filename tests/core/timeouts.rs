@@ -1,4 +1,4 @@
-//! Election timeouts are spread, so that split votes are rare (thesis section 3.4).
+//! Tests that election timeouts are randomized so that split votes are rare (thesis section 3.4).
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use crate::peer::{Peer, configuration};
 const PEERS: u64 = 5;
 const ROUNDS: usize = 1000;
 
-/// A peer of five that receives nothing. Each `PreVote` that it sends ends one election timeout.
+/// A member of a five-peer cluster that receives no messages. Each `PreVote` that it sends marks the end of one
+/// election timeout.
 struct IsolatedPeer(Peer);
 
 impl IsolatedPeer {
@@ -22,7 +23,7 @@ impl IsolatedPeer {
         Self(peer)
     }
 
-    /// Ticks until it next sends `PreVote`: first as a follower, later as a candidate that got no answer.
+    /// Returns the number of ticks until the next `PreVote`, first as a follower and later as an unanswered candidate.
     fn timeout(&mut self) -> u32 {
         let is_pre_vote = |envelope: &Envelope| matches!(envelope.message, Message::PreVote { .. });
         let peer = &mut self.0;
@@ -36,7 +37,7 @@ impl IsolatedPeer {
     }
 }
 
-/// The percentage of rounds in which several peers time out first at once.
+/// Returns the percentage of rounds in which several peers tie for the first timeout.
 fn conflicts(mut round: impl FnMut() -> Vec<u32>) -> usize {
     let conflict = |timeouts: Vec<u32>| {
         let first = timeouts.iter().min().copied();

@@ -1,4 +1,4 @@
-//! Entries, writes and messages as text, for golden scripts and traces.
+//! Formats entries, writes and messages for golden scripts and traces.
 
 use zraft::raft::{AppendReply, Configuration, Entry, Envelope, HardState, Message, Payload, Write};
 use zraft::types::{Incarnation, LogPosition};

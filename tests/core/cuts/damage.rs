@@ -1,4 +1,5 @@
-//! Flipped bits, truncated files and zeroed sectors. The store must report the damaged file, or lose nothing.
+//! Tests flipped bits, truncated files and zeroed sectors. The store must either report the damaged file or lose
+//! nothing.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -9,8 +10,8 @@ use zraft::store::{StorageEngine, StoreError};
 use super::node::{LOG_DIR, Node, options};
 use crate::sim::faults::Counts;
 
-/// A node that has worked for a while, and whose store was closed or whose process was killed. There was no power cut:
-/// after one, a damaged newest commit batch could not be distinguished from a torn one.
+/// Returns a node that ran for a while and then either closed its store or was killed. There is no power cut, because
+/// after one, damage to the newest commit batch would be indistinguishable from a torn write.
 fn node(seed: u64, is_closed: bool) -> Node {
     let mut node = Node::new(seed);
     let mut engine = node.open().expect("there is power");
@@ -29,7 +30,7 @@ fn log_path() -> PathBuf {
     Path::new(LOG_DIR).join("log.redb")
 }
 
-/// The write-ahead log, which holds the newest commit batches until the database has them.
+/// Returns the path of the WAL, which holds the newest commit batches until they reach the database.
 fn wal_path() -> PathBuf {
     Path::new(LOG_DIR).join("log.ahead")
 }
@@ -43,7 +44,7 @@ enum Damage {
 }
 
 impl Damage {
-    /// Damages of a file: at each of its first bytes, and at every `step`th after them.
+    /// Lists the damage to try: at each of the first bytes of a file, and at every `step`th byte after that.
     fn of(size: usize, step: usize) -> Vec<Self> {
         let bytes = (0..400.min(size)).chain((400..size).step_by(step));
         let flips = bytes.clone().map(|byte| Self::Flip { byte, bit: (byte % 8) as u8 });
@@ -63,7 +64,7 @@ impl Damage {
     }
 }
 
-/// Whether an error reports this file as damaged.
+/// Returns whether `error` reports `file` as damaged.
 fn blames(error: &StoreError, file: &Path) -> bool {
     match error {
         StoreError::Corrupt { path, .. }
@@ -75,7 +76,7 @@ fn blames(error: &StoreError, file: &Path) -> bool {
 
 #[test]
 fn a_damaged_log_is_reported_or_loses_nothing() {
-    // The commit batches in the write-ahead log take only the first part of its file.
+    // Commit batches occupy only the first part of the WAL file.
     for (seed, is_closed, path, damaged_bytes, step) in [
         (0, true, log_path(), usize::MAX, 509),
         (1, false, log_path(), usize::MAX, 509),
@@ -99,7 +100,7 @@ fn a_damaged_log_is_reported_or_loses_nothing() {
     }
 }
 
-/// The cache does not hold all pages, so the store reads some of them from the file after it was damaged.
+/// The cache cannot hold all pages, so the store reads some from the file after it has been damaged.
 #[test]
 fn a_log_that_is_damaged_while_it_is_open_gives_no_wrong_data() {
     let mut counts = Counts::default();

@@ -1,15 +1,15 @@
-//! Power cuts under a node's store. All of it (the log, snapshots, components) runs on a simulated disk. A seed
-//! determines the whole run. To run any number of seeds, in parts if need be (32000 give a million power cuts):
+//! Tests the store against power cuts. The log, snapshots and components all live on a simulated disk, and a seed
+//! determines the whole run. To run any range of seeds (32,000 seeds give a million power cuts):
 //!
 //! ```text
 //! CUTS_FROM=0 CUTS_SEEDS=32000 \
 //!     cargo test --release --no-default-features --features store --test core power_cuts -- --nocapture
 //! ```
 //!
-//! After each cut the store is opened and compared with a model. Acknowledged commit batches must be there, and the one
-//! that was in progress as a whole or not at all, for all peers. The snapshot that a peer refers to must be whole, and
-//! no useless files may be left. The run prints how often each event occurred, and fails if one of [`MUST_OCCUR`] never
-//! did. A failure prints its seed.
+//! After each cut, the test opens the store and compares it with a model. Acknowledged commit batches must be present,
+//! and a batch that was in progress must be either fully present or absent, across all peers. The snapshot that a peer
+//! refers to must be complete, and no stale files may remain. The run prints a count of each event, and fails if one in
+//! [`MUST_OCCUR`] never occurred. A failure prints its seed.
 
 mod damage;
 mod model;
@@ -26,18 +26,18 @@ pub use node::options;
 use crate::sample::number;
 use crate::sim::faults::Counts;
 
-/// Seeds of a full run.
+/// The number of seeds in a full run.
 const SEEDS: u64 = 350;
-/// Seeds of a sample.
+/// The number of seeds in a sampled run.
 const SAMPLED_SEEDS: u64 = 70;
-/// How often the node of a seed is started.
+/// The number of times the node is started per seed.
 const STARTS: u64 = 40;
-/// From this many seeds on, every event of [`MUST_OCCUR`] must have occurred.
+/// A run with at least this many seeds must include every event in [`MUST_OCCUR`].
 const SEEDS_FOR_ALL_KINDS: u64 = 200;
-/// Seeds between two reports of progress.
+/// The number of seeds between progress reports.
 const REPORT_EVERY: u64 = 1000;
 
-/// Events that must occur in every run of enough seeds.
+/// Events that every sufficiently long run must include.
 const MUST_OCCUR: [&str; 35] = [
     "commit batch in doubt: kept",
     "commit batch in doubt: lost",
@@ -82,7 +82,7 @@ fn run(seed: u64) -> Counts {
     node.counts
 }
 
-/// Starts and ends the node many times, and opens its store a last time.
+/// Starts and stops the node many times, then opens its store once more.
 fn run_node(node: &mut Node) {
     (0..STARTS).for_each(|_| node.run_process());
     while node.open().is_none() {

@@ -1,4 +1,4 @@
-//! The expected content of a node's store, and random changes of it.
+//! A model of a node's store, and generators of random changes to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use zraft::types::{Digest, Incarnation, Index, LogPosition, Term};
 
 use crate::peer::configuration;
 
-/// The peers of a node, as its store must return them.
+/// The peers that a node's store is expected to contain.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     pub peers: BTreeMap<Incarnation, Peer>,
@@ -69,7 +69,7 @@ impl Model {
         Ok(())
     }
 
-    /// The snapshots that the peers refer to.
+    /// Returns the snapshots that the peers refer to.
     pub fn snapshots(&self) -> BTreeSet<(Incarnation, LogPosition)> {
         let snapshot =
             |(id, peer): (&Incarnation, &Peer)| Some((*id, peer.storage.state().snapshot.as_ref()?.position));
@@ -82,13 +82,13 @@ impl Model {
 }
 
 impl Peer {
-    /// The newest term of the log and the vote.
+    /// Returns the highest term in the log or the hard state.
     fn term(&self) -> u64 {
         let state = self.storage.state();
         state.hard_state.term.max(state.last_position().term).0
     }
 
-    /// A write such as Raft makes: it appends or replaces entries, votes, or truncates the log.
+    /// Generates a write like those of Raft: it appends or replaces entries, records a vote, or truncates the log.
     pub fn random_write(&self, rng: &mut ChaCha8Rng) -> Write {
         let state = self.storage.state();
         let (base, last, term) = (self.covered().0, state.last.0, self.term());
@@ -115,25 +115,25 @@ impl Peer {
         write
     }
 
-    /// The last entry that a snapshot covers. Entries up to it are never truncated.
+    /// Returns the last index covered by a snapshot. Entries up to it are never truncated.
     fn covered(&self) -> Index {
         let state = self.storage.state();
         state.snapshot.as_ref().map_or(state.base.index, |snapshot| snapshot.position.index.max(state.base.index))
     }
 
-    /// A position up to which a new snapshot may be taken, if the log has entries that no snapshot covers.
+    /// Picks a position for a new snapshot. Returns `None` if a snapshot already covers the whole log.
     pub fn random_position(&self, rng: &mut ChaCha8Rng) -> Option<LogPosition> {
         let state = self.storage.state();
         let index = Index((self.covered().0 + 1..=state.last.0).choose(rng)?);
         Some(LogPosition::new(state.term_at(index)?, index))
     }
 
-    /// The position of a snapshot that a leader may send: beyond the end of the log.
+    /// Picks a position beyond the end of the log, as for a snapshot sent by a leader.
     pub fn position_ahead(&self, rng: &mut ChaCha8Rng) -> LogPosition {
         LogPosition::new(Term(self.term() + 1), Index(self.storage.state().last.0 + rng.random_range(1..5)))
     }
 
-    /// A request for all entries of the log.
+    /// Returns a request for all entries in the log.
     pub fn whole_log(&self) -> LogRead {
         let state = self.storage.state();
         LogRead { purpose: LogReadPurpose::Apply, from: state.base.index.next(), to: state.last, max_bytes: usize::MAX }

@@ -21,7 +21,7 @@ use crate::sim::faults::Counts;
 
 pub const LOG_DIR: &str = "/node/log";
 const SNAPSHOT_DIR: &str = "/node/snapshots";
-/// The most peers that a node has at once.
+/// Maximum number of peers on the node at one time.
 const MAX_PEERS: usize = 4;
 
 pub fn options() -> StoreOptions {
@@ -43,16 +43,16 @@ pub struct Node {
     pub limits: PurgeLimits,
     /// The content that the store has acknowledged.
     pub model: Model,
-    /// The content including the commit batch that was in progress when the power went off.
+    /// The content including the commit batch that was in progress when the power failed.
     in_doubt: Option<Model>,
     /// Another node, which sends snapshots to this one.
     leader: (SimDisk, Snapshots),
     components: BTreeSet<Digest>,
     component_in_doubt: Option<Digest>,
     next_peer: u64,
-    /// What a power cut interrupts now, by the name under which it is counted.
+    /// The current activity, as the name under which a power cut during it is counted.
     doing: &'static str,
-    /// How many times in a row the power has gone off while the store was opening.
+    /// The number of consecutive power cuts that hit the store while it was opening.
     failed_opens: usize,
     batches_since_purge: u64,
 }
@@ -85,12 +85,12 @@ impl Node {
         }
     }
 
-    /// The same node with a copy of its disk, which draws its random numbers from another seed.
+    /// Clones the node with a copy of its disk that uses a different random seed.
     pub fn fork(&self, seed: u64) -> Self {
         Self { disk: self.disk.fork(seed), ..self.clone() }
     }
 
-    /// Opens the store and checks all of it. Returns none if the power goes off meanwhile.
+    /// Opens and fully checks the store. Returns `None` if the power fails in the meantime.
     pub fn open(&mut self) -> Option<StorageEngine> {
         self.doing = ["cut while opening", "cut while opening again", "cut while opening for the third time"]
             [self.failed_opens.min(2)];
@@ -111,7 +111,7 @@ impl Node {
         Ok(engine)
     }
 
-    /// The value of a result, if it has one. Asserts that an error is due to a power cut or a failed sync.
+    /// Converts a result to an `Option`, asserting that any error was caused by a power cut or a failed sync.
     fn unless_off<T>(&mut self, result: Result<T, StoreError>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
@@ -123,7 +123,7 @@ impl Node {
         }
     }
 
-    /// Cuts the power, and restores it.
+    /// Cuts the power and restores it.
     pub fn cut(&mut self) {
         self.counts.count("power cut");
         self.counts.count(self.disk.went_off_at().unwrap_or("cut between two changes"));
@@ -168,8 +168,8 @@ impl Node {
         Ok(())
     }
 
-    /// Asserts that the folder of snapshots holds only those that peers refer to, and of each peer at most one newer
-    /// snapshot that was received in part.
+    /// Asserts that the snapshot directory holds only the snapshots that peers refer to, plus at most one newer,
+    /// partially received snapshot per peer.
     fn check_leftovers(&self) {
         if self.disk.went_off_at().is_none() {
             let expected: BTreeSet<_> = self.model.snapshots().into_iter().map(snapshot_path).collect();
@@ -190,7 +190,7 @@ impl Node {
         }
     }
 
-    /// The position of the snapshot that the peer has received in part. There is at most one.
+    /// Returns the position of the peer's partially received snapshot. There is at most one.
     fn partial_position(&self, incarnation: Incarnation) -> Option<LogPosition> {
         let folder = snapshot_path((incarnation, LogPosition::ZERO)).parent()?.to_owned();
         let name = self.paths(&folder).into_iter().find(|path| is_partial(path))?;
@@ -220,7 +220,7 @@ impl Node {
         found.iter().try_for_each(|digest| engine.components().get(*digest).map(drop))
     }
 
-    /// Starts a process and lets it work until the power goes off, a sync fails, or the process ends in another way.
+    /// Runs a process until the power fails, a sync fails, or the process stops for another reason.
     pub fn run_process(&mut self) {
         if self.rng.random_bool(0.3) {
             self.disk.cut_after(self.rng.random_range(0..40));
@@ -249,7 +249,7 @@ impl Node {
         }
     }
 
-    /// Ends a process in the middle of a change. Without a power cut, the next process also finds what was not synced.
+    /// Stops a process in the middle of a change. Unless the power is cut, the next process also sees unsynced data.
     fn stop(&mut self) {
         let has_failed = self.disk.has_failed_sync();
         if has_failed {
@@ -258,7 +258,7 @@ impl Node {
         if self.rng.random_bool(if has_failed { 0.7 } else { 0.15 }) { self.kill() } else { self.cut() }
     }
 
-    /// Does one random action. Returns none if the power goes off meanwhile.
+    /// Performs one random action. Returns `None` if the power fails in the meantime.
     pub fn act(&mut self, engine: &mut StorageEngine) -> Option<()> {
         match self.rng.random_range(0..20) {
             0..2 if self.model.peers.len() < MAX_PEERS => self.create_peer(engine),
@@ -276,7 +276,7 @@ impl Node {
         }
     }
 
-    /// Commits a batch of steps, which may fail only with the disk.
+    /// Commits a batch of steps. The commit may fail only if the disk does.
     fn commit(&mut self, engine: &mut StorageEngine, doing: &'static str, steps: &[Step]) -> Option<()> {
         self.doing = doing;
         self.batches_since_purge += 1;
@@ -312,7 +312,7 @@ impl Node {
         steps
     }
 
-    /// A commit batch of some writes, which the model has from now on.
+    /// Generates a commit batch of random writes and applies it to the model.
     pub fn random_batch(&mut self) -> Vec<Operation> {
         let steps = self.random_writes();
         steps.iter().for_each(|step| self.model.apply(step).expect("a random write fits"));
@@ -336,7 +336,7 @@ impl Node {
         let peer = &self.model.peers[&incarnation];
         let Some(position) = peer.random_position(&mut self.rng) else { return Some(()) };
         let mut write = self.refer_to(position);
-        // Some of the log that a snapshot covers may stay.
+        // Sometimes keep the part of the log that the snapshot covers.
         write.discard_through = write.discard_through.filter(|_| self.rng.random_bool(0.7));
         self.doing = "cut while writing a snapshot";
         let written = write_snapshot(&engine.snapshots(), incarnation, position);
@@ -349,7 +349,7 @@ impl Node {
         let Some(incarnation) = self.model.random_peer(&mut self.rng) else { return Some(()) };
         let peer = &self.model.peers[&incarnation];
         let ahead = peer.position_ahead(&mut self.rng);
-        // Mostly the leader resumes the snapshot that it has sent in part, if that is still useful.
+        // The leader usually resumes a partially sent snapshot if it is still useful.
         let resumed = self.partial_position(incarnation).filter(|resumed| {
             resumed.index > peer.storage.state().last && resumed.term == ahead.term && self.rng.random_bool(0.8)
         });
@@ -408,7 +408,7 @@ impl Node {
         self.unless_off(removed)
     }
 
-    /// Begins a snapshot and gives it up, or finishes one that no peer will refer to.
+    /// Either starts a snapshot and abandons it, or finishes one that no peer will refer to.
     fn abandon_snapshot(&mut self, engine: &mut StorageEngine) -> Option<()> {
         let Some(incarnation) = self.model.random_peer(&mut self.rng) else { return Some(()) };
         let position = self.model.peers[&incarnation].position_ahead(&mut self.rng);
@@ -443,7 +443,7 @@ impl Node {
     }
 }
 
-/// Describes the difference between the peers in the store and those of the model, if there is one.
+/// Describes how the peers in the store differ from the model, if they do.
 fn differs(stored: &[StoredPeer], model: &Model) -> Option<String> {
     let (found, expected): (Vec<_>, Vec<_>) =
         (stored.iter().map(|peer| peer.incarnation).collect(), model.peers.keys().copied().collect());
@@ -473,7 +473,7 @@ fn header(incarnation: Incarnation, position: LogPosition) -> SnapshotHeader {
     SnapshotHeader { cluster: ClusterId(7), meta: snapshot_meta(position), backend, chain, host }
 }
 
-/// The expected content of a peer's snapshot.
+/// Returns the expected content of a peer's snapshot.
 fn snapshot_data(incarnation: Incarnation, position: LogPosition) -> Vec<u8> {
     let size = [0, 10, 700, 5_000][(position.index.0 % 4) as usize];
     vec![(incarnation.0 + position.index.0 + position.term.0) as u8; size]

@@ -1,11 +1,11 @@
-//! Power cuts while the store returns unused space to the file system.
+//! Tests power cuts while the store returns unused space to the file system.
 
 use super::node::Node;
 use crate::sample::is_whole;
 
-/// The number of actions before that.
+/// The number of actions to perform before reclaiming space.
 const ACTS: usize = 60;
-/// With fewer changes of the disk, the store had no space to return.
+/// If reclaiming makes fewer disk changes than this, the store had no space to return.
 const LEAST_CHANGES: u64 = 20;
 
 #[test]

@@ -1,4 +1,4 @@
-//! A short scenario with a power cut at every change of the disk, and another one at every change of each recovery.
+//! Runs a short scenario with a power cut at every disk change, and a second cut at every change of each recovery.
 
 use std::path::Path;
 
@@ -10,20 +10,19 @@ use crate::sample::is_whole;
 
 /// The number of actions after the first start of the node.
 const ACTS: usize = 20;
-/// With this seed, one power cut hits a snapshot that is written, and not synced yet.
+/// With this seed, one power cut hits a snapshot that has been written but not yet synced.
 const SEED: u64 = 2;
-/// A shorter scenario would test too little.
+/// Minimum number of disk changes in the scenario. A shorter one would test too little.
 const LEAST_CHANGES: u64 = 150;
-/// Of this many changes, a sample tests one.
+/// A sampled run tests one in this many changes.
 const SAMPLED_EVERY: usize = 5;
 
-/// All changes, or a sample of them.
+/// Returns the changes to test: all of them, or a sample.
 fn changes() -> impl Iterator<Item = u64> {
     (0..).step_by(if is_whole() { 1 } else { SAMPLED_EVERY })
 }
 
-/// Runs the scenario until the power goes off at a change. Returns the node, and whether the scenario ended before
-/// that.
+/// Runs the scenario until the power fails at `change`. Returns the node and whether the scenario finished first.
 fn until_change(change: u64) -> (Node, bool) {
     let mut node = Node::new(SEED).fork(change);
     node.disk.cut_after(change);
@@ -56,7 +55,7 @@ fn the_power_may_go_off_at_every_change_and_again_at_every_change_of_the_recover
     }
 }
 
-/// Opens copies of the store, with a power cut at each change that opening makes.
+/// Opens copies of the store, cutting the power at each change that recovery makes.
 fn check_every_recovery(node: &Node) {
     for change in changes() {
         let mut copy = node.fork(change);
@@ -70,7 +69,7 @@ fn check_every_recovery(node: &Node) {
     }
 }
 
-/// The next process finds what a killed one did not sync, and must not take it for durable.
+/// The next process sees data that the killed one never synced, and must not treat it as durable.
 #[test]
 fn the_process_may_be_killed_at_every_change_before_the_power_goes_off() {
     for change in changes() {
@@ -84,8 +83,8 @@ fn the_process_may_be_killed_at_every_change_before_the_power_goes_off() {
     }
 }
 
-/// The log of an earlier release does not record which files belong to it. A process that was killed early may have
-/// created only some of them.
+/// A log from an earlier release has no manifest of its files. A process that was killed early might have created only
+/// some of them.
 #[test]
 fn the_power_may_go_off_at_every_change_of_the_first_start_after_an_earlier_release() {
     for change in changes() {
@@ -100,7 +99,7 @@ fn the_power_may_go_off_at_every_change_of_the_first_start_after_an_earlier_rele
     }
 }
 
-/// Turns the log into one of an earlier release. Returns whether there is a log yet.
+/// Converts the log to the format of an earlier release. Returns false if there is no log yet.
 fn forget_manifest(node: &Node) -> bool {
     let path = Path::new(LOG_DIR).join("log.redb");
     if node.disk.open(&path).is_err() {

@@ -1,22 +1,22 @@
-//! The content of a file: that of the page cache, the durable one, and the changes that lie between them.
+//! The content of a simulated file: its cached version, its durable version, and the unsynced changes between them.
 
 use std::collections::BTreeSet;
 
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-/// The size of a sector, which a disk writes whole or not at all.
+/// The size of a sector, which the disk writes atomically.
 const SECTOR_BYTES: usize = 512;
-/// The size of a page, which the page cache writes back as a whole.
+/// The size of a page, which is the unit of writeback from the page cache.
 const PAGE_BYTES: usize = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub struct Content {
     current: Vec<u8>,
     durable: Vec<u8>,
-    /// The changes that lead from the durable content to the current one.
+    /// The changes that turn the durable content into the current content.
     unsynced: Vec<Change>,
-    /// The numbers of pages that a failed sync has marked clean. The disk may not have their content.
+    /// The pages that a failed sync has marked clean. Their content might not be on the disk.
     failed: BTreeSet<usize>,
 }
 
@@ -44,7 +44,7 @@ impl Content {
         put(&mut self.current, offset, data);
         let (mut start, mut end) = (offset, offset + data.len());
         for page in offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES) {
-            // The page is dirty again, and is written back as a whole.
+            // The page becomes dirty again, so all of it will be written back.
             if self.failed.remove(&page) {
                 start = start.min(page * PAGE_BYTES);
                 end = end.max((page + 1) * PAGE_BYTES).min(self.current.len());
@@ -62,8 +62,8 @@ impl Content {
         }
     }
 
-    /// Fails a sync as ext4, XFS and btrfs do: a share of the sectors is on the disk, and all pages are marked clean.
-    /// Sizes are in the journal, and so durable.
+    /// Fails a sync the way ext4, XFS and btrfs do: only a fraction of the sectors reach the disk, but all pages are
+    /// marked clean. Size changes are journaled and therefore durable.
     pub fn fail_sync(&mut self, share: f64, rng: &mut ChaCha8Rng) {
         for change in self.unsynced.drain(..) {
             match change {
@@ -80,7 +80,7 @@ impl Content {
         }
     }
 
-    /// Writes back the dirty pages, and drops the page cache of the file.
+    /// Writes back the dirty pages and drops the file's page cache.
     pub fn drop_cache(&mut self) {
         self.sync();
         if !self.failed.is_empty() {
@@ -97,8 +97,8 @@ impl Content {
         self.failed.clear();
     }
 
-    /// Cuts the power. A share of the unsynced changes is kept: of each write any of its sectors. So a sector that was
-    /// written several times may have any of its contents.
+    /// Cuts the power, keeping each unsynced sector write or size change with probability `share`. A sector that was
+    /// written several times can end up with any of those versions.
     pub fn cut(&mut self, share: f64, rng: &mut ChaCha8Rng) {
         for change in self.unsynced.drain(..) {
             match change {
@@ -124,7 +124,7 @@ fn put(content: &mut Vec<u8>, offset: usize, data: &[u8]) {
     content[offset..offset + data.len()].copy_from_slice(data);
 }
 
-/// Splits a write at the borders of sectors. Returns each part with its offset.
+/// Splits a write at sector boundaries. Returns each part with its offset.
 fn sectors(mut offset: usize, mut data: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     std::iter::from_fn(move || {
         let left_in_sector = SECTOR_BYTES - offset % SECTOR_BYTES;

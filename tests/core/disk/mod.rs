@@ -1,12 +1,12 @@
-//! An in-memory disk that can lose power. Its seed determines everything that happens.
+//! An in-memory disk that can lose power. Its behaviour is fully determined by its seed.
 //!
-//! A power cut may lose what is not synced: of a file any of the written sectors and any change of its size, of a
-//! folder any of its names. What it keeps is random. The power goes off in the middle of a change, once a countdown of
-//! changes has run out, and every later operation fails. [`SimDisk::cut`] then leaves the disk as the next process
-//! finds it. If a process is only killed, the next one finds everything, synced or not.
+//! A power cut loses a random subset of the unsynced state: a file's written sectors and size changes, and a
+//! directory's entries. The power fails in the middle of a change, when a countdown of changes runs out, and every
+//! later operation returns an error. [`SimDisk::cut`] then puts the disk in the state that the next process finds. If a
+//! process is merely killed, the next one sees all data, synced or not.
 //!
-//! A sync may fail, like that of a thin volume that is full. Its pages are then marked clean. Until they are written
-//! again, their content can be read, but is lost when the cache is dropped or the power goes off.
+//! A sync can fail, as on a thinly provisioned volume that is full. The affected pages are then marked clean. Until
+//! they are rewritten, their content is still readable, but it is lost when the cache is dropped or the power fails.
 
 mod content;
 mod names;
@@ -26,7 +26,7 @@ use zraft::store::{Disk, DiskFile};
 use content::Content;
 use names::{FileId, Names};
 
-/// A handle to the disk; clones share it.
+/// A handle to the disk. Clones share the same disk.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<State>>);
 
@@ -36,25 +36,25 @@ struct State {
     contents: BTreeMap<FileId, Content>,
     /// The number of changes so far.
     changes: u64,
-    /// Changes until the power goes off.
+    /// The number of changes until the power fails.
     changes_left: Option<u64>,
-    /// The change in the middle of which the power went off.
+    /// The change during which the power failed.
     went_off_at: Option<&'static str>,
-    /// Syncs of files until one fails.
+    /// The number of file syncs until one fails.
     syncs_left: Option<u64>,
     has_failed_sync: bool,
     /// Whether requests to drop the page cache are ignored.
     keeps_cache: bool,
-    /// The number of the process that uses the disk. Files that a former one has opened are unusable.
+    /// Identifies the process that is using the disk. Handles opened by an earlier process are invalid.
     process_id: u64,
 }
 
-/// How much a power cut keeps of what was not synced.
+/// Describes how much unsynced state survives a power cut.
 #[derive(Clone, Copy)]
 pub struct Fate {
-    /// The probability that a part is kept.
+    /// The probability that each piece survives.
     share: f64,
-    /// Whether the kept changes of names are the first ones, as with a journaling file system.
+    /// Whether the surviving directory changes form a prefix, as on a journaling file system.
     in_order: bool,
 }
 
@@ -81,7 +81,7 @@ impl SimDisk {
         })))
     }
 
-    /// A copy of the disk, which from here on draws its random numbers from another seed.
+    /// Returns a copy of the disk that uses a different random seed from now on.
     pub fn fork(&self, seed: u64) -> Self {
         let state = self.state();
         let rng = ChaCha8Rng::seed_from_u64(seed);
@@ -89,37 +89,37 @@ impl SimDisk {
         Self(Arc::new(Mutex::new(State { rng, names, contents, ..*state })))
     }
 
-    /// The number of changes so far.
+    /// Returns the number of changes so far.
     pub fn changes(&self) -> u64 {
         self.state().changes
     }
 
-    /// Has the power go off after `changes` more changes, in the middle of the next one.
+    /// Schedules a power cut: `changes` more changes succeed, and the power fails during the next one.
     pub fn cut_after(&self, changes: u64) {
         self.state().changes_left = Some(changes);
     }
 
-    /// The change at which the power went off, if it is off.
+    /// Returns the change during which the power failed, or `None` if it is on.
     pub fn went_off_at(&self) -> Option<&'static str> {
         self.state().went_off_at
     }
 
-    /// Has a sync of a file fail after `syncs` more, if the process lives that long.
+    /// Schedules a failure: `syncs` more file syncs succeed and the next one fails, unless the process ends first.
     pub fn fail_sync_after(&self, syncs: u64) {
         self.state().syncs_left = Some(syncs);
     }
 
-    /// Whether a sync of the present process has failed.
+    /// Returns whether a sync has failed in the current process.
     pub fn has_failed_sync(&self) -> bool {
         self.state().has_failed_sync
     }
 
-    /// Ignores requests to drop the page cache or to read past it, but reports success.
+    /// Makes the disk silently ignore requests to drop or bypass the page cache.
     pub fn keep_cache(&self) {
         self.state().keeps_cache = true;
     }
 
-    /// Cuts the power, unless it is off already, and restores it.
+    /// Cuts the power, unless it is already off, and restores it.
     pub fn cut(&self) {
         let mut state = self.state();
         let State { rng, names, contents, .. } = &mut *state;
@@ -130,26 +130,26 @@ impl SimDisk {
         state.end_process();
     }
 
-    /// Kills the process, while the machine keeps running.
+    /// Kills the process while the machine keeps running.
     pub fn kill(&self) {
         self.state().end_process();
     }
 
-    /// The content of a file.
+    /// Returns the content of a file.
     pub fn content(&self, path: &Path) -> Vec<u8> {
         let state = self.state();
         let id = state.names.file(path).expect("a file");
         state.contents[&id].bytes().to_vec()
     }
 
-    /// Replaces the content of a file durably, without a change by the process.
+    /// Durably replaces the content of a file, without counting this as a change by the process.
     pub fn set_content(&self, path: &Path, bytes: &[u8]) {
         let mut state = self.state();
         let id = state.names.file(path).expect("a file");
         state.contents.insert(id, Content::durable(bytes));
     }
 
-    /// The file of a database. It is created if there is none.
+    /// Opens a database file, creating it if it does not exist.
     pub fn storage(&self, path: &Path) -> io::Result<impl StorageBackend + use<>> {
         let found = self.state().names.file(path);
         let id = match found {
@@ -164,7 +164,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // redb may panic on damage, but not while it holds this lock.
+        // redb can panic on damaged data, but not while it holds this lock.
         self.0.lock().expect("no panic within the disk")
     }
 
@@ -182,7 +182,7 @@ impl State {
         self.has_failed_sync = false;
     }
 
-    /// Syncs a file, or fails to.
+    /// Syncs a file, or injects a scheduled sync failure.
     fn sync_file(&mut self, id: FileId) -> io::Result<()> {
         let content = self.contents.get_mut(&id).expect("an open file has content");
         match &mut self.syncs_left {
@@ -207,7 +207,7 @@ impl State {
         }
     }
 
-    /// Counts a change, which `what` describes. Returns false if the power goes off in the middle of it.
+    /// Counts a change described by `what`. Returns false if the power fails during it.
     fn count(&mut self, what: &'static str) -> io::Result<bool> {
         self.need_power()?;
         self.changes += 1;
@@ -224,14 +224,14 @@ impl State {
         }
     }
 
-    /// Makes a change that a power cut may undo. Fails if the power goes off in the middle of it.
+    /// Makes a change that a power cut can undo. Returns an error if the power fails during it.
     fn change(&mut self, what: &'static str, act: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         let stays_on = self.count(what)?;
         act(self)?;
         if stays_on { Ok(()) } else { self.need_power() }
     }
 
-    /// Makes earlier changes durable. Does nothing and fails if the power goes off in the middle of it.
+    /// Makes earlier changes durable. If the power fails during the sync, it has no effect and returns an error.
     fn sync(&mut self, what: &'static str, act: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         if self.count(what)? { act(self) } else { self.need_power() }
     }
@@ -330,7 +330,7 @@ impl fmt::Debug for SimDisk {
     }
 }
 
-/// An open file: redb's, or one that is written and read from its beginning.
+/// An open file, used either by redb or for sequential reads and writes.
 #[derive(Debug)]
 struct Handle {
     disk: SimDisk,

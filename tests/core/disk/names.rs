@@ -1,4 +1,4 @@
-//! The tree of folders and the names in them: the current and the durable ones, and the changes that lie between them.
+//! The simulated directory tree: its current entries, its durable entries, and the unsynced changes between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::Fate;
 
-/// Identifies a file or a folder, whatever its name.
+/// Identifies a file or directory independently of its name, like an inode number.
 pub type FileId = u64;
 
 const ROOT: FileId = 0;
@@ -18,7 +18,7 @@ const ROOT: FileId = 0;
 #[derive(Clone, Debug)]
 pub struct Names {
     folders: BTreeMap<FileId, Folder>,
-    /// The changes of folders since their last sync, oldest first.
+    /// The changes to each directory since its last sync, oldest first.
     unsynced: Vec<(FileId, Change)>,
     next: FileId,
 }
@@ -52,14 +52,14 @@ impl Names {
         self.folder(path).is_ok()
     }
 
-    /// The names in a folder in the order of their creation, so that the order does not depend on random names.
+    /// Lists a directory in creation order, so that the order does not depend on random file names.
     pub fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
         let mut names: Vec<_> = self.folders[&self.folder(dir)?].current.iter().collect();
         names.sort_by_key(|(_, id)| **id);
         Ok(names.into_iter().map(|(name, _)| name.clone()).collect())
     }
 
-    /// Returns the file at a path, which is created if there is none.
+    /// Returns the file at `path`, creating it if it does not exist.
     pub fn create_file(&mut self, path: &Path) -> io::Result<FileId> {
         if let Ok(id) = self.file(path) {
             return Ok(id);
@@ -114,7 +114,8 @@ impl Names {
         Ok(())
     }
 
-    /// Cuts the power. A share of the unsynced changes is kept. Returns the files and folders that still have a name.
+    /// Cuts the power, keeping some of the unsynced changes. Returns the files and directories that are still
+    /// reachable.
     pub fn cut(&mut self, fate: Fate, rng: &mut ChaCha8Rng) -> BTreeSet<FileId> {
         let kept_first = match fate.share {
             0.0 => 0,
@@ -149,7 +150,7 @@ impl Names {
         self.next - 1
     }
 
-    /// Splits a path into its folder, which must exist, and the name.
+    /// Splits a path into its parent directory, which must exist, and its file name.
     fn place(&self, path: &Path) -> io::Result<(FileId, OsString)> {
         let folder = path.parent().ok_or(ErrorKind::NotFound).map(|above| self.folder(above))??;
         Ok((folder, path.file_name().expect("a path with a name").to_owned()))
@@ -182,7 +183,7 @@ impl Change {
                 names.remove(&name);
             }
             Self::Rename { from, to, id } => {
-                // The former name may be lost already, or may never have been durable.
+                // The old name might already be lost, or might never have been durable.
                 names.remove(&from);
                 names.insert(to, id);
             }

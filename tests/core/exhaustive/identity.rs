@@ -1,4 +1,4 @@
-//! The identity of a peer's state, by which the checker recognizes it.
+//! Computes a digest of a peer's state, which the checker uses to recognize states that it has already seen.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,8 +8,9 @@ use zraft::types::{Digest, Incarnation};
 use crate::exhaustive::local::{self, ELECTION_TICKS, Input};
 use crate::peer::Peer;
 
-/// Fields of the core (`src/raft`) for time and randomness. What they would decide is an [`Input`] here, so they do not
-/// distinguish states. Rename them here too. `has_proposed` matters only after a rollback, and there is none here.
+/// Fields of the core (`src/raft`) that hold time and randomness. The model turns their effects into [`Input`]s, so
+/// they do not distinguish states. If you rename such a field, update this list. `has_proposed` matters only after a
+/// rollback, which the model does not include.
 const IGNORED: [&str; 13] = [
     "timeout_ticks",
     "heartbeat_ticks",
@@ -25,10 +26,10 @@ const IGNORED: [&str; 13] = [
     "starts",
     "has_proposed",
 ];
-/// Fields of the core that count ticks, and of which it only matters whether they have reached an election timeout.
+/// Tick counters in the core for which it only matters whether they have reached the election timeout.
 const THRESHOLDS: [&str; 3] = ["silent_ticks", "elapsed_ticks", "disk_silent_ticks"];
 
-/// A digest of a peer's state, and whether it is still within an election timeout.
+/// Returns a digest of a peer's state, and whether the peer is still within its election timeout.
 pub fn of(peer: &Peer) -> (Digest, bool) {
     let text = format!("{:?} {:?} {:?} {:?}", peer.raft, peer.disk, peer.writes, peer.machine);
     let text = replace_between(&text, "rng: ChaCha8Rng", ", log: Log", |_| String::new());
@@ -61,7 +62,7 @@ fn without_time(text: &str) -> (String, bool) {
     (out, is_within_timeout)
 }
 
-/// Numbers write tokens backwards from the next one, since it does not matter how many writes there were before.
+/// Renumbers write tokens relative to the next one, since the number of earlier writes is irrelevant.
 fn without_token_base(text: &str) -> String {
     let number = |part: &str| -> u64 {
         let end = part.find(')').expect("a token ends");
@@ -77,15 +78,15 @@ fn without_token_base(text: &str) -> String {
     out
 }
 
-/// Replaces the text between two marks. Both must occur.
+/// Replaces the text between two markers, both of which must be present.
 fn replace_between(text: &str, from: &str, to: &str, with: impl Fn(&str) -> String) -> String {
     let (head, tail) = text.split_once(from).expect("the first mark");
     let (part, tail) = tail.split_once(to).expect("the second mark");
     format!("{head}{from}{}{to}{tail}", with(part))
 }
 
-/// The messages that wait for writes, as a set. The network is a set as well, so their order and number do not matter.
-/// A message that waits for two writes leaves after the first.
+/// Normalizes the messages that are waiting for writes to a set. The network is also a set, so their order and
+/// multiplicity do not matter. A message that waits for two writes is sent after the first.
 fn held_set(list: &str) -> String {
     let parts = list.split("(WriteToken(").skip(1).filter_map(|part| part.trim_end_matches(", ").split_once("), "));
     let mut first = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! One peer of the model: the real core with its disk, and the inputs that it may get.
+//! One peer of the model: the real core with its disk, and the inputs that it can receive.
 
 use bytes::Bytes;
 use zraft::raft::{AppendReply, ConfigValues, Configuration, Envelope, MemStorage, Message, RoleName, Write};
@@ -6,20 +6,20 @@ use zraft::types::Incarnation;
 
 use crate::peer::{Job, Peer};
 
-/// The election timeout. Large, so that the shortest random timeout is rare; ticks cost next to nothing.
+/// The election timeout. It is large so that the shortest possible random timeout is rare. Ticks are cheap.
 pub const ELECTION_TICKS: u32 = 1000;
-/// Determines the random timeouts after every start. They do not matter, except that none may be the shortest possible:
-/// for some time, a follower must neither trust its leader nor campaign.
+/// The seed for the random timeouts after every start. Their values do not matter as long as none is the shortest
+/// possible, because a follower needs a period in which it neither trusts its leader nor campaigns.
 const SEED: u64 = 1;
-/// Ticks in which a pre-candidate repeats its requests, as in `src/raft/candidate.rs`.
+/// The number of ticks during which a pre-candidate resends its requests, as in `src/raft/candidate.rs`.
 const PRE_VOTE_REPEATS: u32 = 5;
 
-/// An event at a peer. `M` is a message or its name.
+/// An event at a peer. `M` is a message or its ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Input<M> {
     /// A message arrives.
     Deliver(M),
-    /// A message arrives after an election timeout in which the peer did not hear its leader.
+    /// A message arrives after the peer has not heard from its leader for an election timeout.
     DeliverLate(M),
     /// The oldest write becomes durable.
     Persist,
@@ -31,13 +31,13 @@ pub enum Input<M> {
     Heartbeat,
     /// A client proposes the command with this number.
     Propose(u8),
-    /// An operator asks for the membership change.
+    /// An operator requests the membership change.
     Change,
     /// The process crashes and restarts. Writes that are not durable are lost.
     Crash,
 }
 
-/// A violation that a single peer shows, whatever the others do.
+/// A violation that can be detected on a single peer, regardless of the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
     Panicked,
@@ -59,7 +59,7 @@ fn values() -> ConfigValues {
     ConfigValues { election_ticks: ELECTION_TICKS, heartbeat_ticks: 1, ..ConfigValues::default() }
 }
 
-/// A peer with a new disk: one of the cluster's first peers, or a newcomer without a configuration.
+/// Starts a peer on a new disk, either as an initial member of `cluster` or as a joining peer with no configuration.
 pub fn start(id: Incarnation, cluster: Option<Configuration>) -> Peer {
     let mut disk = MemStorage::default();
     if let Some(configuration) = cluster {
@@ -70,7 +70,7 @@ pub fn start(id: Incarnation, cluster: Option<Configuration>) -> Peer {
     peer
 }
 
-/// Gives a peer an input. Returns none if the input is impossible in this state.
+/// Applies an input to a peer. Returns `None` if the input is impossible in this state.
 pub fn step(before: &Peer, input: Input<Envelope>, new: &Configuration) -> Option<Step> {
     let mut peer = before.clone();
     let is_timeout = matches!(input, Input::Timeout);
@@ -98,7 +98,7 @@ pub fn step(before: &Peer, input: Input<Envelope>, new: &Configuration) -> Optio
         Input::Crash => peer.restart(&values(), SEED),
     }
     let mut fault = settle(&mut peer);
-    // A leader that gets no answers sends heartbeats until it steps down. They are lost here.
+    // A leader that gets no replies sends heartbeats until it steps down. The model drops them.
     let mut sent = std::mem::take(&mut peer.outbox);
     if is_timeout {
         sent.retain(|envelope| !matches!(envelope.message, Message::Heartbeat { .. }));
@@ -110,14 +110,14 @@ pub fn step(before: &Peer, input: Input<Envelope>, new: &Configuration) -> Optio
     Some(Step { peer, sent, fault })
 }
 
-/// Lets an election timeout pass in which the peer receives nothing and does not campaign yet.
+/// Advances time by one election timeout, during which the peer receives nothing and does not yet campaign.
 fn wait(peer: &mut Peer) {
     skip_repeats(peer);
     (0..ELECTION_TICKS).for_each(|_| peer.raft.tick(0));
     assert!(!peer.raft.has_ready(), "a random timeout is the shortest possible: choose another seed");
 }
 
-/// Lets the time pass in which a pre-candidate repeats its requests. The network has them already.
+/// Skips the period in which a pre-candidate resends its requests, since the network already has them.
 fn skip_repeats(peer: &mut Peer) {
     if peer.raft.status().role == RoleName::PreCandidate {
         (0..PRE_VOTE_REPEATS).for_each(|_| peer.raft.tick(0));
@@ -156,7 +156,7 @@ fn settle(peer: &mut Peer) -> Option<Fault> {
     }
 }
 
-/// Whether a message promises something that its sender would forget in a crash.
+/// Returns whether a message promises something that its sender would forget in a crash.
 fn is_sent_early(peer: &Peer, envelope: &Envelope) -> bool {
     let durable = peer.disk.state();
     let vote = match envelope.message {
@@ -171,7 +171,7 @@ fn is_sent_early(peer: &Peer, envelope: &Envelope) -> bool {
     (durable.hard_state.term, durable.hard_state.vote) != (envelope.term, Some(vote))
 }
 
-/// Whether a leader has done anything but append (Leader Append-Only, thesis section 3.3).
+/// Returns whether a leader has overwritten or deleted entries (Leader Append-Only, thesis section 3.3).
 fn has_rewritten(before: &Peer, after: &Peer) -> bool {
     let leads_on = before.raft.is_leader() && after.raft.is_leader() && before.raft.term() == after.raft.term();
     let mut pairs = before.written.entries().zip(after.written.entries());

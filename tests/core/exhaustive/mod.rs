@@ -1,11 +1,16 @@
-//! Model checking of the Raft core: explores every run of three peers within small bounds. The simulation (`sim`)
-//! samples long runs with many faults; the checker covers short runs completely.
+//! Model-checks the Raft core by exploring every run of three peers within small bounds. The simulation (`sim`) samples
+//! long runs with many faults, while this checker covers short runs exhaustively.
 //!
-//! A [`State`](world::State) of the model is three peers, each the real core with its disk, and the messages between
-//! them. From each state the checker tries every event that the bounds allow: a message arrives, in any order, more
-//! than once or never; the oldest write of a peer becomes durable; an election timeout passes at a peer; a leader gets
-//! a command or the membership change; a process crashes, loses its writes that are not durable, and restarts. The
-//! invariants in `promises` are checked in every state.
+//! A [`State`](world::State) of the model consists of three peers, each the real core with its disk, and the messages
+//! between them. From each state, the checker tries every event that the bounds allow:
+//!
+//! - A message arrives. Messages can be reordered, duplicated or lost.
+//! - A peer's oldest write becomes durable.
+//! - A peer's election timeout expires.
+//! - A leader receives a command or the membership change.
+//! - A process crashes, loses the writes that are not yet durable, and restarts.
+//!
+//! The invariants in `promises` are checked in every state.
 //!
 //! `cargo test` runs a [`SAMPLE`] of the [`SMALL`] scopes, and `tests/core/whole` runs all of them. The [`LARGE`] ones
 //! take minutes:
@@ -18,34 +23,38 @@
 //!
 //! # Bounds
 //!
-//! There are three peers, and elections in terms 2 and 3. Term 1 is that of the cluster's first entry, and has no
-//! leader. A run that enters term 4 is not followed, and messages of term 4 are lost. [`Budget`] bounds the events that
-//! are not consequences of others. Messages and writes need no bound, since only finitely many of them differ.
+//! There are three peers, and elections in terms 2 and 3. Term 1 holds the cluster's first entry and has no leader.
+//! Runs that enter term 4 are not explored further, and messages of term 4 are dropped. [`Budget`] bounds the events
+//! that are not caused by other events. Messages and writes need no bound, since only finitely many distinct ones
+//! exist.
 //!
 //! # Time and randomness
 //!
-//! Ticks are not counted: "an election timeout passes" is an event, and may happen at any time that the budget allows.
-//! Random timeouts, the random number generator, and tick counters therefore do not distinguish states (`identity`).
-//! Otherwise, peers are compared by their whole `Debug` text. So a new field counts unless it is excluded there, two
-//! states are never confused by oversight, and the core needs only `Clone` for the checker. That text is slow to make.
-//! But a peer in a given state reacts to an input in the same way whatever the others do, so the core runs once for
-//! each state of a peer and input (`table`), of which there are some thousands.
+//! The model does not count ticks. Instead, "an election timeout expires" is an event that can happen whenever the
+//! budget allows. Random timeouts, the random number generator and tick counters therefore do not distinguish states
+//! (see `identity`). Apart from those, peers are compared by their full `Debug` output. A new field thus counts unless
+//! it is explicitly excluded, two states are never merged by accident, and the core only has to implement `Clone` for
+//! the checker.
+//!
+//! Formatting that output is slow. However, a peer's reaction to an input depends only on its own state, so the core
+//! runs just once for each pair of peer state and input (see `table`). There are a few thousand such pairs.
 //!
 //! # What is left out
 //!
 //! The following can happen to a real cluster, but not in this model. The simulation covers it.
 //!
-//! - Snapshots, reads, leader transfers by request, and limits on bytes. A leader that leaves appoints its successor.
-//! - Late pre-votes. A pre-vote and its reply arrive at once, while the sender is still a pre-candidate.
-//! - Some late messages. A message that would have no effect, neither now nor after a crash of its receiver, is lost at
-//!   once. So a request arrives again as long as that has an effect, and old messages do arrive late, but none that
-//!   would first have an effect after yet another event. Two kinds are kept although they have no effect now: appends
-//!   that are rejected, and vote requests to a leader or to followers that hear one.
+//! - Snapshots, reads, requested leadership transfers, and byte limits. A leader that leaves the cluster appoints its
+//!   successor.
+//! - Late pre-votes. A pre-vote and its reply arrive immediately, while the sender is still a pre-candidate.
+//! - Some late messages. A message is dropped as soon as it would have no effect, either now or after a crash of its
+//!   receiver. Requests are thus redelivered as long as that has an effect, and old messages do arrive late, but not if
+//!   they would only become effective after some further event. Two kinds are kept even though they have no immediate
+//!   effect: rejected appends, and vote requests to a leader or to a follower that has recently heard from one.
 //! - Delays in applying committed and durable entries, and in reading entries from the disk.
-//! - Heartbeats beyond the budget, and those of a leader that steps down because it gets no answers.
-//! - Pre-votes of a peer with pending writes, unless a write has become durable since it last heard its leader.
-//!   Otherwise the core takes its disk for stalled.
-//! - Runs that differ only in the IDs of the peers: while the peers are equal, the first one campaigns first.
+//! - Heartbeats beyond the budget, and those of a leader that steps down because it gets no replies.
+//! - Pre-votes from a peer with pending writes, unless a write has become durable since it last heard from its leader.
+//!   Otherwise the core considers its disk stalled.
+//! - Runs that differ only in the IDs of the peers. As long as the peers are symmetric, the first one campaigns first.
 
 mod identity;
 mod local;
@@ -167,7 +176,7 @@ fn explore(scope: Scope) {
     assert!(budget.crashes == 0 || lossy_crashes > 0, "no crash lost a write");
 }
 
-/// The name of an invariant that was violated.
+/// Returns the name of a violated invariant, if there is one.
 fn violated(checker: &impl Checker<World>) -> Option<&'static str> {
     let found = checker.discoveries();
     let properties = checker.model().properties();
@@ -175,7 +184,7 @@ fn violated(checker: &impl Checker<World>) -> Option<&'static str> {
     invariants.map(|property| property.name).find(|name| found.contains_key(name))
 }
 
-/// Explores the scope again, shortest runs first, and prints the run that violates an invariant.
+/// Explores the scope again breadth-first, and prints the shortest run that violates an invariant.
 fn report_shortest_run(scope: Scope) {
     let checker = World::new(scope).checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let invariant = violated(&checker).expect("the invariant is violated again");

@@ -1,5 +1,5 @@
-//! The invariants of every state (Figure 3.2 of the thesis, and what they rest on), and the events that scopes must
-//! reach.
+//! The invariants that every state must satisfy (Figure 3.2 of the thesis and the properties behind it), and the events
+//! that scopes must reach.
 
 use stateright::Property;
 use zraft::raft::{Message, Payload};
@@ -8,7 +8,7 @@ use crate::exhaustive::local::Fault;
 use crate::exhaustive::table::{EntryName, Facts, KnownMessage, PeerSet, Table};
 use crate::exhaustive::world::{History, PEERS, Scope, State, World, place_of_term};
 
-/// Records for whom a message's sender has voted.
+/// Records the vote that a message implies.
 pub fn note_vote(history: &mut History, message: &KnownMessage) {
     let candidate = match message.envelope.message {
         Message::VoteReply { granted: true } => message.to,
@@ -20,8 +20,8 @@ pub fn note_vote(history: &mut History, message: &KnownMessage) {
     }
 }
 
-/// Records newly committed entries, and a fault unless a leader has committed them: the last one is of its own term,
-/// and on the disks of a quorum of the leader's configuration.
+/// Records newly committed entries. Also records a fault unless a leader committed them correctly: the last entry must
+/// be from the leader's own term, and durable on a quorum of its configuration.
 pub fn note_commit(next: &mut State, table: &Table, before: &Facts, after: &Facts) {
     let known = next.history.committed.len();
     if after.commit <= known {
@@ -42,7 +42,7 @@ fn is_majority(of: PeerSet, voters: PeerSet) -> bool {
     voters == 0 || (of & voters).count_ones() * 2 > voters.count_ones()
 }
 
-/// Whether `fits` holds for every peer's state.
+/// Returns whether `fits` holds for every peer.
 fn all(world: &World, state: &State, fits: impl Fn(&Table, &Facts) -> bool) -> bool {
     let table = world.table();
     state.peers.iter().all(|peer| fits(&table, &table.peers[*peer as usize]))
@@ -52,7 +52,7 @@ fn is_without(state: &State, fault: Fault) -> bool {
     state.history.fault != Some(fault)
 }
 
-/// The invariants, and the events that the scope must reach, so that the invariants do not hold for lack of events.
+/// Returns the invariants, plus the events that the scope must reach so that the invariants do not hold vacuously.
 pub fn properties(scope: &Scope) -> Vec<Property<World>> {
     let reached = REACHABLE.into_iter().filter(|(name, _)| scope.reaches.contains(name));
     always().into_iter().chain(reached.map(|(name, happens)| Property::sometimes(name, happens))).collect()
@@ -114,7 +114,7 @@ fn leader_completeness(world: &World, state: &State) -> bool {
 
 type Happens = fn(&World, &State) -> bool;
 
-/// Events that a scope may have to reach.
+/// Events that a scope can be required to reach.
 pub const REACHABLE: [(&str, Happens); 6] = [
     ("both terms have had a leader", |_, state| state.history.leaders.iter().all(|leaders| *leaders != 0)),
     ("an entry is overwritten", |world, state| !all(world, state, |_, facts| !facts.overwrites)),

@@ -1,6 +1,6 @@
-//! Keeps every state of a peer, every message and every entry once, and names each by a small number. The effect of an
-//! input depends only on the peer's own state, so the core runs once for each state and input, however many states of
-//! the cluster contain them.
+//! Interns peer states, messages and entries, and identifies each by a small number. The effect of an input depends
+//! only on the peer's own state, so the core runs once per state and input, no matter how many cluster states contain
+//! them.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,16 +13,16 @@ use crate::exhaustive::identity;
 use crate::exhaustive::local::{self, Fault, Input};
 use crate::peer::Peer;
 
-/// A state of a peer, by its index in [`Table::peers`].
+/// A peer state, identified by its index in [`Table::peers`].
 pub type PeerState = u32;
-/// A message, by its index in [`Table::messages`].
+/// A message, identified by its index in [`Table::messages`].
 pub type MessageName = u16;
-/// An entry, by its index in [`Table::entries`].
+/// An entry, identified by its index in [`Table::entries`].
 pub type EntryName = u16;
 /// A set of peers: bit `i` stands for the peer with index `i`.
 pub type PeerSet = u8;
 
-/// The index of a peer in arrays.
+/// Returns the array index of a peer.
 pub fn place(id: Incarnation) -> usize {
     usize::try_from(id.0 - 1).expect("a small number")
 }
@@ -31,14 +31,14 @@ fn set<'a>(ids: impl Iterator<Item = &'a Incarnation>) -> PeerSet {
     ids.fold(0, |set, id| set | 1 << place(*id))
 }
 
-/// A state of a peer, with what the checker needs to know of it.
+/// A peer state, with the derived values that the checker needs.
 pub struct Facts {
     pub peer: Peer,
     pub term: u64,
     pub is_leader: bool,
     /// Whether it is a pre-candidate.
     pub is_pre_candidate: bool,
-    /// Whether it is a follower that refuses votes because it has heard its leader lately.
+    /// Whether it is a follower that refuses votes because it has recently heard from its leader.
     pub trusts_leader: bool,
     pub is_within_timeout: bool,
     pub commit: usize,
@@ -47,7 +47,7 @@ pub struct Facts {
     pub durable: Vec<EntryName>,
     pub voters: PeerSet,
     pub outgoing: PeerSet,
-    /// Configurations in the log that the peer does not know to be committed.
+    /// The number of configurations in the log that the peer does not know to be committed.
     pub pending_configurations: usize,
     /// Whether a pending write truncates the log.
     pub overwrites: bool,
@@ -56,19 +56,19 @@ pub struct Facts {
 /// How the model treats a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Arrives and is answered at once, while its sender is a pre-candidate.
+    /// Is delivered and answered immediately, while its sender is still a pre-candidate.
     PreVote,
-    /// Arrives at once.
+    /// Is delivered immediately.
     PreVoteReply,
-    /// A vote request that no leader has appointed the sender to make.
+    /// A vote request from a candidate that no leader has appointed.
     Vote,
     /// Any other request.
     Request,
-    /// Any other reply. It is lost as soon as it would have no effect.
+    /// Any other reply. It is dropped as soon as it would have no effect.
     Answer,
 }
 
-/// A message, with what the checker needs to know of it.
+/// A message, with the derived values that the checker needs.
 pub struct KnownMessage {
     pub envelope: Envelope,
     pub from: usize,
@@ -95,14 +95,14 @@ pub struct Table {
     pub entries: Vec<Entry>,
     peer_names: HashMap<Digest, PeerState>,
     message_names: HashMap<Vec<u8>, MessageName>,
-    /// The effects computed so far, for each state of a peer.
+    /// The effects computed so far, for each peer state.
     outcomes: Vec<Vec<Computed>>,
-    /// The number of states of a peer in which a crash has lost a write.
+    /// The number of peer states in which a crash has lost a write.
     pub lossy_crashes: usize,
 }
 
 impl Table {
-    /// The effect of an input on a peer; none if it has no effect.
+    /// Returns the effect of an input on a peer, or `None` if it has no effect.
     pub fn outcome(
         &mut self,
         state: PeerState,
@@ -149,7 +149,7 @@ impl Table {
         }
     }
 
-    /// The name of a peer's state, which is new or known.
+    /// Interns a peer's state and returns its ID.
     pub fn peer(&mut self, peer: Peer) -> PeerState {
         let (identity, is_within_timeout) = identity::of(&peer);
         if let Some(known) = self.peer_names.get(&identity) {
@@ -203,7 +203,7 @@ impl Table {
         name
     }
 
-    /// The settled configuration that an entry brings into effect.
+    /// Returns the configuration in an entry, if it is a settled one.
     pub fn settles(&self, entry: EntryName) -> Option<&Configuration> {
         match &self.entries[usize::from(entry)].payload {
             Payload::Membership(configuration) if configuration.is_settled() => Some(configuration),

@@ -19,7 +19,7 @@ const FIRST_TERM: u64 = 2;
 pub const TERMS: usize = 2;
 const LAST_TERM: u64 = FIRST_TERM + TERMS as u64 - 1;
 
-/// How many of these events may happen. All other events are consequences of them.
+/// Maximum number of each of these events in a run. All other events are caused by them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
     pub timeouts: u8,
@@ -29,27 +29,28 @@ pub struct Budget {
     pub heartbeats: u8,
 }
 
-/// What to explore: the first voters, those after the membership change, and the bounds.
+/// A scenario to explore: the initial voters, the voters after the membership change, and the bounds.
 #[derive(Clone, Debug)]
 pub struct Scope {
     pub name: &'static str,
     pub from: &'static [u64],
     pub to: &'static [u64],
     pub budget: Budget,
-    /// Whether the first voters are equal in the new configuration too: it contains all of them or none.
+    /// Whether the initial voters are still interchangeable in the new configuration, which then has all or none of
+    /// them.
     pub is_symmetric: bool,
     /// The names of the events in [`promises::REACHABLE`] that must happen.
     pub reaches: &'static [&'static str],
 }
 
-/// The past, as far as invariants are about it.
+/// The parts of the past that invariants refer to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct History {
     /// The leaders of each term.
     pub leaders: [PeerSet; TERMS],
     /// The candidates that each peer has voted for in each term.
     pub votes: [[PeerSet; PEERS]; TERMS],
-    /// The entries from index 1 on that some peer has known to be committed.
+    /// The entries, from index 1 on, that any peer has ever considered committed.
     pub committed: Vec<EntryName>,
     pub fault: Option<Fault>,
 }
@@ -58,10 +59,10 @@ pub struct History {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     pub peers: [PeerState; PEERS],
-    /// Every message that was sent and may still have an effect. It stays after it has arrived, and may arrive again.
+    /// Every sent message that could still have an effect. A message stays here after delivery and can arrive again.
     pub network: Vec<MessageName>,
     pub history: History,
-    /// The rest of the budget.
+    /// The remaining budget.
     pub left: Budget,
 }
 
@@ -89,18 +90,18 @@ impl World {
         Self { scope, old, new, table: Mutex::default() }
     }
 
-    /// The known states of peers, messages and entries.
+    /// Returns the table of interned peer states, messages and entries.
     pub fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of known states of a peer, and of those in which a crash has lost a write.
+    /// Returns the number of known peer states, and the number of those in which a crash has lost a write.
     pub fn counts(&self) -> (usize, usize) {
         let table = self.table();
         (table.peers.len(), table.lossy_crashes)
     }
 
-    /// The index of a term in arrays; none if it has no elections.
+    /// Returns the array index of a term, or `None` if the term has no elections.
     fn term_place(term: u64) -> Option<usize> {
         usize::try_from(term.checked_sub(FIRST_TERM)?).ok().filter(|place| *place < TERMS)
     }
@@ -138,8 +139,7 @@ impl Model for World {
         }
         for at in 0..PEERS {
             let facts = &table.peers[state.peers[at] as usize];
-            // The first peers differ only by ID, so it is enough to explore runs in which the first of them campaigns
-            // first.
+            // The initial peers differ only by ID, so it is enough to explore runs in which peer 0 campaigns first.
             let may_time_out = at == 0 || !self.scope.is_symmetric || state.left != self.scope.budget;
             let inputs = self.own_inputs(facts, &state.left, may_time_out);
             actions.extend(inputs.into_iter().map(|input| Action { at, input }));
@@ -180,8 +180,8 @@ impl Model for World {
 }
 
 impl World {
-    /// Applies an event: its peer changes, and the messages that it sends are in the network. Returns these messages,
-    /// or none if the event has no effect.
+    /// Applies an event to its peer and adds the messages that it sends to the network. Returns those messages, or
+    /// `None` if the event has no effect.
     fn apply_action(&self, table: &mut Table, state: &mut State, action: Action) -> Option<Vec<MessageName>> {
         let before = state.peers[action.at] as usize;
         let outcome = table.outcome(state.peers[action.at], action.input, &self.new)?;
@@ -203,7 +203,7 @@ impl World {
         Some(outcome.sent.clone())
     }
 
-    /// Loses the messages that would have no effect, neither now nor after a crash of their receiver.
+    /// Drops the messages that would have no effect, either now or after a crash of their receiver.
     fn lose_useless(&self, table: &mut Table, state: &mut State) {
         let network = std::mem::take(&mut state.network);
         let kept = network.iter().filter(|name| {
@@ -215,8 +215,8 @@ impl World {
         state.network = kept.copied().collect();
     }
 
-    /// Whether a message would change its receiver, or its reply another peer, or may do so once a leader has stepped
-    /// down or a follower's log has grown.
+    /// Returns whether a message would change its receiver or, through its reply, another peer. This includes messages
+    /// that could do so once a leader has stepped down or a follower's log has grown.
     fn would_have_effect(
         &self,
         table: &mut Table,
@@ -247,7 +247,7 @@ impl World {
         })
     }
 
-    /// The events that may happen to a peer without a message.
+    /// Returns the events other than message delivery that can happen to a peer.
     fn own_inputs(&self, facts: &Facts, left: &Budget, may_time_out: bool) -> Vec<Input<MessageName>> {
         let writes = facts.peer.writes.len();
         let number = self.scope.budget.proposals - left.proposals;
@@ -276,7 +276,7 @@ fn spend(mut left: Budget, input: Input<MessageName>) -> Budget {
     left
 }
 
-/// The index of a term in arrays; none if it has no elections.
+/// Returns the array index of a term, or `None` if the term has no elections.
 pub fn place_of_term(term: u64) -> Option<usize> {
     World::term_place(term)
 }

@@ -1,7 +1,7 @@
-//! A doubly linked list of numbered places, which can be removed and put back in reverse order ("dancing links").
-//! Linearizability checkers search through it: the one here, and that of the chaos harness.
+//! A doubly linked list of numbered positions that can be removed and then restored in reverse order ("dancing links").
+//! Both linearizability checkers use it: the one here and the one in the chaos harness.
 
-/// The places `0..places` in order. Place number `places` is the sentinel, behind the last and before the first.
+/// The positions `0..places` in order. Position `places` is the sentinel, which links the last to the first.
 pub struct Links {
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -16,12 +16,12 @@ impl Links {
         }
     }
 
-    /// The first place that is not removed, or the sentinel.
+    /// Returns the first position that has not been removed, or the sentinel.
     pub fn first(&self) -> usize {
         self.next[self.next.len() - 1]
     }
 
-    /// The place that follows this one, or the sentinel.
+    /// Returns the position after `place`, or the sentinel.
     pub fn behind(&self, place: usize) -> usize {
         self.next[place]
     }

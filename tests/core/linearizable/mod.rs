@@ -1,8 +1,8 @@
-//! A linearizability checker. It looks for an order of the operations, each at some moment between its call and its
-//! return, in which a single copy would have given the same answers. The algorithm is Wing and Gong's search with
-//! Lowe's memoization: a set of done operations and the state that they led to are tried only once.
+//! A linearizability checker. It searches for a way to place each operation at an instant between its call and its
+//! return so that a single copy of the system gives the same answers. The algorithm is Wing and Gong's search with
+//! Lowe's memoization, which visits each combination of completed operations and resulting state only once.
 //!
-//! An operation that never returned may have taken effect at any time after its call, or never.
+//! An operation that never returned might have taken effect at any time after its call, or never.
 
 mod links;
 mod tests;
@@ -21,14 +21,14 @@ pub trait Model {
 
     fn apply(state: &Self::State, call: &Self::Call) -> (Self::State, Self::Return);
 
-    /// Whether a call can still get this answer, in this state or a later one. This prunes the search, which would
-    /// otherwise try the operations that never returned in every order.
+    /// Returns whether `call` can still produce `answer` in this state or a later one. This prunes the search, which
+    /// would otherwise try every order of the operations that never returned.
     fn can_return(_state: &Self::State, _call: &Self::Call, _answer: &Self::Return) -> bool {
         true
     }
 }
 
-/// A client's call and its answer. No two times in a history are equal.
+/// A client's call and its answer. All timestamps in a history are distinct.
 #[derive(Clone, Debug)]
 pub struct Operation<C, R> {
     pub call: C,
@@ -44,7 +44,7 @@ pub enum Verdict {
     Exhausted,
 }
 
-/// Searches for an order in at most `budget` steps.
+/// Searches for a linearization, taking at most `budget` steps.
 pub fn check<M: Model>(operations: &[Operation<M::Call, M::Return>], budget: u64) -> Verdict {
     let mut search = Search::<M>::new(operations);
     for _ in 0..budget {
@@ -61,19 +61,20 @@ enum Event {
     Return(usize),
 }
 
-/// Calls and returns in the order of time, linked so that a done operation can be removed and put back.
+/// The search keeps all calls and returns in a linked list, ordered by time, so that it can remove completed operations
+/// and restore them when it backtracks.
 struct Search<'a, M: Model> {
     operations: &'a [Operation<M::Call, M::Return>],
     events: Vec<Event>,
     links: Links,
-    /// The places of each operation's call and return in `events`.
+    /// The positions of each operation's call and return in `events`.
     places: Vec<(usize, Option<usize>)>,
     state: M::State,
     done: Box<[u64]>,
     tried: HashSet<(Box<[u64]>, M::State)>,
-    /// The done operations in order, each with the state before it.
+    /// The completed operations in linearization order, each with the preceding state.
     trail: Vec<(usize, M::State)>,
-    /// The number of operations that have returned and are not done.
+    /// The number of operations that have returned but are not yet linearized.
     open: usize,
     at: usize,
 }
@@ -109,7 +110,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Looks at the next event.
+    /// Processes the next event.
     fn step(&mut self) -> Option<Verdict> {
         if self.open == 0 {
             return Some(Verdict::Linearizable);
@@ -121,7 +122,7 @@ impl<'a, M: Model> Search<'a, M> {
                 }
                 None
             }
-            // An operation that returned here could not be done, so an earlier choice was wrong: backtrack.
+            // The operation returned before it could be placed, so an earlier choice was wrong. Backtrack.
             Some(Event::Return(_)) | None => match self.trail.pop() {
                 Some((number, state)) => {
                     self.undo(number, state);
@@ -157,8 +158,8 @@ impl<'a, M: Model> Search<'a, M> {
         true
     }
 
-    /// Whether the operations called before the next return can still get their answers after `done` has led to
-    /// `state`.
+    /// Returns whether the operations called before the next return can still produce their answers once `done` has led
+    /// to `state`.
     fn is_promising(&self, done: usize, state: &M::State) -> bool {
         let mut at = self.links.first();
         while let Some(event) = self.events.get(at) {

@@ -1,4 +1,4 @@
-//! The checker against a brute-force search, and against histories that are not linearizable.
+//! Tests the checker against a brute-force search and on histories that are not linearizable.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -7,7 +7,7 @@ use super::*;
 
 const BUDGET: u64 = 100_000;
 
-/// One value, which every operation returns.
+/// A register whose operations all return its value.
 struct Register;
 
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +67,7 @@ fn verdict(operations: &[OnRegisterOnce]) -> Verdict {
     check::<Register>(operations, BUDGET)
 }
 
-/// Brute force: tries each operation that may come next, and every order of the others after it.
+/// Brute force: tries each operation that can come next, followed by every order of the rest.
 fn is_linearizable_by_brute_force<M: Model<State = u64, Call = OnRegister, Return = u64>>(
     state: u64,
     left: &[OnRegisterOnce],

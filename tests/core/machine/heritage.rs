@@ -1,4 +1,4 @@
-//! Tests against two defects of zraft_lib, the predecessor (`docs/heritage.md`).
+//! Regression tests for two defects in zraft_lib, this project's predecessor (see `docs/heritage.md`).
 
 use bytes::Bytes;
 use zraft::machine::{Command, Outcome, SessionTerms};
@@ -9,8 +9,8 @@ use zraft::types::{Index, SessionId, Term};
 
 use super::replica::Replica;
 
-/// Commands as entries from index 1 on, an hour apart: a machine that expired sessions by the clock would have none
-/// left.
+/// Turns commands into entries, starting at index 1. They are an hour apart, so a machine that expired sessions by the
+/// clock would have none left.
 fn entries(commands: impl IntoIterator<Item = Command>) -> Vec<Entry> {
     const HOUR_MS: u64 = 3_600_000;
     let entry = |(index, command): (u64, Command)| {
@@ -34,7 +34,7 @@ fn expire(session: u64) -> Command {
     Command::ExpireSession { session: SessionId(session) }
 }
 
-/// zraft_lib expired sessions once a batch, by the batch's time, so replicas with different batches diverged.
+/// zraft_lib expired sessions once per batch, using the batch's time, so replicas with different batches diverged.
 #[test]
 fn sessions_expire_at_their_entries_however_entries_are_batched() {
     let history = entries([
@@ -61,7 +61,7 @@ fn sessions_expire_at_their_entries_however_entries_are_batched() {
     assert_eq!((1..=history.len()).filter(|index| refused(*index)).collect::<Vec<_>>(), [6, 9]);
 }
 
-/// zraft_lib forgot with an acknowledged reply that its command had run, so a late copy of the command ran again.
+/// Once a reply was acknowledged, zraft_lib forgot that its command had run, so a late duplicate ran again.
 #[test]
 fn a_late_copy_of_an_acknowledged_command_does_not_run_again() {
     let mut replica = Replica::start(Settings::default());

@@ -1,4 +1,4 @@
-//! Snapshots come from disks and networks. One that no machine can have written is refused, and never causes a panic.
+//! Snapshots come from disks and networks. An impossible snapshot must be rejected and must never cause a panic.
 
 use bytes::Bytes;
 use zraft::machine::{Command, SessionTerms, StartError};
@@ -9,7 +9,7 @@ use zraft::types::{Index, SessionId, Term};
 
 use super::replica::{Replica, Row, Table};
 
-/// An impossible table of sessions: what is wrong with it, and the change that makes it so.
+/// An impossible session table: a description of the defect, and the change that introduces it.
 type Forgery = (&'static str, Box<dyn Fn(&mut Table)>);
 
 const SESSION: SessionId = SessionId(1);
@@ -18,7 +18,7 @@ fn entry(index: u64, command: &Command) -> Entry {
     Entry { term: Term(1), index: Index(index), time_ms: 0, payload: Payload::Data(command.encode()) }
 }
 
-/// A replica with a session that has run three commands and acknowledged one, by entries 1 to 4.
+/// Returns a replica that has applied entries 1 to 4, in which a session ran three commands and acknowledged one.
 fn replica() -> Replica {
     let mut replica = Replica::start(Settings::default());
     let terms = SessionTerms { identity: "alice".to_owned(), secret: SessionSecret(1).digest(), timeout_ms: 1_000 };

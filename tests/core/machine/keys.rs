@@ -1,13 +1,13 @@
-//! An in-process backend for tests: keys with values. A session may own a key, which is then removed with the session.
+//! An in-process key-value backend for tests. A key that a session owns is removed when the session ends.
 //!
 //! | command | what it does | reply |
 //! |---|---|---|
 //! | `put KEY VALUE` | sets the key | its former value |
 //! | `add KEY NUMBER` | adds to the key | the sum |
-//! | `take KEY` | removes the key | its value; refused when there is none |
-//! | `lease KEY VALUE MS` | sets the key for so many milliseconds | when it ends |
+//! | `take KEY` | removes the key | its value; refused if there is none |
+//! | `lease KEY VALUE MS` | sets the key for MS milliseconds | its expiry time |
 //!
-//! The latest command that sets a key decides whether a session owns it. Further words of a command are ignored.
+//! The last command that set a key determines whether a session owns it. Extra words in a command are ignored.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ use zraft::machine::{
     Origin, StartError, StateReader,
 };
 
-/// Bytes in a chunk of a snapshot.
+/// The size of a snapshot chunk, in bytes.
 const CHUNK_BYTES: usize = 7;
 
 /// The value of each key, and the session that owns it.
@@ -34,7 +34,7 @@ pub enum Call {
 }
 
 impl Call {
-    /// Whether the call gives this moment as the present one.
+    /// Returns whether the call was made with `moment` as the current one.
     pub fn is_at(&self, moment: Moment) -> bool {
         match self {
             Self::Apply(commands) => commands.iter().all(|command| command.at == moment),
@@ -43,7 +43,7 @@ impl Call {
     }
 }
 
-/// Makes backends that record their calls.
+/// Creates backends that record their calls.
 #[derive(Clone, Default)]
 pub struct KeysFactory {
     calls: Arc<Mutex<Vec<Call>>>,
@@ -51,7 +51,7 @@ pub struct KeysFactory {
 
 struct Keys {
     data: Data,
-    /// The times at which leased keys end.
+    /// The expiry times of leased keys.
     ends: BTreeMap<String, u64>,
     factory: KeysFactory,
 }
@@ -88,7 +88,7 @@ impl BackendFactory for KeysFactory {
 }
 
 impl Keys {
-    /// Runs a command. Returns its reply, and the key that has changed.
+    /// Runs a command. Returns its reply and the key that it changed.
     fn run(&mut self, command: &BackendCommand) -> Result<(String, String), String> {
         let text = std::str::from_utf8(&command.data).map_err(|error| error.to_string())?;
         let words: Vec<_> = text.split(' ').collect();
@@ -151,7 +151,7 @@ impl Backend for Keys {
         Ok(ended.into_iter().map(Key::from).collect())
     }
 
-    /// Every key with its value and its session, if it has one.
+    /// Returns every key with its value and its owning session, if any.
     fn query(&mut self, _at: Moment, _request: &[u8]) -> Result<BackendAnswer, Fault> {
         let show = |(key, (value, owner)): (&String, &(String, Option<u64>))| match owner {
             None => format!("{key}={value}"),

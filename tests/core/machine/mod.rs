@@ -1,5 +1,5 @@
-//! The replicated machine with an in-process backend: golden scripts, and random histories compared with a simple
-//! model.
+//! Tests the replicated machine with an in-process backend, using golden scripts and random histories that are compared
+//! with a simple model.
 
 mod heritage;
 mod impossible;

@@ -1,5 +1,5 @@
-//! A reference model of the machine and its sessions. It is as simple as possible: it applies entries one by one, and
-//! forgets nothing.
+//! A reference model of the machine and its sessions. It is as simple as possible: it applies entries one at a time and
+//! never forgets anything.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub struct Model {
 
 /// A write with a request ID that has run.
 struct WriteOnce {
-    /// Who made it, with which ID.
+    /// The client's identity and the request ID.
     key: (String, String),
     data: Vec<u8>,
     index: Index,
@@ -55,12 +55,12 @@ impl Model {
         Self { settings, sessions: Vec::new(), pairs: Vec::new(), access, level, once: Vec::new(), now_ms: 0 }
     }
 
-    /// All sessions that were ever opened, and the number of commands that each has run.
+    /// Returns all sessions that were ever opened, each with the number of commands that it has run.
     pub fn sessions(&self) -> impl Iterator<Item = (SessionId, u64)> {
         self.sessions.iter().map(|session| (session.id, session.replies.len() as u64))
     }
 
-    /// The table of open sessions that a snapshot should hold.
+    /// Returns the table of open sessions that a snapshot should contain.
     pub fn table(&self) -> Table {
         let row = |session: &Session| Row {
             terms: session.terms.clone(),
@@ -71,7 +71,7 @@ impl Model {
         self.sessions.iter().filter(|session| !session.has_ended).map(|session| (session.id, row(session))).collect()
     }
 
-    /// The expected answer to a query.
+    /// Returns the expected answer to a query.
     pub fn answer(&self) -> String {
         let pairs: BTreeMap<_, _> = self.pairs.iter().map(|pair| (&pair.key, (&pair.value, pair.owner))).collect();
         let show = |(key, (value, owner)): (&String, (&String, Option<SessionId>))| match owner {
@@ -81,7 +81,7 @@ impl Model {
         pairs.into_iter().map(show).collect::<Vec<_>>().join(", ")
     }
 
-    /// Applies an entry. Returns the expected outcome, and the keys that it changes.
+    /// Applies an entry. Returns the expected outcome and the keys that it changes.
     pub fn apply(&mut self, entry: &Entry) -> (Outcome, Vec<Key>) {
         self.now_ms = entry.time_ms;
         let (outcome, changed) = match &entry.payload {
@@ -91,7 +91,7 @@ impl Model {
         (outcome, changed.into_iter().map(Key::from).collect())
     }
 
-    /// The access list.
+    /// Returns the access list.
     pub fn access(&self) -> &AccessControl {
         &self.access
     }
@@ -222,7 +222,8 @@ impl Model {
         }
     }
 
-    /// Returns the reply to a command that has run, none for one that is to run now, or the reason to refuse it.
+    /// Returns the stored reply if the command has already run, `None` if it should run now, or the reason to refuse
+    /// it.
     fn check_seq(&mut self, id: SessionId, seq: u64) -> Result<Option<(Index, CommandReply)>, SessionRefusal> {
         let max_unacknowledged = self.settings.max_unacknowledged;
         let session = self.find(id).ok_or(SessionRefusal::Expired)?;
@@ -251,7 +252,7 @@ impl Model {
         (Outcome::Ended { session: id, end }, gone)
     }
 
-    /// Runs a command as the backend of `keys.rs` should.
+    /// Runs a command the way the backend in `keys.rs` should.
     fn run(&mut self, owner: Option<SessionId>, data: &[u8]) -> (CommandReply, Vec<String>) {
         let text = String::from_utf8(data.to_vec()).expect("commands are text");
         let mut words = text.split(' ').map(str::to_owned);

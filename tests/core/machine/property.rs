@@ -1,5 +1,5 @@
-//! Random histories of several sessions. The machine must behave like the [model](super::model), however its entries
-//! are cut into batches, and wherever it is restored from a snapshot.
+//! Property tests on random histories with several sessions. The machine must behave like the [model](super::model), no
+//! matter how its entries are batched or where it is restored from a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use super::keys::Call;
 use super::model::Model;
 use super::replica::{Replica, Snapshot};
 
-/// A number given by its distance to another, or an arbitrary one.
+/// A number that is either an offset from another one or arbitrary.
 #[derive(Clone, Copy, Debug)]
 enum Near {
     Off(i64),
@@ -35,7 +35,7 @@ impl Near {
     }
 }
 
-/// An entry in the making. Its session and its numbers are chosen by the state that the history has led to.
+/// A template for an entry. Its session and numbers are filled in from the state that the history has reached.
 #[derive(Clone, Debug)]
 enum Step {
     Elect,
@@ -57,8 +57,7 @@ enum Verb {
     Lease,
 }
 
-/// How a replica gets its entries: the size of each batch, and whether the replica is restored from a snapshot after
-/// it.
+/// How a replica receives its entries: the size of each batch, and whether it is restored from a snapshot afterwards.
 type Cuts = Vec<(usize, bool)>;
 
 #[derive(Clone, Debug)]
@@ -122,8 +121,8 @@ fn cuts() -> impl Strategy<Value = Cuts> {
     prop::collection::vec((1usize..12, any::<bool>()), 1..20)
 }
 
-/// Builds the entries of a history while the model applies them. Every write ends with a tag. Tags are unique, but a
-/// command that a session repeats has the tag of the first copy.
+/// Builds the entries of a history while the model applies them. Every write ends with a tag. Tags are unique, except
+/// that a command that a session retries keeps its original tag.
 struct Builder {
     model: Model,
     term: Term,
@@ -141,8 +140,8 @@ impl Builder {
         Entry { term: self.term, index, time_ms: 10 * index.0, payload }
     }
 
-    /// Picks a session, and returns it with the number of commands that it has run. It is mostly open, but may have
-    /// ended or may never have existed.
+    /// Picks a session and returns it with the number of commands that it has run. The session is usually open, but it
+    /// might have ended or never have existed.
     fn session(&self, pick: usize) -> (SessionId, u64) {
         let open: Vec<_> = self.model.table().into_iter().map(|(id, row)| (id, row.next - 1)).collect();
         let any = self.model.sessions().chain([(SessionId(9_999), 0)]).collect();
@@ -209,7 +208,7 @@ fn text(verb: Verb, key: u8, tag: &str) -> Bytes {
     }
 }
 
-/// The entries of a history, each with the result that the model expects.
+/// Returns the entries of a history, each with the result that the model expects.
 fn expected_results(history: &History) -> Vec<(Entry, (Outcome, Vec<Key>))> {
     let mut builder = Builder { model: Model::new(history.settings), term: Term(1) };
     let apply_step = |(index, step)| {
@@ -220,8 +219,8 @@ fn expected_results(history: &History) -> Vec<(Entry, (Outcome, Vec<Key>))> {
     (1..).zip(&history.steps).map(apply_step).collect()
 }
 
-/// Compares a replica that gets one entry at a time, and is never restored, with the model. Returns its hash chain and
-/// its snapshot after each entry, and all calls into its backend.
+/// Compares the model with a replica that applies one entry at a time and is never restored. Returns the replica's hash
+/// chain and snapshot after each entry, and all calls into its backend.
 fn one_at_a_time(history: &History) -> (Vec<(HashChain, Snapshot)>, Vec<Call>) {
     let mut replica = Replica::start(history.settings);
     let mut model = Model::new(history.settings);
@@ -245,7 +244,7 @@ fn one_at_a_time(history: &History) -> (Vec<(HashChain, Snapshot)>, Vec<Call>) {
     (states, flat(calls))
 }
 
-/// The same calls with one command each.
+/// Splits batched calls into calls with one command each.
 fn flat(calls: Vec<Call>) -> Vec<Call> {
     let cut = |call| match call {
         Call::Apply(commands) => commands.into_iter().map(|command| Call::Apply(vec![command])).collect(),
@@ -267,7 +266,7 @@ fn check_no_effect_twice(calls: &[Call]) {
     }
 }
 
-/// Asserts that a replica with these batches and restores comes to the same results, states and calls.
+/// Asserts that a replica with these batches and restores produces the same results, states and calls.
 fn check_cut(history: &History, cuts: &Cuts, states: &[(HashChain, Snapshot)], calls: &[Call]) {
     let (entries, expected): (Vec<_>, Vec<_>) = expected_results(history).into_iter().unzip();
     let mut replica = Replica::start(history.settings);
@@ -305,10 +304,10 @@ proptest! {
     }
 }
 
-/// A kind of outcome: its name, how often it occurred, and how to recognize it.
+/// A kind of outcome: its name, its count, and a predicate that recognizes it.
 type Kind = (&'static str, usize, fn(&Outcome) -> bool);
 
-/// The property above shows little unless its random histories lead to every kind of outcome.
+/// The property test is only meaningful if its random histories produce every kind of outcome.
 #[test]
 fn random_histories_lead_to_every_outcome() {
     let mut runner = TestRunner::deterministic();

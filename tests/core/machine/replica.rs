@@ -1,4 +1,4 @@
-//! A machine with the backend of [`keys`](super::keys), and its snapshots.
+//! A machine that runs the [`keys`](super::keys) backend, and its snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +17,19 @@ use zraft::types::{ClusterId, Digest, Index, SessionId};
 
 use super::keys::{Call, KeysFactory};
 
-/// A session in a snapshot, encoded as the machine encodes it.
+/// A session in a snapshot. Its encoding matches the machine's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
     pub terms: SessionTerms,
     pub next: u64,
     pub acked_up_to: u64,
-    /// For each command by number, the entry that ran it and the reply.
+    /// The entry that ran each command and its reply, by sequence number.
     pub replies: BTreeMap<u64, (Index, CommandReply)>,
 }
 
 pub type Table = BTreeMap<SessionId, Row>;
 
-/// The host part of a snapshot, encoded as the machine encodes it. Request IDs may follow.
+/// The host part of a snapshot. Its encoding matches the machine's, where request IDs can follow it.
 type Host = (Bytes, Settings, String, Table, BTreeSet<SessionId>, AccessControl, FeatureLevel);
 
 /// The content of a snapshot file.
@@ -40,7 +40,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// The same snapshot with a changed table of sessions.
+    /// Returns a copy of the snapshot with a modified session table.
     pub fn forged(&self, forge: impl FnOnce(&mut Table)) -> Self {
         let bytes = self.head.host.encode();
         let ((config, settings, version, mut table, orphaned, access, level), used) =
@@ -53,7 +53,7 @@ impl Snapshot {
     }
 }
 
-/// A machine, with the calls into its backend.
+/// A machine and the record of calls into its backend.
 pub struct Replica {
     pub machine: Machine,
     factory: KeysFactory,
@@ -107,7 +107,7 @@ impl Replica {
         self.machine.snapshot_head(meta)
     }
 
-    /// Replaces the machine by one that is restored from a snapshot.
+    /// Replaces the machine with one restored from `snapshot`.
     pub fn restore(&mut self, snapshot: &Snapshot) -> Result<(), StartError> {
         let Snapshot { mut head, chunks } = snapshot.clone();
         head.host = HostPart::decode(&head.host.encode()).expect("a host part");

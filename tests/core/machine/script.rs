@@ -1,27 +1,27 @@
-//! Runs the golden scripts in `tests/machine/*.golden`. Each is one scenario of the machine; a command that makes an
-//! entry prints its outcome. `UPDATE_GOLDENFILES=1 cargo test --test core` rewrites the outputs.
+//! Runs the golden scripts in `tests/machine/*.golden`. Each script is one scenario, and each command that creates an
+//! entry prints its outcome. `UPDATE_GOLDENFILES=1 cargo test --test core` rewrites the expected output.
 //!
 //! | command | what it does |
 //! |---|---|
 //! | `cluster [max_sessions=N] [max_sessions_per_identity=N] [max_unacknowledged=N]` | starts over |
 //! | `open NAME [of=IDENTITY]` | an entry that opens session NAME; its client is NAME or IDENTITY |
 //! | `send NAME SEQ WORD... [acked=N]` | an entry with a session's command for the backend of `keys.rs` |
-//! | `ephemeral NAME SEQ WORD... [acked=N]` | the same, but the session owns what the command writes |
+//! | `ephemeral NAME SEQ WORD... [acked=N]` | like `send`, but the session owns what the command writes |
 //! | `close NAME`, `expire NAME` | an entry that ends the session |
 //! | `write WORD...` | an entry with a write outside sessions |
-//! | `write-by NAME WORD...` | the same, by a client that needs access |
-//! | `once NAME ID WORD...` | the same, with a request ID |
+//! | `write-by NAME WORD...` | like `write`, by a client whose access is checked |
+//! | `once NAME ID WORD...` | like `write-by`, with a request ID |
 //! | `access [NAME=ACCESS...] [default=ACCESS] [expected=N] [by=NAME]` | an entry that sets this access list |
 //! | `change [SETTING=VALUE...] [by=NAME]` | an entry that changes these settings |
 //! | `drop-timer NAME [by=NAME]` | an entry that drops a timer of the host |
 //! | `level N` | an entry that raises the feature level |
 //! | `elect` | the first entry of a new leader |
-//! | `advance` | an entry by which time advances |
-//! | `deadline` | shows when something is due |
+//! | `advance` | an entry that advances time |
+//! | `deadline` | shows the next deadline |
 //! | `rule skip`, `rule keep` | a verdict on the next entry |
 //! | `batch`, `apply` | applies the entries between these commands in one call |
-//! | `restart` | replaces the machine by one that is restored from its snapshot |
-//! | `forge NAME [acked=N] [next=N]` | the same, but the snapshot is changed in what it says of a session |
+//! | `restart` | replaces the machine with one restored from its snapshot |
+//! | `forge NAME [acked=N] [next=N]` | like `restart`, but first modifies a session in the snapshot |
 //! | `query` | shows all data of the backend |
 //! | `list` | shows the access list |
 //! | `settings` | shows the settings that differ from the defaults |
@@ -29,10 +29,10 @@
 //! | `sessions` | shows the table of sessions |
 //! | `chain` | names the hash chain: equal chains have equal names |
 //!
-//! A second replica applies the entries one by one and is never restarted. Both must agree after each command. Only
-//! after `forge` may their hash chains differ, and the output then says whether they do.
+//! A second replica applies the entries one at a time and is never restarted. Both must agree after each command. Their
+//! hash chains may differ only after `forge`, and the output then says whether they do.
 //!
-//! `access` takes effect only if entry N has set the present list. By default, N is the entry that did.
+//! `access` takes effect only if entry N set the current list. By default, N is the entry that did.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -59,7 +59,7 @@ struct Script {
     is_forged: bool,
     last: Index,
     term: Term,
-    /// The time that `wait` has added to that of entries.
+    /// The time that `wait` has added to entry timestamps.
     waited_ms: u64,
     /// Entries that wait for `apply`.
     held: Option<Vec<Entry>>,
@@ -173,7 +173,7 @@ fn data(command: &machine::Command) -> Payload {
     Payload::Data(command.encode())
 }
 
-/// The remaining arguments.
+/// Joins the remaining arguments with spaces.
 fn words(args: &mut ArgumentConsumer<'_>) -> Bytes {
     let words: Vec<_> = std::iter::from_fn(|| args.next_pos()).collect();
     words.join(" ").into()
@@ -224,7 +224,7 @@ impl Script {
         known.map_or(format!("session {session}"), |(name, _)| name.clone())
     }
 
-    /// Replaces the numbers of sessions in a text by their names.
+    /// Replaces session numbers in `text` with their names.
     fn named(&self, text: &str) -> String {
         let mut text = format!("{text},");
         for (name, session) in &self.names {

@@ -1,5 +1,5 @@
-//! An in-process backend: it appends numbers to keys. Sessions own some of the numbers, which are removed with them.
-//! Some numbers are refused, and some kill the backend. What a number costs depends on the history of the instance.
+//! An in-process backend that appends numbers to keys. Some numbers are owned by a session and are removed when it
+//! ends. Some numbers are refused, and some crash the backend. The cost of a number depends on the instance's history.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,29 +17,29 @@ use super::seats::{self, Seats};
 
 /// Every command has a unique number. Multiples of this one are refused.
 const REFUSED: u64 = 5;
-/// Items in a chunk of a snapshot.
+/// The number of items in a snapshot chunk.
 const CHUNK: usize = 5;
 /// The number of keys of each kind.
 const KEYS: u8 = 4;
-/// The first half is for numbers without an owner, the second for those that sessions own.
+/// All keys. The first half holds unowned numbers, and the second half holds numbers that sessions own.
 pub const ALL_KEYS: [u8; 2 * KEYS as usize] = [0, 1, 2, 3, 4, 5, 6, 7];
-/// An answer begins with the index and the time of the state.
+/// The size of an answer's header, which holds the index and time of the state.
 pub const QUERY_HEAD_BYTES: usize = 16;
 /// A query for all numbers that sessions own.
 pub const OWNERS: [u8; 1] = [255];
 
-/// Enough for the state of a service.
+/// A quota that is large enough for the simulated service.
 const MAX_STATE_BYTES: u64 = 1 << 20;
 
 /// No client writes this number or a larger one.
 const PHANTOM: u64 = 1 << 40;
 
-/// The most that a call may cost with the configured budget.
+/// Maximum cost of a call under the configured budget.
 const CONFIGURED: u64 = 1_000;
-/// The same with the budget of a retry.
+/// Maximum cost of a call under the relaxed budget of a retry.
 const RELAXED: u64 = 10 * CONFIGURED;
 
-/// How many of the latest numbers an answer holds.
+/// The number of recent numbers in an answer.
 pub const RECENT: usize = 64;
 
 /// The state of a key. Equal states have equal histories, except for the order of owned numbers.
@@ -47,19 +47,19 @@ pub const RECENT: usize = 64;
 pub struct KeyState {
     count: u64,
     digest: u64,
-    /// The latest numbers without an owner.
+    /// The most recent unowned numbers.
     recent: [u64; RECENT],
 }
 
 #[derive(Default)]
 pub struct Numbers {
     factory: Factories,
-    /// Decides which numbers kill the backend. Every reply ends with it.
+    /// The version determines which numbers crash the backend. Every reply ends with it.
     version: u64,
     budget: Budget,
-    /// Grows with every call. It differs between instances, and with it what a number costs.
+    /// Increases with every call. It differs between instances, so the cost of a number does too.
     wear: u64,
-    /// Whether it has diverged in such a way that the next command kills it.
+    /// Whether the backend has diverged in a way that makes the next command crash it.
     is_broken: bool,
     items: Vec<Item>,
     keys: [KeyState; ALL_KEYS.len()],
@@ -72,7 +72,7 @@ struct Item {
     owner: u64,
 }
 
-/// Makes backends for one node, one of which may diverge.
+/// Creates the backends of one node, and can make one of them diverge.
 #[derive(Clone, Default)]
 pub struct Factories {
     /// Whether the next command also adds a number that no client has written.
@@ -83,7 +83,7 @@ pub struct Factories {
     calls: Arc<AtomicU64>,
 }
 
-/// What a version does with the state of the version before it.
+/// How a version responds to the state of the previous version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandOver {
     Taken,
@@ -91,14 +91,14 @@ pub enum HandOver {
     Died,
 }
 
-/// The digest that stands for a version.
+/// Returns the digest that represents a version.
 pub fn component(version: u64) -> Digest {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&version.to_le_bytes());
     Digest(bytes)
 }
 
-/// The version for which a digest stands.
+/// Returns the version that a digest represents.
 pub fn version_of(component: Digest) -> u64 {
     number(&component.0[..8])
 }
@@ -116,7 +116,7 @@ impl Factories {
         Self { runs_services, ..Self::default() }
     }
 
-    /// Makes backends of one version for the same node.
+    /// Returns a factory for one version on this node.
     pub fn of(&self, component: Digest) -> Factory {
         let (factory, version) = (self.clone(), version_of(component));
         if self.runs_services {
@@ -126,18 +126,18 @@ impl Factories {
         }
     }
 
-    /// Whether the present call of a service is to diverge.
+    /// Returns whether the current service call should diverge.
     pub fn diverges(&self) -> bool {
         self.will_diverge.swap(false, Ordering::Relaxed)
     }
 
-    /// Grows with every call of a service, so it differs between nodes.
+    /// Returns a value that increases with every service call, and therefore differs between nodes.
     pub fn wear(&self) -> u64 {
         self.calls.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// Makes backends of one version.
+/// Creates backends of one version.
 struct VersionFactory {
     factory: Factories,
     version: u64,
@@ -147,7 +147,7 @@ pub fn command(number: u64) -> Bytes {
     bytes(&[number])
 }
 
-/// The number for which a command stands, whatever backend it is for.
+/// Returns the number that a command represents, for either kind of component.
 pub fn number_of(command: &Bytes) -> u64 {
     if command.len() == 8 { number(command) } else { seats::number_of(command) }
 }
@@ -156,7 +156,7 @@ pub fn number(command: &[u8]) -> u64 {
     u64::from_le_bytes(command.try_into().expect("a command is a number"))
 }
 
-/// The key to which a number is appended.
+/// Returns the key that a number is appended to.
 pub fn key_of(number: u64, is_owned: bool) -> u8 {
     u8::try_from(number % u64::from(KEYS)).expect("few keys") + if is_owned { KEYS } else { 0 }
 }
@@ -203,7 +203,7 @@ impl KeyState {
         Self { count: self.count + 1, digest, recent: self.recent }
     }
 
-    /// How many numbers must be appended to come to `later`; none if that is impossible, as far as the states show.
+    /// Returns how many appends lead from this state to `later`, or `None` if the states show that none can.
     pub fn missing(self, later: Self) -> Option<u64> {
         let missing = later.count.checked_sub(self.count)?;
         let place = usize::try_from(missing).map_or(RECENT, |missing| missing.min(RECENT));
@@ -231,21 +231,22 @@ impl Item {
     }
 }
 
-/// What a number, or the end of a session, costs on an instance with this wear. None if it kills every instance.
+/// Returns the cost of a number, or of ending a session, on an instance with this wear. `None` means that it crashes
+/// every instance.
 fn cost(number: u64, wear: u64) -> Option<u64> {
     let scatter = |word: u64| word.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
     let share = 80 + scatter(number ^ (wear << 20)) % 41;
     match scatter(number) % 200 {
         0..4 => None,
-        // Around the configured budget.
+        // Close to the configured budget.
         4..10 => Some(CONFIGURED * share / 100),
-        // Around the budget of a retry.
+        // Close to the relaxed budget of a retry.
         10..14 => Some(RELAXED * share / 100),
         _ => Some(0),
     }
 }
 
-/// Whether an instance with this wear survives a number, or the end of a session, within a budget.
+/// Checks whether an instance with this wear can process a number, or the end of a session, within `budget`.
 pub fn check_cost(number: u64, wear: u64, budget: Budget) -> Result<(), Fault> {
     let budget = match budget {
         Budget::Configured | Budget::Repeated => CONFIGURED,
@@ -356,7 +357,8 @@ impl Backend for Numbers {
         commands.iter().map(outcome).collect()
     }
 
-    /// The reply is the index and the time of the state, and the states of the requested keys, which are also watched.
+    /// The reply holds the index and time of the state, followed by the states of the requested keys, which are also
+    /// watched.
     fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
         self.wear += 1;
         if request == OWNERS {

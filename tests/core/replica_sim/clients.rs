@@ -1,4 +1,4 @@
-//! Clients without sessions: their requests, and the checks of the answers.
+//! Clients without sessions: the requests that they send and the checks on the answers.
 
 use bytes::Bytes;
 use rand::Rng;
@@ -14,7 +14,7 @@ use super::backend::{ALL_KEYS, KeyState, is_refused, key_of, words};
 use super::history::{Call, OperationId};
 use super::{CLIENTS, HEALED_STEPS, STEP_MS, Sim, seats};
 
-/// The most requests of a client that are pending at once.
+/// Maximum number of outstanding requests per client.
 const MAX_OUTSTANDING: usize = 4;
 
 /// A client's request that has not been answered.
@@ -34,7 +34,7 @@ pub enum ClientRequest {
     /// The answer must include all entries up to `floor`.
     Read {
         floor: Index,
-        /// The least time that its answer may have.
+        /// The earliest time that the answer may carry.
         earliest_ms: u64,
         key: u8,
         operation: Option<OperationId>,
@@ -48,7 +48,7 @@ pub enum ClientRequest {
     },
 }
 
-/// Writes with request IDs, and repeats what was not answered.
+/// The client that writes with request IDs and retries unanswered writes.
 const REPEATING_CLIENT: usize = 1;
 
 impl Sim {
@@ -114,7 +114,7 @@ impl Sim {
     fn send_write(&mut self, client: usize, node: Incarnation, number: u64, operation: Option<OperationId>) {
         let (ticket, deadline_ms) = self.ask(client, node, ClientRequest::Write { number, operation });
         let data = self.plan.command(number, false);
-        // Client 0 writes without a check of its access.
+        // Client 0 bypasses the access check.
         let write = match client {
             0 => Command::Write { data },
             REPEATING_CLIENT => {
@@ -127,7 +127,7 @@ impl Sim {
         self.replica(node).write(ticket, write.encode(), deadline_ms);
     }
 
-    /// An administrator restricts some clients to reading.
+    /// Restricts some clients to reading, as an administrator would.
     fn ask_access(&mut self, client: usize, node: Incarnation) {
         if self.down.contains(&node) {
             return;
@@ -176,7 +176,7 @@ impl Sim {
         if is_from_diverged
             && matches!(result, Ok(_) | Err(RequestError::Skipped { .. } | RequestError::AccessDenied(_)))
         {
-            // A diverged machine may have given any answer.
+            // A diverged machine could have given any answer.
             return self.on_nothing(waiting);
         }
         let error = match (waiting.request, result) {
@@ -204,7 +204,7 @@ impl Sim {
                 assert_eq!((denied.client, denied.needed), (name_of(waiting.client), Access::Write));
                 operation.into_iter().for_each(|write| self.history.nothing(write));
                 if waiting.client == REPEATING_CLIENT {
-                    // An earlier attempt would have left its reply.
+                    // If an earlier attempt had run, its reply would have been returned.
                     return self.oracle.never(number);
                 }
                 return self.oracle.denied(number);
@@ -236,7 +236,7 @@ impl Sim {
         self.on_failed(waiting, error);
     }
 
-    /// The client of this request will never learn its result, unless it repeats it.
+    /// Handles a request whose client will never learn the result unless it retries.
     pub(super) fn on_nothing(&mut self, waiting: PendingRequest) {
         match waiting.request {
             ClientRequest::Write { number, operation } if waiting.client == REPEATING_CLIENT => {
@@ -310,12 +310,12 @@ impl Sim {
     }
 }
 
-/// A client's name in access lists.
+/// Returns a client's name in access lists.
 fn name_of(client: usize) -> String {
     format!("c{client}")
 }
 
-/// The incarnation of a peer, which is part of its name here.
+/// Returns the incarnation of a peer. The simulation encodes it in the peer's name.
 pub fn incarnation(peer: &PeerId) -> Incarnation {
     Incarnation(peer.name()[1..].parse().expect("a name is p and a number"))
 }

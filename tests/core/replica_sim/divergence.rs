@@ -1,8 +1,8 @@
-//! Machines that diverge, as with faulty memory. Their hash chains reveal them, and they get the state of another
-//! replica.
+//! Simulates machines that diverge, as they would with faulty memory. The hash chain exposes them, and they then
+//! receive another replica's state.
 //!
-//! Until then a diverged machine gives wrong answers. So the simulation lets only followers diverge, and injects no
-//! other faults until the replica has recovered. A diverged leader has a test of its own.
+//! Until then, a diverged machine gives wrong answers. The simulation therefore lets only followers diverge, and
+//! injects no other faults until the replica has recovered. A separate test covers diverged leaders.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -12,14 +12,14 @@ use zraft::types::Incarnation;
 
 use super::{HEALED_STEPS, Sim};
 
-/// Steps within which all replicas know that a diverged one has recovered.
+/// The number of steps within which all replicas learn that a diverged one has recovered.
 const QUIET_STEPS: u64 = 100;
 
 impl Sim {
-    /// Has a follower's machine diverge at one of the next entries. All other faults end, so that a majority of correct
-    /// replicas can reveal it.
+    /// Makes a follower's machine diverge at one of the next entries. All other faults are suspended so that a majority
+    /// of correct replicas can expose it.
     pub(super) fn diverge_follower(&mut self) {
-        // Only further entries can reveal the divergence. At the end of a run, they are those of sessions.
+        // Only further entries can expose the divergence. At the end of a run, only sessions produce entries.
         if self.sessions.is_empty() || self.nodes.values().any(|node| node.missing_backend.is_some()) {
             return;
         }
@@ -31,7 +31,7 @@ impl Sim {
         self.make_diverge(id);
     }
 
-    /// Has a member, also the leader, find a flipped bit in the state of its service.
+    /// Makes a member, possibly the leader, detect a flipped bit in its service's state.
     pub(super) fn flip_bit(&mut self) {
         if self.nodes.values().any(|node| node.missing_backend.is_some()) {
             return;
@@ -43,7 +43,7 @@ impl Sim {
         self.nodes.get_mut(&id).expect("a node").lose_state();
     }
 
-    /// Ends all faults until this node has a correct state again.
+    /// Suspends all faults until this node has a correct state again.
     fn suspend_faults(&mut self, id: Incarnation) {
         self.restart_all();
         self.blocked.clear();
@@ -64,9 +64,9 @@ impl Sim {
         let Some((id, loss)) = self.diverged else { return false };
         let node = self.nodes.get_mut(&id).expect("a node");
         if node.has_done_its_jobs() && self.oracle.agrees_with(node) {
-            // The backend died of the same entries, and was rebuilt before the replica reported anything.
+            // The same entries crashed the backend, and it was rebuilt before the replica reported anything.
             (node.is_diverged, node.is_machine_diverged) = (false, false);
-            // So the snapshots that it wrote meanwhile may be correct as well.
+            // The snapshots that it wrote in the meantime might therefore be correct too.
             node.files.values_mut().for_each(|file| file.is_diverged &= !self.oracle.knows(file.at()));
         }
         let has_recovered = !node.is_diverged && !node.is_state_lost && node.replica.quarantine().is_none();
@@ -79,7 +79,7 @@ impl Sim {
         self.diverged.is_some()
     }
 
-    /// Whether a node leads although it has diverged: its replica would report wrong results.
+    /// Returns whether a diverged node is the leader, in which case its replica would report wrong results.
     pub(super) fn is_diverged_leader(&self, id: Incarnation) -> bool {
         let node = &self.nodes[&id];
         node.is_diverged && node.replica.raft().is_leader() && self.diverged.is_some()
@@ -97,8 +97,8 @@ impl Sim {
     }
 }
 
-/// A diverged leader gives wrong answers until the other replicas disagree with it. Then it steps down, and gets the
-/// state of another replica.
+/// A diverged leader gives wrong answers until the other replicas disagree with it. It then steps down and receives
+/// another replica's state.
 #[test]
 fn a_diverged_leader_steps_down_and_gets_a_correct_state() {
     for seed in 0..20 {
@@ -117,7 +117,7 @@ fn a_diverged_leader_steps_down_and_gets_a_correct_state() {
             let target = leaders.first().map(|node| node.id);
             target.into_iter().for_each(|target| sim.ask_write(0, target));
             sim.step(false);
-            // If its backend dies, the rebuilt machine may show the divergence first. Then the process ends.
+            // If its backend crashes, rebuilding the machine can expose the divergence first. The process then exits.
             was_found |= sim.nodes[&diverged].replica.quarantine().is_some() || sim.down.contains(&diverged);
             sim.restart_all();
             has_recovered = was_found && !sim.nodes[&diverged].is_diverged;
@@ -132,7 +132,7 @@ fn a_diverged_leader_steps_down_and_gets_a_correct_state() {
             let machines = sim.nodes.values().map(|node| (node.replica.machine().0, node.replica.machine().1.0));
             machines.collect::<BTreeSet<_>>().len() == 1
         };
-        // Sessions may have just written.
+        // Sessions might have just written.
         sim.step_until(HEALED_STEPS, are_equal);
         assert!(are_equal(&sim), "seed {seed}: replicas differ in the end");
     }

@@ -1,4 +1,4 @@
-//! Random faults, and their end.
+//! Injects random faults and heals them.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,7 @@ use zraft::types::Incarnation;
 
 use super::Sim;
 
-/// The most steps for which clients stay silent once the faults have ended.
+/// Maximum number of steps that clients stay silent after the faults have ended.
 const SILENT_STEPS: u64 = 100;
 
 impl Sim {
@@ -72,21 +72,21 @@ impl Sim {
         self.roll_back_files();
     }
 
-    /// Whether a fault of this probability occurs now. Some runs have fewer faults than others, so that sessions live
-    /// longer.
+    /// Returns whether a fault with this probability occurs now. Some runs have a lower fault rate so that sessions
+    /// live longer.
     pub(super) fn strikes(&mut self, probability: f64) -> bool {
         self.rng.random_bool(probability * self.fault_rate)
     }
 
-    /// Pauses a node. Messages for it wait.
+    /// Pauses a node. Its messages are queued.
     fn pause(&mut self) {
         self.count("paused node");
         let id = self.any_node();
         self.paused.insert(id, self.now + self.rng.random_range(0..80));
     }
 
-    /// Cuts some nodes off from the others. Half of the time it is only the leader, which goes on accepting writes that
-    /// no follower gets.
+    /// Partitions some nodes from the others. Half of the time this isolates just the leader, which keeps accepting
+    /// writes that no follower receives.
     fn partition(&mut self) {
         let is_one_way = self.rng.random_bool(0.3);
         self.count(if is_one_way { "one-way partition" } else { "partition" });
@@ -153,7 +153,7 @@ impl Sim {
         self.loss = 0.0;
         self.is_healed = true;
         for node in self.nodes.values() {
-            // From now on there may be too few commands to reveal a divergence.
+            // From now on, there might be too few commands to expose a divergence.
             node.factory.will_diverge.store(false, Ordering::Relaxed);
         }
         for client in &mut self.sessions {

@@ -1,11 +1,11 @@
-//! The operations of clients on keys that no session owns, with their answers, to be checked for linearizability.
+//! Records client operations on keys that no session owns, and checks them for linearizability.
 
 use std::collections::BTreeMap;
 
 use super::backend::{KeyState, RECENT};
 use crate::linearizable::{Model, Operation, Verdict, check};
 
-/// The most steps of the search for one key. The histories of the simulation take far fewer.
+/// Maximum number of search steps per key. The simulation's histories need far fewer.
 const BUDGET: u64 = 500_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,7 @@ impl Model for Appended {
 #[derive(Default)]
 pub struct History {
     now: u64,
-    /// How many numbers were appended to each key since its last answer.
+    /// The number of appends to each key since its last answer.
     unseen: BTreeMap<u8, usize>,
     operations: Vec<(u8, Option<Operation<Call, KeyState>>)>,
 }
@@ -55,8 +55,8 @@ impl History {
         self.now
     }
 
-    /// Whether another number may be appended to this key. Answers show only the latest numbers, so with too many since
-    /// the last answer, the checker would have to guess their order.
+    /// Returns whether another number may be appended to `key`. Answers show only the most recent numbers, so after too
+    /// many unanswered appends the checker would have to guess their order.
     pub fn may_append(&self, key: u8) -> bool {
         self.unseen.get(&key).is_none_or(|unseen| *unseen < RECENT / 2)
     }
@@ -78,7 +78,7 @@ impl History {
         self.unseen.remove(&self.operations[id.0].0);
     }
 
-    /// Removes an operation that had no effect, or whose effect no client can tell.
+    /// Removes an operation that had no effect, or whose effect no client can observe.
     pub fn nothing(&mut self, id: OperationId) {
         self.operations[id.0].1 = None;
     }

@@ -1,4 +1,4 @@
-//! Thousands of idle sessions: they add no entries to the log, and none is lost.
+//! Tests that thousands of idle sessions add no log entries and that none of them is lost.
 
 use bytes::Bytes;
 use rand::SeedableRng;
@@ -29,12 +29,12 @@ fn plan() -> Plan {
     Plan { config: Config::new(values).expect("a valid configuration"), genesis, runs_service: false }
 }
 
-/// A cluster without faults, in which many clients have opened their sessions.
+/// Returns a fault-free cluster in which many clients have opened sessions.
 fn sim_with_sessions() -> Sim {
     let mut sim = Sim::with(0, ChaCha8Rng::seed_from_u64(0), 3, plan());
     sim.sessions.clear();
     sim.heal();
-    // Nodes collect what arrives in a step: their disks make only a few writes durable in each.
+    // Make nodes batch the input of each step, because their disks complete only a few writes per step.
     sim.settle_probability = 0.0;
     (0..HEALED_STEPS).for_each(|_| sim.step(false));
     let leader = sim.settled_leader();
@@ -44,7 +44,7 @@ fn sim_with_sessions() -> Sim {
             let client = SessionClient::new(format!("client {number}"), number as u128, TIMEOUT_MS, leader);
             sim.sessions.push(client);
         }
-        // Clients that have asked another node were refused, and ask the leader next.
+        // Clients that contacted another node were refused, so they try the leader next.
         for number in 0..sim.sessions.len() {
             if sim.sessions[number].stream.is_none() {
                 sim.sessions[number].target = leader;
@@ -60,7 +60,7 @@ fn sim_with_sessions() -> Sim {
 }
 
 impl Sim {
-    /// Time passes; the sessions do nothing.
+    /// Advances time while the sessions stay idle.
     fn idle(&mut self) {
         (0..TIMEOUTS * TIMEOUT_MS / STEP_MS).for_each(|_| self.step(false));
     }

@@ -1,11 +1,11 @@
-//! What must hold once the faults have ended.
+//! Liveness checks that must pass once the faults have ended.
 
 use zraft::types::Incarnation;
 
 use super::node::Node;
 use super::{HEALED_STEPS, SETTLED_STEPS, Sim};
 
-/// How many requests outside sessions were answered.
+/// The number of answered requests outside sessions.
 #[derive(Debug, PartialEq, Eq)]
 struct Answered {
     writes: u64,
@@ -24,7 +24,7 @@ impl Sim {
         let members: Vec<_> = configuration.members().into_iter().collect();
         self.check_new_requests(leader, &members);
         self.check_deadlines_are_met();
-        // Sessions may still expire, and time may advance, which adds entries.
+        // Sessions can still expire and time can still advance, both of which add entries.
         self.step_until(HEALED_STEPS, |sim| members.iter().all(|node| sim.is_settled(&sim.nodes[node])));
         for (number, _) in std::mem::take(&mut self.unanswered) {
             self.oracle.unknown(number);
@@ -39,21 +39,21 @@ impl Sim {
     /// Writes at the leader and reads at each member.
     fn check_new_requests(&mut self, leader: Incarnation, members: &[Incarnation]) {
         let before = self.answered();
-        // These are enough for a new snapshot on every node, even where the last one failed.
+        // This many writes trigger a new snapshot on every node, even where the last one failed.
         let writes = 2 * self.plan.genesis.settings.max_log_count;
         for _ in 0..writes {
             self.ask_write(0, leader);
             self.step(false);
-            // The log may accept only one uncommitted write at a time.
+            // The log might accept only one uncommitted write at a time.
             self.step_until(HEALED_STEPS - 1, |sim| sim.waiting.is_empty());
         }
         (0..50).for_each(|_| self.step(false));
-        // A restarted replica may have many entries to apply again.
+        // A restarted replica might have many entries to reapply.
         self.step_until(SETTLED_STEPS, |sim| members.iter().all(|node| sim.nodes[node].applied() == sim.oracle.last()));
         members.iter().for_each(|node| self.ask_read(0, *node));
         let expected = Answered { writes: before.writes + writes, reads: before.reads + members.len() as u64 };
         (0..100).for_each(|_| self.step(false));
-        // A machine that dies of a query is rebuilt, maybe from an old snapshot.
+        // A machine that a query has crashed is rebuilt, possibly from an old snapshot.
         self.step_until(HEALED_STEPS, |sim| sim.answered() == expected);
         self.check_sessions();
         assert_eq!(
@@ -64,7 +64,7 @@ impl Sim {
         );
     }
 
-    /// Takes steps without faults until the condition holds, but no more than `most`.
+    /// Runs fault-free steps until the condition holds, up to `most` steps.
     pub(super) fn step_until(&mut self, most: u64, is_met: impl Fn(&Self) -> bool) {
         for _ in 0..most {
             if is_met(self) {
@@ -80,7 +80,7 @@ impl Sim {
         Answered { writes: writes.iter().sum(), reads: count("read: answered") }
     }
 
-    /// Whether a node has applied all entries and has taken all snapshots that are due.
+    /// Returns whether a node has applied all entries and taken all snapshots that are due.
     fn is_settled(&self, node: &Node) -> bool {
         let snapshot = node.replica.raft().status().snapshot.index;
         let have_all = [node.applied(), node.replica.machine().0] == [self.oracle.last(); 2];

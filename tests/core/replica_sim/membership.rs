@@ -1,4 +1,4 @@
-//! Membership changes and leader transfers by operators.
+//! Simulates an operator who changes the membership and transfers leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,13 @@ use crate::peer::peers;
 
 use super::{Node, SETTLED_STEPS, Sim};
 
-/// The most nodes that a run creates.
+/// Maximum number of nodes that a run creates.
 const MAX_NODES: u64 = 7;
-/// The most voters that an operator asks for.
+/// Maximum number of voters that an operator requests.
 const MAX_VOTERS: usize = 5;
 
 impl Sim {
-    /// An operator changes the set of peers at random. A joining peer may be new, or one that has left before.
+    /// Proposes a random membership change. A joining peer is either new or a former member.
     pub(super) fn change_members(&mut self) {
         let Some(leader) = self.leaders().into_iter().choose(&mut self.rng) else { return };
         let configuration = self.nodes[&leader].replica.raft().configuration();
@@ -32,7 +32,7 @@ impl Sim {
             _ => drop(new.insert(self.rng.random_range(1..next))),
         }
         if !is_waiting {
-            // A replica whose files were put back cannot rejoin: a new one has to replace it.
+            // A replica whose files were rolled back cannot rejoin. A new one has to replace it.
             new.retain(|id| !self.rollbacks.has_lost(Incarnation(*id)));
         }
         while new.len() > MAX_VOTERS {
@@ -52,13 +52,13 @@ impl Sim {
         }
     }
 
-    /// Starts a node whose replica is to join the cluster, and is empty.
+    /// Starts a node with an empty replica that is about to join the cluster.
     pub(super) fn start_joining(&mut self, id: Incarnation) {
         let components = BTreeSet::from([self.plan.genesis.component]);
         self.start(id, MemStorage::default(), BTreeMap::new(), components);
     }
 
-    /// An operator transfers leadership to a random node.
+    /// Transfers leadership to a random node.
     pub(super) fn transfer(&mut self) {
         let Some(leader) = self.leaders().into_iter().choose(&mut self.rng) else { return };
         let to = self.any_node();
@@ -87,8 +87,8 @@ impl Sim {
         }
     }
 
-    /// The members of the cluster, if no membership change is in progress, all of them know the configuration, and none
-    /// has lost its files.
+    /// Returns the members of the cluster, provided that no membership change is in progress, all members know the
+    /// configuration, and none has lost its files.
     pub(super) fn settled_members(&self) -> Option<BTreeSet<Incarnation>> {
         let leader = self.leaders().into_iter().max_by_key(|id| self.nodes[id].replica.raft().term())?;
         let raft = self.nodes[&leader].replica.raft();

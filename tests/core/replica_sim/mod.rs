@@ -1,14 +1,14 @@
-//! Simulates random clusters of whole replicas (Raft, pending requests, sessions, machine) under random faults, with
-//! clients that write, read and use sessions. Every answer is checked at once against the cluster's history
-//! ([`Oracle`]), and some runs are also checked for linearizability. A seed determines the whole run. To run any number
-//! of seeds, in parts if need be:
+//! Simulates random clusters of complete replicas (Raft, pending requests, sessions and machine) under random faults,
+//! with clients that write, read and use sessions. Every answer is checked immediately against the cluster's history
+//! ([`Oracle`]), and some runs are also checked for linearizability. A seed determines the whole run. To run any range
+//! of seeds:
 //!
 //! ```text
 //! REPLICA_SIM_FROM=0 REPLICA_SIM_SEEDS=20000 REPLICA_SIM_STEPS=10000 \
 //!     cargo test --release --no-default-features --test core replica_sim -- --nocapture
 //! ```
 //!
-//! The run prints how often each event occurred. A full run fails if one of [`MUST_OCCUR`] hardly did.
+//! The run prints a count of each event. A full run fails if an event in [`MUST_OCCUR`] was too rare.
 
 mod backend;
 mod clients;
@@ -59,30 +59,31 @@ use rollbacks::Rollbacks;
 use sessions::SessionClient;
 use streams::Stream;
 
-/// Seeds of a full run.
+/// The number of seeds in a full run.
 const SEEDS: u64 = 700;
-/// Seeds of a sample.
+/// The number of seeds in a sampled run.
 const SAMPLED_SEEDS: u64 = 40;
 const STEPS: u64 = 2000;
-/// From this many seeds on, every event of [`MUST_OCCUR`] must have occurred, and at least once in so many seeds.
+/// A run with at least `SEEDS_FOR_ALL` seeds must include every event in [`MUST_OCCUR`], at least once per
+/// `SEEDS_PER_EVENT` seeds.
 const SEEDS_FOR_ALL: u64 = 300;
 const SEEDS_PER_EVENT: u64 = 50;
-/// Of this many seeds, the last runs a service.
+/// One in this many seeds runs a service.
 const SERVICE_EVERY: u64 = 4;
-/// Of this many seeds, one has its history checked for linearizability.
+/// One in this many seeds is checked for linearizability.
 const CHECKED_EVERY: u64 = 4;
-/// Seeds between two reports of progress.
+/// The number of seeds between progress reports.
 const REPORT_EVERY: u64 = 1000;
-/// Steps within which a healed cluster serves requests, and every client has its answer.
+/// The number of steps within which a healed cluster must serve requests and answer every client.
 const HEALED_STEPS: u64 = 400;
-/// Steps within which a healed cluster completes its membership change, and applies all committed entries. A replica
-/// that is far behind receives and applies only some entries in each step.
+/// The number of steps within which a healed cluster must complete its membership change and apply all committed
+/// entries. A replica that is far behind catches up by only a few entries per step.
 const SETTLED_STEPS: u64 = 12_000;
 const STEP_MS: u64 = 10;
 const MAX_SKEW_MS: u64 = 2000;
 const CLIENTS: usize = 5;
 const SESSION_CLIENTS: usize = 4;
-/// A write is answered at most this long after its deadline, since there is not a tick in every step.
+/// Maximum time by which an answer to a write may miss its deadline, since not every step has a tick.
 const ANSWER_SLACK_MS: u64 = 60 * STEP_MS;
 
 struct Sim {
@@ -92,9 +93,9 @@ struct Sim {
     down: BTreeSet<Incarnation>,
     stalled_disks: BTreeMap<Incarnation, u64>,
     slow_machines: BTreeMap<Incarnation, u64>,
-    /// Whether an entry has changed so many keys that replicas may forget which keys earlier ones have changed.
+    /// Whether an entry has changed so many keys that replicas might forget which keys earlier entries changed.
     has_mass_change: bool,
-    /// Until which step the checkpoints of a service fail.
+    /// For each node, the step until which the checkpoints of a service fail.
     full_disks: BTreeMap<Incarnation, u64>,
     paused: BTreeMap<Incarnation, u64>,
     /// The latest step in which each node was paused.
@@ -105,13 +106,13 @@ struct Sim {
     loss: f64,
     /// Scales the probability of faults.
     fault_rate: f64,
-    /// The probability that a node reacts to a message or frame at once, instead of in its next turn.
+    /// The probability that a node handles a message or frame immediately instead of in its next turn.
     settle_probability: f64,
     /// The node to which each client sends its requests.
     targets: [Incarnation; CLIENTS],
     waiting: BTreeMap<Ticket, PendingRequest>,
     tickets: u64,
-    /// Writes with a request ID that were not answered, with their operations in the history.
+    /// Unanswered writes that have a request ID, with their operations in the history.
     unanswered: Vec<(u64, Option<OperationId>)>,
     sessions: Vec<SessionClient>,
     streams: BTreeMap<SessionStreamId, Stream>,
@@ -122,7 +123,7 @@ struct Sim {
     counts: BTreeMap<&'static str, u64>,
     last_process_id: u64,
     is_healed: bool,
-    /// The diverged node, and the loss of messages to restore once it has recovered.
+    /// The diverged node, and the message loss rate to restore once it has recovered.
     diverged: Option<(Incarnation, f64)>,
     recovering_until: u64,
     quiet: Quiet,
@@ -131,7 +132,7 @@ struct Sim {
     access_set_at: Index,
     /// The latest version of the backend.
     version: u64,
-    /// The backends to which some replica has been upgraded, successfully or not.
+    /// The components that some replica has tried to upgrade to, successfully or not.
     tried: BTreeSet<Digest>,
     rollbacks: Rollbacks,
 }
@@ -191,7 +192,7 @@ impl Sim {
             let components = BTreeSet::from([sim.plan.genesis.component]);
             sim.start(id, disk, BTreeMap::new(), components);
         }
-        // A cluster with sessions never quiesces, so some have none.
+        // A cluster with sessions never quiesces, so some runs have none.
         if sim.plan.config.values().quiesce_ticks == 0 || sim.rng.random_bool(0.3) {
             sim.sessions = (0..SESSION_CLIENTS).map(|client| sim.new_session_client(client)).collect();
         }
@@ -216,23 +217,23 @@ impl Sim {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    /// The true time.
+    /// Returns the true time.
     fn now_ms(&self) -> u64 {
         self.now * STEP_MS
     }
 
-    /// A node's own clock.
+    /// Returns a node's monotonic clock.
     fn clock_ms(&self, node: Incarnation) -> u64 {
         self.nodes[&node].clock_offset_ms + self.now_ms()
     }
 
-    /// A node's clocks. Wall clocks differ between nodes, and jump.
+    /// Returns both clocks of a node. Wall clocks differ between nodes and can jump.
     fn clocks(&mut self, node: Incarnation) -> Now {
         let wall_ms = self.earliest_wall_ms() + MAX_SKEW_MS - self.rng.random_range(0..MAX_SKEW_MS);
         Now { wall_ms, monotonic_ms: self.clock_ms(node) }
     }
 
-    /// No wall clock shows less than this now.
+    /// Returns a lower bound on all wall clocks.
     fn earliest_wall_ms(&self) -> u64 {
         3000 + self.now_ms()
     }
@@ -283,7 +284,7 @@ fn plan(rng: &mut ChaCha8Rng) -> Plan {
         election_ticks: 10,
         heartbeat_ticks: 2,
         quiesce_ticks: if rng.random() { rng.random_range(2..20) } else { 0 },
-        // This looks at the next random number without drawing it, so that the runs of known seeds stay as they are.
+        // Peek at the next random number without consuming it, so that known seeds keep producing the same runs.
         is_quorum_first: rng.clone().random::<u32>() & 1 == 1,
         max_append_bytes: 150,
         max_inflight_messages: 4,
@@ -353,7 +354,7 @@ fn whole_replicas_keep_their_promises_to_clients() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    // The second one has files put back.
+    // The second seed includes file rollbacks.
     for seed in [7, 9] {
         let (one, other) = (run(seed, 300), run(seed, 300));
         assert_eq!(one.counts, other.counts);

@@ -1,4 +1,4 @@
-//! The network between nodes: it delays, repeats, reorders and loses messages.
+//! The network between nodes, which delays, duplicates, reorders and drops messages.
 
 use rand::Rng;
 use zraft::raft::Message;
@@ -16,7 +16,7 @@ pub(super) struct InFlight {
 
 impl Sim {
     pub(super) fn send_message(&mut self, message: PeerMessage, file: Option<File>) {
-        // A healed network must not be so slow that a leader loses its followers: an election timeout is at least ten
+        // A healed network must be fast enough that a leader keeps its followers. An election timeout is at least ten
         // steps.
         let latest = if self.is_healed { 3 } else { 30 };
         let due = self.now + if self.rng.random_bool(0.2) { self.rng.random_range(0..latest) } else { 1 };

@@ -1,5 +1,5 @@
-//! One replica with what its driver would own: a disk, a machine with its jobs, snapshot files, and reports of finished
-//! work, which the replica gets later.
+//! A replica together with everything that its driver would own: a disk, a machine with its jobs, snapshot files, and a
+//! queue of completion reports that the replica receives later.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -22,10 +22,10 @@ use super::STEP_MS;
 use super::backend::{self, Factories};
 use super::seats;
 
-/// How often the distance to the next snapshot doubles at most, as long as snapshots fail.
+/// Maximum number of times that the snapshot interval doubles while snapshots keep failing.
 const MAX_DOUBLINGS: u32 = 6;
 
-/// What all nodes of a run have in common.
+/// The configuration shared by all nodes in a run.
 #[derive(Clone)]
 pub struct Plan {
     pub config: Config,
@@ -35,35 +35,35 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The command for which a number stands.
+    /// Returns the command that a number represents.
     pub fn command(&self, number: u64, is_ephemeral: bool) -> Bytes {
         if self.runs_service { seats::command(number, is_ephemeral) } else { backend::command(number) }
     }
 
-    /// A query for these keys.
+    /// Encodes a query for these keys.
     pub fn request(&self, keys: &[u8]) -> Bytes {
         if self.runs_service { seats::request(keys) } else { Bytes::copy_from_slice(keys) }
     }
 
-    /// What such a query has returned.
+    /// Decodes the reply to a query from [`Plan::request`].
     pub fn answer(&self, reply: Bytes) -> Bytes {
         if self.runs_service { seats::answer(&reply) } else { reply }
     }
 }
 
-/// A snapshot's file.
+/// A snapshot file.
 #[derive(Clone)]
 pub struct File {
-    /// Whether a diverged machine has written it.
+    /// Whether a diverged machine wrote it.
     pub is_diverged: bool,
     head: SnapshotHead,
     chunks: Vec<Bytes>,
 }
 
-/// Finished work of which the replica has not been told yet. It gets reports in order.
+/// Completed work that has not yet been reported to the replica. Reports are delivered in order.
 enum Report {
     Persisted(WriteToken, Option<LogPosition>),
-    /// When something is due next. It comes before the report of what has changed that.
+    /// The next deadline. It is reported before the work that changed it.
     Deadline(Option<u64>),
     Applied(Vec<Applied>),
     ApplyFailure(ApplyFailure),
@@ -98,10 +98,10 @@ impl Report {
 /// The result of a job, for the simulation.
 pub enum Done {
     Restored(SnapshotMeta),
-    /// The number of applied entries, and whether the backend has died of the next one.
+    /// The number of applied entries, and whether the next one crashed the backend.
     Applied(usize, bool),
     Rewound,
-    /// The machine was unloaded, and has been reloaded.
+    /// The machine had been unloaded and has been reloaded.
     Reloaded,
     /// The machine could not be rebuilt.
     Stopped,
@@ -116,17 +116,17 @@ pub struct Node {
     pub replica: Replica,
     pub runner: Runner,
     plan: Plan,
-    /// Makes the node's backends.
+    /// Creates the node's backends.
     pub factory: Factories,
-    /// Whether the replica reports other results than the other replicas do, or soon will.
+    /// Whether the replica reports different results than the other replicas, or soon will.
     pub is_diverged: bool,
     /// Whether the state of the machine has diverged.
     pub is_machine_diverged: bool,
-    /// The latest snapshot from which the machine was made, or which it has written.
+    /// The latest snapshot that the machine was restored from or has written.
     snapshot: Option<SnapshotMeta>,
-    /// Entries that the machine has applied, and the replica has not yet reported as applied.
+    /// Entries that the machine has applied but the replica has not yet reported as applied.
     unreported: BTreeMap<Index, (Entry, Option<Ruling>, Applied)>,
-    /// Queries that a diverged machine has answered, and whose clients have no answer yet.
+    /// Queries that a diverged machine has answered but whose clients have not yet received the answer.
     from_diverged: BTreeSet<Ticket>,
     /// The durable state, which survives a crash together with `files`.
     pub disk: MemStorage,
@@ -135,35 +135,35 @@ pub struct Node {
     pub jobs: VecDeque<Job>,
     log_reads: VecDeque<LogRead>,
     reports: VecDeque<Report>,
-    /// Whether a snapshot was requested, and the replica does not know its result yet.
+    /// Whether a snapshot was requested and its result has not yet reached the replica.
     snapshot_in_progress: bool,
     /// The position of the last requested snapshot, and the number of failures since the last success.
     snapshot_attempt: (Index, u32),
-    /// Differs for each start of the process.
+    /// A value that is unique to each start of the process.
     pub process_id: u64,
     /// The difference between the node's monotonic clock and the true time.
     pub clock_offset_ms: u64,
-    /// The replica does not know which keys the entries up to this one have changed.
+    /// The replica knows which keys were changed only by entries after this index.
     pub knows_changes_after: Index,
-    /// The components that the node has. They survive a crash.
+    /// The components stored on the node. They survive a crash.
     pub components: BTreeSet<Digest>,
-    /// The component that the replica waits for.
+    /// The component that the replica is waiting for.
     pub wanted: Option<Digest>,
     /// Whether the replica is in quarantine because no node has the component that it needs.
     pub is_backend_unavailable: bool,
-    /// The component of the node's snapshot, if it was lost. There is no machine until it is found.
+    /// The component that the node's snapshot needs, if it was lost. There is no machine until it is found.
     pub missing_backend: Option<Digest>,
-    /// The report of that machine's restore, which the replica gets then.
+    /// The machine's restore report, which is held back until the missing component is found.
     held_report: Option<Report>,
-    /// The deadline that was reported last.
+    /// The most recently reported deadline.
     deadline_ms: Option<u64>,
-    /// Answers that are reported after the next job, since queries run beside commands.
+    /// Answers that are reported after the next job, since queries run concurrently with commands.
     late_answers: VecDeque<QueryAnswer>,
-    /// Whether the state of the service is damaged, and has not been replaced yet.
+    /// Whether the service's state is damaged and has not been replaced yet.
     pub is_state_lost: bool,
-    /// Whether the replica was told that entries must wait for a checkpoint.
+    /// Whether the replica was notified that entries must wait for a checkpoint.
     are_changes_full: bool,
-    /// What has happened that the simulation counts.
+    /// Events for the simulation to count.
     pub events: Vec<&'static str>,
 }
 
@@ -230,14 +230,14 @@ impl Node {
         }
     }
 
-    /// The component that the node needs first after a restart.
+    /// Returns the first component that the node needs after a restart.
     pub fn base(&self) -> Digest {
         let snapshot = self.disk.restored().snapshot;
         snapshot.map_or(self.plan.genesis.component, |meta| self.files[&meta.position].component())
     }
 
-    /// The components that the node's files need: those of its snapshots, and those to which its log upgrades. Also those
-    /// of entries that the machine was given: a snapshot may have replaced the log since.
+    /// Returns the components that the node still needs: those of its snapshots and those that its log upgrades to.
+    /// This includes upgrades in the machine's pending jobs, since a snapshot might have replaced that part of the log.
     pub fn components_in_use(&self) -> BTreeSet<Digest> {
         let written_by = self.files.values().map(|file| file.head.backend);
         let moved_to = self.replica.raft().upgrades().iter().map(|(_, component)| *component);
@@ -249,7 +249,7 @@ impl Node {
         written_by.chain(moved_to).chain(given).chain([self.plan.genesis.component]).collect()
     }
 
-    /// Whether the log upgrades from the component of the snapshot to another one.
+    /// Returns whether the log has an upgrade after the snapshot.
     pub fn is_snapshot_of_another_backend(&self) -> bool {
         let status = self.replica.raft().status();
         let base = self.files.get(&status.snapshot).map(|file| file.head.backend);
@@ -257,7 +257,7 @@ impl Node {
         base.is_some() && later.count() > 0
     }
 
-    /// Gives the node a component for which its replica or its machine waits.
+    /// Gives the node a component that its replica or its machine is waiting for.
     pub fn add_component(&mut self, component: Digest) {
         self.components.insert(component);
         if self.missing_backend.take_if(|missing_backend| *missing_backend == component).is_some() {
@@ -267,7 +267,7 @@ impl Node {
         self.replica.component_ready(component);
     }
 
-    /// Queues the replica's effects on the disk and the machine, and returns the others.
+    /// Queues the replica's effects on the disk and the machine, and returns the remaining effects.
     pub fn effects(&mut self, now: Now) -> Effects {
         let mut effects = self.replica.effects(now);
         for job in &effects.jobs {
@@ -299,18 +299,19 @@ impl Node {
         true
     }
 
-    /// Whether the machine has done all its jobs, a planned divergence has happened, and the replica knows all results.
+    /// Returns whether the machine has finished all jobs, any planned divergence has happened, and the replica has
+    /// received all results.
     pub fn has_done_its_jobs(&self) -> bool {
         let will_diverge = self.factory.will_diverge.load(Ordering::Relaxed);
         self.jobs.is_empty() && self.reports.is_empty() && self.late_answers.is_empty() && !will_diverge
     }
 
-    /// Whether the machine was restored from a snapshot, and the replica does not know yet.
+    /// Returns whether the machine was restored from a snapshot and the replica has not been notified yet.
     pub fn has_unreported_restore(&self) -> bool {
         self.reports.iter().any(|report| matches!(report, Report::Restored { .. }))
     }
 
-    /// Whether a snapshot should have been taken by now. The necessary length of the log grows with each failure.
+    /// Returns whether a snapshot should have been taken by now. The required log length grows with each failure.
     pub fn is_snapshot_overdue(&self, log_bytes: u64) -> bool {
         let (status, settings) = (self.replica.raft().status(), &self.plan.genesis.settings);
         let (attempt, failures) = self.snapshot_attempt;
@@ -322,27 +323,27 @@ impl Node {
         is_due || self.snapshot_in_progress
     }
 
-    /// The last entry that the machine has applied.
+    /// Returns the index of the last entry that the machine has applied.
     pub fn applied(&self) -> Index {
         self.runner.applied()
     }
 
-    /// The number of sessions whose ephemeral data was left behind.
+    /// Returns the number of sessions whose ephemeral data was left behind.
     pub fn orphaned(&self) -> usize {
         self.runner.machine().map_or(0, Machine::orphaned)
     }
 
-    /// Runs the machine's oldest job, and reports when something is due next.
+    /// Runs the machine's oldest job and reports the next deadline.
     pub fn work_one(&mut self, snapshots_fail: bool) -> Option<Done> {
         let late = self.late_answers.len();
         if matches!(self.jobs.front(), Some(Job::Restore(_))) {
-            // The state before it may be a diverged one.
+            // Flush pending answers first, because the state that is being replaced might have diverged.
             self.answer_late(late);
         }
         let reported = self.reports.len();
         let done = self.run_one(snapshots_fail);
         self.answer_late(late);
-        // A service's memory is full after some entries without a checkpoint.
+        // A service's memory fills up after a number of entries without a checkpoint.
         let checkpoint = self.snapshot.as_ref().map_or(Index::ZERO, |meta| meta.position.index);
         let is_full =
             self.plan.runs_service && self.applied().0 > checkpoint.0 + 2 * self.plan.genesis.settings.max_log_count;
@@ -359,14 +360,14 @@ impl Node {
         done
     }
 
-    /// The state of the service is found damaged. Jobs wait for that of another replica.
+    /// Marks the service's state as damaged. Jobs wait until another replica's state arrives.
     pub fn lose_state(&mut self) {
         self.answer_late(self.late_answers.len());
         (self.is_state_lost, self.is_backend_unavailable) = (true, true);
         self.reports.push_back(Report::StateLost);
     }
 
-    /// Reports the oldest of the answers that wait. Meanwhile the machine has gone on.
+    /// Reports the oldest `count` pending answers. The machine has moved on since it computed them.
     fn answer_late(&mut self, count: usize) {
         let answers: Vec<_> = self.late_answers.drain(..count.min(self.late_answers.len())).collect();
         if !answers.is_empty() {
@@ -414,7 +415,7 @@ impl Node {
             Job::Query(at, queries) if self.runner.applied() < at || self.runner.machine().is_none() => {
                 (Report::Declined(queries), Done::Declined)
             }
-            // The state may be newer than the read index asks for.
+            // The state can be newer than the read index requires.
             Job::Query(_, queries) => {
                 for query in &queries {
                     match self.answer(query) {
@@ -429,7 +430,7 @@ impl Node {
             }
             Job::Snapshot(meta) | Job::SnapshotAsIs(meta) => match self.runner.machine_mut() {
                 Some(machine) if !snapshots_fail && machine.applied() == meta.position => {
-                    // If the divergence is still to come, the state is correct so far.
+                    // If the divergence has not happened yet, the state is still correct.
                     let is_diverged = self.is_machine_diverged && !self.factory.will_diverge.load(Ordering::Relaxed);
                     let file = File::write(&meta, machine, is_diverged);
                     let size_bytes = file.size_bytes();
@@ -453,7 +454,7 @@ impl Node {
         (runner, NodeFiles { plan, factory, disk, files, components, from: snapshot })
     }
 
-    /// Whether the machine was rebuilt. This may fail only for a diverged machine, and stops its replica.
+    /// Returns whether the machine was rebuilt. Only a diverged machine may fail to rebuild, which stops its replica.
     fn survives<T>(&self, result: &Result<T, RunError<Infallible>>) -> bool {
         let is_known =
             matches!(result, Err(RunError::Diverged(_) | RunError::DiedAgain { .. })) && self.is_machine_diverged;
@@ -461,7 +462,7 @@ impl Node {
         result.is_ok()
     }
 
-    /// Returns none if the machine could not be rebuilt.
+    /// Applies a run of entries. Returns `None` if the machine could not be rebuilt.
     fn apply(&mut self, run: &Run) -> Option<Done> {
         let (runner, mut node_files) = self.runner_and_files();
         let ran = runner.apply(run, &mut node_files);
@@ -482,19 +483,19 @@ impl Node {
         Some(done)
     }
 
-    /// Whether the answer to this request may be that of a diverged machine.
+    /// Returns whether the answer to this request might have come from a diverged machine.
     pub fn is_from_diverged(&mut self, ticket: Ticket) -> bool {
         self.from_diverged.remove(&ticket) || self.is_diverged
     }
 
-    /// The entries behind `before` that the replica has reported as applied since the last call.
+    /// Returns the entries after `before` that the replica has reported as applied since the last call.
     pub fn reported_since(&mut self, before: Index) -> Vec<(Entry, Option<Ruling>, Applied)> {
         let later = self.unreported.split_off(&self.replica.machine().0.next());
         let reported = std::mem::replace(&mut self.unreported, later);
         reported.into_values().filter(|(entry, ..)| entry.index > before).collect()
     }
 
-    /// None if the query needs the present time.
+    /// Answers a query, or returns `None` if it needs time to advance first.
     fn answer(&mut self, query: &Query) -> Option<QueryAnswer> {
         let machine = self.runner.machine_mut().expect("it is alive");
         if let Some(view) = machine.view() {
@@ -508,7 +509,7 @@ impl Node {
         Some(QueryAnswer { requester: query.requester, index, result })
     }
 
-    /// Gives the oldest report to the replica.
+    /// Delivers the oldest report to the replica.
     pub fn report_one(&mut self) {
         let Some(report) = self.reports.pop_front() else { return };
         if matches!(report, Report::SnapshotTaken(..) | Report::SnapshotFailed | Report::SnapshotDeclined) {
@@ -518,7 +519,7 @@ impl Node {
             Report::Persisted(token, snapshot) => {
                 self.replica.persisted(token);
                 let Some(position) = snapshot else { return };
-                // Earlier jobs may still need older files.
+                // Earlier jobs might still need older files.
                 if self.replica.is_past(position.index) {
                     self.files.retain(|at, _| at.index >= position.index);
                 }
@@ -611,12 +612,12 @@ impl NodeFiles<'_> {
 }
 
 impl File {
-    /// The component that has written it.
+    /// Returns the component that wrote the snapshot.
     pub fn component(&self) -> Digest {
         self.head.backend
     }
 
-    /// Writes a snapshot of the machine. Its position and configuration are those of `meta`.
+    /// Writes a snapshot of the machine, with the position and configuration in `meta`.
     fn write(meta: &SnapshotMeta, machine: &mut Machine, is_diverged: bool) -> Self {
         let mut chunks = Vec::new();
         let mut sink = |chunk| {
@@ -629,7 +630,7 @@ impl File {
         Self { is_diverged, head, chunks }
     }
 
-    /// The snapshot's index, and the hash chain there.
+    /// Returns the snapshot's index and the hash chain at that index.
     pub fn at(&self) -> (Index, HashChain) {
         (self.head.meta.position.index, self.head.chain)
     }

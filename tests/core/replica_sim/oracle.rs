@@ -1,4 +1,4 @@
-//! The test oracle: the history on which all replicas must agree, and which decides what clients may be told.
+//! The test oracle: the history that all replicas must agree on, and against which answers to clients are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,29 +29,29 @@ struct Record {
 
 /// The history of the cluster. It grows whenever the first replica reports an entry as applied.
 pub struct Oracle {
-    /// The reference machine, which applies the entries one by one and is never restored.
+    /// The reference machine, which applies entries one at a time and is never restored.
     machine: Machine,
-    /// Has every version of the backend.
+    /// Provides every version of the backend.
     versions: AllVersions,
-    /// What the cluster's service should do, if it runs one.
+    /// The model of the cluster's service, if it runs one.
     pub seats: Option<seats::Model>,
     /// The component that runs the next entries.
     component: Digest,
-    /// The applied entries. The entry at index `i` is at `i - 1`.
+    /// The applied entries. The entry with log index `i` is stored at `i - 1`.
     records: Vec<Record>,
     /// For each key, its states with the entries that led to them.
     states: BTreeMap<Key, Vec<(Index, Bytes)>>,
-    /// The entry of each written number.
+    /// The log index of each written number.
     placed: BTreeMap<u64, Index>,
-    /// Numbers whose clients were told that nothing was changed.
+    /// Numbers whose writes were reported as not applied.
     never: BTreeSet<u64>,
     /// Writes whose clients do not know whether they were applied.
     unknown: BTreeSet<u64>,
-    /// Acknowledged writes, with their entries.
+    /// Acknowledged writes, with their log indexes.
     acknowledged: BTreeMap<u64, Index>,
-    /// Writes whose clients were told that they are skipped, at entries that no replica has applied yet.
+    /// Writes that were reported as skipped, at entries that no replica has applied yet.
     skipped: BTreeMap<Index, (u64, BackendFault)>,
-    /// The index of the latest state that any client has seen, by a write or a read.
+    /// The index of the latest state that any client has observed through a write or a read.
     known: Index,
 }
 
@@ -74,12 +74,12 @@ impl Oracle {
         }
     }
 
-    /// A client has seen the state of this index.
+    /// Records that a client has observed the state at `index`.
     pub fn know(&mut self, index: Index) {
         self.known = self.known.max(index);
     }
 
-    /// The lowest index at which a read that begins now may be answered.
+    /// Returns the lowest index at which a read that starts now may be answered.
     pub fn known(&self) -> Index {
         self.known
     }
@@ -97,12 +97,12 @@ impl Oracle {
         self.records.get(place).unwrap_or_else(|| panic!("no replica has applied entry {index}"))
     }
 
-    /// The term of an entry.
+    /// Returns the term of an entry.
     pub fn term(&self, index: Index) -> Term {
         self.record(index).entry.term
     }
 
-    /// The size of the log behind an entry, in bytes.
+    /// Returns the size of the log after `index`, in bytes.
     pub fn log_bytes_behind(&self, index: Index) -> u64 {
         let records = self.records.iter().filter(|record| record.entry.index > index);
         records.map(|record| record.entry.size_bytes() as u64).sum()
@@ -112,7 +112,7 @@ impl Oracle {
         if index == Index::ZERO { HashChain::default() } else { self.record(index).chain }
     }
 
-    /// Checks the result of an entry that a replica has applied, with the ruling that it followed.
+    /// Checks the result of an entry that a replica has applied under `ruling`.
     pub fn applied(
         &mut self,
         entry: &Entry,
@@ -193,22 +193,22 @@ impl Oracle {
         self.records.push(Record { entry: entry.clone(), outcome, chain, changed });
     }
 
-    /// When something is due next, by the log's time.
+    /// Returns the next deadline, in log time.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         self.machine.next_deadline_ms()
     }
 
-    /// The component that runs the next entries.
+    /// Returns the component that runs the next entries.
     pub fn component(&self) -> Digest {
         self.component
     }
 
-    /// Whether the backend holds data of ended sessions, because it died when they ended.
+    /// Returns whether the backend still holds data of ended sessions because it crashed while ending them.
     pub fn has_orphans(&self) -> bool {
         self.machine.orphaned() > 0
     }
 
-    /// A client was told that the cluster was upgraded.
+    /// Checks an upgrade that was reported to a client as successful.
     pub fn upgraded(&self, index: Index, to: Digest) {
         let outcome = &self.record(index).outcome;
         assert!(matches!(outcome, Outcome::Upgraded { component, .. } if *component == to), "{outcome:?}");
@@ -220,14 +220,14 @@ impl Oracle {
         assert_eq!(before, None, "write {number} is applied twice");
     }
 
-    /// A client was told the entry of its write, and the backend's reply.
+    /// Checks the index and the reply that a client received for its write.
     pub fn acknowledged(&mut self, number: u64, index: Index, reply: &CommandReply) {
         self.check_reply(number, index, reply);
         self.know(index);
     }
 
-    /// A client was told that its write is skipped, perhaps before any machine has reached the entry. Since nothing has
-    /// changed there, later reads may still show the state before it.
+    /// Checks a write that was reported as skipped, possibly before any machine reached its entry. A skipped entry
+    /// changes nothing, so later reads may still show the state before it.
     pub fn skipped(&mut self, number: u64, index: Index, fault: BackendFault) {
         if index <= self.last() {
             self.check_reply(number, index, &Err(CommandError::Fault(fault)));
@@ -243,7 +243,7 @@ impl Oracle {
         assert_eq!(self.acknowledged.insert(number, index), None, "write {number} is acknowledged twice");
     }
 
-    /// A client was told that its write was denied.
+    /// Checks a write that was reported as denied.
     pub fn denied(&mut self, number: u64) {
         let index = *self.placed.get(&number).expect("only the machine denies a write here");
         let outcome = &self.record(index).outcome;
@@ -255,13 +255,13 @@ impl Oracle {
         self.know(index);
     }
 
-    /// A client was told which entry has run a command of its session.
+    /// Checks the index that a client received for a command in its session.
     pub fn session_acknowledged(&mut self, number: u64, index: Index) {
         assert_eq!(self.placed.get(&number), Some(&index), "command {number} is acknowledged at a wrong index");
         assert_eq!(self.acknowledged.insert(number, index), None, "command {number} is acknowledged twice");
     }
 
-    /// A session has ended before this command was answered. Returns whether the command has not run, and so never
+    /// Handles a command whose session ended before it was answered. Returns true if it has not run and therefore never
     /// will.
     pub fn never_if_not_placed(&mut self, number: u64) -> bool {
         let is_placed = self.placed.contains_key(&number);
@@ -273,19 +273,19 @@ impl Oracle {
         !is_placed
     }
 
-    /// A client was told that its write was not applied and never will be.
+    /// Records that a write was reported as definitely not applied.
     pub fn never(&mut self, number: u64) {
         assert!(!self.placed.contains_key(&number), "write {number} is in the log, but reported as not applied");
         self.never.insert(number);
     }
 
-    /// A client was told that its write may have been applied.
+    /// Records that a write was reported as having an unknown outcome.
     pub fn unknown(&mut self, number: u64) {
         self.unknown.insert(number);
     }
 
-    /// A client has read. The answer must be the state at `index`, and not older than `floor`, which some client knew
-    /// when the read began.
+    /// Checks a read. The answer must be the state at `index`, and must not be older than `floor`, which some client
+    /// had already observed when the read began.
     pub fn read(&mut self, floor: Index, index: Index, keys: &[u8], answer: &Bytes) {
         assert_eq!(index, Index(number(&answer[..8])), "a read is answered with another index than that of its state");
         assert!(index >= floor, "a stale read: of {index}, when {floor} was known already");
@@ -293,7 +293,7 @@ impl Oracle {
         self.know(index);
     }
 
-    /// Checks the answer to a query for these keys, which begins with the index and the time of the state.
+    /// Checks the answer to a query for `keys`, including the index and time in its header.
     fn check_answer(&self, index: Index, keys: &[u8], answer: &Bytes) {
         let time_ms = if index == Index::ZERO { 0 } else { self.record(index).entry.time_ms };
         let states = keys.iter().map(|key| self.state(*key, index));
@@ -301,7 +301,7 @@ impl Oracle {
         assert_eq!(answer, &expected, "an answer differs from the state at {index}");
     }
 
-    /// The state of a key after the entry at `index`.
+    /// Returns the state of a key after the entry at `index`.
     fn state(&self, key: u8, index: Index) -> Bytes {
         let states = self.states.get(&[key][..]).map(Vec::as_slice).unwrap_or_default();
         match states.partition_point(|(since, _)| *since <= index) {
@@ -311,8 +311,8 @@ impl Oracle {
         }
     }
 
-    /// Checks a machine that was restored from a snapshot. The hash chain comes from the snapshot's head, so it says nothing
-    /// of the state.
+    /// Checks a machine that was restored from a snapshot. Its hash chain is copied from the snapshot's head, so the
+    /// chain alone proves nothing about the state.
     pub fn check_restored(&self, machine: &Machine) {
         let applied = machine.applied().index;
         assert_eq!(machine.chain(), self.chain_at(applied), "a restored machine at {applied} has a wrong hash chain");
@@ -322,13 +322,13 @@ impl Oracle {
         }
     }
 
-    /// Whether a node's machine, and what its replica reports of it, agree with the history.
+    /// Returns whether a node's machine and its replica's reports both agree with the history.
     pub fn agrees_with(&self, node: &Node) -> bool {
         let machine = node.runner.machine().map(|machine| (machine.applied().index, machine.chain()));
         machine.is_some_and(|machine| self.knows(machine)) && self.knows(node.replica.machine())
     }
 
-    /// Whether the history has this hash chain at this index.
+    /// Returns whether the history has this hash chain at this index.
     pub fn knows(&self, (at, chain): (Index, HashChain)) -> bool {
         at <= self.last() && chain == self.chain_at(at)
     }
@@ -343,7 +343,7 @@ impl Oracle {
             "{} is in quarantine without reason",
             node.id
         );
-        // The snapshot that ends a quarantine may be older than the state that it replaces.
+        // The snapshot that ends a quarantine can be older than the state that it replaces.
         let is_outdated = node.is_diverged || node.has_unreported_restore();
         assert!(is_outdated || applied <= node.applied(), "{} reports unapplied entries", node.id);
         let status = node.replica.raft().status();
@@ -351,7 +351,8 @@ impl Oracle {
         assert_eq!(status.refused, 0, "correct peers send no invalid messages");
     }
 
-    /// At the end of a run, all replicas are equal, and every write in the log agrees with what its client was told.
+    /// Asserts that all replicas are identical at the end of a run, and that every write in the log matches what was
+    /// reported to its client.
     pub fn check_end<'a>(&self, nodes: impl Iterator<Item = &'a Node>, promises: &SessionPromises) {
         for node in nodes {
             assert_eq!(node.applied(), self.last(), "{} is behind", node.id);
@@ -367,7 +368,7 @@ impl Oracle {
     }
 }
 
-/// Has every version of the backend.
+/// Provides every version of the backend.
 struct AllVersions(Factories);
 
 impl ComponentSource for AllVersions {

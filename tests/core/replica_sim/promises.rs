@@ -1,4 +1,4 @@
-//! The guarantees that clients with sessions have, checked by a model that follows the history entry by entry.
+//! Checks the guarantees of sessions, using a model that follows the history entry by entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,27 +12,27 @@ use zraft::types::{Index, SessionId};
 
 use super::backend::{self, words};
 
-/// The sessions of the history, and what their clients were told.
+/// The sessions in the history, and the responses that their clients received.
 pub struct SessionPromises {
     settings: Settings,
     open: BTreeMap<SessionId, Open>,
     ended: BTreeMap<SessionId, Ended>,
     /// For every command that has run, its entry and its reply.
     runs: BTreeMap<(SessionId, u64), (Index, CommandReply)>,
-    /// The time until which each session must stay open. A client counts its timeout from when it sent the last request
-    /// that was confirmed.
+    /// The time until which each session must stay open. A client measures its timeout from when it sent the last
+    /// confirmed request.
     alive_until_ms: BTreeMap<SessionId, u64>,
     /// The numbers that each session owns.
     owned: BTreeMap<SessionId, BTreeSet<u64>>,
-    /// Sessions whose data was left behind, because the backend died when they ended.
+    /// Sessions whose data was left behind because the backend crashed while ending them.
     orphaned: BTreeSet<SessionId>,
     /// For each key, the entries that have changed it.
     changes: BTreeMap<Key, Vec<Index>>,
     /// The entries that have replaced the backend.
     upgrades: Vec<Index>,
-    /// The feature level, which decides which entries may occur.
+    /// The feature level, which determines which entries may occur.
     level: FeatureLevel,
-    /// The clients that may only read, and the entry that has set this access list.
+    /// The read-only clients, and the entry that set this access list.
     readers: (BTreeSet<String>, Index),
 }
 
@@ -67,7 +67,8 @@ impl SessionPromises {
         }
     }
 
-    /// Follows an entry that a replica was the first to apply. Returns whether it has run a command of the backend.
+    /// Updates the model when an entry is first applied by any replica. Returns whether the entry ran a backend
+    /// command.
     pub fn applied(
         &mut self,
         index: Index,
@@ -133,7 +134,7 @@ impl SessionPromises {
         self.open.insert(SessionId(index.0), Open { timeout_ms: terms.timeout_ms, run: 0, acked_up_to: 0 });
     }
 
-    /// The expected outcome of a session's command; none if the command must run.
+    /// Returns the expected outcome of a session's command, or `None` if the command must run.
     fn expected(&mut self, session: SessionId, seq: u64, acked_up_to: u64) -> Option<Outcome> {
         let refused = |refusal| Some(Outcome::Refused(refusal));
         let Some(open) = self.open.get_mut(&session) else { return refused(SessionRefusal::Expired) };
@@ -198,8 +199,8 @@ impl SessionPromises {
         self.check_lifetime(session);
     }
 
-    /// Asserts that the backend holds the data of open sessions, and of ended ones only if it is orphaned. `answer`
-    /// lists what it holds.
+    /// Asserts that the backend holds exactly the data of open and orphaned sessions. `answer` lists the data that it
+    /// holds.
     pub fn check_owned(&self, answer: &Bytes) {
         let found: BTreeSet<_> = words(answer).chunks(2).map(|pair| (SessionId(pair[0]), pair[1])).collect();
         let numbers = |(session, numbers): (&SessionId, &BTreeSet<u64>)| {
@@ -209,7 +210,7 @@ impl SessionPromises {
         assert_eq!(found, expected, "ephemeral data exists while its session is open");
     }
 
-    /// A client has a confirmation that its session was open when a request arrived that it had sent at `sent_ms`.
+    /// Records a confirmation that the session was open when the request sent at `sent_ms` arrived.
     pub fn confirm_open(&mut self, session: SessionId, sent_ms: u64) {
         let timeout_ms = match (self.open.get(&session), self.ended.get(&session)) {
             (Some(open), _) => open.timeout_ms,
@@ -235,7 +236,7 @@ impl SessionPromises {
         self.orphaned.len()
     }
 
-    /// An upgrade has replaced the backend. The new one has removed the data that ended sessions had left behind.
+    /// Records an upgrade. The new backend has removed the data that ended sessions left behind.
     pub fn upgraded(&mut self, index: Index) {
         assert!(self.level >= FeatureLevel::UPGRADES, "entry {index} is one that not all peers support");
         self.upgrades.push(index);
@@ -244,12 +245,12 @@ impl SessionPromises {
         }
     }
 
-    /// Whether an entry has replaced the backend.
+    /// Returns whether the entry at `index` replaced the backend.
     pub fn is_upgrade(&self, index: Index) -> bool {
         self.upgrades.contains(&index)
     }
 
-    /// The first upgrade after an index. It fires all triggers.
+    /// Returns the first upgrade after `since`. An upgrade fires all triggers.
     pub fn first_upgrade(&self, since: Index) -> Option<Index> {
         self.upgrades.iter().copied().find(|index| *index > since)
     }
@@ -258,7 +259,7 @@ impl SessionPromises {
         self.ended.contains_key(&session)
     }
 
-    /// The entry that has ended a session, and the kind of end.
+    /// Returns the entry that ended a session, and how the session ended.
     pub fn end_of(&self, session: SessionId) -> (Index, SessionEnd) {
         let ended = &self.ended[&session];
         (ended.index, ended.end)
@@ -270,7 +271,7 @@ impl SessionPromises {
         assert_eq!(run, Some(&(index, reply.clone())), "command {seq} of session {session} was not answered so");
     }
 
-    /// The first change of any of these keys after an index.
+    /// Returns the first change to any of `keys` after `since`.
     pub fn first_change(&self, keys: &[Key], since: Index) -> Option<Index> {
         let first = |key| {
             let changes = self.changes.get(key)?;

@@ -1,5 +1,5 @@
-//! Idle clusters: they quiesce, and their machines are unloaded. Nodes watch each other, and wake quiesced replicas
-//! that may have lost their leader.
+//! Simulates idle clusters, which quiesce and unload their machines. Nodes monitor each other and wake quiesced
+//! replicas that might have lost their leader.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use zraft::types::Incarnation;
 use super::seats::HOLD_MS;
 use super::{HEALED_STEPS, STEP_MS, Sim};
 
-/// Steps without contact after which a node counts as lost.
+/// The number of steps without contact after which a node counts as lost.
 const LOST_AFTER: u64 = 15;
 
-/// How late something may be that is due in a healed cluster. Its clocks jump by two seconds.
+/// Maximum time by which a healed cluster may miss a deadline. Its clocks jump by up to two seconds.
 const MAX_LATE_MS: u64 = 5_000;
 
-/// The most commands until one holds seats: some events may be sold out.
+/// Maximum number of commands to try until one holds seats, since some events might be sold out.
 const MAX_TRIES: usize = 32;
 
-/// Until when clients are idle, and what each node knows of each other node.
+/// The end of the clients' idle period, and each node's view of every other node.
 #[derive(Default)]
 pub struct Quiet {
     until: u64,
-    /// The key is the observer, then the observed.
+    /// Keyed by observer and observed node.
     known: BTreeMap<(Incarnation, Incarnation), Known>,
 }
 
@@ -33,11 +33,11 @@ struct Known {
     process_id: Option<u64>,
 }
 
-/// How long a timer waits for its retries at most, also if upgrades have had it fail more often.
+/// Maximum time that a timer spends on retries, even if upgrades have made it fail more often.
 const MAX_RETRY_MS: u64 = 20_000;
 
 impl Sim {
-    /// In runs with quiescence, clients are idle for a while now and then.
+    /// Returns whether clients are idle. In runs with quiescence, this occasionally starts an idle period.
     pub(super) fn are_clients_quiet(&mut self) -> bool {
         if self.plan.config.values().quiesce_ticks > 0 && self.rng.random_bool(0.015) {
             self.quiet.until = self.now + self.rng.random_range(0..400);
@@ -49,7 +49,7 @@ impl Sim {
         self.quiet.until > self.now
     }
 
-    /// Updates what a node knows of the others, and wakes its replica if it may have lost its leader or its quorum.
+    /// Updates a node's view of the others, and wakes its replica if it might have lost its leader or its quorum.
     pub(super) fn watch_nodes(&mut self, id: Incarnation) {
         let leader = self.nodes[&id].replica.raft().leader();
         let mut leader_restarted = false;
@@ -86,7 +86,7 @@ impl Sim {
         }
     }
 
-    /// Wakes a quiesced leader when something is due soon.
+    /// Wakes a quiesced leader when a deadline is near.
     pub(super) fn wake_for_deadline(&mut self, id: Incarnation, now: Now) {
         let replica = &self.nodes[&id].replica;
         if replica.is_quiescent() && replica.wakes_at_ms().is_some_and(|at_ms| at_ms <= now.wall_ms) {
@@ -95,7 +95,7 @@ impl Sim {
         }
     }
 
-    /// Has seats held, and then another node lead, which has learned of their end as a follower.
+    /// Holds seats, then transfers leadership to a node that learned their expiry time as a follower.
     fn hand_over_deadline(&mut self) {
         let leader = self.settled_leader();
         for _ in 0..MAX_TRIES {
@@ -114,7 +114,7 @@ impl Sim {
         }
     }
 
-    /// What is held is free again after its time, though nobody writes.
+    /// Asserts that held seats are released on time even without writes.
     pub(super) fn check_deadlines_are_met(&mut self) {
         if self.plan.runs_service {
             self.hand_over_deadline();
@@ -129,7 +129,7 @@ impl Sim {
         assert!(self.oracle.seats.as_ref().is_none_or(|seats| !seats.has_holds()), "seats are held for ever");
     }
 
-    /// Unloads the machine of a quiesced replica now and then.
+    /// Occasionally unloads the machine of a quiesced replica.
     pub(super) fn unload(&mut self, id: Incarnation) {
         if self.is_healed || !self.rng.random_bool(0.1) || !self.nodes[&id].has_done_its_jobs() {
             return;

@@ -1,6 +1,6 @@
 //! The events that a full run must include.
 
-/// Faults, and answers to clients, that must occur in every run of enough seeds.
+/// The faults and client answers that every sufficiently long run must include.
 pub const MUST_OCCUR: &[&str] = &[
     "access: changed meanwhile",
     "access: set",

@@ -1,13 +1,13 @@
-//! Nodes whose files are put back to an older copy, while the other nodes go on.
+//! Simulates nodes whose files are rolled back to an older copy while the other nodes keep running.
 //!
-//! As on real nodes, the replica learns of it from its leader or from the other nodes, before its messages count. Until
-//! then, messages pass only between it and a leader that will tell it. From then on it counts as crashed for good, and
-//! the leader replaces it by a new incarnation.
+//! As on real nodes, the replica learns of the rollback from its leader or from the other nodes before its messages
+//! count. Until then, it exchanges messages only with a leader that will reveal the rollback. Afterwards it counts as
+//! permanently crashed, and the leader replaces it with a new incarnation.
 //!
-//! A replica that was alone when its files were copied knows neither a leader nor other members. The other nodes have it
-//! doubt that at once, and then it waits for a message of a member.
+//! A replica that was the only member when its files were copied knows of no leader and no other members. The other
+//! nodes immediately make it doubt its configuration, and it then waits for a message from a member.
 //!
-//! Files are put back only as long as the cluster can do without the replica.
+//! Files are rolled back only if the cluster can survive without the replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,20 +21,20 @@ use super::Sim;
 use super::node::{File, Node};
 use crate::peer::peers;
 
-/// Of this many seeds, one has files put back.
+/// One in this many seeds includes rollbacks.
 const SEEDS_PER_ROLLBACKS: u64 = 3;
-/// How long a replica waits that doubts its configuration: three election timeouts.
+/// How long a replica that doubts its configuration waits: three election timeouts.
 const LEADER_WAIT_TICKS: u32 = 30;
 
 pub struct Rollbacks {
-    /// Decides about this fault alone, so that the runs of seeds without it stay as they are. They have none.
+    /// A separate generator for this fault, so that it does not perturb other seeds. `None` in seeds without rollbacks.
     rng: Option<ChaCha8Rng>,
     copies: BTreeMap<Incarnation, Copy>,
-    /// For each node whose files were put back, the term that it had reached before.
+    /// For each rolled-back node, the term that it had reached before the rollback.
     lost_terms: BTreeMap<Incarnation, Term>,
 }
 
-/// A copy of what survives a crash.
+/// A copy of a node's durable state.
 struct Copy {
     disk: MemStorage,
     files: BTreeMap<LogPosition, File>,
@@ -47,22 +47,22 @@ impl Rollbacks {
         Self { rng, copies: BTreeMap::new(), lost_terms: BTreeMap::new() }
     }
 
-    /// Whether a node's files were ever put back, so that its replica takes part in nothing.
+    /// Returns whether a node's files were ever rolled back, in which case its replica no longer participates.
     pub fn has_lost(&self, id: Incarnation) -> bool {
         self.lost_terms.contains_key(&id)
     }
 }
 
 impl Sim {
-    /// Now and then copies a node's files, or puts them back to their copy.
+    /// Occasionally copies a node's files, or rolls them back to their copy.
     pub(super) fn roll_back_files(&mut self) {
         let Some(rng) = &mut self.rollbacks.rng else { return };
         let (is_copied, is_put_back) = (rng.random_bool(0.02), rng.random_bool(0.005));
         if is_copied {
-            // Nobody would send the replica another state if it could not use that of its copy.
+            // If the replica could not use the state in its copy, no other replica would send it a new one.
             let is_sound =
                 |node: &&Node| node.missing_backend.is_none() && node.files.values().all(|file| !file.is_diverged);
-            // Copies of replicas that are alone are rare, and kept.
+            // Copies of a sole member are rare, so keep them.
             let is_kept =
                 |id: &Incarnation| self.rollbacks.copies.get(id).is_some_and(|copy| is_alone(*id, &copy.disk));
             let lost = &self.rollbacks.lost_terms;
@@ -91,15 +91,16 @@ impl Sim {
         self.start(id, copy.disk, copy.files, copy.components);
     }
 
-    /// Whether every configuration that may be in effect has its majorities without this node and those that have lost
-    /// their files before.
+    /// Returns whether every configuration that might be in effect has a quorum without this node and the nodes that
+    /// were rolled back earlier.
     fn can_do_without(&self, id: Incarnation) -> bool {
-        // The latest configuration that is committed for sure. Later ones may be committed or not.
+        // The latest configuration that is definitely committed. Later ones might or might not be.
         let decided = self.nodes.values().filter_map(committed_configuration).max().unwrap_or_default();
         let is_left = |voter: Incarnation| voter != id && !self.rollbacks.has_lost(voter);
         let can = |configuration: &Configuration| {
             let Configuration { voters, learners, leaving, .. } = configuration;
-            // It becomes joint as soon as the learners have caught up. They must, or an operator has to withdraw it.
+            // The configuration becomes joint once the learners have caught up. If they cannot, an operator has to
+            // withdraw it.
             let next = voters.iter().filter(|(voter, _)| !leaving.contains(voter)).chain(learners);
             let next = Configuration::of(next.map(|(voter, peer)| (*voter, peer.clone())).collect());
             configuration.has_quorum(is_left) && next.has_quorum(is_left) && !learners.contains_key(&id)
@@ -108,7 +109,7 @@ impl Sim {
         known.all(|(_, configuration)| can(configuration))
     }
 
-    /// Tells replicas that their files were put back, where no leader will.
+    /// Notifies replicas of their rollback if no leader will.
     pub(super) fn inform_rolled_back(&mut self) {
         let is_running = |id: &Incarnation| !self.down.contains(id) && !self.paused.contains_key(id);
         let lost = self.rollbacks.lost_terms.keys().copied().filter(is_running);
@@ -124,25 +125,25 @@ impl Sim {
         }
     }
 
-    /// Has a replica that is alone by its files doubt that. Each time it waits anew: in this simulation a member is
-    /// always heard in the end.
+    /// Makes a replica whose files say that it is the only member doubt that. Each call restarts its wait, because in
+    /// this simulation it always hears from a member eventually.
     fn doubt(&mut self, id: Incarnation) {
         if !self.nodes[&id].replica.raft().doubts_configuration() {
             self.count("rollback: alone when copied");
-            // As on real nodes, which have seen that this one has other files.
+            // Real nodes also wake their leaders when they see that this node's files have changed.
             self.leaders().into_iter().for_each(|leader| self.replica(leader).wake());
         }
         self.replica(id).doubt_configuration(LEADER_WAIT_TICKS, false);
     }
 
-    /// Whether a node's files were put back and its replica does not know it.
+    /// Returns whether a node's files were rolled back without its replica knowing yet.
     fn is_unaware(&self, id: Incarnation) -> bool {
         let replica = &self.nodes[&id].replica;
         self.rollbacks.has_lost(id) && !replica.is_rolled_back() && !replica.raft().doubts_configuration()
     }
 
-    /// The leader of the last term that the replica knew before its files were put back, if the next heartbeat will
-    /// show the replica that it has lost entries.
+    /// Returns the leader of the replica's last term before the rollback, if its next heartbeat will show the replica
+    /// that it has lost entries.
     fn informing_leader(&self, id: Incarnation) -> Option<Incarnation> {
         let (lost_term, last) = (self.rollbacks.lost_terms[&id], self.nodes[&id].replica.raft().last_index());
         self.leaders().into_iter().find(|leader| {
@@ -152,22 +153,22 @@ impl Sim {
         })
     }
 
-    /// Whether no message may pass between two nodes, as one of them is yet to learn from another that its files were
-    /// put back.
+    /// Returns whether messages between two nodes must be blocked because one has yet to learn of its rollback from a
+    /// third node.
     pub(super) fn is_separated(&self, one: Incarnation, other: Incarnation) -> bool {
         let waits_for_another = |id, other| self.is_unaware(id) && self.informing_leader(id) != Some(other);
         waits_for_another(one, other) || waits_for_another(other, one)
     }
 
-    /// A message has shown a replica that its files were put back.
+    /// Records that a message has revealed a rollback to a replica.
     pub(super) fn rollback_shown(&mut self, id: Incarnation) {
         assert!(self.rollbacks.has_lost(id), "{id} wrongly takes its files for an older copy");
         self.count("rollback: found through the leader");
     }
 
-    /// Leaders replace the voters that have told them that their files were put back, as the nodes of real leaders do.
+    /// Makes leaders replace the voters that have reported a rollback, as real nodes do.
     pub(super) fn replace_rolled_back(&mut self) {
-        // They wait a little first.
+        // Leaders wait a little first.
         if !self.rollbacks.rng.as_mut().is_some_and(|rng| rng.random_bool(0.1)) {
             return;
         }
@@ -190,24 +191,24 @@ impl Sim {
     }
 }
 
-/// Whether a replica is the only member of its cluster, by the log on this disk.
+/// Returns whether a replica is the only member of its cluster, according to the log on `disk`.
 fn is_alone(id: Incarnation, disk: &MemStorage) -> bool {
     let configuration = disk.state().configuration_at(disk.state().last);
     configuration.is_some_and(|configuration| configuration.members() == BTreeSet::from([id]))
 }
 
-/// The index of the latest configuration that a node knows to be committed.
+/// Returns the index of the latest configuration that a node knows to be committed.
 fn committed_configuration(node: &Node) -> Option<Index> {
     let commit = node.replica.raft().commit();
     configurations(node).map(|(at, _)| at).filter(|at| *at <= commit).max()
 }
 
-/// The configurations that a node knows, in its snapshot and in its log.
+/// Returns the configurations in a node's snapshot and log.
 fn configurations(node: &Node) -> impl Iterator<Item = (Index, &Configuration)> {
     let (state, raft) = (node.disk.state(), node.replica.raft());
     let in_snapshot = state.snapshot.iter().map(|meta| (meta.position.index, &meta.configuration));
     let in_log = state.configurations.iter().map(|(at, configuration)| (*at, configuration));
     let known = in_snapshot.chain(in_log).chain([(raft.configuration_index(), raft.configuration())]);
-    // Those of a node that has no log yet have no voters.
+    // A node that has no log yet has a configuration without voters.
     known.filter(|(_, configuration)| !configuration.voters.is_empty())
 }

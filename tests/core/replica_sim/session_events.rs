@@ -12,7 +12,7 @@ use super::backend::{KeyState, words};
 use super::clients::incarnation;
 use super::sessions::{SessionClient, Trigger};
 
-/// The most unanswered pings that a replica accepts on a stream.
+/// Maximum number of unanswered pings that a replica accepts on a stream.
 const MAX_PINGS: usize = 64;
 
 impl Sim {
@@ -59,7 +59,7 @@ impl Sim {
         }
     }
 
-    /// An answer to a later request has come, so the client knows that its triggers were rearmed.
+    /// Marks the client's triggers as rearmed, which the answer to a later request proves.
     fn confirm_triggers(&mut self, number: usize) {
         for trigger in self.sessions[number].triggers.values_mut() {
             if !trigger.is_first && !std::mem::replace(&mut trigger.is_known, true) {
@@ -68,7 +68,7 @@ impl Sim {
         }
     }
 
-    /// Before an event shows an index to a client, every trigger that a change up to that index fires must have fired.
+    /// Asserts that all triggers for changes up to `index` have fired before the client observes that index.
     fn check_fired(&self, number: usize, index: Index) {
         let armed = self.sessions[number].triggers.iter().filter(|(_, trigger)| trigger.is_first || trigger.is_known);
         for (id, trigger) in armed {
@@ -83,9 +83,9 @@ impl Sim {
         }
     }
 
-    /// An event has shown this index to a client.
+    /// Records that an event has exposed `index` to a client.
     fn see_index(&mut self, number: usize, index: Index) {
-        // Triggers that fire at one index may come in any order.
+        // Triggers that fire at the same index can arrive in any order.
         self.check_fired(number, index.prev());
         let seen = &mut self.stream(number).seen_index;
         assert!(index >= *seen, "a client sees {index} after {seen}");
@@ -93,7 +93,8 @@ impl Sim {
         self.oracle.know(index);
     }
 
-    /// The same for an answer or its trigger. Those of a service may follow events about later entries.
+    /// Like `see_index`, for the answer to a query or its trigger. With a service, these can arrive after events about
+    /// later entries.
     fn see_read_index(&mut self, number: usize, index: Index) {
         if !self.plan.runs_service || index >= self.stream(number).seen_index {
             self.see_index(number, index);
@@ -172,7 +173,7 @@ impl Sim {
         self.check_fired(number, index);
         self.see_read_index(number, index);
         let keys: Vec<_> = match self.plan.runs_service {
-            // The model checks what a service says it has read.
+            // The model checks the read set that a service reports.
             true => watched.clone(),
             false => query.keys.iter().map(|key| Key::copy_from_slice(&[*key])).collect(),
         };
@@ -205,7 +206,8 @@ impl Sim {
             }
             TriggerReason::LeaderChanged if let Some(upgrade) = self.promises.first_upgrade(trigger.since) => {
                 self.count("trigger: leader-changed by an upgrade");
-                // After an answer from before the upgrade it fires at once: what has changed in between is forgotten.
+                // If the answer predates the upgrade, the trigger fires immediately, because the changes in between are
+                // forgotten.
                 let follows_answer = self.stream(number).seen_index == trigger.since;
                 if (trigger.is_first || trigger.is_known) && !follows_answer {
                     self.see_read_index(number, upgrade);
@@ -274,7 +276,7 @@ impl Sim {
         }
     }
 
-    /// At the end of a run, no client waits, and every trigger has fired that should have.
+    /// Asserts that no client is still waiting at the end of a run, and that every trigger that should have fired did.
     pub(super) fn check_sessions(&self) {
         for (number, client) in self.sessions.iter().enumerate() {
             assert!(client.is_settled(), "{} still waits for its session {:?}", client.identity, client.session);

@@ -1,4 +1,4 @@
-//! Clients with sessions, which follow the protocol to the letter and rely on nothing else. They number their commands,
+//! Clients with sessions, which follow the protocol exactly and rely on nothing else. They number their commands,
 //! resend unanswered ones, and rearm their triggers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,9 +15,9 @@ use super::history::{Call, OperationId};
 use super::{STEP_MS, Sim};
 
 const MAX_SESSION_TIMEOUT_MS: u64 = 2000;
-/// Steps without an answer after which a client may abandon a stream.
+/// The number of steps without an answer after which a client may abandon a stream.
 const PATIENCE_STEPS: u64 = 60;
-/// The most pending queries and triggers of a client.
+/// Maximum number of pending queries and triggers per client.
 const MAX_TRIGGERS: usize = 4;
 
 pub struct SessionClient {
@@ -27,13 +27,13 @@ pub struct SessionClient {
     pub session: Option<SessionId>,
     pub stream: Option<Attachment>,
     pub target: Incarnation,
-    /// The step until which it does nothing.
+    /// The step until which the client does nothing.
     pub silent_until: u64,
     pub is_closing: bool,
     pub next_seq: u64,
-    /// The highest acknowledgement that it has sent.
+    /// The highest acknowledgement that the client has sent.
     pub sent_acked: u64,
-    /// Commands without an answer.
+    /// Unanswered commands.
     pub pending: BTreeMap<u64, PendingCommand>,
     pub answered: BTreeMap<u64, (Index, CommandReply)>,
     pub queries: BTreeMap<TriggerId, PendingQuery>,
@@ -45,21 +45,21 @@ pub struct SessionClient {
 pub struct Attachment {
     pub stream_id: SessionStreamId,
     pub is_attached: bool,
-    /// Whether the client has broken the protocol: it sent a request before the stream was attached.
+    /// Whether the client has violated the protocol by sending a request before the stream was attached.
     pub sends_early: bool,
-    /// The commands that were sent on this stream and have no answer yet.
+    /// The unanswered commands that were sent on this stream.
     pub in_flight: VecDeque<u64>,
     /// The first command that was not sent on an earlier stream.
     pub first_own_seq: u64,
-    /// Whether a refused command must be sent again, once all commands in flight are answered.
+    /// Whether a refused command must be resent once all commands in flight are answered.
     pub must_resend: bool,
-    /// For each ping, the step in which it was sent, and the latest index that any client knew then.
+    /// For each ping, the step in which it was sent and the latest index that any client had observed by then.
     pub pings: BTreeMap<u64, (u64, Index)>,
     pub pinged_at: u64,
     pub heard_at: u64,
-    /// The latest index that an event on this stream has shown to the client.
+    /// The latest index that an event on this stream has exposed to the client.
     pub seen_index: Index,
-    /// The entry that has run the latest command that was answered on this stream.
+    /// The log index of the latest command that was answered on this stream.
     pub written: Index,
     pub disarmed: BTreeSet<TriggerId>,
 }
@@ -80,14 +80,14 @@ pub struct PendingQuery {
 pub struct Trigger {
     pub keys: Vec<Key>,
     pub since: Index,
-    /// Whether its query has armed it on the present stream, so that it was not rearmed.
+    /// Whether its query armed it on the current stream, as opposed to a rearm request.
     pub is_first: bool,
     /// Whether the client knows that it was rearmed.
     pub is_known: bool,
 }
 
 impl Attachment {
-    /// The step since which the client waits for an event, if it expects one.
+    /// Returns the step since which the client has been waiting for an event, if it expects one.
     fn waits_since(&self) -> Option<u64> {
         let asked_at = match self.pings.values().next() {
             Some((sent_at, _)) => *sent_at,
@@ -124,12 +124,12 @@ impl SessionClient {
         self.last_id
     }
 
-    /// The client has the replies to all commands up to this one.
+    /// Returns the highest sequence number up to which the client has all replies.
     pub fn acked_up_to(&self) -> u64 {
         self.pending.keys().next().copied().unwrap_or(self.next_seq) - 1
     }
 
-    /// Whether its session is attached to a stream.
+    /// Returns whether the client's session is attached to a stream.
     pub fn is_open(&self) -> bool {
         self.session.is_some() && self.stream.as_ref().is_some_and(|stream| stream.is_attached)
     }
@@ -156,7 +156,8 @@ impl Sim {
         SessionClient::new(name, secret, timeout_ms, target)
     }
 
-    /// Whether a client reads events of this stream. A silent one does not, as if its process were paused.
+    /// Returns whether a client is reading events from this stream. A silent client is not, as if its process were
+    /// paused.
     pub(super) fn listens(&self, client: usize, stream_id: SessionStreamId) -> bool {
         let client = &self.sessions[client];
         client.silent_until <= self.now && client.stream.as_ref().is_some_and(|stream| stream.stream_id == stream_id)
@@ -286,7 +287,7 @@ impl Sim {
         }
     }
 
-    /// Silences a client, stalls its stream, or has an impostor try to use its session.
+    /// Silences a client, stalls its stream, or makes an impostor try to use its session.
     fn disturb_client(&mut self, number: usize) {
         let client = &self.sessions[number];
         let (identity, secret, target) = (client.identity.clone(), client.secret, client.target);
@@ -321,7 +322,7 @@ impl Sim {
         let seq = client.next_seq;
         client.next_seq += 1;
         client.pending.insert(seq, PendingCommand { number: written, is_ephemeral, operation });
-        // A client need not acknowledge all its replies at once.
+        // A client does not have to acknowledge all its replies immediately.
         let acked_up_to = self.rng.random_range(self.sessions[number].sent_acked..=self.sessions[number].acked_up_to());
         let data = self.plan.command(written, is_ephemeral);
         self.send_command(number, stream_id, seq, acked_up_to, data, is_ephemeral);
@@ -341,7 +342,7 @@ impl Sim {
         self.send(stream_id, SessionRequest::Write { seq, acked_up_to, is_ephemeral, data });
     }
 
-    /// Repeats the number of an answered command. Its data does not matter, as it must not run.
+    /// Reuses the sequence number of an answered command. The data does not matter, since the command must not run.
     fn repeat_a_command(&mut self, number: usize, stream_id: SessionStreamId) {
         let Some(seq) = self.sessions[number].answered.keys().copied().choose(&mut self.rng) else { return };
         let sent_acked = self.sessions[number].sent_acked;

@@ -1,5 +1,5 @@
-//! The simulated streams of sessions. Frames are delayed, arrive in order, and are lost with their stream. One side may
-//! notice long after the other has gone.
+//! Simulated session streams. Frames are delayed, arrive in order, and are lost with their stream. One side might
+//! notice only much later that the other is gone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,11 +12,11 @@ use zraft::types::{Incarnation, SessionId};
 
 use super::Sim;
 
-/// Steps after which an impostor abandons its stream.
+/// The number of steps after which an impostor abandons its stream.
 const IMPOSTOR_STEPS: u64 = 200;
 
 pub struct Stream {
-    /// None for an impostor, who tries to use the session of another client.
+    /// `None` for an impostor, which tries to use another client's session.
     client: Option<usize>,
     pub node: Incarnation,
     session: Option<SessionId>,
@@ -24,7 +24,7 @@ pub struct Stream {
     started_ms: u64,
     /// The time at which each ping was sent.
     pings: BTreeMap<u64, u64>,
-    /// Triggers that were rearmed at a node that does not know which keys have changed meanwhile.
+    /// Triggers that were rearmed at a node that does not know which keys changed in the meantime.
     in_doubt: BTreeSet<TriggerId>,
     to_node: VecDeque<(u64, ToNode)>,
     to_client: VecDeque<(u64, ToClient)>,
@@ -78,7 +78,7 @@ impl Sim {
         stream_id
     }
 
-    /// Another client, or one without the secret, tries to use a session.
+    /// Tries to resume a session with the wrong identity or the wrong secret.
     pub(super) fn try_as_impostor(
         &mut self,
         node: Incarnation,
@@ -116,7 +116,7 @@ impl Sim {
         if self.rng.random_bool(0.1) { self.rng.random_range(0..20) } else { self.rng.random_range(0..3) }
     }
 
-    /// The client abandons a stream. Some of its frames may still arrive at the node, which notices later.
+    /// Abandons a stream on the client's side. Some of its frames can still reach the node, which notices later.
     pub(super) fn abandon(&mut self, stream_id: SessionStreamId) {
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
         if stream.is_dead || stream.is_over {
@@ -137,7 +137,7 @@ impl Sim {
         }
     }
 
-    /// The clients of a crashed node lose their streams.
+    /// Breaks the streams of a crashed node.
     pub(super) fn lose_streams(&mut self, node: Incarnation) {
         let stream_ids: Vec<_> =
             self.streams.iter().filter(|(_, stream)| stream.node == node).map(|(stream_id, _)| *stream_id).collect();
@@ -218,7 +218,7 @@ impl Sim {
         }
     }
 
-    /// A replica sends an event. It must agree with the history already, whether or not the client ever receives it.
+    /// Sends an event from a replica. It must agree with the history whether or not the client ever receives it.
     pub(super) fn send_event(&mut self, stream_id: SessionStreamId, event: SessionEvent) {
         let due = self.now + self.frame_delay();
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
@@ -254,7 +254,7 @@ impl Sim {
                     RequestError::Unknown => "stream: write unknown",
                     RequestError::NotOpened(_) => "stream: no session opened",
                     RequestError::Invalid { .. } => "stream: asked too early",
-                    // The node did not answer for long, while the client went on to send pings.
+                    // The node did not respond for a long time while the client kept sending pings.
                     RequestError::TooMuch => "stream: too many pings",
                     error => panic!("a stream is ended with '{error}'"),
                 };

@@ -1,4 +1,4 @@
-//! A node's turn in a step: its disk, its machine and its replica each do a part of their work.
+//! A node's turn within a step, in which its disk, machine and replica each do part of their pending work.
 
 use rand::Rng;
 use zraft::machine::{Outcome, Ruling};
@@ -24,7 +24,7 @@ impl Sim {
         self.settle(id);
         self.unload(id);
         self.fetch_components(id);
-        // In a healed cluster no node may stand still by chance for so long that it counts as a fault.
+        // In a healed cluster, a node must not stall by chance for so long that it amounts to a fault.
         let least = u32::from(self.is_healed);
         for _ in 0..self.rng.random_range(least..4) * u32::from(disk_works) {
             self.nodes.get_mut(&id).expect("a node").persist_one();
@@ -122,7 +122,7 @@ impl Sim {
         }
     }
 
-    /// Carries out a replica's effects.
+    /// Executes a replica's effects.
     pub(super) fn settle(&mut self, id: Incarnation) {
         let clocks = self.clocks(id);
         if self.is_diverged_leader(id) {

@@ -1,5 +1,5 @@
-//! Upgrades at random points. Some of the new components die of the old state, and some refuse it. Some nodes get them
-//! late, and nodes delete those that their files do not need.
+//! Simulates upgrades at random points. Some new components crash on the old state, and some refuse it. Some nodes
+//! receive components late, and nodes delete the ones that their files no longer need.
 
 use rand::Rng;
 use rand::seq::IteratorRandom;
@@ -13,7 +13,7 @@ use super::backend::{HandOver, command, component, hand_over, version_of};
 use super::clients::ClientRequest;
 
 impl Sim {
-    /// Asks a leader to upgrade to a new version, which is already on the nodes of a majority.
+    /// Asks a leader to upgrade to a new version that a majority of the nodes already has.
     pub(super) fn upgrade(&mut self) {
         let leads = |id: &Incarnation| !self.down.contains(id) && self.nodes[id].replica.raft().is_leader();
         let Some(leader) = self.nodes.keys().copied().filter(leads).choose(&mut self.rng) else { return };
@@ -24,7 +24,7 @@ impl Sim {
         for id in voters.into_iter().choose_multiple(&mut self.rng, count) {
             self.nodes.get_mut(&id).expect("a node").components.insert(to);
         }
-        // Now and then the request expects another present component, as if another upgrade had come first.
+        // Occasionally expect the wrong current component, as if another upgrade had come first.
         let known = self.oracle.component();
         let from = if self.rng.random_bool(0.1) { component(self.version + 1) } else { known };
         self.count("ask: upgrade");
@@ -41,7 +41,7 @@ impl Sim {
                 self.count("upgrade: changed meanwhile");
             }
             UpgradeRefusal::Refused(_) => assert_eq!(hand_over(version_of(to)), HandOver::Refused),
-            // The new component may also die of data that ended sessions have left behind.
+            // The new component can also crash on data that ended sessions have left behind.
             UpgradeRefusal::Fault(_) => assert_ne!(hand_over(version_of(to)), HandOver::Refused),
             UpgradeRefusal::NotYet { .. } => self.count("upgrade: not supported by all"),
             UpgradeRefusal::NotDistributed(_) => panic!("the simulation does not check that"),
@@ -61,7 +61,7 @@ impl Sim {
         });
     }
 
-    /// A node gets the component that it waits for from a node that has it, and deletes those that it does not need.
+    /// Fetches the component that a node is waiting for from another node, and deletes the ones that it does not need.
     pub(super) fn fetch_components(&mut self, id: Incarnation) {
         if let Some(wanted) = self.nodes[&id].wanted {
             let has = |(other, node): (&Incarnation, &super::Node)| {
@@ -94,9 +94,12 @@ impl Sim {
         }
     }
 
-    /// Whether only an operator can help a node that waits for a component. That is so at the end of a run, if no other
-    /// member has a later state to send: members that had one may have left the cluster, and taken the component along.
-    /// Or if a member has lost its files, and the others lack entries of this node, so that nobody can lead.
+    /// Returns whether only an operator can help a node that is waiting for a component. At the end of a run, this
+    /// happens in two cases:
+    ///
+    /// - No other member has a later state to send. The members that had one might have left the cluster and taken the
+    ///   component with them.
+    /// - A member has lost its files and the others lack entries that this node has, so no leader can be elected.
     fn is_stuck(&self, id: Incarnation) -> bool {
         let members = self.nodes[&id].replica.raft().configuration().members();
         let own = self.nodes[&id].replica.machine().0;
@@ -111,8 +114,8 @@ impl Sim {
         self.is_healed && (!members.iter().any(has_later) || nobody_can_lead())
     }
 
-    /// A node without a machine, because the component of its snapshot is missing, gets that from another node, or the
-    /// state of another replica.
+    /// Helps a node that has no machine because its snapshot's component is missing. It gets either the component from
+    /// another node or another replica's state.
     fn fetch_snapshot_backend(&mut self, id: Incarnation) {
         let Some(missing_backend) = self.nodes[&id].missing_backend else { return };
         let has = |(other, node): (&Incarnation, &super::Node)| {
@@ -135,9 +138,9 @@ impl Sim {
         }
     }
 
-    /// Now and then a restarted node has lost the component of its snapshot. At most one node at a time has, another
-    /// member still has the component, and no other log needs it soon. If that member deletes it after an upgrade, its
-    /// state can be sent instead.
+    /// Occasionally deletes the component of a restarted node's snapshot. This happens on at most one node at a time,
+    /// and only if another member still has the component and no other log needs it soon. If that member deletes it
+    /// after an upgrade, it can send its state instead.
     pub(super) fn lose_snapshot_backend(&mut self, node: &mut super::Node) {
         let base = node.base();
         let members = node.replica.raft().configuration().members();
@@ -150,7 +153,7 @@ impl Sim {
             other.replica.raft().upgrades().iter().any(|(index, needed)| *index > applied && *needed == base)
         };
         let is_alone = self.nodes.values().all(|other| other.missing_backend.is_none() && !needs(other));
-        // Nobody sends a state to a replica whose files were put back.
+        // No replica sends its state to one that was rolled back.
         let is_safe = is_alone && members.iter().any(is_known) && !self.rollbacks.has_lost(node.id);
         if !self.is_healed && self.diverged.is_none() && is_safe && self.strikes(0.05) {
             self.count("upgrade: component of a snapshot lost");

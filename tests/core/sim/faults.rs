@@ -1,4 +1,4 @@
-//! Random faults and operators' actions, and the check that a healed cluster recovers.
+//! Random faults and operator actions, and the check that a healed cluster recovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,16 +11,16 @@ use zraft::types::{Incarnation, Index};
 use crate::peer::peers;
 use crate::sim::world::{Host, Sim};
 
-/// Steps within which a healed cluster must converge.
+/// The number of steps within which a healed cluster must converge.
 const HEALED_STEPS: u64 = 1500;
-/// Steps after the last request within which every read must be answered or reported lost.
+/// The number of steps after the last request within which every read must be answered or reported lost.
 const QUIET_STEPS: u64 = 150;
-/// The most peers that a run creates.
+/// Maximum number of peers that a run creates.
 const MAX_PEERS: u64 = 9;
-/// The most voters that an operator asks for.
+/// Maximum number of voters that an operator requests.
 const MAX_VOTERS: usize = 5;
 
-/// Events that must occur in every run of enough seeds.
+/// Events that every sufficiently long run must include.
 pub const MUST_OCCUR: [&str; 38] = [
     "compaction",
     "configuration rolled back",
@@ -62,7 +62,7 @@ pub const MUST_OCCUR: [&str; 38] = [
     "woken: the quorum may be gone",
 ];
 
-/// How often each event occurred.
+/// The count of each event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     counts: BTreeMap<&'static str, u64>,
@@ -143,7 +143,7 @@ impl Sim {
         self.hosts.iter().filter(leads).map(|(id, _)| *id).collect()
     }
 
-    /// Disturbs one host, mostly that of a leader.
+    /// Disturbs one host, usually a leader's.
     fn disturb_a_host(&mut self, ids: &[Incarnation]) {
         let leader = self.leaders().into_iter().choose(&mut self.rng).filter(|_| self.rng.random_bool(0.6));
         let Some(id) = leader.or_else(|| ids.iter().copied().choose(&mut self.rng)) else { return };
@@ -170,7 +170,7 @@ impl Sim {
         }
     }
 
-    /// Crashes a host. A random number of its pending writes have reached the disk.
+    /// Crashes a host. A random number of its pending writes reach the disk.
     pub fn crash(&mut self, id: Incarnation) {
         let host = self.hosts.get_mut(&id).expect("a host");
         if std::mem::replace(&mut host.is_down, true) {
@@ -205,7 +205,7 @@ impl Sim {
         self.settle(id);
     }
 
-    /// An operator changes the set of peers at random.
+    /// Proposes a random membership change, as an operator would.
     fn change_members(&mut self) {
         let Some(leader) = self.leaders().into_iter().choose(&mut self.rng) else { return };
         let now: BTreeSet<u64> = self.hosts[&leader].peer.raft.configuration().voters.keys().map(|id| id.0).collect();
@@ -253,7 +253,7 @@ impl Sim {
         self.settle(leader);
     }
 
-    /// Ends all faults. A few hosts that no quorum needs stay down for good.
+    /// Ends all faults. A few hosts that no quorum needs stay down permanently.
     fn heal(&mut self) {
         self.is_healed = true;
         self.blocked.clear();
@@ -273,13 +273,13 @@ impl Sim {
         dead.into_iter().for_each(|id| self.crash(id));
     }
 
-    /// Random hosts without which every configuration that may be in effect still has its majorities.
+    /// Picks random hosts without which every configuration that might be in effect still has a quorum.
     fn expendable_hosts(&mut self) -> BTreeSet<Incarnation> {
         let candidates: BTreeSet<_> = self.hosts.keys().copied().filter(|_| self.rng.random_bool(0.3)).collect();
         if self.survives_without(&candidates) { candidates } else { BTreeSet::new() }
     }
 
-    /// Whether every configuration that may be in effect has its majorities without these hosts and those with
+    /// Returns whether every configuration that might be in effect has a quorum without `hosts` and the hosts with
     /// rolled-back disks.
     pub fn survives_without(&self, hosts: &BTreeSet<Incarnation>) -> bool {
         let lost = self.hosts.iter().filter(|(_, host)| host.lost_state.is_some()).map(|(id, _)| *id);
@@ -288,7 +288,7 @@ impl Sim {
         let has_majority =
             |voters: BTreeSet<Incarnation>| voters.is_empty() || voters.difference(&gone).count() * 2 > voters.len();
         let has_majorities = |Configuration { voters, outgoing, learners, leaving }: &Configuration| {
-            // A configuration that waits for its learners may become joint at any moment.
+            // A configuration that is waiting for its learners can become joint at any moment.
             let next = voters.keys().filter(|id| !leaving.contains(id)).chain(learners.keys());
             [voters.keys().copied().collect(), outgoing.keys().copied().collect(), next.copied().collect()]
                 .into_iter()

@@ -1,16 +1,16 @@
 //! Simulates random clusters of the Raft core under random faults, and checks Raft's invariants after every step. A
-//! seed determines the whole run. To run any number of seeds, in parts if need be:
+//! seed determines the whole run. To run any range of seeds:
 //!
 //! ```text
 //! SIM_FROM=0 SIM_SEEDS=100000 SIM_STEPS=10000 \
 //!     cargo test --release --no-default-features --test core simulation -- --nocapture
 //! ```
 //!
-//! With the feature `store`, the peers of every tenth seed run on the real store, on simulated disks, and crashes are
-//! mostly power cuts.
+//! With the `store` feature, every tenth seed runs its peers on the real store over simulated disks, and most crashes
+//! are power cuts.
 //!
-//! The run prints how often each event occurred, and fails if one of `MUST_OCCUR` never did. A broken invariant prints
-//! its seed; `SIM_TRACE=1` prints all events of that seed.
+//! The run prints a count of each event, and fails if one in `MUST_OCCUR` never occurred. A violated invariant prints
+//! its seed, and `SIM_TRACE=1` prints all events of that seed.
 
 pub mod faults;
 mod neighbours;
@@ -28,14 +28,14 @@ use world::Sim;
 use crate::sample::number;
 use crate::sim::faults::{Counts, MUST_OCCUR};
 
-/// Seeds of a full run.
+/// The number of seeds in a full run.
 const SEEDS: u64 = 600;
-/// Seeds of a sample.
+/// The number of seeds in a sampled run.
 const SAMPLED_SEEDS: u64 = 100;
 const STEPS: u64 = 2000;
-/// From this many seeds on, every event of `MUST_OCCUR` must have occurred.
+/// A run with at least this many seeds must include every event in `MUST_OCCUR`.
 const SEEDS_FOR_ALL_FAULTS: u64 = 100;
-/// Seeds between two reports of progress.
+/// The number of seeds between progress reports.
 const REPORT_EVERY: u64 = 1000;
 
 /// The result of one seed.

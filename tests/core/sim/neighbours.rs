@@ -1,5 +1,5 @@
-//! The liveness checks that nodes do for their quiesced peers: whether another host was heard from lately, and whether
-//! its process was restarted.
+//! Simulates the liveness checks that nodes perform for their quiesced peers: whether another host has been heard from
+//! recently, and whether its process has restarted.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use zraft::types::Incarnation;
 
 use crate::sim::world::Sim;
 
-/// Steps without contact after which a host counts as lost.
+/// The number of steps without contact after which a host counts as lost.
 const LOST_AFTER: u64 = 15;
 
-/// What each host knows of each other host: the key is the observer, then the observed.
+/// Each host's view of every other host, keyed by observer and observed host.
 #[derive(Default)]
 pub struct Neighbours(BTreeMap<(Incarnation, Incarnation), Known>);
 
@@ -23,7 +23,7 @@ struct Known {
 }
 
 impl Sim {
-    /// Updates what a host knows of the others, and wakes its peer if it may have lost its leader or its quorum.
+    /// Updates a host's view of the others, and wakes its peer if it might have lost its leader or its quorum.
     pub fn watch_neighbours(&mut self, id: Incarnation) {
         let mut leader_restarted = false;
         let is_awake = !self.hosts[&id].peer.raft.is_quiescent();

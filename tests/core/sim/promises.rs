@@ -1,4 +1,5 @@
-//! Raft's invariants, checked after every step. The checks remember the whole run, and look only at what is new.
+//! Raft's invariants, checked after every step. The checks are incremental: they remember the whole run and examine
+//! only what is new.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +13,8 @@ use crate::peer::{Job, Machine, Peer};
 use crate::sim::faults::Counts;
 use crate::sim::world::Host;
 
-/// No entry of a run is larger than this, so no append exceeds a limit by more. The largest entries are joint
-/// configurations, which may name every peer twice.
+/// An upper bound on the size of an entry, and therefore on how far an append can exceed a limit. The largest entries
+/// are joint configurations, which can name every peer twice.
 const LARGEST_ENTRY_BYTES: usize = 1500;
 
 type Hosts = BTreeMap<Incarnation, Host>;
@@ -25,11 +26,11 @@ struct Seen {
     commit: Index,
     applied: Index,
     configuration_index: Index,
-    /// If the peer led, its term and its last entry.
+    /// If the peer was leader, its term and last index.
     leading: Option<(Term, Index)>,
-    /// The latest term in which it has sent a message that requires a durable term.
+    /// The latest term in which the peer sent a message that requires a durable term.
     promised_term: Term,
-    /// Ticks since its disk last finished a write, while writes are pending.
+    /// The number of ticks since its disk last finished a write, counted while writes are pending.
     disk_silent_ticks: u32,
     transfer_ticks: u32,
 }
@@ -42,18 +43,18 @@ pub struct Promises {
     entries: BTreeMap<LogPosition, (Entry, Option<Term>)>,
     /// The terms of the committed entries, by index.
     committed: Vec<Term>,
-    /// The terms of which an entry is committed.
+    /// The terms that have a committed entry.
     committed_terms: BTreeSet<Term>,
     /// The newest committed configuration.
     configuration: (Index, Configuration),
     /// The machine's state at each applied index, which is the same for all peers.
     machines: BTreeMap<Index, Machine>,
-    /// The lowest correct read index of each read in progress.
+    /// The lowest valid read index for each read in progress.
     reads: BTreeMap<(Incarnation, ReadId), Index>,
     transfers: BTreeSet<(Term, Incarnation)>,
 }
 
-/// Whether `fits` holds for more than half of the voters, or there are none.
+/// Returns whether `fits` holds for more than half of the voters. This is true if there are no voters.
 fn majority(voters: &BTreeMap<Incarnation, PeerId>, fits: impl Fn(Incarnation) -> bool) -> bool {
     voters.is_empty() || voters.keys().filter(|voter| fits(**voter)).count() * 2 > voters.len()
 }
@@ -76,12 +77,12 @@ impl Promises {
         }
     }
 
-    /// The last committed index.
+    /// Returns the last committed index.
     pub fn committed(&self) -> u64 {
         self.committed.len() as u64 - 1
     }
 
-    /// The newest committed configuration, and where it stands.
+    /// Returns the newest committed configuration and its index.
     pub fn configuration(&self) -> (Index, &Configuration) {
         (self.configuration.0, &self.configuration.1)
     }
@@ -211,7 +212,8 @@ impl Promises {
         }
     }
 
-    /// Log Matching: an entry's position determines its content and the entry before it, and so all before it.
+    /// Log Matching: an entry's position determines its content and its predecessor, and by induction all earlier
+    /// entries.
     fn check_write(&mut self, peer: &Peer, write: &Write) {
         let log = peer.written.state();
         for entry in &write.entries {
@@ -233,8 +235,8 @@ impl Promises {
         }
     }
 
-    /// A leader changes the membership only after it has committed an entry of its own term, and only to a
-    /// configuration whose quorums all intersect all quorums of the one before.
+    /// A leader changes the membership only after it has committed an entry in its own term, and only to a
+    /// configuration whose quorums intersect every quorum of the previous one.
     fn check_change(&self, log: &PersistentState, entry: &Entry, new: &Configuration) {
         assert!(self.committed_terms.contains(&entry.term), "a change before an entry of the own term is committed");
         let old = log.configuration_at(entry.index.prev()).expect("a leader has a configuration");
@@ -265,7 +267,8 @@ impl Promises {
         assert_eq!(*peer.raft.configuration(), newest, "the newest configuration is in effect");
     }
 
-    /// A message is sent only once what it implies is durable, and a peer votes once a term, even across restarts.
+    /// A message is sent only after the state that it implies is durable, and a peer votes once per term, even across
+    /// restarts.
     fn check_message(&mut self, hosts: &Hosts, peer: &Peer, envelope: &Envelope) {
         let durable = peer.disk.state();
         let voted_for = match envelope.message {
@@ -292,7 +295,7 @@ impl Promises {
         assert_eq!(vote, voted_for, "one vote a term");
     }
 
-    /// The machine is given only entries that are committed, and durable on this peer.
+    /// The machine receives only entries that are committed and durable on this peer.
     fn check_jobs(&self, peer: &Peer, known: usize, counts: &mut Counts) {
         let durable = peer.disk.state();
         for job in peer.jobs.iter().skip(known) {
@@ -308,7 +311,7 @@ impl Promises {
         }
     }
 
-    /// Log Matching for the entries that an installed snapshot has left in the log, as no write contains them.
+    /// Checks Log Matching for the entries that remain after a snapshot is installed, since no write contains them.
     fn check_whole_log(&self, peer: &Peer) {
         let log = peer.written.state();
         for index in (log.base.index.next().0..=log.last.0).map(Index) {
@@ -349,13 +352,14 @@ impl Promises {
         self.seen(id).disk_silent_ticks = 0;
     }
 
-    /// After a tick: a leader transfer ends in time, and a leader with a stalled disk steps down in time.
+    /// Checks after a tick that a leadership transfer ends in time, and that a leader with a stalled disk steps down in
+    /// time.
     pub fn check_tick(&mut self, peer: &Peer, values: &ConfigValues, led_before: bool, counts: &mut Counts) {
         let is_transferring = peer.raft.transferring_to().is_some();
         let seen = self.seen(peer.id);
         seen.transfer_ticks = if is_transferring { seen.transfer_ticks + 1 } else { 0 };
         assert!(seen.transfer_ticks <= values.election_ticks, "a transfer has blocked proposals for too long");
-        // A quiesced peer has nothing to commit. It starts to count when it wakes.
+        // A quiesced peer has nothing to commit. It starts counting when it wakes.
         let has_pending_writes = !peer.writes.is_empty() && !peer.raft.is_quiescent();
         seen.disk_silent_ticks = if has_pending_writes { seen.disk_silent_ticks + 1 } else { 0 };
         if led_before && !peer.raft.is_leader() && seen.disk_silent_ticks >= values.election_ticks {
@@ -392,13 +396,13 @@ impl Promises {
         self.reads.retain(|(reader, _), _| *reader != id);
     }
 
-    /// An older copy has replaced the peer's disk, so the peer has forgotten what it promised.
+    /// Records that the peer's disk was rolled back, so that it has forgotten its promises.
     pub fn disk_rolled_back(&mut self, peer: &Peer) {
         let term = peer.disk.state().hard_state.term;
         self.seen.insert(peer.id, Seen { term, ..Seen::default() });
     }
 
-    /// A restarted peer remembers every term and vote that it has sent. It may have forgotten others.
+    /// A restarted peer remembers every term and vote that it has sent. It is allowed to forget others.
     pub fn check_restart(&mut self, peer: &Peer) {
         let disk = peer.disk.state();
         let promised_term = self.seen(peer.id).promised_term;
@@ -414,9 +418,9 @@ impl Promises {
     }
 }
 
-/// A committed entry is durable on a majority of every set of voters that decides about it. Once a leader has left the
-/// joint configuration, the outgoing voters may have missed later entries. A rolled-back disk counts with its former
-/// content, as its peer never votes again.
+/// A committed entry is durable on a majority of every set of voters that decides on it. Once a leader has left the
+/// joint configuration, the outgoing voters can miss later entries. A rolled-back disk counts with its former content,
+/// since its peer never votes again.
 fn check_holders(
     hosts: &Hosts,
     log: &PersistentState,

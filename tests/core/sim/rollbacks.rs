@@ -1,15 +1,15 @@
-//! Disks that are rolled back: an older copy replaces a host's disk, while the other hosts go on.
+//! Simulates disk rollbacks: an older copy replaces a host's disk while the other hosts keep running.
 //!
-//! The peer learns of it from its leader, or from the other nodes, which remember each other's store openings. Neither
-//! helps while no node that knows is reachable, so the simulation leaves that case out: until the peer knows, messages
-//! pass only between it and a leader that will tell it. Disks are rolled back only as long as the cluster can do
-//! without their peers.
+//! The peer learns of the rollback from its leader, or from the other nodes, which remember how often each other's
+//! stores were opened. Neither works while no informed node is reachable, so the simulation excludes that case: until
+//! the peer knows, it exchanges messages only with a leader that will reveal the rollback. A disk is rolled back only
+//! if the cluster can survive without its peer.
 //!
-//! A peer that was alone when its disk was copied learns that from the other nodes at once, and then doubts its
-//! configuration until it hears a member that it does not know. Now and then a peer that is alone doubts for nothing,
-//! and must not be convinced by peers that have left.
+//! A peer that was the only member when its disk was copied is notified by the other nodes immediately. It then doubts
+//! its configuration until it hears from an unknown member. Occasionally a genuine sole member gets a false alarm, and
+//! peers that have left must not convince it.
 //!
-//! With `SIM_UNNOTICED=1` no rollback is noticed. Some of the first seeds then lose committed entries.
+//! With `SIM_UNNOTICED=1`, rollbacks go undetected. Some of the first seeds then lose committed entries.
 
 use std::collections::BTreeSet;
 
@@ -22,13 +22,13 @@ use zraft::types::{Incarnation, LogPosition};
 use crate::sim::number;
 use crate::sim::world::{Host, Sim};
 
-/// Of this many seeds, one rolls back disks.
+/// One in this many seeds includes rollbacks.
 const SEEDS_PER_ROLLBACKS: u64 = 3;
-/// How long a peer waits that doubts its configuration: three election timeouts.
+/// How long a peer that doubts its configuration waits: three election timeouts.
 const LEADER_WAIT_TICKS: u32 = 30;
 
 pub struct Rollbacks {
-    /// Decides about rollbacks; none in seeds without them.
+    /// The generator for rollback decisions, or `None` in seeds without rollbacks.
     rng: Option<ChaCha8Rng>,
     is_unnoticed: bool,
 }
@@ -41,14 +41,14 @@ impl Rollbacks {
 }
 
 impl Sim {
-    /// Now and then copies a disk, or replaces a disk by its copy.
+    /// Occasionally copies a disk, or rolls a disk back to its copy.
     pub fn roll_back_disks(&mut self) {
         let Some(rng) = &mut self.rollbacks.rng else { return };
         let (is_copied, is_put_back) = (rng.random_bool(0.02), rng.random_bool(0.005));
         let is_doubted = rng.random_bool(0.005);
-        // A real store would need copies of its files.
+        // Skip hosts with a real store, which would need copies of its files.
         let hosts = || self.hosts.iter().filter(|(_, host)| host.store.is_none() && host.lost_state.is_none());
-        // Copies of peers that are alone are rare, and kept.
+        // Copies of a sole member are rare, so keep them.
         let is_kept = |(id, host): &(&Incarnation, &Host)| host.copy.as_ref().is_some_and(|copy| is_alone(**id, copy));
         if is_copied && let Some(id) = hosts().filter(|host| !is_kept(host)).map(|(id, _)| *id).choose(rng) {
             let host = self.host(id);
@@ -63,8 +63,8 @@ impl Sim {
         }
     }
 
-    /// Whether a host is up, and its peer is all that is left of the cluster. The others lack the entry by which they
-    /// left.
+    /// Returns whether a host is up and its peer is the last remaining member. The former members must lack the entry
+    /// that removed them.
     fn is_left_alone(&self, id: Incarnation) -> bool {
         let host = &self.hosts[&id];
         let (log, at) = (host.peer.written.state(), host.peer.raft.configuration_index());
@@ -96,7 +96,7 @@ impl Sim {
         self.restart(id);
     }
 
-    /// Tells peers of their rollback in place of the other nodes, where no leader will.
+    /// Notifies peers of their rollback on behalf of the other nodes, if no leader will.
     pub fn inform_rolled_back(&mut self) {
         if self.rollbacks.is_unnoticed {
             return;
@@ -105,7 +105,8 @@ impl Sim {
         let unaware: Vec<_> = self.hosts.iter().filter(|(_, host)| is_unaware(host)).map(|(id, _)| *id).collect();
         for id in unaware {
             if is_alone(id, &self.hosts[&id].peer.written) {
-                // Each time it waits anew: in this simulation a member is always heard in the end.
+                // Each call restarts the wait, because in this simulation the peer always hears from a member
+                // eventually.
                 self.doubt(id, "rollback of a peer that was alone");
             } else if self.informing_leader(id).is_none() {
                 self.counts.count("rollback found by other nodes");
@@ -115,8 +116,8 @@ impl Sim {
         }
     }
 
-    /// The leader of the last term that the peer knew before the rollback, if its next heartbeat will show the peer
-    /// that it has lost entries.
+    /// Returns the leader of the peer's last term before the rollback, if its next heartbeat will show the peer that it
+    /// has lost entries.
     fn informing_leader(&self, id: Incarnation) -> Option<Incarnation> {
         let (lost, last) = (self.hosts[&id].lost_state.as_ref()?, self.hosts[&id].peer.raft.last_index());
         self.leaders().into_iter().find(|leader| {
@@ -127,7 +128,8 @@ impl Sim {
         })
     }
 
-    /// Whether no message may pass between two peers, as one of them is yet to learn of its rollback from another.
+    /// Returns whether messages between two peers must be blocked because one has yet to learn of its rollback from a
+    /// third peer.
     pub fn is_separated(&self, one: Incarnation, other: Incarnation) -> bool {
         let is_unaware = |id| {
             let host = self.hosts.get(&id).filter(|host| host.lost_state.is_some());
@@ -137,7 +139,7 @@ impl Sim {
         !self.rollbacks.is_unnoticed && (waits_for_another(one, other) || waits_for_another(other, one))
     }
 
-    /// Whether a message must be lost, as it would reveal a rollback and `SIM_UNNOTICED` is set.
+    /// Returns whether a message must be dropped because it would reveal a rollback while `SIM_UNNOTICED` is set.
     pub fn is_suppressed(&self, envelope: &Envelope) -> bool {
         let last = self.hosts.get(&envelope.to).map(|host| host.peer.raft.last_index());
         let reported = match envelope.message {
@@ -149,7 +151,7 @@ impl Sim {
     }
 }
 
-/// Whether a peer is the only member of its cluster, by the log on this disk.
+/// Returns whether a peer is the only member of its cluster, according to the log on `disk`.
 fn is_alone(id: Incarnation, disk: &MemStorage) -> bool {
     let configuration = disk.state().configuration_at(disk.state().last);
     configuration.is_some_and(|configuration| configuration.members() == BTreeSet::from([id]))

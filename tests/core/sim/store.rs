@@ -1,4 +1,4 @@
-//! The real store beneath a host of the simulation, on a simulated disk that loses power.
+//! Runs a simulated host on the real store, over a simulated disk that can lose power.
 
 use std::sync::Arc;
 
@@ -21,19 +21,19 @@ const LIMITS: PurgeLimits = PurgeLimits {
     max_batches: 32,
     max_deleted_bytes: 16_000,
 };
-/// The most changes of the disk before a power cut. Two commit batches take about as many.
+/// Maximum number of disk changes before a power cut. This is roughly two commit batches.
 const MOST_CHANGES: u64 = 50;
 
 pub struct Store {
     id: Incarnation,
     disk: SimDisk,
     rng: ChaCha8Rng,
-    /// None while the host is down.
+    /// `None` while the host is down.
     engine: Option<StorageEngine>,
 }
 
 impl Store {
-    /// The store of a new peer.
+    /// Creates the store of a new peer.
     pub fn new(id: Incarnation, bootstrap: Write, seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut store = Self { id, disk: SimDisk::new(rng.random()), rng, engine: None };
@@ -103,7 +103,7 @@ impl HostStore for Store {
         self.disk.cut_after(self.rng.random_range(0..MOST_CHANGES));
         let batches: Vec<_> = writes.chunks(self.rng.random_range(1..4)).map(|batch| self.operations(batch)).collect();
         let engine = self.engine();
-        // A commit fails once the power is off. How much of it is durable shows after the restart.
+        // A commit fails once the power is off. The restart reveals how much of it is durable.
         let _ = batches.into_iter().try_for_each(|batch| engine.commit(batch).map(drop));
         self.stop();
     }

@@ -1,4 +1,4 @@
-//! The simulated cluster with its clients, network and disks, one step at a time.
+//! The simulated cluster with its clients, network and disks. It advances one step at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::sim::promises::Promises;
 use crate::sim::rollbacks::Rollbacks;
 use crate::words::describe_message;
 
-/// Of this many seeds, one runs its peers on real stores.
+/// One in this many seeds runs its peers on real stores.
 const SEEDS_PER_STORE: u64 = 10;
 
 /// A message in flight, with the content of the snapshot that it announces.
@@ -29,7 +29,7 @@ pub struct InFlight {
     pub file: Option<Machine>,
 }
 
-/// A real store beneath a peer. `Peer::disk` then holds the content that the store must have.
+/// A real store underneath a peer. `Peer::disk` then holds the store's expected content.
 pub trait HostStore {
     /// Makes writes durable, as one commit batch.
     fn write(&mut self, writes: &[Write]);
@@ -43,7 +43,7 @@ pub trait HostStore {
     fn restart(&mut self) -> (PersistentState, Vec<Entry>);
 }
 
-/// A peer, and the faults of its host.
+/// A peer and the fault state of its host.
 pub struct Host {
     pub peer: Peer,
     pub store: Option<Box<dyn HostStore>>,
@@ -56,11 +56,11 @@ pub struct Host {
     pub slow_until: u64,
     /// Ticks per step.
     pub tick_rate: f64,
-    /// How far its wall clock is ahead.
+    /// The amount by which its wall clock is ahead.
     pub clock_offset_ms: u64,
-    /// Differs for each start of the process.
+    /// A value that is unique to each start of the process.
     pub process_id: u64,
-    /// An older copy of the disk, which may replace it.
+    /// An older copy of the disk, for rollbacks.
     pub copy: Option<MemStorage>,
     /// The content of the disk before it was rolled back to an older copy.
     pub lost_state: Option<PersistentState>,
@@ -95,7 +95,7 @@ fn new_store(_: Incarnation, _: Write, _: u64) -> Option<Box<dyn HostStore>> {
 }
 
 impl Host {
-    /// Makes the oldest `count` writes durable in the store. The peer is told afterwards.
+    /// Makes the oldest `count` writes durable in the store. The peer is notified afterwards.
     fn write_through(&mut self, count: usize) {
         let writes: Vec<Write> = self.peer.writes.iter().take(count).cloned().collect();
         if let Some(store) = self.store.as_mut().filter(|_| !writes.is_empty()) {
@@ -103,7 +103,7 @@ impl Host {
         }
     }
 
-    /// Asserts that the store answers the oldest log read as `Peer::disk` is about to.
+    /// Asserts that the store and `Peer::disk` give the same answer to the oldest log read.
     fn check_read(&mut self) {
         if let (Some(store), Some(read)) = (&mut self.store, self.peer.log_reads.front()) {
             assert_eq!(store.read(read), self.peer.disk.read(read));
@@ -151,7 +151,7 @@ impl Host {
     }
 }
 
-/// A digest of everything that happens, which is also printed if wanted.
+/// A digest of all events, which can optionally be printed too.
 pub struct Trace {
     pub digest: u64,
     print: bool,
@@ -174,15 +174,15 @@ pub struct Sim {
     pub hosts: BTreeMap<Incarnation, Host>,
     pub blocked: BTreeSet<(Incarnation, Incarnation)>,
     pub network: Vec<InFlight>,
-    /// For each sender and receiver, the step in which the newest message that has arrived was sent.
+    /// For each sender and receiver, the step in which the newest delivered message was sent.
     newest: BTreeMap<(Incarnation, Incarnation), u64>,
     pub now: u64,
     pub loss: f64,
-    /// How frequent faults are, between 0 and 1.
+    /// The frequency of faults, from 0 to 1.
     pub fault_rate: f64,
-    /// Faults have ended.
+    /// Whether faults have ended.
     pub is_healed: bool,
-    /// Clients have stopped.
+    /// Whether clients have stopped.
     pub is_quiet: bool,
     pub counts: Counts,
     pub promises: Promises,
@@ -190,7 +190,7 @@ pub struct Sim {
     pub neighbours: Neighbours,
     /// The step until which clients send nothing.
     idle_until: u64,
-    /// Rollbacks of disks. They have their own random number generator, so that other runs do not depend on them.
+    /// Disk rollbacks. They use a separate random number generator so that they do not perturb other runs.
     pub rollbacks: Rollbacks,
     proposals: u64,
     last_process_id: u64,
@@ -211,8 +211,7 @@ impl Sim {
             max_apply_bytes: 200,
             cached_log_bytes: 200,
             quiesce_ticks: if rng.random() { rng.random_range(2..20) } else { 0 },
-            // This looks at the next random number without drawing it, so that the runs of known seeds stay as they
-            // are.
+            // Peek at the next random number without consuming it, so that known seeds keep producing the same runs.
             is_quorum_first: rng.clone().random::<u32>() & 1 == 1,
             max_promotion_lag: 5,
         };
@@ -331,7 +330,7 @@ impl Sim {
         }
     }
 
-    /// A client reads. The answer must cover everything that is committed by now.
+    /// Starts a read. Its answer must cover everything that is committed at this point.
     fn read(&mut self, id: Incarnation) {
         let host = self.hosts.get_mut(&id).expect("a host");
         if let Ok(read) = host.peer.raft.read_index() {
@@ -356,7 +355,7 @@ impl Sim {
                 self.promises.persisted(id);
             }
         }
-        // After the faults, a leader may have to read the log for every follower that lags behind.
+        // After the faults, a leader might have to read the log for every lagging follower.
         let most_reads = if self.is_healed { 20 } else { 3 };
         for _ in 0..self.rng.random_range(0..most_reads) * u32::from(!is_busy) {
             host.check_read();
@@ -423,7 +422,7 @@ impl Sim {
         let (now, hosts) = (self.now, &self.hosts);
         let is_paused = |id: &Incarnation| hosts.get(id).is_some_and(|host| host.paused_until > now);
         let is_due = |message: &InFlight| message.due <= now && !is_paused(&message.envelope.to);
-        // Messages that are due in one step arrive in random order, so the others need not keep theirs.
+        // Messages that are due in the same step arrive in random order, so the queue's order need not be preserved.
         let (mut due, mut at) = (Vec::new(), 0);
         while let Some(message) = self.network.get(at) {
             if is_due(message) {
@@ -492,7 +491,7 @@ impl Sim {
     }
 }
 
-/// A message as numbers, for the trace.
+/// Encodes a message as numbers for the trace.
 fn message_words(envelope: &Envelope, lost: bool) -> [u64; 4] {
     let (kind, a, b) = match &envelope.message {
         Message::PreVote { last } => (0, last.term.0, last.index.0),

@@ -1,4 +1,4 @@
-//! The component of the service, in Rust. Some of its calls overflow the stack, on some instances or on all.
+//! The service's component, implemented natively in Rust. Some calls overflow the stack, on some instances or on all.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub struct Seats {
     pub factory: Factories,
 }
 
-/// Entries of a page. Few, so that most ranges take several.
+/// The number of entries per page. It is small so that most ranges span several pages.
 const PAGE: u32 = 2;
 
 impl Functions for Seats {
@@ -49,7 +49,7 @@ impl Functions for Seats {
                 let [Value::U8(event), .., Value::U64(tag)] = arguments[..] else { panic!("{function} {arguments:?}") };
                 dies_of(tag)?;
                 if tag.is_multiple_of(3) {
-                    // Enough to end a batch.
+                    // Use enough fuel to end the batch.
                     fuel = 16 * Machine::MAX_BATCH_WORK;
                 }
                 let returned = match (function, &arguments[..]) {
@@ -59,7 +59,7 @@ impl Functions for Seats {
                     ("present", _) => present(store, event, tag),
                     other => panic!("no function {other:?}"),
                 };
-                // A refused call would take it back.
+                // A refused call would roll the divergence back.
                 let takes_effect = !matches!(returned, Err(_) | Ok(Some(Value::Result(Err(_)))));
                 let phantom = key(b"junk", &[]);
                 let diverged =
@@ -69,7 +69,7 @@ impl Functions for Seats {
             Invocation::Timer { name, data } => {
                 let (event, id) = read_timer(name);
                 assert_eq!(event, data[0], "a timer gets its own data");
-                // What ails a timer passes, so that its retry succeeds in the end.
+                // Timer failures are temporary, so that a retry eventually succeeds.
                 let (until_ms, now_ms) = (number(&data[2..]), store.context().at.time_ms);
                 if now_ms < until_ms + FAILS_FOR_MS {
                     dies_of(id)?;
@@ -94,7 +94,7 @@ impl Functions for Seats {
 }
 
 impl Seats {
-    /// Changes the state in two pieces, and then refuses it or dies, as every version must.
+    /// Migrates the state in two steps, then succeeds, refuses or crashes as this version is meant to.
     fn migrate(
         &self,
         store: &mut Transaction,
@@ -134,7 +134,7 @@ fn add(store: &mut Transaction, to: Key, count: u64) -> Result<(), StoreError> {
     store.put(to, Bytes::copy_from_slice(&sum.to_le_bytes()))
 }
 
-/// How many seats the entries of a range stand for.
+/// Returns the total number of seats in the entries of a range.
 fn seats_in(store: &mut Transaction, range: KeyRange) -> Result<u64, StoreError> {
     let (mut seats, mut rest) = (0, Some(range));
     while let Some(range) = rest {
@@ -157,13 +157,13 @@ fn refused(reason: &str) -> Option<Value> {
     Some(Value::Result(Err(Some(Box::new(Value::String(reason.to_owned()))))))
 }
 
-/// The index that ends the key of a hold or a sale.
+/// Parses the log index at the end of a hold's or sale's key.
 fn id_of(key: &Key) -> u64 {
     u64::from_be_bytes(key[key.len() - 8..].try_into().expect("8 bytes"))
 }
 
 fn hold(store: &mut Transaction, event: u8, seats: u8, tag: u64) -> Result<Option<Value>, StoreError> {
-    // Nobody may ever see this: it is deleted again, or the call is refused.
+    // This key must never be visible: either it is deleted below, or the call is refused.
     store.put(key(b"junk", &[event]), Bytes::new())?;
     let taken = seats_in(store, all(b"held", event))? + seats_in(store, all(b"sold", event))?;
     if taken + u64::from(seats) > CAPACITY {
@@ -184,7 +184,7 @@ fn hold(store: &mut Transaction, event: u8, seats: u8, tag: u64) -> Result<Optio
         [&[event, seats], &until_ms.to_le_bytes()[..]].concat().into(),
     )?;
     if is_mass_expiry(tag) && store.context().level >= FeatureLevel::PRESENT_TIME {
-        // They end with the hold and are deleted first, so the hold has to be hidden meanwhile.
+        // These rows expire with the hold and are deleted before it, so the hold must be hidden in the meantime.
         for row in 0..MAX_EXPIRED_KEYS as u16 {
             store.put_for(key(b"dust", &row.to_be_bytes()), Bytes::new(), Lifetime::Until(until_ms))?;
         }
@@ -203,7 +203,7 @@ fn sell(store: &mut Transaction, event: u8) -> Result<Option<Value>, StoreError>
 
 fn refund(store: &mut Transaction, event: u8) -> Result<Option<Value>, StoreError> {
     let Some((sold, _)) = first_in(store, &all(b"sold", event))? else { return Ok(refused("nothing is sold")) };
-    // Deletes one key. Half of the time by its range, to test both.
+    // Delete one key. Half of the time use a range deletion, to test both.
     let id = id_of(&sold);
     if id.is_multiple_of(2) {
         store.delete(&sold)?;
@@ -224,7 +224,7 @@ fn read_timer(name: &str) -> (u8, u64) {
     (event.parse().expect("an event"), id.parse().expect("a number"))
 }
 
-/// Seats are free again. Their hold is not to be seen any more.
+/// Handles the timer of an expired hold. The hold must no longer be visible.
 fn lapse(store: &mut Transaction, id: u64, data: &Bytes) -> Result<(), StoreError> {
     let (event, seats) = (data[0], data[1]);
     if store.get(&key(b"held", &[&[event], &id.to_be_bytes()[..]].concat()))?.is_some() {
@@ -233,10 +233,10 @@ fn lapse(store: &mut Transaction, id: u64, data: &Bytes) -> Result<(), StoreErro
     add(store, key(b"lapsed", &[event]), u64::from(seats))
 }
 
-/// The index and the time of the state, and what it has for each key.
+/// Returns the index and time of the state, followed by the state of each key.
 fn look(store: &mut Transaction, arguments: &[Value]) -> Result<Option<Value>, StoreError> {
     let [Value::Bytes(keys)] = arguments else { panic!("{arguments:?}") };
-    // The others get the time too, but only so that the oracle knows their state.
+    // Other queries also return the time, but only so that the oracle can identify their state.
     if keys.iter().any(|key| reads_clock(*key)) {
         store.now_ms();
     }
@@ -260,7 +260,7 @@ fn look(store: &mut Transaction, arguments: &[Value]) -> Result<Option<Value>, S
     Ok(Some(Value::Bytes(words.into_iter().flat_map(u64::to_le_bytes).collect())))
 }
 
-/// What belongs to no event: the version, what should not be there, and how many clients have left.
+/// Returns values that belong to no event: the version, the number of junk rows, and the number of departed clients.
 fn extra(store: &mut Transaction, place: u8) -> Result<u64, StoreError> {
     match place {
         0 => Ok(as_number(store.get(&key(b"version", &[]))?)),

@@ -1,15 +1,15 @@
-//! Clusters that run a service, with some seeds. It sells the seats of events: some are held for a moment, and free again
-//! unless they are sold by then. Clients are present as long as their sessions.
+//! The service that some seeds run. It sells seats at events: seats are held briefly, and released unless they are sold
+//! in time. Clients are present for as long as their sessions last.
 //!
 //! | command | what it does |
 //! |---|---|
-//! | `hold` | holds seats of an event; refused when too many are taken |
+//! | `hold` | holds seats at an event; refused if too many are taken |
 //! | `sell` | sells the oldest hold of an event |
-//! | `refund` | gives back the oldest sale |
-//! | `present` | shows a client at a place, until its session ends |
+//! | `refund` | refunds the oldest sale |
+//! | `present` | marks a client as present at a place until its session ends |
 //!
-//! The query `look` shows one event or place for each key that the backend of [`super::backend`] has, in the same form.
-//! So all clients of the simulation work with both: each number stands for one command.
+//! The `look` query returns one event or place for each key of [`super::backend`], in the same format, and each number
+//! represents one command. All clients of the simulation therefore work with both components.
 
 mod functions;
 mod model;
@@ -23,15 +23,15 @@ use zraft::machine::{Key, ReadSet};
 pub use functions::Seats;
 pub use model::Model;
 
-/// How long seats are held, by the log's time.
+/// How long seats are held, in log time.
 pub const HOLD_MS: u64 = 1500;
-/// For so long after its time a timer may fail.
+/// A timer can keep failing for this long after it is due.
 const FAILS_FOR_MS: u64 = 1200;
-/// The events, and as many places.
+/// The number of events, and also of places.
 const EVENTS: u64 = 4;
-/// The seats of an event.
+/// The number of seats per event.
 const CAPACITY: u64 = 6;
-/// The words that an answer has for each key.
+/// The number of words per key in an answer.
 const WORDS: usize = 4;
 
 static INTERFACE: LazyLock<Arc<Interface>> = LazyLock::new(|| {
@@ -62,14 +62,14 @@ fn call(function: &str, arguments: &[Value]) -> Bytes {
     Call { window: 1, function: function.to_owned(), digest, arguments: encode_arguments(arguments) }.encode()
 }
 
-/// The function and the arguments of a command.
+/// Decodes a command into its function and arguments.
 fn decode(data: &Bytes) -> (String, Vec<Value>) {
     let call = Call::decode(data).expect("a call as it was written");
     let arguments = INTERFACE.functions[&call.function].decode_arguments(&call.arguments);
     (call.function, arguments.expect("arguments as they were written"))
 }
 
-/// The command for which a number stands.
+/// Returns the command that a number represents.
 pub fn command(number: u64, is_ephemeral: bool) -> Bytes {
     let small = |number: u64| Value::U8(u8::try_from(number).expect("a small number"));
     let (event, tag) = (small(number % EVENTS), Value::U64(number));
@@ -83,7 +83,7 @@ pub fn command(number: u64, is_ephemeral: bool) -> Bytes {
     }
 }
 
-/// The number that stands for a command.
+/// Returns the number that represents a command.
 pub fn number_of(data: &Bytes) -> u64 {
     match decode(data).1.last() {
         Some(Value::U64(number)) => *number,
@@ -91,12 +91,12 @@ pub fn number_of(data: &Bytes) -> u64 {
     }
 }
 
-/// A query for these keys.
+/// Encodes a query for these keys.
 pub fn request(keys: &[u8]) -> Bytes {
     call("look", &[Value::Bytes(keys.to_vec())])
 }
 
-/// What such a query has returned.
+/// Decodes the reply to a query from [`request`].
 pub fn answer(reply: &[u8]) -> Bytes {
     match INTERFACE.functions["look"].decode_result(reply) {
         Ok(Some(Value::Bytes(answer))) => answer.into(),
@@ -104,27 +104,28 @@ pub fn answer(reply: &[u8]) -> Bytes {
     }
 }
 
-/// Whether a query for this key depends on the present time.
+/// Returns whether a query for this key depends on the current time.
 pub fn reads_clock(key: u8) -> bool {
     key.is_multiple_of(2)
 }
 
-/// Whether the hold with this number ends together with more rows than an entry deletes.
+/// Returns whether the hold with this number expires together with more rows than one entry deletes.
 fn is_mass_expiry(number: u64) -> bool {
     number % 1_000 == 65
 }
 
-/// Whether the timer of a hold returns an error now.
+/// Returns whether the timer of a hold fails at `now_ms`.
 fn timer_fails(id: u64, until_ms: u64, now_ms: u64) -> bool {
     id.is_multiple_of(4) && now_ms < until_ms + FAILS_FOR_MS
 }
 
-/// The name of the timer of a hold.
+/// Returns the name of a hold's timer.
 fn timer_of(event: u8, id: u64) -> String {
     format!("{event} {id}")
 }
 
-/// The keys that the trigger of a query watches. Who has read a range watches the key that changes with everything.
+/// Returns the keys that a query's trigger watches. A query that has read a range watches the key that stands for any
+/// change.
 pub fn trigger_keys(reads: ReadSet) -> Vec<Key> {
     if reads.ranges.is_empty() { reads.keys.into_iter().collect() } else { vec![Key::from_static(&[2])] }
 }

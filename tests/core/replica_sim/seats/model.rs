@@ -1,5 +1,5 @@
-//! What the service should do, as simply as possible. It follows the history entry by entry, and is compared with the
-//! reference machine after each.
+//! The simplest possible model of the service. It follows the history entry by entry and is compared with the reference
+//! machine after each one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use zraft::types::SessionId;
 use super::super::backend::{ALL_KEYS, QUERY_HEAD_BYTES, version_of};
 use super::{CAPACITY, HOLD_MS, WORDS, answer, decode, is_mass_expiry, request, timer_fails, timer_of};
 
-/// What is held or sold: its event, the entry that has held it, and how many seats it has.
+/// A hold or a sale: its event, the entry that created the hold, and its number of seats.
 #[derive(Clone, Copy)]
 struct Ticket {
     event: u8,
@@ -23,49 +23,49 @@ struct Ticket {
     until_ms: u64,
 }
 
-/// The timers, by their times and names, each with its hold and how often it has failed.
+/// The timers by due time and name, each with its hold and its failure count.
 type Timers = BTreeMap<(u64, String), (Ticket, u32)>;
 
-/// Who is at a place.
+/// The client that is present at a place.
 struct Presence {
     session: SessionId,
     tag: u64,
-    /// The session with which the row ends.
+    /// The session whose end deletes the row.
     owner: SessionId,
 }
 
-/// A query that is asked again after each entry.
+/// A query that is rerun after each entry.
 struct Watched {
     reads: ReadSet,
     answer: Bytes,
 }
 
-/// The expected state, and what the reference machine has answered last.
+/// The expected state and the latest answers of the reference machine.
 #[derive(Default)]
 pub struct Model {
     level: FeatureLevel,
     held: Vec<Ticket>,
     sold: Vec<Ticket>,
     timers: Timers,
-    /// How many of the next timers are called one at an entry, since the component has died of one of them.
+    /// The number of upcoming timers that run one per entry, because one of them has crashed the component.
     lone_timers: usize,
-    /// The seats whose timers were called.
+    /// The number of seats per event whose timers have run.
     lapsed: [u64; 4],
     here: BTreeMap<u8, Presence>,
-    /// Sessions whose end the component has not survived.
+    /// Sessions whose end crashed the component.
     orphaned: BTreeSet<SessionId>,
     left: u64,
     version: u64,
     watched: BTreeMap<u8, Watched>,
     /// The keys whose watchers learn of a hidden hold only when it is deleted.
     untold: BTreeSet<u8>,
-    /// How often each event occurred.
+    /// The count of each event.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
 impl Model {
-    /// Follows an entry that the reference machine has applied, and compares both. Returns the keys whose answers have
-    /// changed, with the new ones.
+    /// Applies an entry to the model and compares the result with the reference machine. Returns the keys whose answers
+    /// have changed, with their new answers.
     pub fn follow(&mut self, entry: &Entry, applied: &Applied, machine: &Machine) -> Vec<(Key, Bytes)> {
         if let Outcome::Level(level) = applied.outcome {
             self.level = level;
@@ -107,12 +107,12 @@ impl Model {
         news
     }
 
-    /// What an empty state answers for every key.
+    /// Returns the answer for any key in an empty state.
     pub fn nothing() -> Bytes {
         vec![0; 8 * WORDS].into()
     }
 
-    /// Whether any seats are held, or will be free again once time advances.
+    /// Returns whether any seats are held or are waiting for time to advance to be released.
     pub fn has_holds(&self) -> bool {
         !self.held.is_empty() || !self.timers.is_empty()
     }
@@ -180,7 +180,7 @@ impl Model {
                     self.count("service: sold");
                     let ticket = self.held.remove(place);
                     self.timers.remove(&(ticket.until_ms, timer_of(event, ticket.id)));
-                    // Sales are in the order of their holds.
+                    // Sales are kept in the order of their holds.
                     let place = self.sold.partition_point(|sold| sold.id < ticket.id);
                     self.sold.insert(place, ticket);
                     Ok(ticket.id)
@@ -194,7 +194,7 @@ impl Model {
             ("present", _) => {
                 self.count("service: present");
                 let session = session.expect("a session");
-                // A place that exists still ends with the session that it had.
+                // An existing row keeps its original owner.
                 let before = self.here.get(&event).filter(|_| self.level >= FeatureLevel::KEPT_LIFETIMES);
                 self.here
                     .insert(event, Presence { owner: before.map_or(session, |before| before.owner), session, tag });
@@ -209,7 +209,7 @@ impl Model {
         bytes.into()
     }
 
-    /// Ends what is held no longer. The host does so before it calls the component.
+    /// Removes expired holds. The host does this before it calls the component.
     fn expire(&mut self, now_ms: u64) {
         self.held.retain(|ticket| ticket.until_ms > now_ms);
     }
@@ -234,7 +234,7 @@ impl Model {
         self.count(if called == 0 { "service: nothing was due" } else { "service: lapsed" });
     }
 
-    /// The component has died of a timer. If several were due, the next entries call one each.
+    /// Handles a timer that crashed the component. If several were due, the next entries run one each.
     fn skip_due(&mut self, now_ms: u64) {
         self.expire(now_ms);
         let due = self.timers.keys().filter(|(at_ms, _)| *at_ms <= now_ms).count().min(MAX_TIMERS_PER_ENTRY as usize);
