@@ -1,4 +1,4 @@
-//! Access lists: clients with certificates of their own, and a list that changes while they are connected.
+//! Tests access lists, with clients that have their own certificates and a list that changes while they are connected.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::harness::{MAX_WAIT, Nodes, runtime, until};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Nodes with a kv cluster, and with certificates for bob and carol besides alice.
+/// Starts nodes with a kv cluster, and issues certificates for bob and carol in addition to alice.
 fn start(count: usize, options: &[&str]) -> Nodes {
     let nodes = Nodes::start(count);
     for name in ["bob", "carol"] {
@@ -30,7 +30,7 @@ fn names(nodes: &Nodes) -> Vec<String> {
     nodes.peers("kv").iter().map(ToString::to_string).collect()
 }
 
-/// Must be called within a runtime.
+/// Creates a client with the certificate `name`. Must be called within a runtime.
 fn client(nodes: &Nodes, name: &str) -> Client {
     Client::new(Credentials::load(&TlsFiles::in_folder(&nodes.certs(), name)).unwrap()).unwrap()
 }
@@ -67,7 +67,7 @@ fn a_client_without_access_is_refused_everything_until_it_is_granted() {
     runtime().block_on(async {
         let bob = kv(&nodes, "bob");
         assert_denied(bob.put("a", "2").await, "bob", Access::Write);
-        // Each peer checks reads by the same list.
+        // Every peer checks reads against the same list.
         for peer in nodes.peers("kv") {
             let at = Kv::new(LightSession::new(client(&nodes, "bob"), vec![peer]));
             assert_denied(at.get("a").await, "bob", Access::Read);
@@ -128,7 +128,7 @@ fn a_revocation_ends_sessions_and_their_triggers_and_no_later_write_is_applied()
         let (admin, peer) = (nodes.client(), nodes.peers("kv").remove(0));
         let AccessControl { mut list, set_at } = admin.access(&peer, MAX_WAIT).await.unwrap();
         (list.default, list.named) = (None, [("alice".to_owned(), Access::Write)].into());
-        // Bob goes on writing while his access is revoked.
+        // Bob keeps writing while his access is revoked.
         let writing = async {
             let mut last = 0;
             for number in 1u64.. {
@@ -220,7 +220,7 @@ fn a_cluster_that_is_created_closed_is_never_open() {
         let creating = scope.spawn(|| {
             nodes.create("kv", "kv", &["--default-access", "none", "--grant", "alice=write"]);
         });
-        // Bob tries from before the cluster exists until after its creation.
+        // Bob keeps trying from before the cluster exists until after it has been created.
         runtime().block_on(async {
             let bobs: Vec<_> = peers
                 .iter()
@@ -262,7 +262,7 @@ fn only_an_admin_on_the_list_changes_the_cluster() {
     run_err(&["access", "--as", "alice", &peers[0]]);
     run_err(&["access", "--as", "alice", &peers[0], "--grant", "alice=admin"]);
     runtime().block_on(async {
-        // A client may send more than `zraft` would.
+        // A client library can send requests that the `zraft` command would not.
         let (alice, peer) = (client(&nodes, "alice"), nodes.peers("kv").remove(0));
         let carol = client(&nodes, "carol");
         let AccessControl { list, set_at } = carol.access(&peer, MAX_WAIT).await.unwrap();

@@ -1,4 +1,4 @@
-//! Services and backends over HTTP: what clients in any language get, and what they cannot do to each other.
+//! Tests the HTTP API for services and backends: the responses that clients get, and their isolation from each other.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use zraft::client::{Bincode, Codec, KvCommand, KvQuery};
 use crate::harness::{Nodes, until};
 use crate::http::{Answer, connect, send};
 
-/// Nodes that accept tokens, and the number of one that runs.
+/// Nodes that accept tokens, and the index of the running node that requests go to.
 pub struct Api {
     pub nodes: Nodes,
     asked: usize,
@@ -44,7 +44,7 @@ impl Api {
         self.nodes.run_ok(&["token", client])
     }
 
-    /// Sends a request as alice. `headers` end with a line break each.
+    /// Sends a request as alice. Each line in `headers` must end with a line break.
     fn send(&self, line: &str, headers: &str, body: &[u8]) -> Answer {
         let authorization = format!("authorization: Bearer {}\r\n", self.token("alice"));
         self.send_as(&authorization, line, headers, body)
@@ -58,7 +58,7 @@ impl Api {
         );
         let mut stream = connect(address);
         stream.write_all(head.as_bytes()).unwrap();
-        // The node may answer before it has read everything.
+        // The node might respond before it has read the whole body.
         let _ = stream.write_all(body);
         Answer::read(stream)
     }
@@ -112,7 +112,7 @@ fn requests_that_no_well_behaved_client_sends_get_a_clear_answer() {
     let query = |authorization: &str, headers: &str| api.send_as(authorization, "POST /v1/kv/query", headers, b"x");
     let token = api.token("alice");
     let known = format!("authorization: Bearer {token}\r\n");
-    // Signed by nobody, by an algorithm that is no signature.
+    // An unsigned token, with the algorithm `none`.
     let unsigned = "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhbGljZSIsImV4cCI6MzI1MDM2ODAwMDB9.";
     let cut = &token[..token.len() - 2];
     for (authorization, reason) in [
@@ -139,7 +139,7 @@ fn requests_that_no_well_behaved_client_sends_get_a_clear_answer() {
 
     let large = api.send("POST /v1/kv/write", "", &vec![b'x'; (1 << 20) + 1]);
     assert_eq!((large.status, &large.json()["applied"]), (413, &json!("no")));
-    // A body that never comes, while others are served.
+    // Other clients are served while one request's body never arrives.
     let mut slow = connect(api.address());
     let head = format!("POST /v1/kv/query HTTP/1.1\r\nhost: {}\r\n{known}content-length: 9\r\n\r\nx", api.address());
     slow.write_all(head.as_bytes()).unwrap();
@@ -223,7 +223,7 @@ fn a_live_query_tells_each_new_answer_and_begins_with_the_present_one() {
     assert_eq!(watch().next().unwrap(), "99");
 }
 
-/// A WebSocket that sends and receives texts.
+/// A WebSocket that sends and receives text frames.
 pub struct Socket(BufReader<TcpStream>);
 
 impl Socket {
@@ -258,7 +258,7 @@ impl Socket {
             short @ 0..126 => vec![0x80 | short as u8],
             long => [&[0x80 | 126], &long.to_be_bytes()[..]].concat(),
         };
-        // The mask is zero, which leaves the text as it is.
+        // A zero mask leaves the payload unchanged.
         [&[0x81], &length[..], &[0; 4], text.as_bytes()].concat()
     }
 
@@ -266,13 +266,13 @@ impl Socket {
         self.0.get_mut().write_all(&Self::frame(message)).unwrap();
     }
 
-    /// Closes the socket as a browser does with its page.
+    /// Closes the socket the way a browser does when its page is closed.
     fn close(mut self) {
         let [high, low] = 1001_u16.to_be_bytes();
         self.0.get_mut().write_all(&[0x88, 0x82, 0, 0, 0, 0, high, low]).unwrap();
     }
 
-    /// Calls a function for the first time, and returns the ticket of the session.
+    /// Makes the first call on a socket and returns the session's ticket.
     fn open_session(&mut self, call: &Value) -> Value {
         self.send(call);
         let opened = self.receive();
@@ -338,7 +338,7 @@ fn a_session_goes_on_at_another_node_when_its_socket_is_lost() {
     let first = socket.receive();
     drop(socket);
 
-    // The answers to the last two calls are taken for lost.
+    // Pretend that the answers to the last two calls were lost.
     api.asked = (api.asked + 1) % 3;
     let resume = json!({ "id": 4, "resume": ticket, "calls": 3, "answered": 1 });
     let mut eve = Socket::open_as(&api, "eve");

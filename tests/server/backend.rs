@@ -1,4 +1,4 @@
-//! `zraft backend`, as authors use it. `tests/languages/run` tests the builds in each language.
+//! Tests `zraft backend` the way authors use it. `tests/languages/run` tests the builds in each language.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -7,7 +7,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 fn zraft(folder: &Path, arguments: &[&str]) -> Output {
-    // With an empty PATH no language's tools are found.
+    // An empty PATH hides the toolchains of all languages.
     let mut command = Command::new(env!("CARGO_BIN_EXE_zraft"));
     command.args(arguments).current_dir(folder).env("PATH", "").env_remove("WASI_SDK_PATH").output().unwrap()
 }
@@ -50,7 +50,7 @@ fn a_project_is_created_once_and_its_build_names_what_is_missing() {
     run_err(&folder, 2, &["backend", "new", "../elsewhere", "--lang", "c"]);
 }
 
-/// Otherwise arithmetic that fails in tests would silently wrap in production.
+/// Without the checks, arithmetic that panics in tests would silently wrap in production.
 #[test]
 fn rust_projects_and_the_examples_are_built_with_overflow_checks() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! `zraft backend check` as people and scripts use it.
+//! Tests `zraft backend check` the way people and scripts use it.
 
 use std::process::{Command, Output};
 

@@ -1,4 +1,4 @@
-//! `zraft backup` and `zraft create --from`: a cluster moves to other nodes in a file.
+//! Tests `zraft backup` and `zraft create --from`, which move a cluster to other nodes through a file.
 
 use std::fs;
 use std::path::PathBuf;
@@ -54,7 +54,7 @@ fn hold_lock(nodes: &Nodes) -> oneshot::Sender<()> {
     release
 }
 
-/// What the writers of a load have written at least.
+/// Returns a lower bound on what each writer of a load has written.
 fn written(nodes: &Nodes, peer: &str) -> Vec<u64> {
     let read = |key: u32| nodes.run_ok(&["kv", "get", peer, &key.to_string()]).parse().unwrap();
     (0..8).map(read).collect()
@@ -142,7 +142,7 @@ fn a_damaged_backup_and_a_client_without_admin_access_are_refused() {
     assert!(refused.contains("the cluster was not created"), "a peer of this name exists: {refused}");
     assert!(nodes.status(&nodes.peers("other")[0]).is_none());
 
-    // What refused backups have left does not hinder a good one, which may come through a pipe.
+    // Leftovers from rejected backups do not block a valid one, which can also come through a pipe.
     let shell = format!("$ZRAFT backup {peer} - | $ZRAFT create --from - {elsewhere}");
     let mut piped = Command::new("sh");
     piped.args(["-c", &shell]).env("ZRAFT", env!("CARGO_BIN_EXE_zraft")).env("ZRAFT_CERTS", nodes.certs());
@@ -207,7 +207,7 @@ fn a_backup_is_no_faster_than_its_rate_limit() {
     assert!(nodes.run_err(2, &["backup", &peer, &file, "--max-rate", "32"]).contains("at least 1MiB"));
     let begun = Instant::now();
     nodes.run_ok(&["backup", &peer, &file, "--max-rate", "2MiB"]);
-    // Nothing waits after the last chunk.
+    // There is no delay after the last chunk.
     assert!(begun.elapsed() >= Duration::from_millis(1750), "{:?}", begun.elapsed());
     nodes.run_ok(&["backup", "check", &file]);
 }

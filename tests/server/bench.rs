@@ -1,4 +1,4 @@
-//! `zraft bench` against real nodes.
+//! Tests `zraft bench` against real nodes.
 
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ fn a_cluster_is_measured_in_closed_and_open_loop_with_and_without_sessions() {
         assert!(measured["writes_ms"]["count"].as_u64() > Some(0), "{measured}");
         assert!(measured["reads_ms"]["p99.9"].as_f64() > Some(0.0), "{measured}");
     }
-    // Far fewer requests than the cluster could answer.
+    // This rate is far below what the cluster could handle.
     let [measured] = bench(&nodes, "kv", &["--rate", "50"]).try_into().unwrap();
     let throughput = measured["throughput"].as_f64().unwrap();
     assert!((1.0..=60.0).contains(&throughput), "{measured}");
@@ -58,7 +58,7 @@ fn what_cannot_be_measured_is_an_error() {
 fn the_functions_of_a_service_are_measured() {
     let nodes = Nodes::start(1);
     nodes.create("seats", "seats", &[]);
-    // As many events as keys, with 100 seats each.
+    // There is one event per key, with 100 seats each.
     let calls =
         ["--service", "set-capacity", "event-{}", "100", "--service-reads", "free", "event-{}", "--reads", "50"];
     for options in [&calls[..], &["--sessions", "--service", "free", "event-{}", "--reads", "100"]] {

@@ -1,4 +1,4 @@
-//! The lock and the queue that come with zraft, with clients that die.
+//! Tests the bundled lock and queue with clients that die.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use zraft::protocol::TriggerReason;
 
 use crate::harness::{MAX_WAIT, Nodes, runtime};
 
-/// The messages, from the backends' own sources.
+/// The message types, taken from the backends' own sources.
 #[path = "../../guests/lock/src/api.rs"]
 #[allow(dead_code, reason = "the test does not use all of it")]
 mod lock_api;
@@ -76,9 +76,10 @@ fn a_lock_passes_on_with_a_greater_token_when_its_holder_dies() {
         assert_eq!(holder.query(&place(&holder)).await.unwrap(), Answer::Granted { token: first });
         nodes.start_node(leader);
 
-        // The holder's timeout began again with the new leader, so it closes the session. One that expires is below.
+        // The new leader restarted the holder's timeout, so close the session instead of waiting. Expiry is tested
+        // below.
         holder.session().close().await.unwrap();
-        // The trigger may have fired for the leader change as well. Then the waiter asks again.
+        // The trigger might also have fired for the leader change. In that case the waiter queries again.
         let second = loop {
             if let Answer::Granted { token } = waiter.watch(&place(&waiter)).await.unwrap().reply {
                 break token;

@@ -1,4 +1,4 @@
-//! A canary: a node runs another backend beside a peer's own, before the cluster is upgraded to it.
+//! Tests canaries: a node runs a new backend alongside a peer's current one before the cluster is upgraded.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use zraft::types::Digest;
 use crate::harness::{KV, Nodes, runtime, until};
 use crate::upgrade::{Count, kv_with, until_on, write_component};
 
-/// Longer than the test.
+/// A duration that is longer than the test.
 const LONG: Duration = Duration::from_secs(3600);
 const MINIMAL: &str = include_str!("../components/minimal.wat");
 
@@ -48,7 +48,7 @@ fn a_canary_reports_what_an_upgrade_would_change_and_changes_nothing() {
     let timed = canary(&follower, &same, &["--timeout-ms", "1000"]);
     assert!(text(&timed.stderr).contains("cannot be used with"), "{timed:?}");
 
-    // The count is right, and all peers still run the old backend.
+    // The count is correct, and all peers still run the old backend.
     count.more(100);
     let counted = count.end();
     until_on(&nodes, &peers, Digest::of(KV));
@@ -75,7 +75,7 @@ fn a_canary_whose_client_goes_away_lets_the_next_one_run() {
     let first = std::thread::spawn(move || {
         runtime.block_on(async {
             let run = async {
-                // The requests below, which ask whether it runs, may be in its way.
+                // Retry, because the requests below that probe for this canary can get in its way.
                 while client.canary(&peer, kv_with(2).into(), None, u64::MAX, LONG).await.is_err() {}
             };
             tokio::select! {

@@ -1,4 +1,4 @@
-//! Peers that were down for longer than the log is kept get a snapshot, and catch up.
+//! Tests that a peer catches up from a snapshot after being down for longer than the log is kept.
 
 use std::time::{Duration, Instant};
 
@@ -11,12 +11,12 @@ use crate::load::Load;
 const NAME: &str = "bulky";
 /// The size of a snapshot.
 const MEGABYTES: usize = 12;
-/// With this limit it takes six seconds to send one.
+/// At this rate, sending a snapshot takes six seconds.
 const SLOWLY: &str = "snapshot_bytes_per_second = 2000000";
-/// The last peer lacks at least this many entries.
+/// Minimum number of entries that the last peer misses.
 const MISSED: u64 = 20;
 
-/// A cluster whose last peer was down for longer than the log is kept, and a snapshot that this peer needs.
+/// Returns a cluster whose last peer has been down for so long that it needs a snapshot.
 fn nodes_with_a_lagging_peer() -> Nodes {
     let mut nodes = Nodes::prepare(3);
     (0..3).for_each(|number| nodes.start_node_with(number, SLOWLY));
@@ -24,7 +24,7 @@ fn nodes_with_a_lagging_peer() -> Nodes {
     std::fs::write(&component, bulky(MEGABYTES)).unwrap();
     let options = ["--min-log-percent", "0", "--kept-log-count", "0"];
     nodes.create(NAME, component.to_str().unwrap(), &options);
-    // The peer that is to lag must not lead.
+    // The peer that will lag must not be the leader.
     if nodes.leader(NAME) == 2 {
         nodes.run_ok(&["transfer", &nodes.peers(NAME)[2].to_string()]);
     }
@@ -34,15 +34,15 @@ fn nodes_with_a_lagging_peer() -> Nodes {
     nodes
 }
 
-/// Writes until both other peers have dropped the entries that the last peer needs, and have the same snapshot. They
-/// keep the log for a silent peer no longer than an election timeout or two.
+/// Writes until both other peers have the same snapshot and have dropped the entries that the last peer needs. They
+/// keep the log for a silent peer for at most one or two election timeouts.
 fn until_same_snapshots(nodes: &Nodes) {
     let peers = &nodes.peers(NAME)[..2];
     let first = peers[0].to_string();
     let write = || drop(nodes.run_ok(&["write", &first, "x"]));
     (0..MISSED).for_each(|_| write());
-    // With longer intervals, a slow snapshot would shift all later ones of its peer. No entry follows those written here
-    // until the last peer has its snapshot, since a new leader needs that peer for a majority.
+    // With a longer interval, one slow snapshot would shift all later snapshots of that peer. No entry follows the ones
+    // written here until the last peer has its snapshot, since a new leader needs that peer for a majority.
     nodes.run_ok(&["settings", &first, "--max-log-count", "1"]);
     until_idle_work("the entries are dropped", || {
         write();
@@ -62,7 +62,7 @@ fn snapshot_of(nodes: &Nodes, peer: &PeerId) -> u64 {
     number_of(nodes, peer, "snapshot")
 }
 
-/// Waits until the last peer has received this much of a snapshot, and returns what its status says about that.
+/// Waits until the last peer has received `bytes` of a snapshot, and returns the progress from its status.
 fn until_received(nodes: &Nodes, bytes: u64) -> Value {
     let peer = &nodes.peers(NAME)[2];
     until_some("the peer has received that much", || {
@@ -114,7 +114,7 @@ fn a_snapshot_transfer_resumes_after_its_sender_was_killed() {
     until_received(&nodes, 3_000_000);
     let leader = nodes.leader(NAME);
     nodes.kill(leader);
-    // The next leader has the same snapshot, since both made theirs from the same entries.
+    // The next leader has the same snapshot, since both peers took theirs at the same entry.
     let peer = nodes.peers(NAME)[2].clone();
     until("the transfer resumes from the next leader", || {
         let receiving = nodes.status(&peer).map(|status| status["receiving"].clone());
@@ -153,7 +153,7 @@ fn a_follower_catches_up_while_writes_go_on() {
     nodes.start_node_with(LAGGING, slowly);
     let start = Instant::now();
     let tail_at_start = tail(&nodes);
-    // The log grows meanwhile, so the follower must reach its present end.
+    // The log keeps growing, so compare with its current end.
     until("the follower has caught up", || {
         let tail = tail(&nodes);
         tail > 0 && number_of(&nodes, &peers[LAGGING], "applied") >= tail

@@ -1,4 +1,4 @@
-//! Certificates are replaced or revoked while nodes serve.
+//! Tests replacing and revoking certificates while nodes are serving.
 
 use std::fs;
 use std::path::Path;
@@ -27,7 +27,7 @@ fn replace(path: &Path, text: &str) {
     fs::rename(&new, path).unwrap();
 }
 
-/// The steps of docs/security.md, while revocation lists are in use.
+/// Follows the procedure in docs/operating/security.md, with revocation lists in use.
 #[test]
 fn the_ca_and_all_certificates_are_replaced_under_load_without_a_lost_request() {
     let mut nodes = Nodes::prepare(3);
@@ -42,7 +42,7 @@ fn the_ca_and_all_certificates_are_replaced_under_load_without_a_lost_request() 
     nodes.run_ok(&["cert", "ca", "--certs", new.to_str().unwrap()]);
     let new_ca = fs::read_to_string(new.join("ca.pem")).unwrap();
     let old_ca = fs::read_to_string(certs.join("ca.pem")).unwrap();
-    // All trust both CAs, and the new one issues.
+    // All nodes trust both CAs, and the new one issues certificates.
     replace(&certs.join("ca.pem"), &format!("{old_ca}{new_ca}"));
     replace(&certs.join("ca-key.pem"), &fs::read_to_string(new.join("ca-key.pem")).unwrap());
     (0..3).for_each(|number| until_renewed(&nodes, number, 1));
@@ -62,7 +62,7 @@ fn the_ca_and_all_certificates_are_replaced_under_load_without_a_lost_request() 
     revoke(&nodes, "eve");
     (0..3).for_each(|number| until_renewed(&nodes, number, 3));
     load.until_answered(200);
-    // Nobody needs the old CA any more.
+    // The old CA is no longer needed.
     replace(&certs.join("ca.pem"), &new_ca);
     (0..3).for_each(|number| until_renewed(&nodes, number, 4));
     load.until_answered(500);
@@ -79,7 +79,7 @@ fn after_a_ca_was_replaced_certificates_of_the_old_one_are_refused() {
     let (ca, other) = (certs.join("ca.pem"), nodes.folder().join("other"));
     let old_ca = fs::read_to_string(&ca).unwrap();
     let old_admin = Credentials::load(&TlsFiles::in_folder(&certs, "admin")).unwrap();
-    // The new CA has a folder of its own until it replaces the first.
+    // The new CA lives in its own directory until it replaces the old one.
     let of_other = ["--certs", other.to_str().unwrap()];
     nodes.run_ok(&[&["cert", "ca"], &of_other[..]].concat());
     nodes.run_ok(&[&["cert", "client", "admin", "--admin"], &of_other[..]].concat());

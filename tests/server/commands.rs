@@ -1,4 +1,4 @@
-//! Commands take and give bytes.
+//! Tests that commands pass arbitrary bytes in and out.
 
 use std::fs::File;
 use std::process::Command;
@@ -14,13 +14,13 @@ fn values_and_files_come_out_as_they_went_in_and_lists_tell_where_they_end() {
     nodes.create("kv", "kv", &[]);
     let peer = nodes.peers("kv")[0].to_string();
 
-    // What stands in a value's place is the value.
+    // An argument in the value's position is the value, even if it looks like a flag.
     for value in ["-7", "-h", "--json", "--help"] {
         nodes.run_ok(&["kv", "put", &peer, "k", value]);
         assert_eq!(nodes.zraft(&["kv", "get", &peer, "k"]).stdout, value.as_bytes());
     }
 
-    // A file, with bytes that are no text and without a newline at its end.
+    // A file with invalid UTF-8 and no trailing newline.
     let content = [&b"a\r\n\xff\x00\x1b[31m"[..], &[7; 100_000]].concat();
     let path = nodes.folder().join("file");
     std::fs::write(&path, &content).unwrap();
@@ -33,14 +33,14 @@ fn values_and_files_come_out_as_they_went_in_and_lists_tell_where_they_end() {
     assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
     assert!(nodes.zraft(&["kv", "get", &peer, "k\tx"]).stdout == content, "the file has changed");
 
-    // An entry is a line, and a limit that cuts the list is told.
+    // Each entry takes one line, and the command reports when a limit truncates the list.
     nodes.run_ok(&["kv", "put", &peer, "k\tx", "a\nb"]);
     assert_eq!(nodes.run_ok(&["kv", "list", &peer]), "k\t--help\nk\\tx\ta\\nb");
     let cut = nodes.zraft(&["kv", "list", &peer, "--limit", "1"]);
     assert_eq!(cut.stdout, b"k\t--help\n");
     assert!(String::from_utf8_lossy(&cut.stderr).contains("more keys"));
 
-    // Nothing is sent that is too large, so its outcome is known.
+    // An oversized write is never sent, so its outcome is known.
     std::fs::write(&path, vec![7; 2 << 20]).unwrap();
     let put = Command::new(env!("CARGO_BIN_EXE_zraft"))
         .args(["write", &peer, "-"])
@@ -75,7 +75,7 @@ fn probes_tell_by_exit_code_whether_a_node_answers_and_a_cluster_serves() {
     nodes.create("kv", "kv", &["--default-access", "none"]);
     nodes.run_ok(&["cert", "client", "probe"]);
     let (node, peer) = (nodes.address(0).to_string(), nodes.peers("kv")[0].to_string());
-    // The time is for slow machines.
+    // The long timeout is for slow machines.
     let probe = |target: &str| nodes.zraft(&["health", target, "--as", "probe", "--timeout-ms", "20000"]).status.code();
     assert_eq!((probe(&node), probe(&peer)), (Some(0), Some(0)));
     assert_eq!(probe(&peer.replace("kv@", "other@")), Some(5));
@@ -91,7 +91,7 @@ fn probes_tell_by_exit_code_whether_a_node_answers_and_a_cluster_serves() {
     let refused = nodes.zraft(&["health", &peer, "--as", "probe"]);
     assert!(matches!(refused.status.code(), Some(1 | 4)), "half of the peers are no majority: {refused:?}");
     nodes.run_ok(&["health", &node, "--timeout-ms", "20000"]);
-    // A call that runs out of time tells why, and not that its last attempt had no time.
+    // A call that times out reports the underlying reason, rather than that its last attempt had no time left.
     let refused = nodes.run_err(4, &["kv", "get", &peer, "k", "--timeout-ms", "3000"]);
     assert!(refused.contains("no leader") && !refused.contains("within 0 ms"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! Components are compiled by child processes of a node, which have limits and never outlive it.
+//! Tests that a node compiles components in child processes, which have resource limits and never outlive the node.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -11,13 +11,13 @@ const ZRAFT: &str = env!("CARGO_BIN_EXE_zraft");
 const MINIMAL: &str = include_str!("../components/minimal.wat");
 const HEAVY_FUNCTIONS: usize = 30_000;
 
-/// A backend that takes long to compile, and more memory than the smallest limit allows.
+/// Returns a backend that is slow to compile and needs more memory than the smallest limit allows.
 fn heavy() -> Vec<u8> {
     let function = "(func (param i64) (result i64) (i64.mul (local.get 0) (local.get 0)))";
     wat::parse_str(MINIMAL.replace("(;functions;)", &function.repeat(HEAVY_FUNCTIONS))).unwrap()
 }
 
-/// Begins to create a cluster with this component on the only node.
+/// Starts creating a cluster with this component on the only node.
 fn begin_to_create(nodes: &Nodes, component: &Path) -> Child {
     Command::new(ZRAFT)
         .args(["create", "--backend", component.to_str().unwrap(), &nodes.peers("heavy")[0].to_string()])
@@ -34,7 +34,7 @@ fn complaint(creation: Child) -> String {
     String::from_utf8(stderr).unwrap()
 }
 
-/// The ID of the process that compiles, once there is one.
+/// Waits for a compiler process and returns its ID.
 fn compiler_of(nodes: &Nodes) -> String {
     const LOG_LINE: &str = "compiling a component process=";
     let last = |log: String| log.rsplit_once(LOG_LINE).map(|(_, rest)| rest.lines().next().unwrap().to_owned());
@@ -47,12 +47,12 @@ fn command_line(process: &str) -> String {
     String::from_utf8_lossy(&std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default()).into_owned()
 }
 
-/// Whether a process has not ended. One that has ended and was not waited for has no command line.
+/// Returns whether a process is still running. A zombie has no command line.
 fn is_running(process: &str) -> bool {
     !command_line(process).is_empty()
 }
 
-/// How many components a node has, and how many compiled ones.
+/// Returns the number of components on a node, and the number of compiled ones.
 fn component_counts(nodes: &Nodes) -> (usize, usize) {
     let count = |folder: &str| nodes.data(0).join(folder).read_dir().map_or(0, Iterator::count);
     (count("components"), count("compiled"))
@@ -96,7 +96,7 @@ fn a_killed_compiler_is_reported_and_the_next_one_works() {
     nodes.create("kv", "kv", &[]);
 }
 
-/// Takes over 20 s on a busy machine: a large component is built, and clients wait for a node that has gone.
+/// Takes over 20 s on a busy machine, because it builds a large component and clients wait for a dead node.
 #[test]
 fn a_node_that_stops_or_dies_leaves_no_compiler_behind() {
     let mut nodes = Nodes::start(1);
@@ -116,7 +116,7 @@ fn a_node_that_stops_or_dies_leaves_no_compiler_behind() {
     complaint(creation);
 }
 
-/// Compiles with this program. Programs that embed the library can choose one.
+/// Creates an engine that compiles with `program`. Applications that embed the library can choose their own.
 fn with_compiler(folder: &Path, program: &str) -> Wasm {
     Wasm::new(folder, Compiler::Child(program.into()), CompileLimits::default()).unwrap()
 }
@@ -156,10 +156,10 @@ fn a_program_that_does_not_compile_is_reported() {
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
 }
 
-/// The compiler reads types by recursion, and nothing limits how deeply the types of a component are nested.
+/// The compiler parses types recursively, and nothing limits how deeply a component's types are nested.
 #[test]
 fn a_component_that_overflows_the_stack_of_the_compiler_is_refused() {
-    // The type of an instance that declares one type, which is the type of another such instance, and so on.
+    // An instance type that declares one type, which is another such instance type, and so on.
     let content = [&[1], &[0x42, 1, 1].repeat(1 << 20)[..], &[0x42, 0]].concat();
     let length = [0, 7, 14, 21].map(|shift| (content.len() >> shift) as u8 | 0x80);
     let component = [b"\0asm\x0d\0\x01\0\x07", &length[..], &[0], &content].concat();
@@ -171,7 +171,7 @@ fn a_component_that_overflows_the_stack_of_the_compiler_is_refused() {
     nodes.create("kv", "kv", &[]);
 }
 
-/// So a node can compile a component again if the compiled form is lost, or if the engine is another.
+/// This lets a node recompile a component when its compiled form is lost or the engine has changed.
 #[test]
 fn a_component_that_was_accepted_before_may_exceed_the_limits() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The settings of a node: from a file, the environment and flags, and checked without starting the node.
+//! Tests how a node's settings are read from a file, the environment and flags, and checked without starting the node.
 
 use std::path::Path;
 use std::process::Command;
@@ -66,14 +66,14 @@ fn what_a_start_would_refuse_is_refused_by_the_check() {
     for (flag, value, reason) in [
         ("--log-dir", others_data.as_str(), "belongs to node"),
         ("--log-dir", "/dev/null/data", "/dev/null/data"),
-        // An address for documentation, which no machine has (RFC 5737).
+        // An address reserved for documentation (RFC 5737), which no machine has.
         ("--listen", "192.0.2.1:7400", "192.0.2.1:7400"),
         ("--node", "127.0.0.1:1", "the certificate is for"),
     ] {
         let refused = nodes.run_err(2, &["config", "check", &first, flag, value]);
         assert!(refused.contains(reason), "{flag} {value}: {refused}");
     }
-    // A company's intermediate CA has issued the certificate, and its own is missing behind that.
+    // A company's intermediate CA issued the certificate, but the intermediate certificate is missing from the chain.
     let company = nodes.folder().join("company");
     std::fs::create_dir(&company).unwrap();
     for (name, pem) in [
@@ -90,7 +90,7 @@ fn what_a_start_would_refuse_is_refused_by_the_check() {
     let (ca, cert, key) = (path("root.pem"), path(&format!("{stem}.pem")), path(&format!("{stem}-key.pem")));
     let refused = nodes.run_err(2, &["config", "check", &first, "--ca", &ca, "--cert", &cert, "--key", &key]);
     assert!(refused.contains("an intermediate certificate is missing"), "{refused}");
-    // The port belongs to another node, and this one does not run.
+    // The port belongs to another node, and this node is not running.
     let taken = nodes.address(1).to_string();
     nodes.kill(0);
     assert!(nodes.run_err(2, &["config", "check", &first, "--listen", &taken]).contains("cannot listen"));

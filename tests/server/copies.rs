@@ -1,4 +1,4 @@
-//! Nodes that run from copied files: an old copy in place of newer files, or a copy beside the original.
+//! Tests nodes that run from copied files: an old copy that replaces newer files, or a clone alongside the original.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -20,7 +20,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The warnings for the operator in a node's status.
+/// Returns the operator warnings in a node's status.
 fn warnings(nodes: &Nodes, number: usize) -> String {
     let output = nodes.zraft(&["status", "--json", nodes.address(number).as_str()]);
     let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -72,13 +72,13 @@ fn a_clone_that_runs_beside_its_original_is_ignored() {
     nodes.create("kv", "kv", &[]);
     let peers = all_peers(&nodes);
     nodes.run_ok(&["kv", "put", &peers, "a", "1"]);
-    // A leader sends messages to all, so both other nodes know the original.
+    // A leader sends messages to all peers, so both other nodes get to know the original.
     if nodes.leader("kv") != 2 {
         nodes.run_ok(&["transfer", &nodes.peers("kv")[0].to_string(), "--to", &nodes.peers("kv")[2].to_string()]);
     }
     nodes.run_ok(&["kv", "put", &peers, "a", "2"]);
     nodes.until_equal("kv");
-    // Like a snapshot of the machine's disk while the node runs.
+    // This is like taking a snapshot of the machine's disk while the node is running.
     let files = nodes.folder().join("double");
     copy(&nodes.data(2), &files);
     nodes.run_ok(&["kv", "put", &peers, "b", "2"]);
@@ -89,7 +89,7 @@ fn a_clone_that_runs_beside_its_original_is_ignored() {
         let line = log.lines().find(|line| line.contains("a node is not listened to")).unwrap();
         assert!(line.matches("127.0.0.1:").count() >= 3 && line.contains(&original), "both are named: {line}");
     }
-    // The original still counts: without it there is no majority now.
+    // The original is still accepted: once node 0 is down, there would be no majority without it.
     nodes.kill(0);
     nodes.run_ok(&["kv", "put", &peers, "c", "3"]);
     assert_eq!(nodes.run_ok(&["kv", "list", &peers]), "a\t2\nb\t2\nc\t3");

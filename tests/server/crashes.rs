@@ -1,4 +1,4 @@
-//! No acknowledged write is lost, whichever nodes are killed or frozen.
+//! Tests that no acknowledged write is lost, no matter which nodes are killed or frozen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +49,7 @@ fn every_acknowledged_write_survives_repeated_kills_of_all_nodes() {
                 let (key, value) = (format!("{number:02}"), format!("{round}-{number}"));
                 match kv.put(key.clone(), value.clone()).await {
                     Ok(_) => drop(acknowledged.insert(key, value)),
-                    // The write may or may not take effect, so the former value is uncertain as well.
+                    // The write might or might not take effect, so the previous value is uncertain too.
                     Err(KvError::Session(SessionError::Unknown(_))) => drop(acknowledged.remove(&key)),
                     Err(error) => panic!("{error}"),
                 }
@@ -66,7 +66,7 @@ fn every_acknowledged_write_survives_repeated_kills_of_all_nodes() {
         });
     }
     assert!(acknowledged.len() > 90, "too few writes were acknowledged to say anything: {}", acknowledged.len());
-    // Nodes take snapshots when they have nothing better to do.
+    // Nodes take snapshots at low priority, so wait for them.
     until("all have taken snapshots, and have dropped the log before them", || {
         let all = nodes.until_equal("kv");
         let at = |status: &Value, what: &str| status[what].as_u64().unwrap();
@@ -80,14 +80,14 @@ fn a_peer_that_is_too_far_behind_gets_a_snapshot() {
     nodes.create("kv", "kv", &["--max-log-count", "50", "--kept-log-count", "10"]);
     let runtime = runtime();
     let behind = (nodes.leader("kv") + 1) % 3;
-    // After that the cluster writes no entries of its own.
+    // After this, the cluster writes no entries on its own.
     until("the log has its feature level", || {
         nodes.until_equal("kv").iter().all(|status| status["feature_level"] == FeatureLevel::NEWEST.0)
     });
     let before = nodes.status(&nodes.peers("kv")[behind]).unwrap()["last"].as_u64().unwrap();
     nodes.kill(behind);
     let leader = &nodes.peers("kv")[nodes.leader("kv")];
-    // As long as the peer counts as slow, the log is kept for it.
+    // The leader keeps the log for the peer as long as it considers the peer merely slow.
     until("the log that it needs is gone", || {
         runtime.block_on(async {
             let kv = nodes.kv("kv");
@@ -102,7 +102,7 @@ fn a_peer_that_is_too_far_behind_gets_a_snapshot() {
     let first = all[behind]["first"].as_u64().unwrap();
     assert!(first > before + 1, "its log begins at {first}, so entries after {before} came as a snapshot");
 
-    // A received snapshot is as durable as the rest.
+    // A received snapshot is as durable as any other data.
     nodes.kill(behind);
     nodes.start_node(behind);
     let peer = nodes.peers("kv")[behind].to_string();
@@ -110,7 +110,7 @@ fn a_peer_that_is_too_far_behind_gets_a_snapshot() {
     nodes.until_equal("kv");
 }
 
-/// The connection to a frozen leader stays open, and nothing says that it will not answer.
+/// The connection to a frozen leader stays open, so nothing signals that it will not answer.
 #[test]
 fn a_write_with_a_request_id_goes_to_the_next_leader_when_its_own_is_frozen() {
     let nodes = Nodes::start(3);
@@ -125,7 +125,7 @@ fn a_write_with_a_request_id_goes_to_the_next_leader_when_its_own_is_frozen() {
         nodes.pause(leader);
         let written = session.write_once("second", put("2")).await.unwrap();
         nodes.resume(leader);
-        // The reply has the index at which the command ran.
+        // The reply contains the index at which the command ran.
         assert_eq!(session.write_once("second", put("2")).await.unwrap().reply, written.reply, "it ran once");
     });
     nodes.until_equal("kv");

@@ -1,4 +1,4 @@
-//! A cluster is created on all its nodes, or nothing of it is left.
+//! Tests that cluster creation is atomic: it either succeeds on all nodes or leaves nothing behind.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use zraft::types::Digest;
 
 use crate::harness::{KV, MAX_WAIT, Nodes, runtime, until};
 
-/// All that a node has of clusters, except for its log.
+/// Lists the files that a node keeps for clusters, except for its log.
 fn cluster_files(nodes: &Nodes, number: usize) -> Vec<String> {
     let names = |folder: &str| match nodes.data(number).join(folder).read_dir() {
         Ok(entries) => entries.map(|entry| format!("{folder}/{}", entry.unwrap().file_name().display())).collect(),
         Err(_) => Vec::new(),
     };
     let folders = [names("components"), names("compiled"), names("snapshots")];
-    // This file names the owner of the folder.
+    // This file records the directory's owner.
     folders.into_iter().flatten().filter(|name| name != "snapshots/node").collect()
 }
 
@@ -91,7 +91,7 @@ fn a_config_that_the_backend_refuses_is_refused() {
 fn every_peer_that_prevents_a_creation_is_named_and_the_others_are_removed() {
     let mut nodes = Nodes::start(3);
     let peers = nodes.peers("kv");
-    // One node has such a peer already, another is down.
+    // One node already has a peer with this name, and another node is down.
     nodes.run_ok(&["create", "--backend", "kv", &peers[1].to_string()]);
     nodes.kill(2);
     let complaint = create(&nodes, "kv");
@@ -100,7 +100,7 @@ fn every_peer_that_prevents_a_creation_is_named_and_the_others_are_removed() {
     assert!(!complaint.contains(&format!("{}: ", peers[0])), "{complaint}");
     assert!(nodes.run_ok(&["status", nodes.address(0).as_str()]).contains("no peers"));
     until("nothing is left on the first node", || cluster_files(&nodes, 0).is_empty());
-    // The existing peer is not harmed.
+    // The existing peer is unaffected.
     nodes.run_ok(&["kv", "put", &peers[1].to_string(), "a", "1"]);
 }
 
@@ -129,7 +129,7 @@ fn invalid_arguments_are_refused() {
     assert!(unknown.contains("no peer 'kv'"), "{unknown}");
 }
 
-/// As in zraft_lib there are four: created, failed on some peers, created without a leader yet, and unknown.
+/// As in zraft_lib, there are four outcomes: created, failed on some peers, created without a leader yet, and unknown.
 #[test]
 fn the_outcomes_of_a_creation_are_told_apart() {
     let mut nodes = Nodes::prepare(3);
@@ -158,7 +158,7 @@ fn the_outcomes_of_a_creation_are_told_apart() {
 
     nodes.start_node(2);
     runtime().block_on(async {
-        // The client does not wait for a leader. There may be one all the same.
+        // The client does not wait for a leader, although there might already be one.
         let new = NewCluster { leader_timeout: Duration::ZERO, ..NewCluster::new(nodes.peers("b"), KV.into()) };
         let created = nodes.client().create(new).await.unwrap();
         let status = nodes.status(&nodes.peers("b")[2]).unwrap();
@@ -187,7 +187,7 @@ fn the_outcomes_of_a_creation_are_told_apart() {
 #[test]
 fn a_new_cluster_does_not_wait_for_an_election_timeout() {
     let mut nodes = Nodes::prepare(3);
-    // Twice as long as the test waits for anything.
+    // The election timeout is twice as long as the test waits for anything.
     (0..3).for_each(|number| nodes.start_node_with(number, "election_timeout_ms = 60_000"));
     nodes.create("kv", "kv", &[]);
     assert_eq!(nodes.leader("kv"), 0, "the first peer stands for election");

@@ -1,6 +1,6 @@
-//! Flipped bits in the state of a service on running nodes, and backups that would not restore.
+//! Tests flipped bits in a service's state on running nodes, and backups that cannot be restored.
 //!
-//! `ZRAFT_FLIPS=50 cargo test --test server damage` runs the whole campaign.
+//! `ZRAFT_FLIPS=50 cargo test --test server damage` runs the full set of flips.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -22,12 +22,12 @@ const SETTINGS: &str = "election_timeout_ms = 300\ndrop_idle_after_ms = 1";
 
 const EVENTS: u32 = 120;
 
-/// Whether redb has closed a database: its header has no flag that it needs recovery.
+/// Returns whether redb has closed a database cleanly, according to the recovery flag in its header.
 fn is_closed(file: &[u8]) -> bool {
     file[9] & 2 == 0
 }
 
-/// Flips a bit of a closed database, at random among those that redb's own check covers.
+/// Flips a random bit of a closed database, chosen among those that redb's own integrity check covers.
 fn flip(path: &Path, scratch: &Path, rng: &mut ChaCha8Rng) {
     let file = until_some("the database is closed", || fs::read(path).ok().filter(|file| is_closed(file)));
     let is_used = |(at, byte): &(usize, u8)| {
@@ -45,7 +45,7 @@ fn flip(path: &Path, scratch: &Path, rng: &mut ChaCha8Rng) {
     File::options().write(true).open(path).unwrap().write_all_at(&[byte], at as u64).unwrap();
 }
 
-/// Reads all events, with a session that asks this node first.
+/// Reads all events through a session that tries this node first.
 fn check_answers(nodes: &Nodes, number: usize) {
     let mut peers = nodes.peers("seats");
     peers.rotate_left(number);
@@ -74,7 +74,7 @@ fn three_nodes_repair_a_flipped_bit_by_themselves() {
         flip(&path, &scratch, &mut ChaCha8Rng::seed_from_u64(seed as u64));
         let is_found = |nodes: &Nodes| nodes.log(number)[earlier..].contains("state.redb");
         match (seed, seed % 3) {
-            // Nobody uses the cluster, and the scrub makes its next pass within half a minute.
+            // The cluster is idle, and the scrub starts its next pass within half a minute.
             (6 | 7, _) => {
                 let deadline = Instant::now() + MAX_WAIT;
                 until("the next pass is due", || is_found(&nodes) || Instant::now() + MAX_WAIT / 4 > deadline);
@@ -89,7 +89,7 @@ fn three_nodes_repair_a_flipped_bit_by_themselves() {
             }
         }
         if !is_found(&nodes) {
-            // Nothing has read the page. The scrub makes a pass at the start, while the others are quiescent.
+            // Nothing has read the page. Restart the node, so that the scrub runs while the other peers are quiescent.
             nodes.kill(number);
             nodes.start_node_with(number, SETTINGS);
         }
@@ -114,7 +114,7 @@ fn a_backup_whose_state_would_not_restore_fails_its_check() {
     nodes.run_ok(&["backup", &nodes.peers("seats")[0].to_string(), &file]);
     nodes.run_ok(&["backup", "check", &file]);
 
-    // The counters at the end of the state change, and the file gets valid checksums again.
+    // Corrupt the counters at the end of the state, then fix up the file's checksums.
     let mut bytes = fs::read(&path).unwrap();
     let mut source = Some(Bytes::from(bytes.clone()));
     let mut reader = BackupReader::new(|| Ok(source.take()));

@@ -1,4 +1,4 @@
-//! `zraft demo` and `zraft dev`, which show zraft to a new user.
+//! Tests `zraft demo` and `zraft dev`, which introduce zraft to new users.
 
 use std::process::{Command, Stdio};
 

@@ -1,4 +1,4 @@
-//! Disasters: most nodes are lost for good, all addresses change, or a node comes back without its files.
+//! Tests disaster recovery: most nodes are lost permanently, all addresses change, or a node returns without its files.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use zraft::types::PeerId;
 
 use crate::harness::{Nodes, until};
 
-/// With this feature level nodes write no entries of their own, which might be taken for clients' writes.
+/// At this feature level, nodes write no entries of their own that could be mistaken for client writes.
 const SETTINGS: &str = "feature_level = 1";
 
 fn start(count: usize) -> Nodes {
@@ -24,7 +24,7 @@ fn listed(peers: &[PeerId]) -> String {
     peers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// Creates a cluster of the counter on some nodes.
+/// Creates a counter cluster on the given nodes.
 fn create_on(nodes: &Nodes, name: &str, numbers: std::ops::Range<usize>) {
     let peers: Vec<_> = nodes.peers(name)[numbers].iter().map(ToString::to_string).collect();
     let peers: Vec<_> = peers.iter().map(String::as_str).collect();
@@ -59,7 +59,7 @@ fn a_cluster_that_has_lost_two_of_three_nodes_goes_on_alone_and_grows_again() {
     nodes.start_node_with(0, SETTINGS);
     assert_eq!(nodes.run_ok(&["kv", "get", &first, "a"]), "1");
     nodes.run_ok(&["kv", "put", &first, "b", "2"]);
-    // One lost node comes back after all. It has nothing that the recovered cluster lacks, and is removed.
+    // One lost node comes back. It has nothing that the recovered cluster lacks, so its peer is removed.
     fs::rename(&away, nodes.data(2)).unwrap();
     nodes.start_node_with(2, SETTINGS);
     until("the former member is removed", || nodes.run_ok(&["status", nodes.address(2).as_str()]).contains("no peers"));
@@ -93,7 +93,7 @@ fn lost_nodes_that_come_back_serve_nobody_and_keep_what_only_they_have() {
     let at_former_members = ["kv", "put", &listed(&peers[1..]), "a", "3", "--timeout-ms", "2000"];
     assert!(!nodes.zraft(&at_former_members).status.success());
     assert_eq!(nodes.run_ok(&["kv", "get", &first, "a"]), "2");
-    // Its files are not deleted to make room for a new peer, but only if the operator says so.
+    // Its files are deleted only on the operator's request, never just to make room for a new peer.
     let set = ["members", &first, "--from", &first, "--set", &listed(&peers)];
     let refused = nodes.run_err(1, &set);
     assert!(refused.contains("writes that the recovered cluster lacks"), "{refused}");

@@ -1,4 +1,5 @@
-//! Live queries as server-sent events: how they are refused, how they end, and what a node full of them still answers.
+//! Tests live queries as server-sent events: how they are refused, how they end, and what a node that is full of them
+//! still serves.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -10,19 +11,19 @@ use crate::http::{connect, get, metric};
 
 const FREE: &str = "/v1/seats/query/free?event=a";
 
-/// The response to a request for an event stream. HTTP/1.0 keeps chunk sizes out of it.
+/// An event stream response. The request uses HTTP/1.0 to avoid chunked encoding.
 struct Events {
     status: u16,
     reader: BufReader<TcpStream>,
 }
 
 impl Events {
-    /// Asks as the clients for TypeScript and Python do.
+    /// Opens a stream the way the TypeScript and Python clients do.
     fn as_client(api: &Api, token: &str, path: &str) -> Self {
         Self::open(api, path, &format!("authorization: Bearer {token}\r\n"))
     }
 
-    /// Asks as a browser's `EventSource` does.
+    /// Opens a stream the way a browser's `EventSource` does.
     fn as_browser(api: &Api, token: &str, path: &str) -> Self {
         Self::open(api, &format!("{path}&access_token={token}"), "")
     }
@@ -37,13 +38,13 @@ impl Events {
         Self { status: head[0].split(' ').nth(1).unwrap().parse().unwrap(), reader }
     }
 
-    /// The data of the next event; none at the end of the stream.
+    /// Returns the data of the next event, or `None` at the end of the stream.
     fn next(&mut self) -> Option<Value> {
         let mut lines = (&mut self.reader).lines().map_while(Result::ok);
         lines.find_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok())
     }
 
-    /// All that comes until the node ends the stream.
+    /// Reads until the node ends the stream.
     fn rest(self) -> String {
         std::io::read_to_string(self.reader).unwrap()
     }
@@ -110,14 +111,14 @@ fn a_slow_reader_skips_old_answers() {
             (format!("authorization: Bearer {token}\r\n"), format!("POST /v1/board/call/{function}"));
         api.send_as(&authorization, &line, "", arguments.to_string().as_bytes()).json()
     };
-    // Each event has all notes: some 40 KB.
+    // Each event contains all notes, about 40 KB.
     let ids: Vec<_> = (0..10).map(|_| call("add", json!(["\u{1fa91}".repeat(1_000), "blue", 0, 0]))).collect();
     let mut slow = Events::as_client(&api, &token, "/v1/board/query/notes");
     let mut fast = Events::as_client(&api, &token, "/v1/board/query/notes");
     let mut latest = fast.next();
     for x in 1..=CHANGES {
         call("move", json!([ids[0], x, 0]));
-        // So that the node has had each answer to send.
+        // Wait for each update, so that the node has had every one of them to send.
         latest = fast.next();
     }
     // On a slow machine the node ends the stream first.

@@ -1,4 +1,4 @@
-//! Backends that misbehave.
+//! Tests backends that misbehave.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use zraft::client::{Kv, LightSession, NewCluster, Session, SessionError, Session
 use zraft::protocol::{GuestFault, MAX_DATA_BYTES, RequestError};
 use zraft::settings::{Budgets, Settings};
 
-/// Longer than any test.
+/// A duration that is longer than any test.
 const LONG: Duration = Duration::from_secs(60);
 
 const HOSTILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/hostile.wasm");
 
 #[test]
 fn short_queries_are_answered_during_long_ones() {
-    /// Far more than may slip in before a long query begins.
+    /// Far more short queries than could slip in before a long query begins.
     const SHORT: usize = 30;
     let nodes = Nodes::start(1);
     nodes.create("bad", HOSTILE, &[]);
@@ -24,14 +24,14 @@ fn short_queries_are_answered_during_long_ones() {
         let options = SessionOptions { request_timeout: LONG, attempt_timeout: LONG, ..SessionOptions::default() };
         let light = LightSession::with_options(nodes.client(), nodes.peers("bad"), options);
         let (session, _) = Session::connect_with(nodes.client(), nodes.peers("bad"), LONG, options).await.unwrap();
-        // To connect could take longer than all short queries.
+        // Connect first, since that could take longer than all the short queries.
         light.query("x").await.unwrap();
         let short = async || {
             for _ in 0..SHORT {
                 session.query("x").await.unwrap();
             }
         };
-        // The first one leads to spares, and a later one may come before they are made.
+        // The first long query causes spares to be built, and a later one can arrive before they are ready.
         for _ in 0..10 {
             let mut long = std::pin::pin!(light.query("loop"));
             tokio::select! {
@@ -48,7 +48,7 @@ fn a_write_that_cannot_be_retried_waits_longer_than_one_attempt() {
     let nodes = Nodes::start(1);
     nodes.create("bad", HOSTILE, &[]);
     runtime().block_on(async {
-        // Much less than the command takes to use up its fuel.
+        // This is much less time than the command takes to run out of fuel.
         let attempt_timeout = Duration::from_millis(20);
         let options = SessionOptions { request_timeout: LONG, attempt_timeout, ..SessionOptions::default() };
         let light = LightSession::with_options(nodes.client(), nodes.peers("bad"), options);
@@ -85,10 +85,10 @@ fn a_command_that_kills_the_backend_is_skipped_everywhere_and_its_client_gets_th
     let skipped = nodes.run_err(1, &["write", &peer, "panic"]);
     assert!(skipped.contains("told to panic") && skipped.contains("skipped"), "{skipped}");
     runtime().block_on(async {
-        // An endless loop takes a while to use up its fuel.
+        // An endless loop takes a while to run out of fuel.
         let options = SessionOptions { request_timeout: LONG, attempt_timeout: LONG, ..SessionOptions::default() };
         let session = Arc::new(LightSession::with_options(nodes.client(), nodes.peers("bad"), options));
-        // They come in one batch, and only the bad ones fail.
+        // The writes arrive in one batch, and only the bad ones fail.
         let mut writes = JoinSet::new();
         for word in ["a", "recurse", "b", "short", "panic", "c"] {
             let session = Arc::clone(&session);
@@ -114,7 +114,7 @@ fn a_command_that_kills_the_backend_is_skipped_everywhere_and_its_client_gets_th
         session.write("after").await.unwrap();
     });
     nodes.until_equal("bad");
-    // After a restart the verdicts in the log count.
+    // After a restart, replicas follow the verdicts in the log.
     (0..3).for_each(|number| nodes.kill(number));
     (0..3).for_each(|number| nodes.start_node(number));
     nodes.run_ok(&["write", &peer, "again"]);
@@ -168,7 +168,7 @@ fn large_values_are_replicated_and_too_large_ones_are_refused() {
     };
     runtime.block_on(async {
         let kv = nodes.kv("kv");
-        // More than a block of a snapshot, an append message and the window of a stream.
+        // Write more than fits in a snapshot block, an append message, or a stream's window.
         for number in 0..8 {
             kv.put(format!("large {number}"), large.clone()).await.unwrap();
         }
@@ -182,12 +182,12 @@ fn large_values_are_replicated_and_too_large_ones_are_refused() {
     nodes.until_equal("kv");
 }
 
-/// Takes over 20 s: the node computes for longer than a shutdown waits.
+/// Takes over 20 s, because the node computes for longer than a shutdown waits.
 #[test]
 fn a_component_that_computes_for_long_does_not_keep_its_node_from_stopping() {
     let mut nodes = Nodes::start(1);
     runtime().block_on(async {
-        // A query takes longer than a shutdown waits, even on a fast machine.
+        // With this much fuel, a query outlasts the shutdown timeout even on a fast machine.
         let budgets = Budgets { query_fuel: 1_000 * Budgets::default().query_fuel, ..Budgets::default() };
         let settings = Settings { budgets, ..Settings::default() };
         let component = std::fs::read(HOSTILE).unwrap();

@@ -1,12 +1,12 @@
-//! Nodes that demand more free space than any disk has, so that theirs counts as full. `tests/disk` fills a real one.
+//! Tests full disks by configuring nodes to require more free space than any disk has. `tests/disk` fills a real disk.
 
 use zraft::types::PeerId;
 
 use crate::harness::{Nodes, until};
 
-/// More free space than there is.
+/// A minimum of free space that no disk can meet.
 const FULL: &str = "min_free_bytes = 4_611_686_018_427_387_904";
-/// Within this many elections, the peer that is the first to stand should win one.
+/// The peer that campaigns first should win one of this many elections.
 const MAX_ELECTIONS: usize = 20;
 
 fn restart(nodes: &mut Nodes, number: usize, settings: &str) {
@@ -49,7 +49,7 @@ fn writes_succeed_while_a_majority_has_space_and_a_leader_without_space_steps_do
     nodes.create("kv", "kv", &[]);
     let peers = nodes.peers("kv");
     let peers: Vec<_> = peers.iter().map(ToString::to_string).collect();
-    // After the end of a leader's process, the replica with the smallest ID is the first to stand for election.
+    // When a leader's process exits, the replica with the smallest ID campaigns first.
     let id =
         |peer: &PeerId| u64::from_str_radix(nodes.status(peer).unwrap()["incarnation"].as_str().unwrap(), 16).unwrap();
     let mut order: Vec<_> = nodes.peers("kv").iter().map(id).zip(0..).collect();

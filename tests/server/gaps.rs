@@ -1,8 +1,8 @@
-//! A client sends its streams in fragments of one byte, with a gap after each, and never fills the gaps. The memory
+//! Tests a client that sends its streams in one-byte fragments, with a gap after each that it never fills. The memory
 //! that a node uses for fragments must not depend on how small they are.
 //!
-//! QUIC libraries do not send that, so a proxy makes the gaps. It forwards every second packet of Mallory's, and none
-//! of the node's, so that nothing is sent again.
+//! QUIC libraries do not send such traffic, so a proxy creates the gaps. It forwards every second packet from Mallory
+//! and none from the node, so that nothing is retransmitted.
 
 use std::any::Any;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -23,9 +23,10 @@ use zraft::transport::Protocol;
 use crate::harness::{MAX_WAIT, Nodes};
 use crate::hostile_clients::{memory, while_alice_is_served};
 
-/// Packets with one small fragment are smaller. What is sent again is larger, and must not fill the gaps.
+/// Packets with one small fragment are below this size. Retransmissions are larger, and must not fill the gaps.
 const MAX_PACKET_BYTES: usize = 100;
-/// Fragments for the node, on many streams. If each kept its packet's buffer of 6,000 bytes, that would be 72 MB.
+/// The number of fragments to send, across many streams. If each one pinned its packet's 6,000-byte buffer, they would
+/// take 72 MB.
 const FRAGMENTS: u64 = 12_000;
 const MAX_GROWTH_BYTES: u64 = 32 << 20;
 /// An odd number, so that every stream has gaps.
@@ -33,11 +34,11 @@ const STREAMS: usize = 15;
 /// More fragments than a connection allows on one stream.
 const FRAGMENTS_OF_ONE_STREAM: u64 = 8_000;
 
-/// Stands between Mallory and a node, with threads of its own.
+/// A UDP proxy between Mallory and a node. It runs on its own threads.
 struct Proxy {
     front: UdpSocket,
     makes_gaps: Arc<AtomicBool>,
-    /// How many packets of Mallory's were forwarded.
+    /// The number of packets forwarded from Mallory.
     forwarded: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
 }
@@ -77,7 +78,7 @@ impl Proxy {
         std::thread::spawn(move || {
             let mut packet = vec![0; 1 << 16];
             while !is_over.load(Ordering::SeqCst) {
-                // Without a packet this fails after a while.
+                // This times out if no packet arrives.
                 if let Ok(length) = socket.recv(&mut packet) {
                     take(&packet[..length]);
                 }
@@ -85,7 +86,7 @@ impl Proxy {
         });
     }
 
-    /// Lets Mallory write single bytes on these streams in turn, until this many were forwarded or the connection ends.
+    /// Writes single bytes to `streams` in turn, until `fragments` packets have been forwarded or the connection ends.
     async fn write_until_forwarded(&self, fragments: u64, connection: &Connection, streams: &mut [SendStream]) {
         let (begun, before) = (Instant::now(), self.forwarded.load(Ordering::SeqCst));
         for turn in 0.. {
@@ -97,7 +98,7 @@ impl Proxy {
             if streams[stream].write_all(&[0]).await.is_err() {
                 return;
             }
-            // The packet is sent before the next byte could join it.
+            // Let the packet be sent before the next byte can join it.
             tokio::task::yield_now().await;
         }
     }
@@ -109,7 +110,7 @@ impl Drop for Proxy {
     }
 }
 
-/// No congestion control: Mallory does not wait for acknowledgements.
+/// Disables congestion control, so that Mallory does not wait for acknowledgements.
 #[derive(Clone)]
 struct Unlimited;
 
@@ -211,7 +212,7 @@ fn fragments_with_gaps_are_bounded_in_number_and_memory() {
             let proxy = Proxy::start(mallory.local_addr().unwrap(), node);
             let address = proxy.front.local_addr().unwrap();
             let connection = mallory.connect_with(config(&nodes), address, "node").unwrap().await.unwrap();
-            // The node has accepted the client.
+            // Wait until the node has accepted the client.
             connection.accept_uni().await.unwrap();
             let mut streams = Vec::new();
             for _ in 0..STREAMS {
@@ -229,7 +230,8 @@ fn fragments_with_gaps_are_bounded_in_number_and_memory() {
         assert!(connection.close_reason().is_none(), "{:?}", connection.close_reason());
         connection.close(0_u32.into(), b"");
 
-        // Too many fragments on one stream end the connection. Mallory learns that when the node's packets come again.
+        // Too many fragments on one stream close the connection. Mallory sees that once the node's packets get through
+        // again.
         let (proxy, connection, mut streams) = connect().await;
         proxy.makes_gaps.store(true, Ordering::SeqCst);
         proxy.write_until_forwarded(FRAGMENTS_OF_ONE_STREAM, &connection, &mut streams[..1]).await;

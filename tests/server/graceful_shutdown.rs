@@ -1,4 +1,4 @@
-//! Nodes are stopped with SIGTERM, and no client loses a request.
+//! Tests that no client loses a request when nodes are stopped with SIGTERM.
 
 use crate::harness::Nodes;
 use crate::load::Load;

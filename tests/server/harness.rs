@@ -1,4 +1,5 @@
-//! Real nodes for tests: processes of the real binary on the loopback interface, with certificates from `zraft cert`.
+//! The test harness. It runs nodes as processes of the real binary on the loopback interface, with certificates from
+//! `zraft cert`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,34 +19,34 @@ use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{Digest, NodeAddr, PeerId};
 use zraft::wasm::Wasm;
 
-/// Tests take whatever lasts longer for broken.
+/// Timeout after which tests consider an operation broken.
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
-/// The pause between two checks. Most of them start a process, which takes CPU time too.
+/// The polling interval. Most checks spawn a process, which costs CPU time.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The bundled key-value backend.
 #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
 pub const KV: &[u8] = include_bytes!("../../guests/dist/kv.wasm");
 
-/// Some nodes and a folder with all their files.
+/// A set of nodes and the temporary directory that holds their files.
 pub struct Nodes {
     folder: TempDir,
-    /// Where their data is: in `folder`, unless it was moved.
+    /// The parent of the nodes' data directories. It is the temporary directory unless it was moved.
     data_dir: PathBuf,
     addresses: Vec<NodeAddr>,
-    /// None while a node is down.
+    /// `None` while a node is down.
     processes: Vec<Option<Child>>,
 }
 
 impl Nodes {
-    /// Starts nodes, and returns once each answers.
+    /// Starts `count` nodes and waits until each one responds.
     pub fn start(count: usize) -> Self {
         let mut nodes = Self::prepare(count);
         (0..count).for_each(|number| nodes.start_node(number));
         nodes
     }
 
-    /// Makes addresses and certificates for nodes, without starting them.
+    /// Allocates addresses and certificates for `count` nodes without starting them.
     pub fn prepare(count: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let data_dir = folder.path().to_owned();
@@ -61,23 +62,24 @@ impl Nodes {
         nodes
     }
 
-    /// Moves the nodes' data elsewhere. Call this before the first start.
+    /// Stores the nodes' data in `dir`. Call this before the first start.
     #[allow(dead_code, reason = "it is for tests/disk, which shares this harness")]
     pub fn keep_data_in(&mut self, dir: &Path) {
         self.data_dir = dir.to_owned();
     }
 
-    /// Starts a node, and returns once it answers.
+    /// Starts a node and waits until it responds.
     pub fn start_node(&mut self, number: usize) {
         self.start_node_with(number, "");
     }
 
-    /// Starts a node with more lines in its configuration.
+    /// Starts a node with additional lines in its configuration file.
     pub fn start_node_with(&mut self, number: usize, settings: &str) {
         self.start_node_under(&[], number, settings);
     }
 
-    /// Starts a node through a program that gets the node's command line after its own arguments, and must exec it.
+    /// Starts a node under a wrapper program. The wrapper gets the node's command line after its own arguments, and
+    /// must exec it.
     pub fn start_node_under(&mut self, program: &[&str], number: usize, settings: &str) {
         let address = self.addresses[number].clone();
         let certs = self.certs();
@@ -104,7 +106,7 @@ impl Nodes {
         until("the node answers", || self.zraft(&["status", address.as_str()]).status.success());
     }
 
-    /// Gives a stopped node another address, with a certificate. Returns the change as `zraft store readdress` takes it.
+    /// Gives a stopped node a new address and certificate. Returns the change in the format of `zraft store readdress`.
     #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn move_node(&mut self, number: usize) -> String {
         let new: NodeAddr = format!("127.0.0.1:{}", free_port()).parse().unwrap();
@@ -126,7 +128,7 @@ impl Nodes {
         self.signal(number, "-STOP");
     }
 
-    /// Ends the pause with SIGCONT.
+    /// Resumes a node with SIGCONT.
     #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn resume(&self, number: usize) {
         self.signal(number, "-CONT");
@@ -143,13 +145,13 @@ impl Nodes {
         assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
     }
 
-    /// The process ID of a node.
+    /// Returns the process ID of a node.
     #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn process_id(&self, number: usize) -> u32 {
         self.processes[number].as_ref().unwrap().id()
     }
 
-    /// Waits until a node ends by itself.
+    /// Waits until a node exits on its own.
     pub fn wait_for_end(&mut self, number: usize) -> ExitStatus {
         let process = RefCell::new(self.processes[number].take().unwrap());
         until_some("the process has ended", || process.borrow_mut().try_wait().unwrap())
@@ -159,7 +161,7 @@ impl Nodes {
         &self.addresses[number]
     }
 
-    /// The peer with this name on each node.
+    /// Returns the ID of the peer called `name` on each node.
     pub fn peers(&self, name: &str) -> Vec<PeerId> {
         self.addresses.iter().map(|node| PeerId::new(name, node.clone()).unwrap()).collect()
     }
@@ -176,7 +178,7 @@ impl Nodes {
         self.data_dir.join(format!("data-{number}"))
     }
 
-    /// What the node has logged so far.
+    /// Returns the node's log so far.
     pub fn log(&self, number: usize) -> String {
         std::fs::read_to_string(self.log_file(number)).unwrap()
     }
@@ -195,7 +197,8 @@ impl Nodes {
             .unwrap()
     }
 
-    /// Runs `zraft`, which must succeed, and returns its output. The nodes need not compile the component that it uploads.
+    /// Runs `zraft`, asserts that it succeeds, and returns its output. If the command uploads a component, the nodes
+    /// get a precompiled copy.
     pub fn run_ok(&self, arguments: &[&str]) -> String {
         if let [command, ..] = arguments
             && ["create", "upgrade"].contains(command)
@@ -209,7 +212,7 @@ impl Nodes {
         text(&output.stdout).trim_end().to_owned()
     }
 
-    /// Runs `zraft`, which must fail with this exit code, and returns its errors.
+    /// Runs `zraft`, asserts that it exits with `code`, and returns its standard error.
     pub fn run_err(&self, code: i32, arguments: &[&str]) -> String {
         let output = self.zraft(arguments);
         let complaint = text(&output.stderr);
@@ -226,7 +229,8 @@ impl Nodes {
         self.run_ok(&arguments);
     }
 
-    /// Gives the nodes that have started the compiled form of a component. Few tests are about its compilation, which takes seconds.
+    /// Puts a precompiled component into the cache of every node that has been started. Compilation takes seconds, and
+    /// few tests are about it.
     pub fn provide_compiled(&self, component: &[u8]) {
         let Some((file, compiled)) = compiled(component) else { return };
         let folders = (0..self.addresses.len()).map(|number| self.data(number).join("compiled"));
@@ -235,7 +239,7 @@ impl Nodes {
         }
     }
 
-    /// A peer's status, as `zraft status --json` prints it; none if its node is down or has no such peer.
+    /// Returns a peer's status from `zraft status --json`, or `None` if its node is down or has no such peer.
     pub fn status(&self, peer: &PeerId) -> Option<Value> {
         let output = self.zraft(&["status", "--json", &peer.to_string()]);
         let status: Value = serde_json::from_slice(&output.stdout).ok()?;
@@ -249,7 +253,7 @@ impl Nodes {
         until_some("there is a leader", || peers.iter().position(leads))
     }
 
-    /// Waits until all peers have applied their whole logs and have equal states. Returns their status.
+    /// Waits until all peers have applied their entire logs and have identical states. Returns their statuses.
     pub fn until_equal(&self, name: &str) -> Vec<Value> {
         let peers = self.peers(name);
         until_some("all peers are equal", || {
@@ -264,12 +268,12 @@ impl Nodes {
         })
     }
 
-    /// A client with the admin's certificate. Must be called within a runtime.
+    /// Creates a client with the admin certificate. Must be called within a runtime.
     pub fn client(&self) -> Client {
         Client::new(Credentials::load(&TlsFiles::in_folder(&self.certs(), "admin")).unwrap()).unwrap()
     }
 
-    /// A key-value client with the admin's certificate. Must be called within a runtime.
+    /// Creates a key-value client with the admin certificate. Must be called within a runtime.
     pub fn kv(&self, name: &str) -> Kv {
         Kv::new(LightSession::new(self.client(), self.peers(name)))
     }
@@ -290,7 +294,7 @@ impl Drop for Nodes {
     }
 }
 
-/// The name and content of the file that a node keeps of a compiled component; none if it cannot be compiled.
+/// Returns the name and content of a component's file in a node's compilation cache, or `None` if it does not compile.
 fn compiled(component: &[u8]) -> Option<(OsString, Arc<Vec<u8>>)> {
     type Files = BTreeMap<Digest, Option<(OsString, Arc<Vec<u8>>)>>;
     static COMPILED: Mutex<Files> = Mutex::new(BTreeMap::new());
@@ -303,17 +307,17 @@ fn compiled(component: &[u8]) -> Option<(OsString, Arc<Vec<u8>>)> {
     COMPILED.lock().unwrap().entry(Digest::of(component)).or_insert_with(compile).clone()
 }
 
-/// A component whose snapshots have this many megabytes.
+/// Builds a component whose snapshots have the given size.
 #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
 pub fn bulky(megabytes: usize) -> Vec<u8> {
     let chunks = (megabytes * 1_000_000).div_ceil(zraft::machine::Machine::MAX_CHUNK_BYTES as usize).to_string();
     wat::parse_str(include_str!("../components/bulky.wat").replace("CHUNKS)", &format!("{chunks})"))).unwrap()
 }
 
-/// A free UDP port, below those that the system gives to clients. So it stays free while its node is down.
+/// Returns a free UDP port below the ephemeral range, so that it stays free while its node is down.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test processes that run at the same time begin at different ports.
+    // Concurrent test processes start at different ports.
     let begin = u16::try_from(std::process::id() % 500).unwrap() * 40;
     loop {
         let port = 10_000 + (begin + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
@@ -323,17 +327,18 @@ pub fn free_port() -> u16 {
     }
 }
 
-/// Waits until a condition holds. `what` names it in the failure.
+/// Waits until a condition holds. `what` describes it in the panic message.
 pub fn until(what: &str, holds: impl Fn() -> bool) {
     until_some(what, || holds().then_some(()));
 }
 
-/// Waits until `find` returns something.
+/// Polls `find` until it returns a value.
 pub fn until_some<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
     poll(MAX_WAIT, what, find)
 }
 
-/// Like [`until`], for large work of low priority, which gets about a hundredth of a processor while other tests keep it busy.
+/// Like [`until`], with a longer timeout for heavy low-priority work. Such work gets about 1% of a CPU while other
+/// tests are running.
 pub fn until_idle_work(what: &str, holds: impl Fn() -> bool) {
     poll(10 * MAX_WAIT, what, || holds().then_some(()));
 }
@@ -349,7 +354,7 @@ fn poll<T>(patience: Duration, what: &str, find: impl Fn() -> Option<T>) -> T {
     }
 }
 
-/// A runtime for clients.
+/// Creates a runtime for clients.
 pub fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }

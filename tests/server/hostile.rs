@@ -1,4 +1,5 @@
-//! Hostile components, on nodes that serve other clusters as well. docs/security.md says what must happen.
+//! Tests hostile components on nodes that also serve other clusters. docs/operating/security.md describes the expected
+//! behaviour.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,10 +14,10 @@ use crate::harness::{MAX_WAIT, Nodes, runtime, until};
 const BROKEN: &[u8] = include_bytes!("../components/broken.wasm");
 const MINIMAL: &str = include_str!("../components/minimal.wat");
 
-/// Of this many commands to `broken`, one is bad.
+/// One in this many commands to `broken` misbehaves.
 const BAD: usize = 10;
 
-/// An endless computation soon uses this up.
+/// Budgets that an endless computation exhausts quickly.
 const SMALL: Budgets =
     Budgets { apply_fuel: 100_000_000, query_fuel: 100_000_000, chunk_fuel: 100_000_000, memory_bytes: 64 << 20 };
 
@@ -27,13 +28,13 @@ fn broken(nodes: &Nodes, name: &str, config: &'static str) -> NewCluster {
     NewCluster { config: config.into(), settings, ..NewCluster::new(nodes.peers(name), component) }
 }
 
-/// A session that waits for its answers as long as a test waits for anything.
+/// Creates a session whose timeouts are as long as those of the test.
 fn patient(nodes: &Nodes, name: &str) -> LightSession {
     let options = SessionOptions { request_timeout: MAX_WAIT, attempt_timeout: MAX_WAIT, ..SessionOptions::default() };
     LightSession::with_options(nodes.client(), nodes.peers(name), options)
 }
 
-/// The fault for which a write was skipped, if it was.
+/// Returns the fault that caused a write to be skipped, if any.
 fn fault(result: Result<(), SessionError>) -> Option<GuestFault> {
     match result {
         Ok(()) => None,
@@ -42,7 +43,7 @@ fn fault(result: Result<(), SessionError>) -> Option<GuestFault> {
     }
 }
 
-/// Each of these breaks its own cluster's promises on all three nodes, over and over. Another cluster must not suffer.
+/// Each of these components repeatedly breaks its own cluster on all three nodes. Another cluster must be unaffected.
 #[test]
 fn one_cluster_is_served_while_hostile_components_run_on_its_nodes() {
     let nodes = Nodes::start(3);
@@ -124,7 +125,7 @@ fn a_component_that_exceeds_its_budgets_at_the_start_is_refused_with_the_reason_
             assert!(error.to_string().contains(expected), "{config}: {error}");
         }
     });
-    // More than a client sends.
+    // A component that is larger than a client will send.
     let large = nodes.folder().join("large.wasm");
     std::fs::File::create(&large).unwrap().set_len((64 << 20) + 1).unwrap();
     let peer = nodes.peers("bad")[0].to_string();
@@ -163,7 +164,7 @@ fn a_state_without_a_usable_snapshot_is_kept_by_its_log() {
     }
 }
 
-/// This component's replies have the number of calls so far, and a replica that restarts makes fewer.
+/// This component's replies include the number of calls so far, and a restarted replica makes fewer calls.
 #[test]
 fn a_replica_whose_state_depends_on_more_than_its_log_is_found_and_replaced() {
     const WRITES: usize = 8;
@@ -175,14 +176,16 @@ fn a_replica_whose_state_depends_on_more_than_its_log_is_found_and_replaced() {
         let session = patient(&nodes, "bad");
         for _ in 0..WRITES {
             session.write("x").await.unwrap();
-            // So each replica applies it in a call of its own. If all three differed, there would be no majority.
+            // Wait so that each replica applies each write in a separate call. If all three differed, there would be no
+            // majority.
             nodes.until_equal("bad");
         }
     });
     let follower = (nodes.leader("bad") + 1) % 3;
     nodes.kill(follower);
     nodes.start_node(follower);
-    // So few entries need no snapshot. There is one because the replica was in quarantine and got the majority's state.
+    // So few entries do not trigger a snapshot. The replica has one only because it received the majority's state in
+    // quarantine.
     let peer = nodes.peers("bad")[follower].clone();
     until("the follower has the majority's state", || {
         nodes
@@ -196,7 +199,8 @@ fn a_replica_whose_state_depends_on_more_than_its_log_is_found_and_replaced() {
     assert!(written.starts_with(&format!("{} in call", WRITES + 1)), "{written}");
 }
 
-/// Only one replica answers a query. What the query changes must not show in a reply, nor make the replicas differ.
+/// Only one replica answers a query. Changes made by the query must neither show in a reply nor make the replicas
+/// diverge.
 #[test]
 fn what_a_query_changes_is_dropped() {
     let nodes = Nodes::start(3);
@@ -218,7 +222,7 @@ fn what_a_query_changes_is_dropped() {
     }
 }
 
-/// A component that takes long to compile does not delay other clusters, and its creation ends.
+/// A component that is slow to compile does not delay other clusters, and the creation of its cluster terminates.
 #[test]
 fn a_component_that_takes_long_to_compile_does_not_delay_other_clusters() {
     let nodes = Nodes::start(1);
@@ -234,7 +238,7 @@ fn a_component_that_takes_long_to_compile_does_not_delay_other_clusters() {
             kv.put(format!("key {count}"), "value").await.expect("the other cluster's writes succeed in time");
             count += 1;
         }
-        // The creation may succeed or fail, but it must end.
+        // The creation may succeed or fail, but it must terminate.
         let created = creating.await.unwrap();
         assert!(matches!(created, Ok(_) | Err(CreateError::Peers(_))), "{created:?}");
         kv.put("last", "value").await.unwrap();

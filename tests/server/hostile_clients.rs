@@ -1,4 +1,5 @@
-//! Clients with valid certificates that misbehave, over real QUIC. They get errors, and the node serves others.
+//! Tests misbehaving clients with valid certificates, over real QUIC. They get errors, and the node keeps serving
+//! others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,18 +23,19 @@ use crate::harness::{KV, MAX_WAIT, Nodes, runtime};
 use crate::load::patient;
 
 const MAX_BYTES: usize = 32 << 20;
-/// How much memory a node may gain in each test, in bytes: what one identity may use, some of it twice, and what the
-/// allocator does not return at once. Without a quota each test would take a gigabyte and more.
+/// Maximum growth of a node's memory in each test, in bytes. It allows for one identity's quota, second copies of some
+/// of that data, and memory that the allocator does not release immediately. Without a quota, each test would take over
+/// a gigabyte.
 const MAX_GROWTH_BYTES: u64 = 640 << 20;
 
-/// The resident memory of a node, in bytes.
+/// Returns the resident memory of a node, in bytes.
 pub fn memory(nodes: &Nodes, number: usize) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", nodes.process_id(number))).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() << 10
 }
 
-/// An attacker with a client's certificate.
+/// An attacker with a client certificate.
 pub struct Mallory {
     endpoint: Endpoint,
 }
@@ -48,7 +50,7 @@ impl Mallory {
         self.endpoint.connect(nodes.address(0), Protocol::Client).await.unwrap()
     }
 
-    /// Sends requests, and reads the replies, until the node keeps as much for Mallory as it will, and refuses one.
+    /// Sends requests and reads the replies until Mallory's quota is exhausted and the node refuses one.
     async fn until_refused(&self, nodes: &Nodes, request: &[u8]) {
         let connection = self.connect(nodes).await;
         let (mut writer, mut reader) = multiplexed(connection.open_bi().await.unwrap()).await;
@@ -63,7 +65,7 @@ impl Mallory {
     }
 }
 
-/// Lets Mallory act on a node with a kv cluster, while Alice reads and writes. Checks how much the node has grown.
+/// Lets Mallory act on a node with a kv cluster while Alice reads and writes. Then checks the node's memory growth.
 pub fn while_alice_is_served<F: Future<Output = ()>>(act: impl FnOnce(Mallory, Arc<Nodes>) -> F) {
     let nodes = Nodes::start(1);
     nodes.create("kv", "kv", &[]);
@@ -98,7 +100,7 @@ async fn reply(reader: &mut FrameReader) -> Reply {
     codec::decode(&reader.next().await.unwrap().unwrap()).unwrap()
 }
 
-/// Begins a multiplexed stream.
+/// Opens a multiplexed stream.
 async fn multiplexed(streams: (SendStream, RecvStream)) -> (MultiplexedWriter, MultiplexedReader) {
     let (mut writer, reader) = frames(streams);
     writer.write(&codec::encode(&Request::Numbered)).await.unwrap();
@@ -149,7 +151,7 @@ fn a_multiplexed_stream_answers_each_request_by_its_number_and_bad_ones_with_an_
     while_alice_is_served(async |mallory, nodes| {
         let connection = mallory.connect(&nodes).await;
         let (mut writer, mut reader) = multiplexed(connection.open_bi().await.unwrap()).await;
-        // More than may be pending. All are queued before the first is sent.
+        // More requests than may be pending. All are queued before the first is sent.
         const MANY: u64 = 3000;
         let ask = |number: u64| match number % 3 {
             0 => codec::encode(&multiplexed_request(Request::Status)),
@@ -179,7 +181,8 @@ fn a_multiplexed_stream_answers_each_request_by_its_number_and_bad_ones_with_an_
             assert_eq!(answered, (0..MANY).collect());
         };
         tokio::join!(sending, receiving);
-        // The number of such streams is limited, and nothing else of the connection is affected.
+        // The number of multiplexed streams is limited, and exceeding the limit does not affect the rest of the
+        // connection.
         let mut streams = Vec::new();
         for _ in 0..MAX_MULTIPLEXED_STREAMS {
             streams.push(multiplexed(connection.open_bi().await.unwrap()).await);
@@ -197,13 +200,13 @@ fn a_multiplexed_stream_answers_each_request_by_its_number_and_bad_ones_with_an_
 fn endless_fragments_and_unread_replies_of_a_multiplexed_stream_are_bounded() {
     while_alice_is_served(async |mallory, nodes| {
         let connection = mallory.connect(&nodes).await;
-        // A quarter of a megabyte for each of many numbers, none of them complete: a gigabyte, if it were kept.
+        // Send a quarter of a megabyte for each of many incomplete requests. Buffering them would take a gigabyte.
         let (mut writer, mut reader) = frames(connection.open_bi().await.unwrap());
         writer.write(&codec::encode(&Request::Numbered)).await.unwrap();
         let fragment = |number: u64| [&(number << 1 | 1).to_le_bytes()[..], &[0; 16 << 10]].concat();
         let mut sent = 0;
         for number in (0..4096).flat_map(|number| [number; 16]) {
-            // The node ends the stream.
+            // The node closes the stream.
             if writer.write(&fragment(number)).await.is_err() {
                 break;
             }
@@ -211,7 +214,7 @@ fn endless_fragments_and_unread_replies_of_a_multiplexed_stream_are_bounded() {
         }
         assert!(sent < 32_768, "{sent}");
         assert!(!matches!(reader.next().await, Ok(Some(_))));
-        // Replies of half a megabyte each, none of which is read.
+        // Request replies of half a megabyte each, and read none of them.
         let get = codec::encode(&KvQuery::Get { key: b"a".to_vec() });
         let mut unread = Vec::new();
         for _ in 0..4 {
@@ -238,18 +241,18 @@ fn endless_fragments_and_unread_replies_of_a_multiplexed_stream_are_bounded() {
     });
 }
 
-/// Takes over 20 s: a node waits that long for the rest of a request.
+/// Takes over 20 s, because a node waits that long for the rest of a request.
 #[test]
 fn unfinished_requests_are_bounded_in_memory_and_time() {
     while_alice_is_served(async |mallory, nodes| {
         let connection = mallory.connect(&nodes).await;
         let mut streams = JoinSet::new();
-        // A megabyte of each arrives: a gigabyte, if it were kept.
+        // Send a megabyte of each request. Buffering them would take a gigabyte.
         for _ in 0..1000 {
             let (mut send, recv) = connection.open_bi().await.unwrap();
             streams.spawn(async move {
                 let size = 1_200_000_u32;
-                // Some are refused before everything is written.
+                // Some requests are refused before they are fully written.
                 let _ = send.write_all(&size.to_le_bytes()).await;
                 let _ = send.write_all(&vec![0; 1_000_000]).await;
                 let ended = FrameReader::new(recv, MAX_BYTES).next().await;
@@ -326,7 +329,7 @@ fn foreign_sessions_and_invented_sequence_numbers_are_refused() {
         assert!(matches!(ended, SessionEvent::Detached(RequestError::Invalid { .. })), "{ended:?}");
         let written = ask(1, write(2, 1)).await;
         assert!(matches!(written, SessionEvent::Written { result: Ok(_), .. }), "{written:?}");
-        // Two sessions with the same number end the stream.
+        // Two sessions with the same number close the stream.
         let again = begin(SessionStart::Open { timeout_ms: 10_000, secret });
         writer.queue(1, &again.into()).unwrap();
         writer.flush().await.unwrap();

@@ -1,5 +1,5 @@
-//! Clients that misbehave over HTTP. Each gets a status or loses its connection, and the node serves others:
-//! docs/security.md has the table.
+//! Tests misbehaving HTTP clients. Each gets an error status or loses its connection, and the node keeps serving
+//! others. docs/operating/security.md lists the cases.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -34,10 +34,10 @@ fn bodies_without_end_and_too_many_headers_are_refused() {
     };
     let mut endless = begin(&known, "transfer-encoding: chunked\r\n");
     let chunk = format!("10000\r\n{}\r\n", "x".repeat(0x10000));
-    // The node stops reading once it knows enough.
+    // The node stops reading once the body exceeds the limit.
     while endless.write_all(chunk.as_bytes()).is_ok() {}
     assert_eq!(Answer::read(endless).status, 413);
-    // Whoever is not known is not waited for.
+    // The node does not wait for the body of an unauthenticated request.
     assert_eq!(Answer::read(begin("", "connection: close\r\ncontent-length: 9\r\n")).status, 401);
     let many: String = (0..200).map(|number| format!("x-{number}: y\r\n")).collect();
     assert_eq!(Answer::read(begin(&known, &many)).status, 431);
@@ -49,7 +49,7 @@ fn connections_that_are_idle_after_a_request_make_room_for_others() {
     const IDLE: usize = 100;
     let api = Api::start(1, "http_max_connections = 16");
     let address = api.address();
-    // Unlike `/livez`, this is answered at once.
+    // Unlike `/livez`, this path is answered immediately.
     let request = format!("GET /none HTTP/1.1\r\nhost: {address}\r\n\r\n");
     let idle: Vec<TcpStream> = (0..IDLE)
         .map_while(|number| {
@@ -80,7 +80,7 @@ fn tokens_that_no_key_of_the_node_has_signed_and_old_ones_are_refused() {
     assert_ne!(status(&good), 401);
     assert_eq!(status(&signed(&other, None)), 401);
     assert_eq!(status(&signed(&certs, Some(1_000_000_000))), 401);
-    // The same claims under a header that names another algorithm: `none`, and HS256.
+    // Reuse the claims with a header that names another algorithm: `none`, then HS256.
     let (_, rest) = good.split_once('.').unwrap();
     for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJIUzI1NiJ9"] {
         assert_eq!(status(&format!("{header}.{rest}")), 401, "{header}");
@@ -96,7 +96,7 @@ const GO_AWAY: u8 = 7;
 const END_OF_STREAM: u8 = 1;
 const END_OF_HEADERS: u8 = 4;
 
-/// A connection of HTTP/2 that sends and receives frames.
+/// An HTTP/2 connection that sends and receives raw frames.
 struct Http2(TcpStream);
 
 impl Http2 {
@@ -107,7 +107,7 @@ impl Http2 {
         Self(stream)
     }
 
-    /// Type, stream and content of the next frame; none at the end of the connection.
+    /// Returns the type, stream ID and payload of the next frame, or `None` at the end of the connection.
     fn receive(&mut self) -> Option<(u8, u32, Vec<u8>)> {
         let mut head = [0; 9];
         if let Err(error) = self.0.read_exact(&mut head) {
@@ -126,7 +126,7 @@ fn frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), content].concat()
 }
 
-/// A request's headers: the method by its number in the static table of HPACK, the path and a token.
+/// Encodes request headers. `method` is an index into HPACK's static table.
 fn request(method: u8, path: &str, token: &str) -> Vec<u8> {
     let literal = |name: &[u8], value: &str| {
         let length = value.len();
@@ -148,7 +148,7 @@ fn http2_limits_its_streams_and_ends_with_a_client_that_resets_them() {
     api.nodes.create("kv", "kv", &[]);
     let (address, token) = (api.address(), api.token("alice"));
 
-    // Requests whose bodies never come: a node takes 300 at a time.
+    // Send requests whose bodies never arrive. A node accepts 300 at a time.
     let mut endless = Http2::connect(address);
     let begun = request(POST, "/v1/kv/query", &token);
     let frames = (0..308).flat_map(|number| frame(HEADERS, END_OF_HEADERS, 2 * number + 1, &begun));
@@ -175,7 +175,7 @@ fn http2_limits_its_streams_and_ends_with_a_client_that_resets_them() {
 
 #[test]
 fn live_queries_over_http2_leave_streams_for_calls() {
-    // The most that Chromium opens on a connection.
+    // Maximum number of streams that Chromium opens on one connection.
     const STREAMS: u32 = 256;
     let api = Api::with_seats(1, "");
     let token = api.token("alice");
@@ -202,7 +202,7 @@ fn live_queries_over_http2_leave_streams_for_calls() {
 fn a_socket_that_does_not_read_its_answers_is_closed() {
     let api = Api::with_seats(1, "");
     let socket = Socket::open(&api);
-    // The answer names what is unknown, so it is as long as the question.
+    // The error repeats the unknown field's name, so it is as long as the request.
     let unknown = "x".repeat(60 << 10);
     let question = Socket::frame(&json!({ "id": 1, unknown: 1 }));
     send_without_reading(socket.into_stream(), &question, || {
@@ -224,7 +224,7 @@ fn an_event_stream_that_is_not_read_is_closed() {
         assert_eq!(answer.status, 200, "{}", answer.body);
         answer.json()
     };
-    // Each event has all notes: some 400 KB.
+    // Each event contains all notes, about 400 KB.
     let text = "\u{1fa91}".repeat(1_000);
     let ids: Vec<_> = (0..NOTES).map(|_| call("add", &json!([text, "blue", 0, 0]))).collect();
     let mut deaf = connect(address);
@@ -233,7 +233,7 @@ fn an_event_stream_that_is_not_read_is_closed() {
     deaf.write_all(head.as_bytes()).unwrap();
     let deadline = Instant::now() + MAX_WAIT;
     let mut x = 0;
-    // Fails once the node has ended the connection.
+    // The write fails once the node has closed the connection.
     while deaf.write_all(b"x").is_ok() {
         assert!(Instant::now() < deadline, "a client that does not read is still connected");
         x = (x + 1) % 1_000;

@@ -1,5 +1,5 @@
-//! Nodes with valid certificates send messages that no correct node sends, over real QUIC. The messages are refused and
-//! logged, and the cluster loses nothing.
+//! Tests nodes with valid certificates that send messages no correct node would send, over real QUIC. The messages are
+//! refused and logged, and the cluster loses nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use zraft::types::{ClusterId, HashChain, Incarnation, Index, LogPosition, NodeAd
 
 use crate::harness::{MAX_WAIT, Nodes, runtime};
 
-/// A term and index that no cluster reaches by itself.
+/// A term and index that no cluster reaches on its own.
 pub const FAR: u64 = 1_000_000;
 const REFUSED: &str = "refused a message of a peer";
 
@@ -55,7 +55,7 @@ impl Mallory {
     }
 }
 
-/// A cluster of three peers, and other nodes that do not run.
+/// Starts a cluster of three peers, and prepares `others` more nodes without starting them.
 pub fn prepare(others: usize, options: &[&str]) -> (Nodes, Vec<PeerId>) {
     let mut nodes = Nodes::prepare(3 + others);
     (0..3).for_each(|number| nodes.start_node(number));
@@ -68,7 +68,7 @@ pub fn prepare(others: usize, options: &[&str]) -> (Nodes, Vec<PeerId>) {
 }
 
 pub async fn status(client: &Client, peer: &PeerId) -> PeerStatus {
-    // A connection may still be to an earlier process of the node.
+    // The connection might still be to an earlier process of the node.
     let node = until("the node answers", async || client.status(peer.node()).await.ok()).await;
     let found = node.peers.iter().find(|status| status.peer == *peer);
     found.unwrap_or_else(|| panic!("there is no {peer}: {node:?}")).clone()
@@ -84,7 +84,7 @@ pub async fn until_members(client: &Client, peer: &PeerId, members: usize) -> Pe
     .await
 }
 
-/// Repeats an attempt until it succeeds, since links drop what they cannot send.
+/// Retries `attempt` until it succeeds, since links drop messages that they cannot send.
 pub async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     let attempts = async {
         loop {
@@ -97,7 +97,7 @@ pub async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -
     timeout(MAX_WAIT, attempts).await.unwrap_or_else(|_| panic!("gave up waiting until {what}"))
 }
 
-/// The status of all peers, with the leader's first.
+/// Returns the status of all peers, with the leader's first.
 pub async fn leader_first(client: &Client, peers: &[PeerId]) -> Vec<PeerStatus> {
     until("there is a leader", async || {
         let mut all = Vec::new();
@@ -119,7 +119,7 @@ fn lines_with(nodes: &Nodes, peer: &PeerId, words: &str) -> usize {
     nodes.log(number_of(nodes, peer)).lines().filter(|line| line.contains(words)).count()
 }
 
-/// Messages that raise the term of each peer that accepts them.
+/// Returns messages that raise the term of any peer that accepts them.
 fn messages_of_a_far_term() -> Vec<Message> {
     let last = LogPosition::new(Term(FAR), Index(FAR));
     vec![
@@ -169,7 +169,7 @@ fn messages_with_a_wrong_cluster_sender_or_receiver_change_nothing() {
             assert!(status(&client, peer).await.term < Term(FAR), "{peer} has accepted it");
         }
         assert_unharmed(&nodes, &peers);
-        // The same message from the follower's own node is accepted, since it might be true.
+        // The same message is accepted from the follower's own node, since it could be genuine.
         let follower_number = number_of(&nodes, &follower.peer);
         nodes.kill(follower_number);
         let mut mallory = Mallory::with_the_key_of(&nodes, follower_number);
@@ -212,7 +212,7 @@ fn messages_of_a_removed_peer_are_refused_even_with_its_key() {
             assert_unharmed(nodes, &rest);
         };
         refuse_all(&nodes).await;
-        // They still know it after a restart.
+        // They still refuse the messages after a restart.
         for peer in &rest {
             let number = number_of(&nodes, peer);
             nodes.kill(number);
@@ -236,7 +236,7 @@ fn impossible_messages_of_a_member_are_refused_and_nothing_is_lost() {
         let (leads, to) = (&leader.peer, leader.incarnation);
         let mut mallory = Mallory::with_the_key_of(&nodes, number);
 
-        // A state that differs from the majority's.
+        // Report a state that differs from the majority's.
         until("the leader sees the difference", async || {
             let status = status(&client, leads).await;
             let applied = Some((status.applied, HashChain(0)));
@@ -257,7 +257,7 @@ fn impossible_messages_of_a_member_are_refused_and_nothing_is_lost() {
         let unsound = Payload::Membership(Box::default());
         let beyond = Index(FAR);
         let first = LogPosition::new(Term(1), Index(1));
-        // In this term another peer leads. In a later one the sender itself may lead.
+        // Another peer leads in this term. In a later term, the sender itself could be the leader.
         let lies = [
             (u64::MAX, append(LogPosition::ZERO, Vec::new()), "a term or index that no cluster reaches"),
             (term, Message::Heartbeat { commit: Index(u64::MAX), round: 1 }, "a term or index that no cluster reaches"),
@@ -293,7 +293,7 @@ fn impossible_messages_of_a_member_are_refused_and_nothing_is_lost() {
         drop(mallory);
         assert_unharmed(&nodes, &living);
     });
-    // When the member's own node is back, all three become equal.
+    // When the member's real node is back, all three peers converge.
     let number = (0..3).find(|number| nodes.status(&peers[*number]).is_none()).unwrap();
     nodes.start_node(number);
     nodes.until_equal("kv");

@@ -1,4 +1,5 @@
-//! Snapshots that no correct node sends, over real QUIC. The node keeps nothing of them, and the cluster loses nothing.
+//! Tests snapshots that no correct node would send, over real QUIC. The node discards them, and the cluster loses
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,10 +22,10 @@ use crate::hostile_peers::{
     FAR, Mallory, PeerFrame, assert_unharmed, leader_first, number_of, prepare, status, until, until_members,
 };
 
-/// With these options there are snapshots soon.
+/// Options that make peers take snapshots early.
 const OPTIONS: [&str; 4] = ["--max-log-count", "5", "--min-log-percent", "0"];
 const SNAPSHOT_SUFFIX: &str = ".snap";
-/// A snapshot of a few hundred bytes is announced, and up to this many are sent. The node must not keep them.
+/// The test announces a snapshot of a few hundred bytes, then sends up to this many. The node must not keep them.
 const ENDLESS_BYTES: usize = 256 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
 const MAX_GROWTH_BYTES: u64 = 64 << 20;
@@ -50,7 +51,7 @@ struct SnapshotOffer {
     identity: SnapshotIdentity,
 }
 
-/// A whole snapshot file.
+/// A complete snapshot file.
 struct SnapshotFile {
     bytes: Vec<u8>,
     identity: SnapshotIdentity,
@@ -68,7 +69,7 @@ fn parts_in(folder: &Path) -> usize {
     names_in(folder).iter().filter(|name| name.ends_with(".part")).count()
 }
 
-/// The newest snapshot of a peer whose node is down.
+/// Reads the newest snapshot of a peer whose node is down.
 fn snapshot_of(nodes: &Nodes, peer: &PeerStatus) -> SnapshotFile {
     let folder = snapshot_folder(nodes, peer);
     let position = |name: &str| {
@@ -82,7 +83,7 @@ fn snapshot_of(nodes: &Nodes, peer: &PeerStatus) -> SnapshotFile {
     SnapshotFile { bytes, identity }
 }
 
-/// Connects to the address at which a node takes snapshots.
+/// Connects to the address at which a node receives snapshots.
 async fn connect(mallory: &Mallory, to: &PeerId) -> Connection {
     let bulk = mallory.endpoint.connect(to.node(), Protocol::Bulk).await.unwrap();
     let request = codec::encode(&BulkRequest::WhereSnapshots);
@@ -104,7 +105,7 @@ async fn offer_as(
     start_upload(connection, &codec::encode(&SnapshotOffer { frame, identity })).await.unwrap()
 }
 
-/// The reason of a refusal.
+/// Extracts the reason from a refusal.
 fn refusal(reply: &[u8]) -> String {
     match codec::decode(reply).unwrap() {
         BulkReply::Refused(reason) => reason,
@@ -167,13 +168,13 @@ fn a_snapshot_of_a_peer_that_is_no_member_is_refused_before_any_of_it_is_stored(
         }
         assert_eq!(parts_in(&snapshot_folder(&nodes, leader)), 0);
 
-        // The node wants the same snapshot if it comes from the node on which that peer lives.
+        // The node accepts the same offer if it comes from the node that hosts that peer.
         nodes.kill(number_of(&nodes, &follower.peer));
         let mallory = Mallory::with_the_key_of(&nodes, number_of(&nodes, &follower.peer));
         let connection = connect(&mallory, &leader.peer).await;
         wanted(offer_as(&connection, cluster, (from, to), any).await).give_up();
 
-        // After that peer has left the cluster, it is refused.
+        // Once that peer has left the cluster, the offer is refused.
         let rest = [leader.peer.clone(), all[1].peer.clone()];
         client.set_new_conf(&rest[0], &rest, &peers, MAX_WAIT).await.unwrap();
         for peer in &rest {
@@ -228,7 +229,7 @@ fn a_snapshot_that_differs_from_its_announcement_or_never_ends_leaves_nothing() 
             assert_eq!(parts_in(&folder), 0, "{why}");
         }
 
-        // A file that is too short could be continued. One such file is kept for each peer.
+        // The transfer of a truncated file could be resumed, so one such file is kept per peer.
         for cut in [bytes.len() / 2, bytes.len() - 1] {
             let mut upload = wanted(offer(identity).await);
             upload.send(Bytes::copy_from_slice(&bytes[..cut])).await.unwrap();
@@ -236,7 +237,7 @@ fn a_snapshot_that_differs_from_its_announcement_or_never_ends_leaves_nothing() 
             assert!(parts_in(&folder) <= 1);
         }
 
-        // The node stops reading an endless upload, and keeps nothing of it.
+        // The node stops reading an endless upload and discards it.
         let before = memory(&nodes, number_of(&nodes, &leader.peer));
         let endless = async {
             let mut upload = wanted(offer(SnapshotIdentity { checksum: checksum ^ 1, ..identity }).await);
@@ -259,7 +260,7 @@ fn a_snapshot_that_differs_from_its_announcement_or_never_ends_leaves_nothing() 
             .sum();
         assert!(kept < CHUNK_BYTES as u64, "{kept} bytes are kept");
     });
-    // When the member's own node is back, all three become equal.
+    // When the member's real node is back, all three peers converge.
     let number = (0..3).find(|number| nodes.status(&peers[*number]).is_none()).unwrap();
     nodes.start_node(number);
     nodes.until_equal("kv");

@@ -1,4 +1,5 @@
-//! HTTP: what probes, Prometheus and browsers get from a node, whatever its clusters and other clients do.
+//! Tests the HTTP responses that probes, Prometheus and browsers get from a node, regardless of what its clusters and
+//! other clients do.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -14,16 +15,16 @@ use crate::harness::{MAX_WAIT, Nodes, until};
 
 pub struct Answer {
     pub status: u16,
-    /// In lower case.
+    /// The status line and headers, in lowercase.
     pub head: String,
     pub body: String,
 }
 
 impl Answer {
-    /// Reads to the end of the connection.
+    /// Reads a response up to the end of the connection.
     pub fn read(mut from: impl Read) -> Self {
         let mut bytes = Vec::new();
-        // The node resets the connection behind its answer if it has not read all of the request.
+        // The node resets the connection after its response if it has not read the whole request.
         let ended = from.read_to_end(&mut bytes);
         assert!(!bytes.is_empty(), "no answer: {ended:?}");
         let text = String::from_utf8(bytes).unwrap();
@@ -49,8 +50,8 @@ pub fn send(address: &str, request: &str) -> Answer {
     Answer::read(stream)
 }
 
-/// Sends the same again and again without reading any answer, until the node ends the connection. Does something else once the
-/// node reads no more.
+/// Sends `question` repeatedly without reading any response, until the node closes the connection. Calls `meanwhile`
+/// once the node has stopped reading.
 pub fn send_without_reading(mut stream: TcpStream, question: &[u8], meanwhile: impl FnOnce()) {
     stream.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
     let mut sent = 0;
@@ -74,13 +75,13 @@ pub fn get(address: &str, path: &str) -> Answer {
     send(address, &format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n"))
 }
 
-/// The value of a metric's sample, without its name's prefix.
+/// Returns the value of a metric sample. `sample` omits the `zraft_` prefix.
 pub fn metric(address: &str, sample: &str) -> Option<f64> {
     let text = get(address, "/metrics").body;
     text.lines().find_map(|line| line.strip_prefix("zraft_")?.strip_prefix(sample)?.trim().parse().ok())
 }
 
-/// Nodes that serve HTTP at the port with the number of their UDP port, and a cluster on them.
+/// Starts nodes that serve HTTP on the same port number as QUIC, and creates a cluster on them.
 fn start(count: usize, settings: &str) -> Nodes {
     let mut nodes = Nodes::prepare(count);
     (0..count).for_each(|number| start_node(&mut nodes, number, settings));
@@ -107,7 +108,7 @@ fn a_node_answers_probes_and_scrapes_and_says_what_is_wrong_with_a_request() {
 
     let peer = nodes.peers("kv")[0].to_string();
     nodes.run_ok(&["kv", "put", &peer, "a", "1"]);
-    // The backend refuses it, but it is a write all the same.
+    // The backend refuses this, but it still counts as a write.
     nodes.run_err(1, &["write", &peer, "no command", "--request-id", "first"]);
     nodes.run_ok(&["kv", "get", &peer, "a"]);
     assert!(get(address, "/metrics").head.contains("text/plain; version=0.0.4"));
@@ -186,13 +187,13 @@ fn clients_that_send_or_read_nothing_are_disconnected_and_delay_nobody() {
     let silent: Vec<_> = (0..SILENT)
         .map(|number| {
             let mut stream = connect(address);
-            // Half of them begin a request.
+            // Half of the connections send a partial request.
             let begun = if number % 2 == 0 { "GET /metrics HTTP/1.1\r\nhost: " } else { "" };
             stream.write_all(begun.as_bytes()).unwrap();
             stream
         })
         .collect();
-    // Asks without end, and reads none of the answers, which are as long as the questions.
+    // Send requests endlessly and read none of the responses, which are as long as the requests.
     let question = format!("GET /{} HTTP/1.1\r\nhost: {address}\r\n\r\n", "x".repeat(8 << 10));
     send_without_reading(connect(address), question.as_bytes(), || {
         assert_eq!(get(address, "/livez").status, 200);
@@ -200,7 +201,7 @@ fn clients_that_send_or_read_nothing_are_disconnected_and_delay_nobody() {
         nodes.run_ok(&["kv", "put", &peer, "a", "1"]);
         for mut stream in silent {
             let mut rest = Vec::new();
-            // The node may also reset the connection.
+            // The node might reset the connection instead.
             let ended = stream.read_to_end(&mut rest);
             assert!(!ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "the connection is still open");
         }
@@ -208,7 +209,7 @@ fn clients_that_send_or_read_nothing_are_disconnected_and_delay_nobody() {
     until("only this connection is open", || metric(address, "connections{kind=\"http\"}") == Some(1.0));
 }
 
-/// A client for HTTPS, with the certificate of this name.
+/// Creates an HTTPS client that presents the certificate `name`, if one is given.
 fn tls(nodes: &Nodes, certs: &std::path::Path, name: Option<&str>) -> StreamOwned<ClientConnection, TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(nodes.certs().join("ca.pem")).unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Many idle sessions stay open, and cost no log entries.
+//! Tests that many idle sessions stay open and add no log entries.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use zraft::types::PeerId;
 
 use crate::harness::{MAX_WAIT, Nodes, runtime};
 
-/// Sessions on one multiplexed stream, without the client library, so that the test can count the pings.
+/// Sessions on one multiplexed stream. They bypass the client library so that the test can count the pings.
 struct RawSessions {
     sessions: u64,
     writer: MultiplexedWriter,
@@ -55,7 +55,7 @@ impl RawSessions {
         }
     }
 
-    /// Pings at intervals until the test is over; returns how often the pings were answered.
+    /// Pings periodically until the test ends. Returns the number of answered rounds.
     async fn idle(mut self, pause: Duration, mut end: watch::Receiver<bool>) -> u64 {
         for number in 1.. {
             let ping = || MultiplexedRequest::Session(SessionRequest::Ping { number });
@@ -68,7 +68,7 @@ impl RawSessions {
     }
 }
 
-/// The status of a peer. `Nodes::status` would start a process, and keep this thread from pinging.
+/// Returns the status of a peer. `Nodes::status` would spawn a process and block this thread's pings.
 async fn status(client: &Client, peer: &PeerId) -> PeerStatus {
     let ask = async {
         loop {
@@ -104,7 +104,7 @@ fn two_thousand_idle_sessions_stay_open_and_cost_no_entries() {
             });
         }
         let before = until_status(&admin, &leader, |status| status.sessions == SESSIONS).await;
-        // More than twice the time after which a silent session expires.
+        // Wait for more than twice the session timeout.
         sleep(SESSION_TIMEOUT * 2 + SESSION_TIMEOUT / 4).await;
         let after = status(&admin, &leader).await;
         assert_eq!((after.sessions, after.last), (before.sessions, before.last));
@@ -113,7 +113,7 @@ fn two_thousand_idle_sessions_stay_open_and_cost_no_entries() {
         let fewest = pongs.iter().min();
         assert!(fewest >= Some(&3), "each was answered several times: {fewest:?}");
 
-        // The pings have ended and the streams are gone, so the sessions expire, each with an entry.
+        // The pings have stopped and the streams are closed, so the sessions expire, with one entry each.
         let gone = until_status(&admin, &leader, |status| status.sessions == 0).await;
         assert!(gone.last.0 >= after.last.0 + SESSIONS, "{}", gone.last);
     });

@@ -1,4 +1,4 @@
-//! Operators list clusters, transfer leadership, and delete clusters.
+//! Tests listing clusters, transferring leadership, and deleting clusters.
 
 use serde_json::Value;
 
@@ -18,7 +18,7 @@ fn clusters_are_listed_and_leadership_is_transferred() {
     let peers: Vec<String> = nodes.peers("kv").iter().map(ToString::to_string).collect();
     nodes.run_ok(&["kv", "put", &peers[0], "a", "1"]);
     for to in &peers {
-        // A transfer to the present leader succeeds, too.
+        // A transfer to the current leader succeeds too.
         for _ in 0..2 {
             assert_eq!(nodes.run_ok(&["transfer", &peers[1], "--to", to]), format!("{to} leads"));
         }

@@ -1,4 +1,4 @@
-//! Clients that must not notice what operators do: a test fails if a request does.
+//! A background load that must be unaffected by operator actions. The test fails if any request does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,15 +15,15 @@ use crate::harness::{MAX_WAIT, Nodes, runtime, until};
 const WRITERS: usize = 8;
 const READERS: usize = 4;
 
-/// What the clients of a load share.
+/// The state shared by the clients of a load.
 #[derive(Clone, Default)]
 pub struct Load {
     is_over: Arc<AtomicBool>,
-    /// Requests that were answered.
+    /// The number of answered requests.
     answered: Arc<AtomicU64>,
 }
 
-/// A load that runs.
+/// A running load.
 pub struct Running {
     load: Load,
     peers: Vec<PeerId>,
@@ -31,7 +31,7 @@ pub struct Running {
 }
 
 impl Load {
-    /// Starts clients of a kv cluster with the admin's certificate.
+    /// Starts clients of a kv cluster, using the admin certificate.
     pub fn start(nodes: &Nodes) -> Running {
         let credentials = Credentials::load(&TlsFiles::in_folder(&nodes.certs(), "admin")).unwrap();
         let (load, peers) = (Self::default(), nodes.peers("kv"));
@@ -40,7 +40,7 @@ impl Load {
         Running { load, peers, clients }
     }
 
-    /// Runs the clients. Returns what each writer wrote last, and how long the slowest request took.
+    /// Runs the clients. Returns each writer's last value and the latency of the slowest request.
     fn run(&self, credentials: &Credentials, peers: &[PeerId]) -> (Vec<u64>, Duration) {
         runtime().block_on(async {
             let client = || Client::new(credentials.clone()).unwrap();
@@ -69,8 +69,8 @@ impl Load {
         })
     }
 
-    /// Sends requests until the load ends, and one at least. Returns the number of the last request, and how long the
-    /// slowest took. A request that fails counts as lost.
+    /// Sends at least one request, and keeps sending until the load ends. Returns the number of the last request and
+    /// the latency of the slowest. A failed request counts as lost.
     async fn ask(&self, ask: impl AsyncFn(u64) -> Result<(), KvError>) -> (u64, Duration) {
         let mut longest = Duration::ZERO;
         for count in 0.. {
@@ -86,20 +86,20 @@ impl Load {
     }
 }
 
-/// On a busy machine requests may take long. Only lost ones must fail.
+/// Returns options with long timeouts. Requests can be slow on a busy machine, and only lost ones should fail.
 pub fn patient() -> SessionOptions {
     SessionOptions { request_timeout: MAX_WAIT, attempt_timeout: MAX_WAIT, ..SessionOptions::default() }
 }
 
 impl Running {
-    /// Waits until this many more requests were answered.
+    /// Waits until `more` additional requests have been answered.
     pub fn until_answered(&self, more: u64) {
         let answered = || self.load.answered.load(Ordering::Relaxed);
         let target = answered() + more;
         until("requests are answered", || answered() >= target);
     }
 
-    /// Ends the load, and checks that nothing was lost. Returns the number of requests, and the time of the slowest.
+    /// Stops the load and checks that nothing was lost. Returns the number of requests and the latency of the slowest.
     pub fn end(self, nodes: &Nodes) -> (u64, Duration) {
         self.load.is_over.store(true, Ordering::Relaxed);
         let (written, longest) = self.clients.join().unwrap();

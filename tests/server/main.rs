@@ -1,4 +1,5 @@
-//! Tests of the real binary: processes with real certificates, files and sockets, which are killed and started again.
+//! End-to-end tests of the binary. They run processes with real certificates, files and sockets, and kill and restart
+//! them.
 
 mod access;
 mod api;
@@ -57,5 +58,5 @@ mod upgrade;
 mod upgrade_files;
 mod upgrade_kills;
 
-// Where the files of the chaos harness look for each other.
+// The files of the chaos harness import each other through these paths.
 use chaos::{check, history, shell, timeline};

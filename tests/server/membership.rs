@@ -1,4 +1,4 @@
-//! The members of a cluster change while it is in use. Invalid changes are refused.
+//! Tests membership changes on a cluster that is in use, and the rejection of invalid changes.
 
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
@@ -17,7 +17,7 @@ use zraft::types::PeerId;
 
 use crate::harness::{MAX_WAIT, Nodes, runtime, until, until_some};
 
-/// Creates a cluster on the first nodes. Returns the names of its peers on all nodes.
+/// Creates a cluster on the first `count` nodes. Returns its peer IDs for all nodes.
 fn create_on(nodes: &Nodes, count: usize) -> Vec<PeerId> {
     let peers = nodes.peers("kv");
     let words: Vec<_> = peers[..count].iter().map(ToString::to_string).collect();
@@ -38,7 +38,7 @@ fn leader_among(nodes: &Nodes, peers: &[PeerId]) -> usize {
     until_some("there is a leader", || peers.iter().position(leads))
 }
 
-/// Waits until these peers have equal states.
+/// Waits until these peers have identical states.
 fn until_equal(nodes: &Nodes, peers: &[PeerId]) {
     until("the peers are equal", || {
         let all: Option<Vec<_>> = peers.iter().map(|peer| nodes.status(peer)).collect();
@@ -49,15 +49,15 @@ fn until_equal(nodes: &Nodes, peers: &[PeerId]) {
     });
 }
 
-/// Waits until a node has nothing of its cluster.
+/// Waits until a node has removed its peer and all of the peer's files.
 fn until_gone(nodes: &Nodes, number: usize) {
     let names = |folder: &str| nodes.data(number).join(folder).read_dir().map_or(0, Iterator::count);
     until("the peer is gone", || nodes.run_ok(&["status", nodes.address(number).as_str()]).contains("no peers"));
-    // One file in the folder of snapshots names its owner.
+    // One file in the snapshot directory remains. It records the directory's owner.
     until("its files are gone", || (names("components"), names("compiled"), names("snapshots")) == (0, 0, 1));
 }
 
-/// A session that counts. Each write takes effect only if exactly those before it did.
+/// A session that increments a counter. Each write succeeds only if every earlier one ran exactly once.
 struct Load {
     is_over: Arc<AtomicBool>,
     counting: JoinHandle<u64>,
@@ -92,12 +92,12 @@ impl Load {
         Self { is_over, counting }
     }
 
-    /// Ends the load, and checks that these peers have the whole count.
+    /// Stops the load and checks that these peers have the full count.
     async fn end(self, nodes: &Nodes, peers: &[PeerId]) -> u64 {
         self.is_over.store(true, Ordering::Relaxed);
         let count = self.counting.await.unwrap();
         for peer in peers {
-            // A peer that has just joined may have to catch up before it answers.
+            // A peer that has just joined might have to catch up before it answers.
             let read = || nodes.zraft(&["kv", "get", &peer.to_string(), "count"]);
             let read = until_some("the peer answers", || Some(read()).filter(|output| output.status.success()));
             assert_eq!(String::from_utf8(read.stdout).unwrap().trim_end(), count.to_string());
@@ -117,7 +117,7 @@ fn three_peers_become_five_and_three_others_while_clients_write() {
         let now = admin.get_conf(&peers[4], MAX_WAIT).await.unwrap();
         assert!(now.is_stable());
         assert_eq!(now.peers.len(), 5);
-        // The leader may be among the removed peers. The session and the change must go on.
+        // The leader might be among the removed peers. The session and the change must both survive that.
         admin.set_new_conf(&peers[0], &peers[2..], &peers, MAX_WAIT).await.unwrap();
         assert_eq!(admin.get_conf(&peers[2], MAX_WAIT).await.unwrap().peers.len(), 3);
         let count = load.end(&nodes, &peers[2..]).await;
@@ -136,7 +136,7 @@ fn every_peer_is_replaced_one_after_another_while_clients_write() {
         let load = Load::start(&nodes, &peers[..3]).await;
         let admin = nodes.client();
         let mut now = peers[..3].to_vec();
-        // Each time the free node gets a peer, and another node becomes free. So names return with new replica IDs.
+        // Each step adds a peer on the free node and frees another node, so peer names return with new replica IDs.
         for step in 0..4 {
             let (leaves, joins) = (peers[step % 4].clone(), peers[(step + 3) % 4].clone());
             let new: Vec<_> = now.iter().filter(|peer| **peer != leaves).cloned().chain([joins.clone()]).collect();
@@ -161,7 +161,7 @@ fn a_dead_peer_is_replaced_and_removes_itself_when_it_comes_back() {
     let arguments = ["members", "--json", &peers[0].to_string(), "--set", &list(&new), "--from", &list(&peers[..3])];
     nodes.run_ok(&arguments);
     assert_eq!(nodes.run_ok(&["kv", "get", &peers[3].to_string(), "a"]), "1");
-    // Repeating the change changes nothing.
+    // Retrying the change has no effect.
     nodes.run_ok(&arguments);
     let before = nodes.status(&new[leader_among(&nodes, &new)]).unwrap();
     nodes.start_node(2);
@@ -219,7 +219,7 @@ fn a_paused_leader_is_replaced_and_does_no_harm_when_it_resumes() {
     });
 }
 
-/// The new peers must find it, though it does not know them.
+/// The new peers must find it, although it does not know them.
 #[test]
 fn a_peer_that_was_down_during_a_change_is_found_by_the_new_ones() {
     let mut nodes = Nodes::start(5);
@@ -262,7 +262,7 @@ fn an_invalid_change_is_refused_and_changes_nothing() {
     assert!(complaint.contains("named twice"), "{complaint}");
     nodes.run_err(5, &["members", &peers[3].to_string()]);
 
-    // One of two new peers cannot be created. It is named, and nothing is left of the other.
+    // One of the two new peers cannot be created. The error names it, and the other one is cleaned up.
     nodes.kill(4);
     let complaint = nodes.run_err(1, &["members", &any, "--set", &list(&peers), "--from", &three]);
     assert!(
@@ -272,7 +272,7 @@ fn an_invalid_change_is_refused_and_changes_nothing() {
     until_gone(&nodes, 3);
     let now = members(&nodes, &peers[0]);
     assert_eq!((&now["peers"].as_array().unwrap().len(), &now["stable"]), (&3, &json!(true)));
-    // A refused change does not prevent others.
+    // A refused change does not block later ones.
     nodes.run_ok(&["members", &any, "--set", &four, "--from", &three]);
 }
 
@@ -281,7 +281,7 @@ fn one_of_two_changes_at_the_same_time_is_refused() {
     let mut nodes = Nodes::prepare(5);
     (0..3).for_each(|number| nodes.start_node(number));
     let peers = create_on(&nodes, 3);
-    // Only now, so that they have no file of the component.
+    // Start these nodes only now, so that they do not get the precompiled component.
     (3..5).for_each(|number| nodes.start_node(number));
     leader_among(&nodes, &peers[..3]);
     until("the leader has committed something", || members(&nodes, &peers[0])["stable"] == true);
@@ -297,7 +297,7 @@ fn one_of_two_changes_at_the_same_time_is_refused() {
             (Err(error), Ok(())) => (error, &peers[4], &peers[3]),
             neither => panic!("{neither:?}"),
         };
-        // Whichever came first, nothing is left of the other.
+        // Whichever change won, the other one is cleaned up.
         let is_expected =
             |refusal: &ChangeRefusal| matches!(refusal, ChangeRefusal::InProgress | ChangeRefusal::PeersChanged { .. });
         assert!(matches!(&refused, MembershipError::NotChanged(refusal) if is_expected(refusal)), "{refused}");
@@ -314,7 +314,7 @@ fn a_change_whose_new_peer_does_not_catch_up_can_be_withdrawn() {
     runtime().block_on(async {
         let admin = nodes.client();
         let kv = nodes.kv("kv");
-        // It takes a while to send all this.
+        // Write enough data that the new peer takes a while to catch up.
         for number in 0..64 {
             kv.put(format!("large {number}"), vec![b'x'; MAX_DATA_BYTES - 100]).await.unwrap();
         }
@@ -351,7 +351,7 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
     runtime().block_on(async {
         let admin = nodes.client();
         let kv = Kv::new(LightSession::new(nodes.client(), peers[..3].to_vec()));
-        // It takes a while to send all this.
+        // Write enough data that the new peer takes a while to catch up.
         for number in 0..64 {
             kv.put(format!("large {number}"), vec![b'x'; MAX_DATA_BYTES - 100]).await.unwrap();
         }
@@ -399,7 +399,7 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
             }
         };
         tokio::time::timeout(MAX_WAIT, done).await.expect("the change goes through");
-        // The client may have got an error, since the leader changed.
+        // The client might have received an error, since the leader changed.
         let _ = change.await.unwrap();
         until_more_is_written().await;
         assert!(load.end(&nodes, &peers).await > 0);
@@ -407,7 +407,7 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
     until_equal(&nodes, &peers);
 }
 
-/// The new peer gets the state of the others, with sessions and their ephemeral data.
+/// The new peer receives the full state, including sessions and their ephemeral data.
 #[test]
 fn a_peer_that_joins_after_the_log_was_compacted_gets_a_snapshot() {
     let nodes = Nodes::start(2);
@@ -448,7 +448,8 @@ fn an_empty_state_is_sent_as_a_snapshot_too() {
     assert!(nodes.status(&peers[1]).unwrap()["first"].as_u64().unwrap() > 1, "it came as a snapshot");
 }
 
-/// A peer without files does not answer, since it has forgotten what it acknowledged. Membership changes replace it.
+/// A peer without its files does not answer, since it has forgotten what it acknowledged. Membership changes replace
+/// it.
 #[test]
 fn a_peer_that_has_lost_its_files_is_replaced_by_membership_changes() {
     let mut nodes = Nodes::start(3);
@@ -465,7 +466,7 @@ fn a_peer_that_has_lost_its_files_is_replaced_by_membership_changes() {
     assert_eq!(nodes.run_ok(&["kv", "get", &peers[2].to_string(), "a"]), "1");
 }
 
-/// As by a firewall that opens only the port of `listen`.
+/// Simulates a firewall that opens only the `listen` port.
 #[test]
 fn a_blocked_port_for_snapshots_is_named() {
     let mut nodes = Nodes::prepare(2);
@@ -473,7 +474,8 @@ fn a_blocked_port_for_snapshots_is_named() {
     let port = blocked.local_addr().unwrap();
     nodes.start_node(0);
     nodes.start_node_with(1, &format!("snapshot_advertised_addr = \"{port}\""));
-    // Otherwise the change may end while the second node compiles.
+    // Both nodes are running, so they get the precompiled component. Otherwise the change could time out while the
+    // second node compiles.
     let peers = nodes.peers("kv");
     let first = peers[0].to_string();
     nodes.run_ok(&["create", "--backend", "kv", "--max-log-count", "5", "--kept-log-count", "0", &first]);

@@ -1,4 +1,4 @@
-//! A cluster whose state has filled its memory budget.
+//! Tests a cluster whose state has filled its memory budget.
 
 use serde_json::json;
 use zraft::client::KvError;
@@ -16,7 +16,7 @@ fn is_there(nodes: &Nodes, key: &str) -> bool {
     runtime().block_on(async { nodes.kv(NAME).get(key).await.unwrap().is_some() })
 }
 
-/// Nothing fits into the cluster until something is deleted.
+/// Checks that the cluster accepts no new data until something is deleted.
 fn check_full(nodes: &Nodes, present: &str, new: &str) {
     let refused = put(nodes, "one more").unwrap_err().to_string();
     assert!(refused.contains("full"), "{refused}");

@@ -1,4 +1,4 @@
-//! Commands that kill the backend, at every possible moment; and fuel that runs out on one replica only.
+//! Tests commands that crash the backend at every possible moment, and fuel that runs out on only one replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,10 @@ const POISONS: [(&str, GuestFault, &str); 3] = [
     ("bomb", GuestFault::OutOfMemory, "bytes of memory"),
 ];
 
-/// Longer than any test.
+/// A duration that is longer than any test.
 const LONG: Duration = Duration::from_secs(60);
 
-/// An endless computation soon uses this up, and the memory before the fuel.
+/// Budgets that an endless computation exhausts quickly. A memory bomb runs out of memory before it runs out of fuel.
 const SMALL: Budgets =
     Budgets { apply_fuel: 50_000_000, query_fuel: 50_000_000, chunk_fuel: 100_000_000, memory_bytes: 8 << 20 };
 
@@ -51,7 +51,7 @@ fn assert_skipped(error: SessionError, (word, kind, message): (&str, GuestFault,
     assert!(fault.message.contains(message), "{word}: {fault}");
 }
 
-/// Sends many writes at the same time, one of which is the poison.
+/// Sends many writes concurrently, one of which is the poison.
 fn write_a_batch(nodes: &Nodes, poison: (&'static str, GuestFault, &str)) {
     runtime().block_on(async {
         let session = Arc::new(session(nodes));
@@ -72,7 +72,7 @@ fn write_a_batch(nodes: &Nodes, poison: (&'static str, GuestFault, &str)) {
     });
 }
 
-/// Takes over 20 s on a busy machine: for each kind of fault, nodes are killed and started again.
+/// Takes over 20 s on a busy machine, because nodes are killed and restarted for each kind of fault.
 #[test]
 fn a_poisoned_command_has_one_verdict_whenever_it_comes() {
     let mut nodes = Nodes::start(3);
@@ -97,7 +97,7 @@ fn a_poisoned_command_has_one_verdict_whenever_it_comes() {
         write_a_batch(&nodes, poison);
         nodes.until_equal(NAME);
 
-        // After a restart of all nodes, which have read the earlier ones from their logs.
+        // After a restart of all nodes, which have replayed the earlier poisons from their logs.
         (0..3).for_each(|number| nodes.kill(number));
         (0..3).for_each(|number| nodes.start_node(number));
         assert_skipped(write(&nodes, poison.0).unwrap_err(), poison);
@@ -108,8 +108,8 @@ fn a_poisoned_command_has_one_verdict_whenever_it_comes() {
     }
 }
 
-/// A backend that is worn out by a query: the next command never ends. So fuel runs out on one replica only, if queries
-/// are answered by the instance that applies commands.
+/// Builds a backend that a query wears out: the next command loops forever. If queries run on the instance that applies
+/// commands, fuel therefore runs out on only one replica.
 fn wearing() -> Vec<u8> {
     let parts = [
         ("(;functions;)", "(global $is_worn (mut i32) (i32.const 0))"),
@@ -123,7 +123,7 @@ fn wearing() -> Vec<u8> {
     wat::parse_str(worn).unwrap()
 }
 
-/// Wears out the instance of one replica by a query.
+/// Wears out one replica's instance with a query.
 fn wear(nodes: &Nodes, number: usize) {
     let peer = nodes.peers(NAME)[number].clone();
     runtime().block_on(async { LightSession::new(nodes.client(), vec![peer]).query("?").await.unwrap() });
@@ -138,7 +138,7 @@ fn fuel_that_runs_out_on_one_replica_only_does_not_make_replicas_differ() {
     nodes.until_equal(NAME);
     let leader = nodes.leader(NAME);
 
-    // What the leader could apply is applied. The follower that could not gets the state.
+    // An entry that the leader could apply stays applied. The follower that could not apply it receives the state.
     let follower = (leader + 1) % 3;
     wear(&nodes, follower);
     write(&nodes, "x").unwrap();
@@ -148,7 +148,7 @@ fn fuel_that_runs_out_on_one_replica_only_does_not_make_replicas_differ() {
     write(&nodes, "x").unwrap();
     nodes.until_equal(NAME);
 
-    // What the leader could not apply is skipped, even by replicas that could.
+    // An entry that the leader could not apply is skipped, even by replicas that could apply it.
     wear(&nodes, leader);
     let error = write(&nodes, "x").unwrap_err();
     assert_skipped(error, ("x", GuestFault::OutOfFuel, "fuel"));

@@ -1,4 +1,4 @@
-//! Clusters that are not used become quiescent: they send nothing until a client needs them or their leader fails.
+//! Tests that unused clusters become quiescent: they send nothing until a client needs them or their leader fails.
 
 use std::time::{Duration, Instant};
 
@@ -7,9 +7,9 @@ use zraft::types::PeerId;
 
 use crate::harness::{Nodes, until};
 
-/// Clusters become quiescent within a second, and nodes drop the machines of quiescent peers at once.
+/// With these settings, clusters become quiescent within a second and nodes immediately drop their machines.
 const SETTINGS: &str = "election_timeout_ms = 100\ndrop_idle_after_ms = 1";
-/// The same, but nodes keep the machines.
+/// Like `SETTINGS`, but nodes keep the machines.
 const KEEPING: &str = "election_timeout_ms = 100\ndrop_idle_after_ms = 0";
 
 fn start(settings: &str) -> Nodes {
@@ -38,7 +38,7 @@ fn listed(peers: &[PeerId]) -> String {
     peers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// Rounds of heartbeats cannot be seen from outside. But a peer that stays quiescent has received no message.
+/// Heartbeats cannot be observed from outside, but a peer that stays quiescent has received no messages.
 #[test]
 fn an_unused_cluster_becomes_quiescent_and_wakes_for_each_request() {
     let nodes = start(KEEPING);
@@ -83,7 +83,7 @@ fn a_quiescent_cluster_soon_replaces_a_killed_leader() {
         let left: Vec<PeerId> = others().map(|number| peers[number].clone()).collect();
         assert_eq!(get(&nodes, &left[0]), *name);
     }
-    // Peers notice after one and a half election timeouts, and stand for election within one more. The rest is slack.
+    // Peers notice after one and a half election timeouts and campaign within one more. The rest is slack.
     assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     nodes.start_node_with(killed, KEEPING);
     for name in &led {
@@ -91,7 +91,7 @@ fn a_quiescent_cluster_soon_replaces_a_killed_leader() {
     }
 }
 
-/// The leader restarts before others notice its silence.
+/// The leader restarts before the other nodes notice its silence.
 #[test]
 fn a_leader_that_restarts_at_once_leaves_no_quiescent_peer_without_a_leader() {
     let mut nodes = start(KEEPING);
@@ -113,7 +113,8 @@ fn a_leader_that_restarts_at_once_leaves_no_quiescent_peer_without_a_leader() {
 fn unused_machines_are_dropped_and_restored_as_they_were() {
     let mut nodes = start(SETTINGS);
     nodes.create("kv", "kv", &[]);
-    // So many entries that the node takes a snapshot before it drops the machine: applying them again would take long.
+    // Write so many entries that the node takes a snapshot before it drops the machine, since replaying them would be
+    // slow.
     nodes.run_ok(&["bench", &listed(&nodes.peers("kv")), "--duration", "1", "--warm-up", "0", "--clients", "8"]);
     put(&nodes, &nodes.peers("kv"), "one");
     let before = nodes.until_equal("kv");

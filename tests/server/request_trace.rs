@@ -1,4 +1,4 @@
-//! If this is enabled, a node's log has each step of a write.
+//! Tests request tracing, which logs each step of a write when it is enabled.
 
 use std::time::Duration;
 
@@ -6,12 +6,13 @@ use zraft::client::{KvSession, Session};
 
 use crate::harness::{Nodes, runtime, until, until_some};
 
-/// The ID of the request that a line is about.
+/// Extracts the request ID from a log line.
 fn id_of(line: &str) -> Option<&str> {
     line.split_once("request{id=")?.1.split_once('}').map(|(id, _)| id)
 }
 
-/// All lines about the latest request whose first line has these words, once it is answered.
+/// Waits until the latest request whose first line contains `first_words` is answered, and returns all of its log
+/// lines.
 fn steps(nodes: &Nodes, first_words: &[&str]) -> Vec<String> {
     until_some("the request is answered", || {
         let log = nodes.log(0);

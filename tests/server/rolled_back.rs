@@ -1,4 +1,5 @@
-//! A node's files are an older copy, or are gone. No acknowledged write is lost, and a new peer replaces the old one.
+//! Tests nodes whose files were rolled back to an older copy or deleted. No acknowledged write is lost, and a new peer
+//! replaces the old one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +18,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Three nodes with a cluster that the first one leads, and an older copy of the second one's files.
+/// Returns three nodes with a cluster that the first one leads, and an older copy of the second node's files.
 fn with_an_old_copy() -> (Nodes, PathBuf) {
     let mut nodes = Nodes::start(3);
     nodes.create("kv", "kv", &[]);
@@ -33,7 +34,7 @@ fn with_an_old_copy() -> (Nodes, PathBuf) {
     (nodes, old)
 }
 
-/// Starts a node, and waits until the others have noticed that.
+/// Starts a node and waits until the other nodes have noticed the restart.
 fn restart_noticed(nodes: &mut Nodes, number: usize) {
     let seen = |nodes: &Nodes| -> Vec<_> {
         let others = (0..3).filter(|other| *other != number);
@@ -57,7 +58,7 @@ fn replica_id(nodes: &Nodes, number: usize) -> Option<String> {
     Some(nodes.status(&nodes.peers("kv")[number])?["incarnation"].to_string())
 }
 
-/// Waits until a new peer has replaced that of a node, and has the whole state.
+/// Waits until a new peer has replaced the node's lost peer and has the full state.
 fn until_replaced(nodes: &Nodes, number: usize, lost: &Option<String>) {
     until("a new peer is there", || replica_id(nodes, number).is_some_and(|replica_id| Some(replica_id) != *lost));
     until("the new peer is a member, and the lost one is not", || {
@@ -80,7 +81,7 @@ fn the_leader_replaces_a_peer_whose_files_are_an_older_copy() {
     put_back(&nodes, 1, &old);
     nodes.start_node(1);
     until_replaced(&nodes, 1, &lost);
-    // The new peer's vote counts: with the third one it is a majority.
+    // The new peer's vote counts: it forms a majority with the third peer.
     nodes.kill(0);
     assert_eq!(nodes.run_ok(&["kv", "get", &all_peers(&nodes), "paid"]), "yes");
     nodes.run_ok(&["kv", "put", &all_peers(&nodes), "after", "1"]);
@@ -106,8 +107,8 @@ fn a_node_that_comes_back_with_an_empty_folder_gets_a_new_peer() {
     assert_eq!(nodes.run_ok(&["kv", "list", &all_peers(&nodes)]), "a\t1\nb\t2");
 }
 
-/// The files are copied while the node runs, as by a snapshot of its disk, and it is not restarted until they are put
-/// back. By these files its peer is alone.
+/// The files are copied while the node is running, as with a disk snapshot, and the node is not restarted until they
+/// are restored. According to those files, its peer is the only member.
 #[test]
 fn a_peer_that_was_alone_in_the_older_copy_is_replaced_though_nobody_uses_the_cluster() {
     let mut nodes = Nodes::start(3);
@@ -130,7 +131,7 @@ fn a_peer_that_was_alone_in_the_older_copy_is_replaced_though_nobody_uses_the_cl
     nodes.start_node(0);
     until_replaced(&nodes, 0, &lost);
     until("the old peer is gone", || nodes.log(0).contains("the peer has left its cluster and is removed"));
-    // The new peer's vote counts: with the third one it is a majority.
+    // The new peer's vote counts: it forms a majority with the third peer.
     nodes.kill(1);
     assert_eq!(nodes.run_ok(&["kv", "list", &all_peers(&nodes)]), "before\t1\npaid\tyes");
 }
@@ -153,7 +154,7 @@ fn a_cluster_of_one_goes_on_from_an_older_copy_as_nobody_else_has_its_state() {
     until("the node knows of it", || nodes.log(0).contains(noticed));
     assert_eq!(nodes.run_ok(&["kv", "get", &alone, "key"]), "1");
     nodes.run_ok(&["kv", "put", &alone, "key", "2"]);
-    // It remembers what it doubts.
+    // Its doubt about the configuration survives a restart.
     nodes.kill(0);
     nodes.start_node(0);
     assert_eq!(nodes.run_ok(&["kv", "get", &alone, "key"]), "2");
@@ -170,7 +171,7 @@ fn a_majority_that_lacks_an_acknowledged_write_does_not_go_on_without_it() {
     nodes.kill(0);
     nodes.start_node(1);
     nodes.start_node(2);
-    // Only the first node has the write. Without it the other two would be a majority.
+    // Only the first node has the write. The other two would form a majority without it.
     until("the status names the cause", || {
         let status = nodes.status(&nodes.peers("kv")[1]);
         status.is_some_and(|status| status["stopped"].to_string().contains("put back to an older copy"))
@@ -183,7 +184,7 @@ fn a_majority_that_lacks_an_acknowledged_write_does_not_go_on_without_it() {
     assert_eq!(nodes.run_ok(&["kv", "get", &all_peers(&nodes), "paid"]), "yes");
 }
 
-/// A client that writes all the time, and remembers which writes were acknowledged.
+/// A client that writes continuously and records which writes were acknowledged.
 struct Writer {
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<BTreeMap<String, String>>,
@@ -201,7 +202,7 @@ impl Writer {
                     break;
                 }
                 let (key, value) = (format!("key {number}"), number.to_string());
-                // A write that was not acknowledged may have taken effect or not.
+                // An unacknowledged write might or might not have taken effect.
                 if runtime.block_on(kv.put(key.clone(), value.clone())).is_ok() {
                     acknowledged.insert(key, value);
                 }

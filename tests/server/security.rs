@@ -1,4 +1,4 @@
-//! Nodes refuse clients without a certificate of the cluster's CA, and log whom they refused.
+//! Tests that nodes refuse clients without a certificate from the cluster's CA, and log each refusal.
 
 use std::process::Command;
 

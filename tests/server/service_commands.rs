@@ -1,4 +1,4 @@
-//! Services on the command line, with the bundled `seats`.
+//! Tests the command-line interface to services, using the bundled `seats`.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -56,7 +56,7 @@ fn functions_are_called_with_json_and_answers_are_live() {
     let sold: Value = serde_json::from_str(&nodes.run_ok(&["query", &peers[2], "sold", "rustconf", "--json"])).unwrap();
     assert_eq!(sold, json!({ "result": 2 }));
 
-    // What the function refuses, and what is no call of it.
+    // Try a call that the function refuses, and calls that are invalid.
     let refused = nodes.run_err(1, &["call", &all, "hold", "rustconf", "99"]);
     assert!(refused.contains("98 seats are free"), "{refused}");
     let writes = nodes.run_err(1, &["query", &all, "hold", "rustconf", "1"]);
@@ -66,7 +66,7 @@ fn functions_are_called_with_json_and_answers_are_live() {
     let wrong = nodes.run_err(2, &["call", &all, "hold", "rustconf"]);
     assert!(!wrong.is_empty());
 
-    // The second version finds the holds of the first, and has a function more.
+    // The second version sees the holds of the first, and has one more function.
     let held = nodes.run_ok(&["call", &all, "hold", "rustconf", "3"]);
     let held: Value = serde_json::from_str(&held).unwrap();
     nodes.run_ok(&["upgrade", &peers[0], "--backend", "tests/components/seats-2.wasm"]);
@@ -77,7 +77,7 @@ fn functions_are_called_with_json_and_answers_are_live() {
     assert_eq!(found, json!([held]));
 }
 
-/// A single word can be the query of a backend, or the name of a service's function without arguments.
+/// A single word can be either a backend's query or the name of a service function that takes no arguments.
 #[test]
 fn a_backend_gets_the_bytes_of_a_query_as_before() {
     let nodes = Nodes::start(1);

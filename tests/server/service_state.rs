@@ -1,5 +1,4 @@
-//! The state of a service on the disks of its nodes: after a crash, on a node that has lost its files or finds them damaged,
-//! and in a backup.
+//! Tests a service's state on disk: after a crash, on a node whose files are lost or damaged, and in a backup.
 
 use std::fs;
 use std::ops::Range;
@@ -10,10 +9,10 @@ use zraft::client::{LightSession, Service, SessionOptions};
 
 use crate::harness::{MAX_WAIT, Nodes, runtime, until, until_some};
 
-/// Snapshots are due often.
+/// Options that make snapshots frequent.
 pub const OPTIONS: [&str; 2] = ["--max-log-count", "20"];
 
-/// Gives events so many seats as their numbers say.
+/// Sets each event's capacity to its own number.
 pub fn write(nodes: &Nodes, name: &str, events: Range<u32>) {
     runtime().block_on(async {
         let options = SessionOptions { request_timeout: MAX_WAIT, ..SessionOptions::default() };
@@ -31,7 +30,7 @@ fn hold_once(nodes: &Nodes, name: &str) -> String {
     nodes.run_ok(&["call", &peers.join(","), "hold", "once", "1", "--request-id", "once"])
 }
 
-/// Asks a node for the seats of events.
+/// Queries a node for the free seats of `events`.
 fn read(nodes: &Nodes, name: &str, number: usize, events: [u32; 2]) -> [String; 2] {
     let peer = nodes.peers(name)[number].to_string();
     events.map(|event| nodes.run_ok(&["query", &peer, "free", &format!("\"{event}\"")]))
@@ -41,7 +40,7 @@ pub fn snapshot(nodes: &Nodes, number: usize) -> u64 {
     nodes.status(&nodes.peers("seats")[number]).and_then(|status| status["snapshot"].as_u64()).unwrap_or_default()
 }
 
-/// The snapshot files of all peers of a node, and whether there is a state database.
+/// Returns the number of snapshot files on a node, and whether it has a state database.
 fn files(nodes: &Nodes, number: usize) -> (usize, bool) {
     let folders = fs::read_dir(nodes.data(number).join("snapshots")).unwrap().map(|entry| entry.unwrap().path());
     let files = folders.filter(|path| path.is_dir()).flat_map(|dir| fs::read_dir(dir).unwrap());
@@ -49,14 +48,14 @@ fn files(nodes: &Nodes, number: usize) -> (usize, bool) {
     (names.iter().filter(|name| name.ends_with(".snap")).count(), names.iter().any(|name| name == "state.redb"))
 }
 
-/// The state database on a node that has one peer.
+/// Returns the path of the state database on a node that has one peer.
 pub fn database(nodes: &Nodes, number: usize) -> PathBuf {
     let folders = fs::read_dir(nodes.data(number).join("snapshots")).unwrap();
     let mut files = folders.map(|entry| entry.unwrap().path().join("state.redb"));
     files.find(|path| path.exists()).unwrap()
 }
 
-/// The nice values of the threads of the first node, and how often each has run, by their names.
+/// Returns the name, nice value and number of voluntary context switches of each thread of the first node.
 fn threads(nodes: &Nodes) -> Vec<(String, i32, u64)> {
     let tasks = fs::read_dir(format!("/proc/{}/task", nodes.process_id(0))).unwrap();
     let thread = |task: PathBuf| {
@@ -69,7 +68,7 @@ fn threads(nodes: &Nodes) -> Vec<(String, i32, u64)> {
     tasks.filter_map(|task| thread(task.ok()?.path())).collect()
 }
 
-/// Writes may have to wait for a commit, which a busy processor would then starve.
+/// Writes can block on a commit, so a low-priority commit would starve them when the CPUs are busy.
 #[test]
 #[cfg(target_os = "linux")]
 fn commits_run_at_the_priority_of_the_node() {
@@ -104,7 +103,7 @@ fn a_state_that_is_lost_or_damaged_comes_back_from_the_leader() {
         }
         let earlier = nodes.log(follower).len();
         nodes.start_node(follower);
-        // Nobody writes meanwhile.
+        // There are no writes in the meantime.
         let peer = &nodes.peers("seats")[follower];
         until("it has the state again", || {
             let status = nodes.status(peer);
@@ -117,7 +116,8 @@ fn a_state_that_is_lost_or_damaged_comes_back_from_the_leader() {
         assert_eq!(log.lines().filter(|line| line.contains("state.redb")).count(), 1, "{log}");
     }
 
-    // If all have lost it, only a backup helps. Snapshots that were sent would help as well.
+    // If all nodes lose the state, only a backup helps. Wait for transferred snapshots to be deleted, since they would
+    // help too.
     until("no file is left", || (0..3).all(|number| files(&nodes, number) == (0, true)));
     (0..3).for_each(|number| nodes.kill(number));
     (0..3).for_each(|number| fs::remove_file(database(&nodes, number)).unwrap());
@@ -144,7 +144,7 @@ fn the_state_survives_crashes_a_lost_disk_and_a_move_in_a_backup() {
     (0..3).for_each(|number| nodes.start_node(number));
     assert_eq!(read(&nodes, "seats", 1, [1, 50]), ["1", "50"]);
 
-    // A follower without its files gets the state from the leader, as a file that both delete again.
+    // A follower without its files gets the state from the leader, through a file that both delete afterwards.
     let follower = (nodes.leader("seats") + 1) % 3;
     nodes.kill(follower);
     fs::remove_dir_all(nodes.data(follower)).unwrap();

@@ -1,4 +1,5 @@
-//! Services through the client library, with the bundled `seats`: leaders that die, upgrades, sessions and timers.
+//! Tests services through the client library, using the bundled `seats`: leader failures, upgrades, sessions and
+//! timers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use zraft::client::{LightSession, Live, Service, ServiceError, Session, SessionO
 
 use crate::harness::{MAX_WAIT, Nodes, runtime};
 
-/// The second version of `seats`, which also tells what is held.
+/// The second version of `seats`, which can also list holds.
 const SEATS_2: &[u8] = include_bytes!("../components/seats-2.wasm");
 
 /// How long `seats` holds seats.
@@ -29,7 +30,7 @@ async fn seats(nodes: &Nodes) -> Service {
     Service::new(session).await.unwrap()
 }
 
-/// Waits until a live query tells this. All answers on the way must differ from the one before.
+/// Waits until a live query delivers `expected`. Each update must differ from the previous one.
 async fn until_told(live: &mut Live, expected: Value, within: Duration) {
     let mut before = None;
     let told = timeout(within, async {
@@ -57,7 +58,7 @@ fn live_queries_go_on_when_leaders_die_and_when_nodes_stop() {
         (service, live)
     });
     for round in 0..4_u32 {
-        // Any peer may be the one that answers the live query. After two rounds, it was lost at least once.
+        // Any peer can be serving the live query. After two rounds, it has been lost at least once.
         let leader = nodes.leader("seats");
         if round % 2 == 0 {
             nodes.kill(leader);
@@ -135,9 +136,9 @@ fn calls_go_on_during_an_upgrade() {
         };
         let upgrade = async {
             let (client, peer) = (nodes.client(), &nodes.peers("seats")[0]);
-            // Compiling has a low priority, and the calls keep the processors busy.
+            // Compilation runs at low priority, and the calls keep the CPUs busy.
             client.upgrade(peer, SEATS_2.into(), None, 4 * MAX_WAIT).await.unwrap();
-            // The function is new, and this client knows the old interface.
+            // The function is new, and this client has cached the old interface.
             let is_there = service.query("held", &json!(["concert"])).await;
             is_over.store(true, Ordering::Relaxed);
             is_there.unwrap()
@@ -148,7 +149,7 @@ fn calls_go_on_during_an_upgrade() {
     });
 }
 
-/// Takes over 20 s: seats are held for 30 s.
+/// Takes over 20 s, because seats are held for 30 s.
 #[test]
 fn seats_are_free_again_when_their_time_is_up_and_presence_ends_with_its_session() {
     let nodes = Nodes::start(3);
@@ -169,7 +170,7 @@ fn seats_are_free_again_when_their_time_is_up_and_presence_ends_with_its_session
         session.close().await.unwrap();
         until_told(&mut present, json!(0), MAX_WAIT).await;
 
-        // Nobody calls meanwhile.
+        // There are no calls in the meantime.
         until_told(&mut free, json!(100), HOLD + MAX_WAIT).await;
     });
 }

@@ -1,4 +1,4 @@
-//! Sessions: the shell, leaders that die, ephemeral data, and triggers.
+//! Tests sessions: the shell, leader failures, ephemeral data, and triggers.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -21,7 +21,7 @@ const LONG: Duration = Duration::from_secs(20);
 /// A session timeout that is short enough to wait for.
 const SHORT: Duration = Duration::from_millis(1000);
 
-/// Runs `zraft session` with these lines; returns what it printed, and its exit code.
+/// Runs `zraft session` with `lines` as input. Returns its output and exit code.
 fn shell(nodes: &Nodes, options: &[&str], lines: &str) -> (Vec<Value>, Option<i32>) {
     let mut shell = Command::new(env!("CARGO_BIN_EXE_zraft"))
         .args(["session", "--json", &nodes.peers("kv")[0].to_string()])
@@ -71,7 +71,7 @@ fn a_script_sees_its_triggers_and_its_ephemeral_data_is_removed() {
     until("the lock is gone", || nodes.zraft(&["kv", "get", &peer, "lock"]).status.code() == Some(5));
 }
 
-/// Each write takes effect only if exactly those before it did, once each and in order.
+/// Each write succeeds only if all earlier ones ran exactly once and in order.
 #[test]
 fn every_write_of_a_session_runs_once_though_its_leader_dies() {
     const WRITES: usize = 1000;
@@ -112,7 +112,7 @@ fn every_write_of_a_session_runs_once_though_its_leader_dies() {
     });
 }
 
-/// The counter's replies and its sum show how often each write ran.
+/// The counter's replies and its sum show how many times each write ran.
 #[test]
 fn a_counter_counts_each_write_of_a_session_once_though_its_leader_is_killed() {
     const WRITES: usize = 1000;
@@ -192,7 +192,7 @@ fn a_trigger_fires_once_for_a_later_change_even_under_another_leader() {
         kv.put("b", "2").await.unwrap();
         nodes.start_node(leader);
         nodes.run_ok(&["kv", "put", &writer, "a", "4"]);
-        // The next leader has armed the quiet trigger again. It does not fire, since its key has not changed.
+        // The new leader has rearmed the quiet trigger. It does not fire, since its key has not changed.
         assert_eq!(next(&mut notices).await, Notice::Fired { trigger: second.trigger, reason });
         nodes.run_ok(&["kv", "put", &writer, "quiet", "no more"]);
         assert_eq!(next(&mut notices).await, Notice::Fired { trigger: quiet.trigger, reason });

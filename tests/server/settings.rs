@@ -1,4 +1,4 @@
-//! The settings of a running cluster change.
+//! Tests changing the settings of a running cluster.
 
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ fn settings(nodes: &Nodes, peer: &str, flags: &[&str]) -> Value {
     serde_json::from_str(&nodes.run_ok(&[&["settings", "--json", peer], flags].concat())).unwrap()
 }
 
-/// Stores values of 500 kB under new keys until the backend refuses one. Returns how many it has taken.
+/// Stores 500 kB values under new keys until the backend refuses one. Returns how many it accepted.
 fn fill(nodes: &Nodes, name: &str, prefix: &str) -> usize {
     runtime().block_on(async {
         let kv = nodes.kv(name);
@@ -27,7 +27,7 @@ fn fill(nodes: &Nodes, name: &str, prefix: &str) -> usize {
     })
 }
 
-/// The bundled backend reads its memory budget once for each instance, and refuses data by it.
+/// The bundled backend reads its memory budget once per instance, and refuses data that would exceed it.
 #[test]
 fn all_instances_of_a_backend_get_a_new_memory_budget_at_the_same_entry() {
     let mut nodes = Nodes::start(3);
@@ -63,7 +63,7 @@ fn all_instances_of_a_backend_get_a_new_memory_budget_at_the_same_entry() {
     assert_eq!(settings(&nodes, &copy, &[]), lowered);
 }
 
-/// Stores a megabyte in a cluster of the ledger. Returns the error if it is refused.
+/// Stores a megabyte in a ledger cluster. Returns the error message if that is refused.
 fn archive(nodes: &Nodes, peer: &str, number: u64) -> Result<(), String> {
     let output = nodes.zraft(&["call", peer, "archive", &(10 * number).to_string(), "10", "100000"]);
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }

@@ -1,4 +1,4 @@
-//! The promises of sessions over WebSockets and of request IDs, case by case. `chaos` tries them at random.
+//! Tests the guarantees of WebSocket sessions and request IDs, case by case. `chaos` tests them with random faults.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ impl Journal {
         nodes.leader(CLUSTER);
     }
 
-    /// Opens a session whose first call appends 1 to an empty list. Returns its ticket too.
+    /// Opens a session whose first call appends 1 to an empty list. Returns the socket and the session's ticket.
     async fn session(&self, node: usize, list: u32) -> (Socket, Value) {
         let mut socket = self.at(node).socket().await.unwrap();
         let opened =
@@ -54,7 +54,7 @@ impl Journal {
         (socket, opened["ticket"].clone())
     }
 
-    /// Returns the socket and the final answer. A busy machine may need several attempts.
+    /// Resumes a session and returns the socket and the final answer. A busy machine can need several attempts.
     async fn resume(&self, node: usize, ticket: &Value, [answered, calls, epoch]: [u64; 3]) -> (Socket, Value) {
         let resume = json!({ "id": 0, "resume": ticket, "answered": answered, "calls": calls, "epoch": epoch });
         let deadline = Instant::now() + MAX_WAIT;
@@ -73,12 +73,12 @@ impl Journal {
     }
 }
 
-/// A call whose ID is the value that it appends.
+/// Builds a call whose ID is the value that it appends.
 fn append(value: u64, answered: u64) -> Value {
     json!({ "id": value, "call": "append", "arguments": [0, value], "answered": answered })
 }
 
-/// The same call, as a node refuses it.
+/// Builds a malformed version of [`append`], which a node refuses.
 fn spoiled(value: u64, answered: u64) -> Value {
     json!({ "id": value, "call": "append", "arguments": [], "answered": answered })
 }
@@ -109,7 +109,7 @@ fn every_answer_to_a_call_is_the_one_in_the_log() {
         }
         assert_eq!([refusal(&answers[1]), refusal(&answers[2])], [(400, "no"); 2]);
 
-        // This time the node refuses what it took, and takes what it refused.
+        // Resend the calls, this time with the valid and malformed ones swapped.
         let (mut socket, _) = journal.resume(0, &ticket, [1, 5, 1]).await;
         assert_eq!(ask(&mut socket, &spoiled(2, 1)).await, answers[0]);
         assert_eq!(refusal(&ask(&mut socket, &append(3, 1)).await), (409, "no"));
@@ -214,7 +214,7 @@ fn a_session_that_cannot_go_on_ends() {
     runtime().block_on(async {
         let journal = Journal::start(1).await;
         let (mut socket, ticket) = journal.session(0, 0).await;
-        // Its head alone tells the node that it is too large.
+        // The frame header alone shows the node that the message is too large.
         socket.send_head(3 << 20).await;
         let closed = socket.receive().await;
         assert!(matches!(&closed, Err(reason) if reason.starts_with("1009")), "{closed:?}");
@@ -249,7 +249,7 @@ fn a_repeated_call_gets_its_first_answer_after_an_upgrade_and_a_restart() {
     runtime().block_on(async {
         let mut journal = Journal::start(1).await;
         let (_, ticket) = journal.session(0, 0).await;
-        // Only the first build takes the second value.
+        // Only the first build accepts the second value.
         let calls = [(json!([1, 7]), 70), (json!([1, u64::MAX.to_string()]), 71)];
         for ((arguments, key), length) in calls.iter().zip(1..) {
             assert_eq!(journal.at(0).call("append", arguments, *key).await, Ok((200, json!(length))));
@@ -258,7 +258,8 @@ fn a_repeated_call_gets_its_first_answer_after_an_upgrade_and_a_restart() {
         journal.upgrade(journal.other_build.clone()).await;
         assert_eq!(ask(&mut socket, &append(1, 0)).await["result"], 1, "as a signed number it would be -1");
 
-        // The next service has no such function, and a checkpoint has all that the cluster knows of it.
+        // The next service has no such function, and after the restart the cluster knows about it only from a
+        // checkpoint.
         for build in [None, Some(crate::chaos::work::expiry::component().unwrap())] {
             if let Some(build) = build {
                 journal.upgrade(build).await;

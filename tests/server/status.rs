@@ -1,4 +1,4 @@
-//! What `zraft status` shows of a cluster that is in use.
+//! Tests what `zraft status` reports for a cluster that is in use.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
     });
 }
 
-/// A quiescent cluster exchanges nothing, so its leader does not miss a follower. The leader's node does.
+/// A quiescent cluster exchanges no messages, so its leader cannot notice a missing follower. The leader's node does.
 #[test]
 fn a_follower_that_is_down_is_not_shown_as_up_to_date() {
     const SETTINGS: &str = "election_timeout_ms = 200";

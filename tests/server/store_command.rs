@@ -1,4 +1,4 @@
-//! `zraft store check` and `zraft store dump`, on the files of stopped nodes.
+//! Tests `zraft store check` and `zraft store dump` on the files of stopped nodes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::harness::{Nodes, runtime, until};
 
-/// All files below a folder, with their content.
+/// Reads all files under a directory, recursively.
 fn files_in(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -33,7 +33,7 @@ fn check(nodes: &Nodes) -> Value {
     checked
 }
 
-/// Runs `zraft`, which must fail, and returns the first line of its output.
+/// Runs `zraft`, asserts that it exits with `code`, and parses the first line of its output.
 fn results_of_failed(nodes: &Nodes, code: i32, arguments: &[&str]) -> Value {
     let output = nodes.zraft(arguments);
     assert_eq!(output.status.code(), Some(code), "{output:?}");
@@ -41,7 +41,7 @@ fn results_of_failed(nodes: &Nodes, code: i32, arguments: &[&str]) -> Value {
     serde_json::from_slice(first).unwrap()
 }
 
-/// A node with a kv cluster that has taken snapshots, and the index of its last entry.
+/// Returns a node with a kv cluster that has taken snapshots, and the index of its last entry.
 fn node_with_snapshots(settings: &str) -> (Nodes, u64) {
     let mut nodes = Nodes::start(1);
     assert!(nodes.terminate(0));
@@ -131,7 +131,7 @@ fn each_damaged_file_is_named_and_the_exit_code_is_1() {
     assert!(text.contains(&format!("DAMAGED {} is damaged: the checksum", snapshot.display())), "{text}");
     assert!(text.contains(&format!("DAMAGED {} is damaged: its digest is", component.display())), "{text}");
 
-    // A log that is no database any more is reported, and the other files are still checked.
+    // A log that is no longer a valid database is reported, and the other files are still checked.
     let log = folder.join("log.redb");
     fs::write(&log, &files[&log][..5000]).unwrap();
     let checked = results_of_failed(&nodes, 1, &["store", "check", "--json", &data(&nodes)]);
@@ -161,7 +161,7 @@ fn missing_files_and_peers_are_reported() {
 #[test]
 fn a_log_is_shown_entry_by_entry() {
     let mut nodes = Nodes::prepare(1);
-    // With this feature level the node writes no entries of its own.
+    // At this feature level, the node writes no entries of its own.
     nodes.start_node_with(0, "feature_level = 1");
     nodes.create("kv", "kv", &[]);
     nodes.create("other", "kv", &[]);

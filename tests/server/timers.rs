@@ -1,4 +1,4 @@
-//! An administrator lists, runs and drops the timers of a service.
+//! Tests listing, running and dropping a service's timers as an administrator.
 
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ fn a_failing_timer_is_listed_and_counted_until_it_is_dropped_or_succeeds() {
     let peer = &follower.to_string();
     (0..2).for_each(|_| drop(nodes.run_ok(&["call", peer, "hold", "gig", "1"])));
 
-    // This service takes no timers, so each one that is due fails, and none disappears by itself.
+    // This service does not handle timers, so each one fails when it is due and none disappears on its own.
     nodes.run_ok(&["upgrade", peer, "--backend", "tests/components/ledger.wasm"]);
     let names = |flags: &[&str]| -> Vec<String> {
         timers(&nodes, peer, flags).iter().map(|timer| timer["name"].as_str().unwrap().to_owned()).collect()

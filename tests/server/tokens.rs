@@ -1,4 +1,4 @@
-//! Bearer tokens: the names of their owners from the token to the service, and keys that change or cannot be used.
+//! Tests bearer tokens: how a subject's name reaches the service, and keys that change or are unusable.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
@@ -12,7 +12,7 @@ use crate::api::{Api, Socket};
 use crate::harness::{Nodes, until, until_some};
 use crate::http::{Answer, connect};
 
-/// An issuer beside that of `http_token_keys`, with the same key.
+/// An issuer in addition to that of `http_token_keys`, with the same key.
 const LOGIN: &str = "http_issuers.login = { issuer = \"login\", keys = \"certs/token.pem\" }";
 
 fn send(nodes: &Nodes, number: usize, token: &str, (line, headers): (&str, &str), body: &str) -> Answer {
@@ -21,7 +21,7 @@ fn send(nodes: &Nodes, number: usize, token: &str, (line, headers): (&str, &str)
     crate::http::send(address, &format!("{head}authorization: Bearer {token}\r\n{headers}\r\n{body}"))
 }
 
-/// Asks for a cluster that does not exist: the answer is 404 if the token is accepted.
+/// Requests a cluster that does not exist. The status is 404 if the token is accepted.
 fn probe(nodes: &Nodes, token: &str) -> Answer {
     send(nodes, 0, token, ("GET /v1/none/openapi.json", ""), "")
 }

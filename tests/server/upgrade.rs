@@ -1,4 +1,4 @@
-//! A cluster is upgraded to another backend: under load, with nodes down, and to backends that refuse the state.
+//! Tests backend upgrades: under load, with nodes down, and to backends that refuse the state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,13 +17,14 @@ const COUNTER: &[u8] = include_bytes!("../../guests/dist/counter.wasm");
 const MINIMAL: &str = include_str!("../components/minimal.wat");
 const FINISH: &str = r#"(func (export "finish") (param i32) (result i32) (i32.const 1024))"#;
 
-/// The kv backend with a custom section, which makes it another component that does the same.
+/// Returns the kv backend with a custom section appended, which changes its digest but not its behaviour.
 pub fn kv_with(note: u8) -> Vec<u8> {
-    // A custom section: its ID and size, its name behind the length of that, and its content.
+    // A custom section consists of its ID, its size, its length-prefixed name, and its content.
     [KV, &[0, 3, 1, b'n', note]].concat()
 }
 
-/// A session that counts. Each write takes effect only if exactly those before it did. The slowest is noted.
+/// A session that increments a counter. Each write succeeds only if every earlier one ran exactly once. It also records
+/// the latency of the slowest write.
 pub struct Count {
     is_over: Arc<AtomicBool>,
     longest_ms: Arc<AtomicU64>,
@@ -41,7 +42,7 @@ impl Count {
             let _inside = runtime.enter();
             nodes.client()
         };
-        // On a thread of its own, so that the test does not delay the writes.
+        // Use a dedicated thread, so that the test does not delay the writes.
         let counting = std::thread::spawn(move || {
             runtime.block_on(async move {
                 let options = SessionOptions { request_timeout: MAX_WAIT, ..SessionOptions::default() };
@@ -67,12 +68,12 @@ impl Count {
         Self { is_over, longest_ms, done, counting }
     }
 
-    /// The longest time that a write took since the last call.
+    /// Returns the highest write latency since the last call, in milliseconds.
     pub fn take_longest(&self) -> u64 {
         self.longest_ms.swap(0, Ordering::Relaxed)
     }
 
-    /// Waits until this many more writes are done.
+    /// Waits until `writes` more writes have completed.
     pub fn more(&self, writes: u64) {
         let enough = self.done.load(Ordering::Relaxed) + writes;
         until("more writes are done", || self.done.load(Ordering::Relaxed) >= enough);
@@ -84,7 +85,7 @@ impl Count {
     }
 }
 
-/// Waits until these peers run a component, and have equal states.
+/// Waits until these peers run `component` and have identical states.
 pub fn until_on(nodes: &Nodes, peers: &[PeerId], component: Digest) {
     until("all replicas run the component and are equal", || {
         let all: Option<Vec<_>> = peers.iter().map(|peer| nodes.status(peer)).collect();
@@ -104,7 +105,7 @@ pub fn write_component(nodes: &Nodes, name: &str, bytes: &[u8]) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// Takes over 20 s: it works before, during and after an upgrade, and then a peer catches up.
+/// Takes over 20 s, because it writes before, during and after an upgrade, and then waits for a peer to catch up.
 #[test]
 fn an_upgrade_under_load_loses_and_repeats_no_write_and_reaches_a_node_that_was_down() {
     let mut nodes = Nodes::start(4);
@@ -131,7 +132,7 @@ fn an_upgrade_under_load_loses_and_repeats_no_write_and_reaches_a_node_that_was_
     nodes.start_node(away);
     until_runs(&nodes, &peers[away], Digest::of(&third));
     assert!(nodes.log(away).contains("asking a node for a component that is missing here"), "it had none");
-    // From now on snapshots are of the new backend.
+    // From now on, snapshots come from the new backend.
     count.more(500);
     println!("longest wait for a write: {} ms, with a node killed and an upgrade", count.take_longest());
     let count = count.end();
@@ -149,7 +150,7 @@ fn an_upgrade_under_load_loses_and_repeats_no_write_and_reaches_a_node_that_was_
     }
 }
 
-/// Waits until a peer runs a component. It may still have entries to apply.
+/// Waits until a peer runs `component`. It might still have entries to apply.
 pub fn until_runs(nodes: &Nodes, peer: &PeerId, component: Digest) {
     until("the peer runs the component", || {
         nodes.status(peer).is_some_and(|status| status["backend"] == component.to_string())
@@ -176,7 +177,7 @@ fn if_a_backend_does_not_accept_the_state_all_replicas_keep_the_old_one() {
     all_say("NOT UPGRADED");
     until_on(&nodes, &peers, Digest::of(KV));
 
-    // A backend may also refuse the state in its answer.
+    // A backend can also refuse the state by returning an error.
     let refused = runtime().block_on(async { nodes.client().upgrade(&peers[1], COUNTER.into(), None, MAX_WAIT).await });
     let is_refusal = |error: &MembershipError| {
         matches!(error, MembershipError::Failed(RequestError::NotUpgraded(UpgradeRefusal::Refused(_))))
@@ -215,7 +216,7 @@ fn an_impossible_upgrade_changes_nothing() {
     let alice = ["upgrade", &peer, "--backend", &next, "--as", "alice"];
     assert!(nodes.run_err(1, &alice).contains("admin certificate"));
 
-    // Without a quorum for the component the upgrade does not begin.
+    // The upgrade does not begin unless a quorum has the component.
     let leader = nodes.leader("kv");
     let others: Vec<_> = (0..3).filter(|number| *number != leader).collect();
     others.iter().for_each(|number| nodes.pause(*number));
@@ -228,7 +229,7 @@ fn an_impossible_upgrade_changes_nothing() {
     assert_eq!(status["upgrade"], serde_json::Value::Null);
 }
 
-/// The nodes get a newer zraft one by one, and one of them the old one again for a while.
+/// Simulates a rolling upgrade of zraft itself, in which one node is temporarily downgraded again.
 #[test]
 fn a_feature_of_a_newer_zraft_waits_until_the_last_node_runs_it() {
     const OLD: &str = "feature_level = 1";

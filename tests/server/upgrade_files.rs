@@ -1,4 +1,4 @@
-//! Nodes restart after upgrades: without the files of components, and with what they know of the upgrades.
+//! Tests node restarts after upgrades: missing component files, and what nodes remember of the upgrades.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use zraft::types::{Digest, PeerId};
 use crate::harness::{KV, Nodes, runtime, until};
 use crate::upgrade::{kv_with, until_on, until_runs, write_component};
 
-/// With these options there is a snapshot soon.
+/// Options that make peers take a snapshot early.
 const BUSY: [&str; 4] = ["--max-log-count", "60", "--min-log-percent", "1"];
 
 fn component_file(nodes: &Nodes, number: usize, component: Digest) -> PathBuf {
@@ -34,7 +34,7 @@ fn put_many(nodes: &Nodes, name: &str, prefix: &str) {
     });
 }
 
-/// Waits until these peers have a snapshot that is newer than an entry.
+/// Waits until these peers have a snapshot past `entry`.
 fn until_snapshots_after(nodes: &Nodes, peers: &[PeerId], entry: u64) {
     let snapshot = |peer: &PeerId| nodes.status(peer).and_then(|status| status["snapshot"].as_u64());
     until("there are snapshots", || peers.iter().all(|peer| snapshot(peer).is_some_and(|at| at > entry)));
@@ -54,7 +54,7 @@ fn a_missing_or_damaged_component_comes_from_another_node_and_other_clusters_are
     let second = upgrade(&nodes, &peers[0], 2);
     let away = (nodes.leader("kv") + 1) % 3;
 
-    // The snapshot does not need the component, but an entry of the log does.
+    // The snapshot does not need the component, but a log entry does.
     nodes.kill(away);
     fs::remove_file(component_file(&nodes, away, second)).unwrap();
     nodes.start_node(away);
@@ -82,7 +82,7 @@ fn a_missing_or_damaged_component_comes_from_another_node_and_other_clusters_are
         assert_eq!(nodes.status(&peers[away]).unwrap()["stopped"], serde_json::Value::Null);
     }
 
-    // All its components are gone.
+    // Delete all of the node's components.
     nodes.kill(away);
     fs::remove_dir_all(nodes.data(away).join("components")).unwrap();
     nodes.start_node(away);
@@ -127,7 +127,7 @@ fn a_component_that_no_node_has_is_named_and_used_as_soon_as_it_is_restored() {
     assert_eq!(nodes.status(&peer).unwrap()["stopped"], serde_json::Value::Null);
 }
 
-/// Takes over 20 s: each node is restarted after two upgrades and the snapshots that follow them.
+/// Takes over 20 s, because each node is restarted after two upgrades and the snapshots that follow them.
 #[test]
 fn a_node_whose_component_the_others_no_longer_have_gets_their_state() {
     let mut nodes = Nodes::start(3);
@@ -141,8 +141,8 @@ fn a_node_whose_component_the_others_no_longer_have_gets_their_state() {
     nodes.kill(away);
     let rest: Vec<_> = (0..3).filter(|number| *number != away).collect();
     let third = upgrade(&nodes, &peers[rest[0]], 3);
-    // Stops as soon as the others have dropped the entry that needs the second component. So they still have the log
-    // after the snapshot of the node that is down.
+    // Stop as soon as the others have dropped the entry that needs the second component, so that they still have the
+    // log after the stopped node's snapshot.
     until("the logs do not need the second component", || {
         nodes.run_ok(&["kv", "put", &peers[rest[0]].to_string(), "second", "x"]);
         let first = |number: &usize| nodes.status(&peers[*number]).and_then(|status| status["first"].as_u64());
@@ -161,7 +161,7 @@ fn a_node_whose_component_the_others_no_longer_have_gets_their_state() {
     assert_eq!(nodes.run_ok(&["kv", "get", &peers[away].to_string(), "second"]), "x");
 }
 
-/// After a restart a peer knows the result of an upgrade if its entry comes after the snapshot.
+/// After a restart, a peer knows the result of an upgrade only if its entry comes after the snapshot.
 #[test]
 fn a_peer_reports_its_latest_upgrade_until_it_is_restored_from_a_later_snapshot() {
     let mut nodes = Nodes::start(1);

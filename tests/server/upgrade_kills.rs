@@ -1,4 +1,4 @@
-//! Upgrades whose leader is killed or paused on the way, and an upgrade that two clients request.
+//! Tests upgrades whose leader is killed or paused midway, and an upgrade that two clients request concurrently.
 
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use zraft::types::{Digest, PeerId};
 use crate::harness::{KV, MAX_WAIT, Nodes, until};
 use crate::upgrade::{Count, kv_with, until_on, until_runs, write_component};
 
-/// When a leader is killed.
+/// The point in an upgrade at which the leader is killed.
 #[derive(Clone, Copy, Debug)]
 enum Moment {
     /// The leader has the component, and is about to send it to the others, which compile it.
@@ -17,7 +17,7 @@ enum Moment {
     AnotherHasIt,
     /// The entry is in the leader's log, and perhaps in others.
     Proposed,
-    /// The leader's machine runs the new backend. The client may or may not know that.
+    /// The leader's machine runs the new backend. The client might not know that yet.
     Applied,
 }
 
@@ -33,7 +33,7 @@ impl Moment {
         }
     }
 
-    /// Whether the entry cannot exist yet.
+    /// Returns whether the upgrade entry cannot exist yet.
     fn is_before_the_entry(self) -> bool {
         matches!(self, Self::LeaderHasIt)
     }
@@ -48,7 +48,7 @@ fn has_logged(nodes: &Nodes, number: usize, what: &str, component: Digest) -> bo
     nodes.log(number).lines().any(|line| line.contains(what) && line.contains(&component))
 }
 
-/// Waits for a condition that may hold only for a moment.
+/// Polls rapidly for a condition that might hold only briefly.
 fn as_soon_as(what: &str, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + MAX_WAIT;
     while !holds() {
@@ -57,7 +57,7 @@ fn as_soon_as(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-/// Begins an upgrade with a client that waits for its end.
+/// Spawns a client that starts an upgrade and waits for it to finish.
 fn begin_upgrade(nodes: &Nodes, peer: &PeerId, file: &str) -> Child {
     Command::new(env!("CARGO_BIN_EXE_zraft"))
         .args(["upgrade", &peer.to_string(), "--backend", file, "--timeout-ms", "30000"])
@@ -73,7 +73,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Takes over 20 s: a leader is killed at each of four moments, and each time another component is compiled.
+/// Takes over 20 s, because it kills a leader at each of four points and compiles a new component each time.
 #[test]
 fn an_upgrade_whose_leader_is_killed_reports_what_is_known_and_can_be_repeated() {
     let mut nodes = Nodes::start(3);
@@ -154,7 +154,7 @@ fn of_two_equal_upgrades_one_reports_that_the_other_was_done() {
     nodes.create("kv", "kv", &[]);
     let peers = nodes.peers("kv");
     let file = write_component(&nodes, "2.wasm", &kv_with(2));
-    // The nodes take longer to compile it than the other client takes to begin.
+    // Compilation takes longer than it takes the second client to start, so the two requests overlap.
     let upgrading = [0, 1].map(|number| begin_upgrade(&nodes, &peers[number], &file));
     let printed = upgrading.map(|upgrading| {
         let Output { status, stdout, stderr } = upgrading.wait_with_output().unwrap();
@@ -167,7 +167,7 @@ fn of_two_equal_upgrades_one_reports_that_the_other_was_done() {
         let status = nodes.run_ok(&["status", &peer.to_string()]);
         assert!(status.contains("since entry") && !status.contains("NOT UPGRADED"), "{status}");
     }
-    // Going back is another upgrade, whose entry names the present backend.
+    // A rollback is just another upgrade, whose entry names the current backend.
     let back = write_component(&nodes, "1.wasm", KV);
     assert!(nodes.run_ok(&["upgrade", &peers[0].to_string(), "--backend", &back]).contains("from entry"));
     until_on(&nodes, &peers, Digest::of(KV));
