@@ -1,4 +1,4 @@
-//! The kv backend as native code behind the trait that components have.
+//! The kv backend as native code, behind the same trait as components.
 
 use bytes::Bytes;
 use kv::Kv;

@@ -1,20 +1,20 @@
-//! Memory and processor time of processes, read from `/proc`.
+//! Reads the memory use and CPU time of processes from `/proc`.
 
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A process, by its ID.
+/// A process, identified by its ID.
 #[derive(Clone, Copy, Debug)]
 pub struct Process(pub u32);
 
 impl Process {
-    /// Memory in use, in bytes.
+    /// Returns the resident memory, in bytes.
     pub fn memory(self) -> u64 {
         self.status("VmRSS")
     }
 
-    /// The most memory that was in use since [`forget_peak`](Self::forget_peak), in bytes.
+    /// Returns the peak resident memory since [`forget_peak`](Self::forget_peak), in bytes.
     pub fn peak_memory(self) -> u64 {
         self.status("VmHWM")
     }
@@ -23,20 +23,20 @@ impl Process {
         fs::write(self.path().join("clear_refs"), "5").unwrap();
     }
 
-    /// The processor time of the whole process, threads that have ended included.
+    /// Returns the CPU time of the whole process, including threads that have exited.
     pub fn time(self) -> Duration {
         /// The unit of `/proc/PID/stat`, which is the same on all architectures.
         const TICK: Duration = Duration::from_millis(10);
         let stat = fs::read_to_string(self.path().join("stat")).unwrap();
-        // The name may contain spaces, and ends with the last bracket. User and system time are fields 14 and 15.
+        // The name can contain spaces and ends at the last parenthesis. User and system time are fields 14 and 15.
         let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
         fields.skip(11).take(2).map(|ticks| TICK * ticks.parse::<u32>().unwrap()).sum()
     }
 
-    /// The processor time of the threads whose names begin with `name`.
+    /// Returns the CPU time of the threads whose names begin with `name`.
     pub fn time_of(self, name: &str) -> Duration {
         let threads = fs::read_dir(self.path().join("task")).unwrap().map(|thread| thread.unwrap().path());
-        // A thread may end while this reads its files.
+        // A thread can exit while its files are being read.
         let named =
             threads.filter(|thread| fs::read_to_string(thread.join("comm")).is_ok_and(|own| own.starts_with(name)));
         let nanoseconds = named.filter_map(|thread| {

@@ -1,4 +1,4 @@
-//! The cost of commands and queries in a component, compared with the same code natively.
+//! Measures the cost of commands and queries in a component, compared with the same code running natively.
 
 use std::time::{Duration, Instant};
 
@@ -10,29 +10,29 @@ use zraft::wasm::WasmFactory;
 use super::judge::{judge, median};
 use super::native::NativeFactory;
 
-/// How often each of the two is measured, and for how long.
+/// The number of rounds for each side, and the duration of a round.
 const TURNS: usize = 25;
 const TURN: Duration = Duration::from_millis(20);
 
 const BATCHES: [usize; 4] = [1, 16, 128, 1024];
 const VALUE_BYTES: usize = 64;
 
-/// With few keys, all data is in the processor's caches, and the calls into the component weigh most. With many, memory
-/// does.
+/// With few keys, all data fits in the CPU caches and the calls into the component dominate. With many keys, memory
+/// access dominates.
 const KEYS: [usize; 2] = [1_000, 100_000];
 
-/// Commands and queries that are prepared before the measurement, and used repeatedly.
+/// The number of commands and queries that are prepared in advance and reused.
 const PREPARED: usize = 1 << 14;
 
-/// Commands in each call while a state is filled.
+/// The number of commands per call while filling a state.
 const FILLED_A_CALL: usize = 1024;
 
-/// The most that a command may cost in a component, compared with native code.
+/// Maximum cost of a command in a component, as a multiple of its native cost.
 const MOST_OF_NATIVE: f64 = 2.5;
-/// The number of keys and the batch size for which that must hold.
+/// The number of keys and the batch size to which the target applies.
 const JUDGED: (usize, usize) = (1_000, 128);
 
-/// Measures, prints the table, and returns whether the target holds.
+/// Runs the benchmark, prints the table, and returns whether the target is met.
 pub fn measure(component: &WasmFactory) -> bool {
     println!(
         "Puts of {VALUE_BYTES} bytes and gets, in ns each; medians of {TURNS} turns of {} ms.\n",
@@ -64,7 +64,7 @@ pub fn measure(component: &WasmFactory) -> bool {
     judge(&target, ratio, "", ratio <= MOST_OF_NATIVE)
 }
 
-/// Measures puts, `batch` in each call, for a line of the table.
+/// Measures puts in batches of `batch` and prints one row of the table.
 pub fn puts(keys: usize, batch: usize, commands: &[BackendCommand], sides: &mut [Box<dyn Backend>; 2]) -> f64 {
     line(keys, &format!("put, {batch:>4} a call"), sides, |side, number| {
         let at = (number * batch) % PREPARED;
@@ -73,8 +73,8 @@ pub fn puts(keys: usize, batch: usize, commands: &[BackendCommand], sides: &mut 
     })
 }
 
-/// Measures and prints a line of the table. Returns the median of the ratios of each turn, since the machine is about
-/// as fast for both parts of a turn.
+/// Measures and prints one row of the table. Returns the median of the per-round ratios, since the machine's speed is
+/// roughly constant within a round.
 fn line(
     keys: usize,
     name: &str,
@@ -89,7 +89,7 @@ fn line(
     ratio
 }
 
-/// Repeats a call for a turn, and returns the time for each command. `call` returns the number of its commands.
+/// Repeats a call for one round and returns the time per command. `call` returns how many commands it ran.
 fn nanoseconds(mut call: impl FnMut(usize) -> usize) -> f64 {
     let (started, mut calls, mut done) = (Instant::now(), 0, 0);
     while started.elapsed() < TURN {
@@ -108,7 +108,7 @@ pub fn fill(side: &mut dyn Backend, keys: usize, value_bytes: usize) {
     }
 }
 
-/// Puts of scattered keys.
+/// Generates puts of scattered keys.
 pub fn commands(keys: usize, value_bytes: usize) -> Vec<BackendCommand> {
     scattered(keys).enumerate().map(|(index, key)| put(index, key, value_bytes)).collect()
 }
@@ -127,7 +127,7 @@ fn key(number: usize) -> Vec<u8> {
     format!("key {number:08}").into_bytes()
 }
 
-/// Numbers below `keys`, scattered so that the processor cannot prefetch them. They are the same in each run.
+/// Generates numbers below `keys`, scattered so that the CPU cannot prefetch them. They are the same in every run.
 fn scattered(keys: usize) -> impl Iterator<Item = usize> {
     let mut state = 1u64;
     std::iter::repeat_with(move || {

@@ -1,4 +1,4 @@
-//! How much the cost of a write grows with the state, compared with the same code natively.
+//! Measures how the cost of a write grows with the state, compared with the same code running natively.
 
 use zraft::machine::{BackendFactory, Budget, Moment};
 use zraft::wasm::WasmFactory;
@@ -7,15 +7,15 @@ use super::calls::{commands, fill, puts};
 use super::judge::judge;
 use super::native::NativeFactory;
 
-/// A small state, and one of 1 GB.
+/// The number of keys in a small state and in a 1 GB state.
 const KEYS: [usize; 2] = [1_000, 4_000_000];
 const VALUE_BYTES: usize = 240;
 const BATCH: usize = 128;
 
-/// The most by which the cost may grow in a component, compared with its growth in native code.
+/// Maximum growth of the cost in a component, as a multiple of its growth in native code.
 const MOST_OF_NATIVE: f64 = 1.15;
 
-/// Measures, prints the table, and returns whether the target holds.
+/// Runs the benchmark, prints the table, and returns whether the target is met.
 pub fn measure(component: &WasmFactory) -> bool {
     println!("\nPuts of {VALUE_BYTES} bytes with a small state and with one of 1 GB, in ns each.\n");
     println!("   keys  call          | native  component | component/native");
@@ -23,7 +23,7 @@ pub fn measure(component: &WasmFactory) -> bool {
         let mut sides =
             [NativeFactory.init(Moment::default(), b"").unwrap(), component.init(Moment::default(), b"").unwrap()];
         for side in &mut sides {
-            // With small values, the overhead of each entry exceeds the configured memory.
+            // With small values, the per-entry overhead pushes the state over the configured memory budget.
             side.set_budget(Budget::Relaxed);
             fill(side.as_mut(), keys, VALUE_BYTES);
         }

@@ -1,4 +1,4 @@
-//! The time to compile a component, to load it from the cache, and to instantiate it.
+//! Measures the time to compile a component, to load it from the cache, and to instantiate it.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,11 @@ use super::{KV, factory};
 
 const TURNS: usize = 9;
 
-/// Instances and loads take too little time to be measured one by one.
+/// Instantiation and loading are too fast to time individually, so they are timed in batches of these sizes.
 const INSTANCES: u32 = 1000;
 const LOADS: u32 = 10;
 
-/// The most that a load from the cache may take, as a share of the time for compiling.
+/// Maximum time of a load from the cache, as a fraction of the compile time.
 const MOST_OF_COMPILE: f64 = 0.02;
 
 struct Turn {
@@ -23,7 +23,7 @@ struct Turn {
     instantiate: Duration,
 }
 
-/// Measures, prints the table, and returns whether the target holds.
+/// Runs the benchmark, prints the table, and returns whether the target is met.
 pub fn measure() -> bool {
     let turns: Vec<Turn> = (0..TURNS).map(|_| turn()).collect();
     let in_us = |part: fn(&Turn) -> Duration| median(turns.iter().map(|turn| part(turn).as_secs_f64() * 1e6).collect());
@@ -40,7 +40,7 @@ fn turn() -> Turn {
     let cache = tempfile::tempdir().unwrap();
     let wasm = Wasm::in_process(cache.path()).unwrap();
     let compile = time(|| drop(wasm.compile(KV).unwrap()));
-    // As after a restart, the engine is a new one.
+    // Use a new engine, as after a restart.
     let wasm = Wasm::in_process(cache.path()).unwrap();
     let load = time(|| (0..LOADS).for_each(|_| drop(wasm.compile(KV).unwrap()))) / LOADS;
     let factory = factory(&wasm);

@@ -1,12 +1,12 @@
-//! Measures the cost of running a backend as a component: `guests/dist/kv.wasm`, with all budgets on, compared with the
-//! same code natively behind the same trait.
+//! Measures the cost of running a backend as a component. It compares `guests/dist/kv.wasm`, with all budgets enabled,
+//! against the same code running natively behind the same trait.
 //!
 //! ```text
 //! cargo bench --bench component    # a minute, 3 GB of memory
 //! ```
 //!
-//! The targets are medians of ratios, each of two measurements in succession, so that other load on the machine hardly
-//! matters. The exit code is 1 when a target is missed.
+//! Each target is a median of ratios between two consecutive measurements, so other load on the machine has little
+//! effect. The exit code is 1 if a target is missed.
 
 mod calls;
 mod growth;
@@ -41,7 +41,7 @@ fn measure() -> bool {
     held.into_iter().all(|held| held)
 }
 
-/// Makes instances of the component as a cluster with the default settings does.
+/// Returns a factory that instantiates the component as a cluster with default settings would.
 fn factory(wasm: &Wasm) -> WasmFactory {
     wasm.compile(KV).unwrap().factory(ClusterId(1), Budgets::default())
 }

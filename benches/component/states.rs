@@ -1,4 +1,4 @@
-//! The rate at which a whole state is written to a snapshot and restored from it.
+//! Measures the rate at which a whole state is written to a snapshot and restored from it.
 
 use std::time::Instant;
 
@@ -13,17 +13,17 @@ use super::native::NativeFactory;
 
 const TURNS: usize = 3;
 
-/// A state of 100 MB.
+/// The number of entries in a 100 MB state.
 const ENTRIES: usize = 400_000;
 const VALUE_BYTES: usize = 240;
 
 /// The chunk size that nodes use.
 const CHUNK_BYTES: u32 = 256 << 10;
 
-/// Commands in each call while the state is filled.
+/// The number of commands per call while filling the state.
 const BATCH: usize = 1024;
 
-/// Measures and prints the table.
+/// Runs the benchmark and prints the table.
 pub fn measure(component: &WasmFactory) {
     println!("\nA state of {ENTRIES} entries with values of {VALUE_BYTES} bytes, in MB/s; medians of {TURNS} turns.\n");
     println!("         | native  component | component/native");
@@ -38,7 +38,7 @@ pub fn measure(component: &WasmFactory) {
     }
 }
 
-/// The rates of one turn, in MB/s.
+/// The rates of one round, in MB/s.
 struct Turn {
     snapshot: f64,
     restore: f64,

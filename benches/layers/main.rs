@@ -1,12 +1,12 @@
-//! Measures each layer separately, with Criterion: the cost of a request when nothing else runs.
+//! Criterion benchmarks of each layer in isolation. They measure the cost of a request when nothing else is running.
 //!
 //! ```text
 //! cargo bench --bench layers             # all, two minutes
 //! cargo bench --bench layers -- raft     # those whose names contain `raft`
 //! ```
 //!
-//! Some figures are of batches of 100, as they form under load. The store commits to a folder under `target/`, which
-//! must be on a real disk.
+//! Some benchmarks use batches of 100, like those that form under load. The store commits to a directory under
+//! `target/`, which must be on a real disk.
 
 #[path = "../common/native.rs"]
 mod native;
@@ -54,7 +54,7 @@ fn encoding(criterion: &mut Criterion) {
     });
 }
 
-/// The whole machine (sessions, hash chain and backend), with the same backend as native code and as a component.
+/// Benchmarks the whole machine (sessions, hash chain and backend), with the backend as native code and as a component.
 fn applying(criterion: &mut Criterion) {
     let folder = tempfile::tempdir().expect("a folder can be made");
     let wasm = Wasm::in_process(folder.path()).expect("the engine starts");
@@ -117,7 +117,7 @@ fn committing(criterion: &mut Criterion) {
     }
 }
 
-/// Entries with puts by clients without a session.
+/// Generates entries with puts from clients without a session.
 fn entries(first: u64, count: u64) -> Vec<Entry> {
     let entry = |index: u64| {
         let payload = Payload::Data(Command::Write { data: put(index) }.encode());
@@ -126,7 +126,7 @@ fn entries(first: u64, count: u64) -> Vec<Entry> {
     (first..first + count).map(entry).collect()
 }
 
-/// A put. The keys of successive numbers are scattered, so that the processor cannot prefetch them.
+/// Generates a put. Consecutive numbers map to scattered keys, so that the CPU cannot prefetch them.
 fn put(number: u64) -> Bytes {
     let key = number.wrapping_mul(6_364_136_223_846_793_005) >> 33;
     let key = format!("key-{:012}", key % KEYS).into_bytes();

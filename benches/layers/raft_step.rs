@@ -1,4 +1,4 @@
-//! The Raft core: three peers in memory, from a proposal until all of them know that it is committed.
+//! Benchmarks the Raft core with three peers in memory, from a proposal until all of them know that it is committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hint::black_box;
@@ -24,7 +24,7 @@ pub fn measure(criterion: &mut Criterion) {
     }
 }
 
-/// Peers without disks: their writes are reported as durable at once, and dropped.
+/// Peers without disks. Their writes are reported as durable immediately and then discarded.
 struct Peers {
     rafts: BTreeMap<Incarnation, Raft>,
     leader: Incarnation,
@@ -66,7 +66,7 @@ impl Peers {
         committed
     }
 
-    /// Carries out the effects of all peers until there are none.
+    /// Executes the effects of all peers until there are none left.
     fn run(&mut self) {
         let mut messages: VecDeque<Envelope> = VecDeque::new();
         loop {

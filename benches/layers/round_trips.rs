@@ -1,4 +1,4 @@
-//! The transport: requests over mutual TLS on loopback, answered as soon as they arrive.
+//! Benchmarks the transport with requests over mutual TLS on loopback, which are answered as soon as they arrive.
 
 use std::net::UdpSocket;
 
@@ -90,7 +90,7 @@ fn node_of(socket: &UdpSocket) -> NodeAddr {
     socket.local_addr().expect("it is bound").to_string().parse().expect("an address")
 }
 
-/// The credentials of a client, and of the node on this socket.
+/// Creates credentials for a client and for the node on `socket`.
 fn credentials(socket: &UdpSocket) -> (Credentials, Credentials) {
     let authority = CertificateAuthority::create("bench CA", 1).expect("a CA can be made");
     let of = |issued: Issued| {

@@ -1,4 +1,4 @@
-//! A backup of a large state: its time, compared with that of copying its file, and its effect on write latency.
+//! Measures a backup of a large state: its duration compared with copying its file, and its effect on write latency.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -16,7 +16,7 @@ const LIMITED_RATE: &str = "32MiB";
 const MOST_OF_COPY: f64 = 1.5;
 const MOST_OF_QUIET: f64 = 2.0;
 
-/// Measures, prints, and returns whether the targets hold.
+/// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(folder: &Path, megabytes: usize) -> bool {
     runtime().block_on(async {
         let large = Large::load(&folder.join("nodes"), megabytes).await;
@@ -40,7 +40,7 @@ pub fn measure(folder: &Path, megabytes: usize) -> bool {
         let (seconds, limited) = back_up(LIMITED_RATE).await;
         println!("a backup at {LIMITED_RATE}/s:   {seconds:.2} s,  writes {limited}");
         for _ in 0..ROUNDS {
-            // Like the copy, it replaces no file.
+            // Like the copy, the backup should not have to replace an existing file.
             fs::remove_file(&backup).unwrap();
             let (seconds, latencies) = back_up("0").await;
             let (from, to) = (backup.clone(), copy.clone());
@@ -71,7 +71,7 @@ pub fn measure(folder: &Path, megabytes: usize) -> bool {
     })
 }
 
-/// Does some work on a thread of its own while writes go on. Returns its time in seconds, and their latencies.
+/// Runs `work` on a separate thread while writes continue. Returns its duration in seconds and the write latencies.
 async fn timed(puts: &Puts, work: impl FnOnce() + Send + 'static) -> (f64, Latencies) {
     let mut seconds = 0.0;
     let working = async {

@@ -1,5 +1,5 @@
-//! How long a cluster accepts no writes after its leader's node is frozen, killed, or stopped with SIGTERM. And whether
-//! full load alone causes elections.
+//! Measures how long a cluster accepts no writes after its leader's node is frozen, killed, or stopped with SIGTERM.
+//! Also checks that full load alone causes no elections.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,14 +19,14 @@ use crate::load::start_with_defaults;
 
 const NODES: usize = 3;
 const ROUNDS: usize = 50;
-/// Writes that are started per second, whether or not earlier ones have finished.
+/// The number of writes started per second, whether or not earlier ones have finished.
 const RATE: u32 = 100;
-/// Writes between two rounds.
+/// The number of writes between two rounds.
 const WRITES_BETWEEN: u64 = 100;
 
-/// How long the cluster is under full load, if the command does not say.
+/// The default duration of the full-load phase.
 pub const LOAD_SECONDS: u64 = 120;
-/// Clients that write as fast as they can then.
+/// The number of clients in the full-load phase.
 const CLIENTS: usize = 64;
 
 /// Targets in milliseconds.
@@ -35,7 +35,7 @@ const MOST_AFTER_KILL: f64 = 150.0;
 const WORST_AFTER_KILL: f64 = 500.0;
 const MOST_AFTER_STOP: f64 = 200.0;
 
-/// Measures, prints, and returns whether the targets hold.
+/// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(folder: &Path, load_seconds: u64) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(folder);
@@ -117,8 +117,8 @@ fn has_no_elections_under_load(nodes: &Nodes, seconds: u64) -> bool {
     judge("elections under full load: none", elections, "", elections == 0.0)
 }
 
-/// Ends or freezes the leader's node once a round, and brings it back. Returns the longest time without a write in each
-/// round, in milliseconds.
+/// In each round, stops or freezes the leader's node and brings it back. Returns each round's longest time without a
+/// write, in milliseconds.
 fn rounds(
     nodes: &mut Nodes,
     writer: &Writer,
@@ -136,7 +136,7 @@ fn rounds(
         gaps.push(writer.longest_gap_since(at).as_secs_f64() * 1e3);
         println!("{name} {:>2}: {:>8.0} ms", round + 1, gaps[round]);
         bring_back(nodes, leader);
-        // The next round needs all three nodes, none far behind.
+        // The next round needs all three nodes, with none far behind.
         until("the node has caught up", || {
             let statuses: Option<Vec<_>> = nodes.peers("kv").iter().map(|peer| nodes.status(peer)).collect();
             let applied = |status: &serde_json::Value| status["applied"].as_u64();
@@ -149,7 +149,7 @@ fn rounds(
     gaps
 }
 
-/// A client on its own thread, which starts writes at a steady rate until this is dropped.
+/// A client on a dedicated thread that starts writes at a steady rate until it is dropped.
 struct Writer {
     results: Arc<Results>,
     thread: Option<JoinHandle<()>>,
@@ -158,13 +158,14 @@ struct Writer {
 #[derive(Default)]
 struct Results {
     is_over: AtomicBool,
-    /// When writes were answered.
+    /// The times at which writes were answered.
     done: Mutex<Vec<Instant>>,
     failed: AtomicU64,
 }
 
 impl Writer {
-    /// `has_ids`: the writes have request IDs, so the client repeats those that a leader has not answered.
+    /// Starts the client. If `has_ids` is set, writes carry request IDs, so the client retries those that a leader has
+    /// not answered.
     fn start(nodes: &Nodes, has_ids: bool) -> Self {
         let credentials = Credentials::load(&TlsFiles::in_folder(&nodes.certs(), "admin")).unwrap();
         let (results, peers) = (Arc::new(Results::default()), nodes.peers("kv"));
@@ -209,7 +210,7 @@ impl Writer {
         until("writes are answered", || self.done() >= target);
     }
 
-    /// The longest time without an answer since `at`.
+    /// Returns the longest time without an answer since `at`.
     fn longest_gap_since(&self, at: Instant) -> Duration {
         let done = self.results.done.lock().unwrap();
         let after: Vec<_> = std::iter::once(at).chain(done.iter().copied().filter(|done| *done > at)).collect();
@@ -226,7 +227,7 @@ async fn put(kv: &Kv, id: Option<String>) -> bool {
 impl Drop for Writer {
     fn drop(&mut self) {
         self.results.is_over.store(true, Ordering::Relaxed);
-        // A panic of the thread has already been printed.
+        // If the thread panicked, the panic has already been printed.
         self.thread.take().map(JoinHandle::join);
     }
 }

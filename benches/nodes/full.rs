@@ -1,4 +1,4 @@
-//! A kv that is filled to its memory budget: how long requests take, and a restart of all its nodes.
+//! Measures requests to a kv cluster that is filled to its memory budget, and a restart of all its nodes.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ const ROUNDS: usize = 500;
 const MOST_MS: f64 = 100.0;
 const MOST_SECONDS: f64 = 10.0;
 
-/// Measures, prints, and returns whether the targets hold.
+/// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(folder: &Path) -> bool {
     let runtime = runtime();
     let (mut large, longest) = runtime.block_on(async {

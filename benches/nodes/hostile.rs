@@ -1,4 +1,4 @@
-//! Write latency of a cluster while hostile clients, with and without valid certificates, attack its nodes.
+//! Measures a cluster's write latency while hostile clients, with and without valid certificates, attack its nodes.
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -22,23 +22,23 @@ use crate::load::{self, Latencies, Puts};
 const NODES: usize = 3;
 const KEYS: usize = 1000;
 const VALUE_BYTES: usize = 64;
-/// Writes per second to the measured cluster, and the length of a turn.
+/// The writes per second to the measured cluster, and the duration of a round.
 const RATE: u32 = 200;
 const TURN: Duration = Duration::from_secs(8);
-/// Turns of each case. The median counts, so that one stall of the machine does not.
+/// The number of rounds per case. The median is used, so a single stall of the machine does not affect the result.
 const TURNS: usize = 3;
 
-/// See `nice`.
+/// The highest nice value.
 const LOWEST_PRIORITY: i32 = 19;
 
-/// The most by which the p99 of writes may grow.
+/// Maximum factor by which the p99 write latency may grow.
 const MOST_OF_ALONE: f64 = 2.0;
 
-/// Attacks on each node per second. They run on the same processors as the nodes.
+/// The attacks per second on each node. The attackers run on the same CPUs as the nodes.
 const DATAGRAMS: u32 = 2_000;
 const RECONNECTS: u32 = 20;
 const UNREAD: u32 = 20;
-/// Unfinished requests on each node at a time.
+/// The number of concurrent unfinished requests on each node.
 const UNFINISHED: usize = 500;
 /// The usual size of a QUIC client's first datagram.
 const DATAGRAM_BYTES: usize = 1200;
@@ -57,9 +57,9 @@ const CASES: [(&str, Case); 5] = [
 enum Case {
     /// Datagrams that are not QUIC packets.
     Garbage,
-    /// Initial packets of connections that never continue, each of a new one.
+    /// Initial packets, each for a new connection that never continues.
     Forged,
-    /// Complete handshakes, one after the other.
+    /// Complete handshakes, one after another.
     Reconnects,
     /// Frames that stop in the middle.
     Unfinished,
@@ -67,7 +67,7 @@ enum Case {
     Unread,
 }
 
-/// Measures the cases whose names begin with `kind`, prints the results, and returns whether the target holds.
+/// Measures the cases whose names begin with `kind`, prints the results, and returns whether the target is met.
 pub fn measure(folder: &Path, kind: &str) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(folder);
@@ -94,7 +94,7 @@ pub fn measure(folder: &Path, kind: &str) -> bool {
         for (name, case) in CASES.into_iter().filter(|(name, _)| name.starts_with(kind)) {
             let mut ratios = Vec::new();
             for _ in 0..TURNS {
-                // The comparison runs just before, when the machine is about as fast.
+                // Measure the baseline right before each attack, while the machine's speed is about the same.
                 let alone = puts.at_rate(RATE, sleep(TURN)).await;
                 let hostile = Hostile::start(&nodes, case);
                 let beside = puts.at_rate(RATE, sleep(TURN)).await;
@@ -114,10 +114,10 @@ pub fn measure(folder: &Path, kind: &str) -> bool {
 /// Counts attacks: datagrams, handshakes, requests or replies.
 type AttackCount = Arc<AtomicU64>;
 
-/// Hostile clients on their own thread, until this is dropped.
+/// Runs hostile clients on a dedicated thread until it is dropped.
 ///
-/// The thread has the lowest priority: only the work that it causes on the nodes counts, since real clients would run
-/// on other machines.
+/// The thread has the lowest priority. Real attackers would run on other machines, so only the work that they cause on
+/// the nodes should count.
 struct Hostile {
     is_dropped: Arc<AtomicBool>,
     /// The number of attacks so far, in the unit of the case.
@@ -152,7 +152,7 @@ impl Hostile {
 impl Drop for Hostile {
     fn drop(&mut self) {
         self.is_dropped.store(true, Ordering::Relaxed);
-        // A panic of the thread has already been printed.
+        // If the thread panicked, the panic has already been printed.
         self.thread.take().map(std::thread::JoinHandle::join);
     }
 }
@@ -179,7 +179,7 @@ async fn datagrams(node: &NodeAddr, attacks: &AtomicU64, make: impl Fn(u64) -> V
     }
 }
 
-/// An initial packet (RFC 9000 section 17.2.2) with a new connection ID and random content.
+/// Builds an Initial packet (RFC 9000 section 17.2.2) with a new connection ID and junk content.
 fn first_packet(number: u64) -> Vec<u8> {
     let mut packet = vec![0xc3, 0, 0, 0, 1, 8];
     packet.extend_from_slice(&number.to_be_bytes());
@@ -196,7 +196,7 @@ async fn reconnect(credentials: Credentials, node: &NodeAddr, attacks: &AtomicU6
     let mut pace = pace(RECONNECTS);
     loop {
         pace.tick().await;
-        // The node may refuse the connection, as its limits demand.
+        // The node's limits might make it refuse the connection.
         let _ = endpoint.connect(node, Protocol::Client).await;
         attacks.fetch_add(1, Ordering::Relaxed);
     }
@@ -210,7 +210,7 @@ async fn leave_unfinished(credentials: Credentials, node: &NodeAddr, attacks: &A
         for _ in 0..UNFINISHED {
             let Ok((mut send, recv)) = connection.open_bi().await else { break };
             let size = 1_000_000_u32;
-            // The node may have refused the request already.
+            // The node might have refused the request already.
             let _ = send.write_all(&size.to_le_bytes()).await;
             let _ = send.write_all(&[0; 1000]).await;
             begun.push((send, recv));

@@ -1,5 +1,5 @@
-//! The cost of unused clusters: processor time, memory, datagrams, the start of their nodes, and the latency of a
-//! cluster that is used beside them.
+//! Measures the cost of unused clusters: CPU time, memory, datagrams, node startup time, and the latency of a busy
+//! cluster on the same nodes.
 
 use std::fs;
 use std::path::Path;
@@ -21,16 +21,16 @@ const KV: &[u8] = include_bytes!("../../guests/dist/kv.wasm");
 const NODES: usize = 3;
 /// The numbers of idle clusters to measure.
 const COUNTS: [usize; 3] = [1, 100, 1000];
-/// Clusters that are created at a time. A node allows no more creations at once.
+/// The number of clusters to create concurrently. This is the most that a node allows.
 const CREATED_AT_ONCE: usize = 16;
 /// How long to wait after the last creation or restart.
 const SETTLING: Duration = Duration::from_secs(50);
 /// How long to measure after that.
 const MEASURED: Duration = Duration::from_secs(20);
-/// How long a cluster is quiescent before its instances are dropped. It is less than `SETTLING`, so all are.
+/// How long a cluster is quiescent before its instances are dropped. This is less than `SETTLING`, so all are dropped.
 const DROP_AFTER: Duration = Duration::from_secs(10);
 
-/// The load on the cluster that is used.
+/// The load on the busy cluster.
 const KEYS: usize = 1000;
 const VALUE_BYTES: usize = 64;
 const RATE: u32 = 200;
@@ -41,16 +41,16 @@ const TURNS: usize = 3;
 const MOST_PERCENT: f64 = 10.0;
 const MOST_OF_ALONE: f64 = 1.5;
 
-/// The resources that all nodes together use.
+/// The total resource use of all nodes.
 struct Usage {
-    /// Processor time, in percent of one processor.
+    /// CPU time, as a percentage of one CPU.
     percent: f64,
     memory_bytes: u64,
-    /// Sent by the whole machine.
+    /// Counted for the whole machine.
     datagrams_per_second: f64,
 }
 
-/// Measures, prints, and returns whether the targets hold.
+/// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(folder: &Path) -> bool {
     let alone_before = alone(&folder.join("before"));
     let mut nodes = start(&folder.join("idle"));
@@ -105,7 +105,7 @@ fn start_node(nodes: &mut Nodes, number: usize) {
     nodes.start_node_with(number, &format!("guest_threads = 2\ndrop_idle_after_ms = {drop_after_ms}"));
 }
 
-/// The p50 of writes to a cluster that is alone on its nodes, in milliseconds.
+/// Returns the p50 write latency of a cluster that is alone on its nodes, in milliseconds.
 fn alone(folder: &Path) -> f64 {
     busy(&start(folder))
 }
@@ -154,7 +154,7 @@ fn memory(nodes: &Nodes) -> u64 {
     processes(nodes).iter().map(|process| process.memory()).sum()
 }
 
-/// The resources that the nodes use once all idle clusters are quiescent.
+/// Measures the nodes' resource use once all idle clusters are quiescent.
 fn usage_of(nodes: &Nodes) -> Usage {
     std::thread::sleep(SETTLING);
     let processes = processes(nodes);
@@ -211,14 +211,14 @@ async fn until_led(nodes: &Nodes, count: usize) {
     }
 }
 
-/// The number of peers on a node that lead and have applied their whole log.
+/// Counts the peers on a node that are leaders and have applied their entire log.
 async fn leaders_on(client: &Client, node: &NodeAddr) -> usize {
     let Ok(status) = client.status(node).await else { return 0 };
     let leads = |peer: &PeerId, role| role == RoleName::Leader && peer.name().starts_with("idle-");
     status.peers.iter().filter(|peer| leads(&peer.peer, peer.role) && peer.applied == peer.last).count()
 }
 
-/// UDP datagrams that this machine has sent so far.
+/// Returns the number of UDP datagrams that this machine has sent so far.
 fn datagrams_sent() -> u64 {
     let lines = fs::read_to_string("/proc/net/snmp").unwrap();
     let mut udp = lines.lines().filter(|line| line.starts_with("Udp: "));

@@ -1,5 +1,5 @@
-//! The cost of WebAssembly for a whole cluster: the same load on nodes that run the kv component, and on nodes that run
-//! the same code natively. All nodes are processes of this program, so that nothing else differs.
+//! Measures the cost of WebAssembly for a whole cluster, by putting the same load on nodes that run the kv component
+//! and on nodes that run the same code natively. All nodes are processes of this program, so nothing else differs.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ const TURNS: usize = 5;
 const CLIENTS: &str = "256";
 const SECONDS: &str = "8";
 
-/// The least share of the native throughput: the component may cost at most a fifth more.
+/// Minimum fraction of the native throughput. The component may cost at most 20% more.
 const LEAST_SHARE: f64 = 1.0 / 1.2;
 
 /// Runs a node until it is killed.
@@ -38,7 +38,7 @@ pub fn serve(kind: &str, config: &Path) -> bool {
     true
 }
 
-/// Measures, prints, and returns whether the target holds.
+/// Runs the benchmark, prints the results, and returns whether the target is met.
 pub fn measure(folder: &Path) -> bool {
     let program = std::env::current_exe().expect("the system tells which program this is");
     let program = program.to_str().expect("its path is text");

@@ -10,7 +10,7 @@ use zraft::types::PeerId;
 use crate::harness::Nodes;
 use crate::load::{self, Puts};
 
-/// A kv holds little more than this with such values and the default memory budget.
+/// Roughly the most that a kv cluster holds with these values and the default memory budget.
 pub const FULL_MEGABYTES: usize = 740;
 
 /// The size of each value.
@@ -19,11 +19,11 @@ const KEY_BYTES: usize = 12;
 
 const NODES: usize = 3;
 const NAME: &str = "kv";
-/// How long nothing may change until the cluster counts as quiet.
+/// The cluster counts as quiet once nothing has changed for this long.
 const QUIET: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(50);
 
-/// The number of keys of a state of this size, counting keys and values.
+/// Returns the number of entries in a state of this size, counting both keys and values.
 pub fn entries(megabytes: usize) -> usize {
     megabytes * 1_000_000 / (KEY_BYTES + VALUE_BYTES)
 }
@@ -34,18 +34,18 @@ pub async fn create(nodes: &Nodes, client: &Client, name: &str) {
     client.create(NewCluster::new(nodes.peers(name), kv.as_slice().into())).await.unwrap();
 }
 
-/// The status of a replica.
+/// Returns the status of a replica.
 pub async fn status_of(client: &Client, peer: &PeerId) -> PeerStatus {
     let status = client.status(peer.node()).await.unwrap();
     status.peers.into_iter().find(|status| status.peer == *peer).unwrap()
 }
 
-/// Three nodes with a cluster whose state was loaded.
+/// Three nodes with a cluster whose state has been loaded.
 pub struct Large {
     pub nodes: Nodes,
     pub peers: Vec<PeerId>,
     pub client: Client,
-    /// Puts to the keys of the state.
+    /// A load of puts to the keys of the state.
     pub puts: Puts,
 }
 
@@ -70,7 +70,7 @@ impl Large {
         large
     }
 
-    /// Puts to a thousand keys with small values.
+    /// Returns a load of small puts to a thousand keys.
     pub fn small_puts(&self) -> Puts {
         Puts::new(load::kv(&self.nodes, NAME), 1000, 128)
     }
@@ -79,7 +79,7 @@ impl Large {
         status_of(&self.client, &self.peers[number]).await
     }
 
-    /// Waits until all replicas have applied the same and write no snapshot.
+    /// Waits until all replicas have applied the same entries and none is writing a snapshot.
     pub async fn until_quiet(&self) {
         let (mut before, mut since) = (Vec::new(), Instant::now());
         while since.elapsed() < QUIET {

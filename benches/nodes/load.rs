@@ -1,4 +1,4 @@
-//! A load of writes, at a steady rate or as fast as possible.
+//! Write loads, either at a steady rate or as fast as possible.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -10,22 +10,22 @@ use zraft::client::{Kv, LightSession, SessionOptions};
 
 use crate::harness::{MAX_WAIT, Nodes};
 
-/// Concurrent writes of a load that is as fast as possible.
+/// The number of concurrent writes at full speed.
 const WRITERS: usize = 32;
 
-/// Options with long timeouts, so that no request fails because a node is slow.
+/// Returns options with long timeouts, so that no request fails because a node is slow.
 pub fn patient() -> SessionOptions {
     let long = 4 * MAX_WAIT;
     SessionOptions { request_timeout: long, attempt_timeout: long, ..SessionOptions::default() }
 }
 
-/// Starts a node with as many wasm workers as it has by default. The nodes of tests have one.
+/// Starts a node with the default number of wasm workers. The test harness would give it only one.
 pub fn start_with_defaults(nodes: &mut Nodes, number: usize) {
     let threads = std::thread::available_parallelism().unwrap();
     nodes.start_node_with(number, &format!("guest_threads = {threads}"));
 }
 
-/// A key-value session with long timeouts.
+/// Creates a key-value client with long timeouts.
 pub fn kv(nodes: &Nodes, name: &str) -> Kv {
     Kv::new(LightSession::with_options(nodes.client(), nodes.peers(name), patient()))
 }
@@ -43,7 +43,7 @@ impl Latencies {
         self.0.extend(more.0);
     }
 
-    /// A percentile, in milliseconds.
+    /// Returns a percentile, in milliseconds.
     pub fn percentile(&self, percent: usize) -> f64 {
         let mut all = self.0.clone();
         all.sort_unstable();
@@ -59,7 +59,7 @@ impl fmt::Display for Latencies {
     }
 }
 
-/// Puts of values of one size, to a number of keys in turn.
+/// A load that puts values of one size to a number of keys in turn.
 #[derive(Clone)]
 pub struct Puts {
     kv: Rc<Kv>,
@@ -75,7 +75,7 @@ impl Puts {
         Self { kv: Rc::new(kv), keys, value, next: Rc::default() }
     }
 
-    /// The number of puts that were started so far.
+    /// Returns the number of puts started so far.
     pub fn begun(&self) -> usize {
         self.next.get()
     }
@@ -118,8 +118,8 @@ impl Puts {
     }
 }
 
-/// Starts writes at a steady rate until `until` completes, whether or not earlier ones have finished. Each is timed
-/// from the moment at which it was due.
+/// Starts writes at a steady rate until `until` completes, whether or not earlier ones have finished. Each write is
+/// timed from when it was due.
 pub async fn at_rate(
     per_second: u32,
     write: impl AsyncFn() + Clone + 'static,

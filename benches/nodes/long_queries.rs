@@ -1,4 +1,4 @@
-//! Latency of a cluster's writes and short queries while its leader answers one long query after the other.
+//! Measures the latency of a cluster's writes and short queries while its leader answers one long query after another.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -17,18 +17,18 @@ use crate::service_state::LEDGER;
 const HOSTILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/hostile.wasm");
 
 const NODES: usize = 3;
-/// Writes per second, and as many short queries.
+/// The rate of writes, and also of short queries, per second.
 const RATE: u32 = 200;
 const TURN: Duration = Duration::from_secs(4);
 const TURNS: usize = 5;
-/// The rows that a query of the service reads, and the clients that write them first.
+/// The number of rows that a query of the service reads, and the number of clients that write them first.
 const ROWS: usize = 100_000;
 const WRITERS: usize = 250;
 
 const KINDS: [&str; 2] = ["writes", "queries"];
 const MOST_OF_ALONE: f64 = 2.0;
 
-/// Measures, prints, and returns whether the targets hold.
+/// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(folder: &Path) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(folder);
@@ -36,7 +36,7 @@ pub fn measure(folder: &Path) -> bool {
     nodes.create("backend", HOSTILE, &[]);
     nodes.create("service", LEDGER, &[]);
     runtime().block_on(async {
-        // This query runs until it has no more fuel.
+        // This query runs until it is out of fuel.
         let (light, short) = (at_leader(&nodes, "backend"), Short::of(&nodes, "backend", "x".into(), "x".into()));
         let mut holds = short.compare("a backend", async || drop(light.query("loop").await)).await;
         let (session, _) =
@@ -61,7 +61,7 @@ fn at_leader(nodes: &Nodes, name: &str) -> LightSession {
     LightSession::with_options(nodes.client(), vec![nodes.peers(name).swap_remove(nodes.leader(name))], patient())
 }
 
-/// The requests of other clients.
+/// The short requests of other clients.
 struct Short {
     session: Rc<LightSession>,
     command: Bytes,
@@ -73,7 +73,7 @@ impl Short {
         Self { session: Rc::new(at_leader(nodes, name)), command, query }
     }
 
-    /// The latencies of writes and of queries in one turn.
+    /// Measures the latencies of writes and queries for one round.
     async fn measure(&self) -> [Latencies; 2] {
         let (session, command) = (Rc::clone(&self.session), self.command.clone());
         let write = async move || drop(session.write(command.clone()).await.unwrap());

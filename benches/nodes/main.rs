@@ -1,35 +1,35 @@
-//! Measures real nodes: three processes of the zraft binary on this machine, and a client.
+//! Benchmarks real nodes: three processes of the zraft binary on this machine, and a client.
 //!
 //! ```text
 //! cargo bench --bench nodes -- state         # snapshots of 1 MB, 100 MB and a full kv under load; ten minutes
 //! cargo bench --bench nodes -- state 100     # of 100 MB
-//! cargo bench --bench nodes -- transfer      # a snapshot of a full kv sent to a node, beside plain TCP; five minutes
+//!     cargo bench --bench nodes -- transfer      # sending a snapshot of a full kv, versus plain TCP; five minutes
 //! cargo bench --bench nodes -- transfer 100  # of 100 MB
 //! cargo bench --bench nodes -- neighbours    # writes beside clusters with hostile components; three minutes
 //! cargo bench --bench nodes -- queries       # requests beside long queries of the same cluster; two minutes
 //! cargo bench --bench nodes -- hostile       # writes beside hostile clients; five minutes
 //! cargo bench --bench nodes -- hostile unread  # one kind: garbage, forged, reconnects, unfinished or unread
 //! cargo bench --bench nodes -- native        # writes with kv as a component and natively; two minutes
-//! cargo bench --bench nodes -- failover      # time without writes without the leader; seven minutes
-//! cargo bench --bench nodes -- failover 3600 # with an hour of full load before, which must cause no election
+//!     cargo bench --bench nodes -- failover      # time without writes after losing the leader; seven minutes
+//!     cargo bench --bench nodes -- failover 3600 # with an hour of full load first, which must cause no election
 //! cargo bench --bench nodes -- idle          # 1, 100 and 1,000 unused clusters; ten minutes
 //! cargo bench --bench nodes -- start         # a node's start with a full kv and a long log; four minutes
 //! cargo bench --bench nodes -- start 100     # with 100 MB
-//! cargo bench --bench nodes -- backup        # a backup of a full kv under load, beside a copy of its file; three minutes
+//!     cargo bench --bench nodes -- backup        # a backup of a full kv under load, versus a file copy; three minutes
 //! cargo bench --bench nodes -- backup 100    # of 100 MB
 //! cargo bench --bench nodes -- full          # requests to a full kv, and its restart; two minutes
 //! cargo bench --bench nodes -- scrape        # /metrics of a node with 1,000 clusters; three minutes
-//! cargo bench --bench nodes -- streams       # 10,000 event streams on one node; three minutes; needs `ulimit -Hn` of 16,000
+//!     cargo bench --bench nodes -- streams       # 10,000 event streams; three minutes; needs `ulimit -Hn` of 16,000
 //! cargo bench --bench nodes -- streams tls   # one scenario: plain, tls or broadcast
 //! cargo bench --bench nodes -- service       # a service with 20 GB of state: memory and restarts; five minutes
 //! cargo bench --bench nodes -- service 2     # with 2 GB
 //! ```
 //!
-//! The data is in a new folder under `target/`, or under `ZRAFT_BENCH_DIR`, which must be on a real disk. A full kv
-//! (740 MB) takes up to 12 GB of memory and 15 GB of disk. The nodes and the client share this machine's processors, and the
-//! nodes write their snapshots at the same time; other load disturbs the figures.
+//! Data goes to a new directory under `target/` or `ZRAFT_BENCH_DIR`, which must be on a real disk. A full kv (740 MB)
+//! takes up to 12 GB of memory and 15 GB of disk. The nodes and the client share this machine's CPUs, and the nodes
+//! write their snapshots at the same time. Other load on the machine distorts the results.
 //!
-//! The exit code is 1 when a target is missed.
+//! The exit code is 1 if a target is missed.
 
 mod backup;
 mod failover;
@@ -62,7 +62,7 @@ use std::process::ExitCode;
 
 use tempfile::TempDir;
 
-/// The allocator of the zraft binary, since `in_place` runs nodes in this program.
+/// The same allocator as in the zraft binary, since `in_place` runs nodes inside this program.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -96,7 +96,7 @@ fn main() -> ExitCode {
         ["service", gigabytes] => service_state::measure(folder().path(), gigabytes.parse().expect(USAGE)),
         ["native"] => in_place::measure(folder().path()),
         [in_place::NODE, kind, .., config] => in_place::serve(kind, Path::new(config)),
-        // A plain `cargo bench` runs this too, and should not take half an hour for it.
+        // A plain `cargo bench` also runs this program, and should not spend half an hour on it.
         [] => {
             println!("{USAGE}");
             true

@@ -1,4 +1,4 @@
-//! Write latency of a cluster while other clusters on its nodes run hostile components.
+//! Measures a cluster's write latency while other clusters on its nodes run hostile components.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,19 +16,19 @@ const BROKEN: &[u8] = include_bytes!("../../tests/components/broken.wasm");
 const NODES: usize = 3;
 const KEYS: usize = 1000;
 const VALUE_BYTES: usize = 64;
-/// Writes per second to the measured cluster, and the length of each case.
+/// The writes per second to the measured cluster, and the duration of each case.
 const RATE: u32 = 200;
 const TURN: Duration = Duration::from_secs(8);
 
-/// The most by which the p99 of writes may grow.
+/// Maximum factor by which the p99 write latency may grow.
 const MOST_OF_ALONE: f64 = 2.0;
 
-/// Configurations of the hostile component: what it does with every tenth command, or with each query.
+/// Configurations of the hostile component. They select what it does on every tenth command, or on every query.
 const COMMANDS: [&str; 8] =
     ["loops", "hungry", "traps", "short", "leaks", "floods", "snapshot-endless", "snapshot-traps"];
 const QUERIES: [&str; 2] = ["query-loops", "query-traps"];
 
-/// Measures, prints, and returns whether the target holds.
+/// Runs the benchmark, prints the results, and returns whether the target is met.
 pub fn measure(folder: &Path) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(folder);
@@ -46,7 +46,7 @@ pub fn measure(folder: &Path) -> bool {
         println!("{:<18}| alone: p50  p99  worst, ms | beside: p50  p99  worst, ms | p99 beside/alone", "the other");
         let mut worst = 0.0f64;
         for config in COMMANDS.into_iter().chain(QUERIES) {
-            // The comparison runs just before, when the machine is about as fast.
+            // Measure the baseline right before each case, while the machine's speed is about the same.
             let alone = puts.at_rate(RATE, tokio::time::sleep(TURN)).await;
             let beside = beside(&nodes, &puts, config).await;
             let ratio = beside.percentile(99) / alone.percentile(99);
@@ -61,7 +61,7 @@ pub fn measure(folder: &Path) -> bool {
 /// Measures writes while another cluster is kept busy with a hostile component.
 async fn beside(nodes: &Nodes, puts: &Puts, config: &'static str) -> Latencies {
     let component = Bytes::from_static(BROKEN);
-    // Snapshots are due early, as some of the components misbehave there.
+    // Take snapshots early, because some of the components misbehave during them.
     let settings = Settings { max_log_count: 100, ..Settings::default() };
     let new = NewCluster { config: config.into(), settings, ..NewCluster::new(nodes.peers(config), component) };
     nodes.client().create(new).await.unwrap();

@@ -1,4 +1,4 @@
-//! What a scrape of `/metrics` takes on a node with many clusters.
+//! Measures the cost of scraping `/metrics` on a node with many clusters.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,21 +11,22 @@ use crate::judge::{judge, median};
 
 const NODES: usize = 3;
 const CLUSTERS: usize = 1000;
-/// How long the nodes have to calm down after the last creation.
+/// How long to let the nodes settle after the last creation.
 const SETTLING: Duration = Duration::from_secs(15);
 const SCRAPES: usize = 50;
-/// Prometheus asks at intervals, so what a scrape needs is not in the processor's caches.
+/// The pause between scrapes. Prometheus scrapes at intervals, so the data that a scrape needs is not in the CPU
+/// caches.
 const PAUSE: Duration = Duration::from_millis(200);
 
 const MOST_MS: f64 = 20.0;
 const MOST_MEGABYTES: f64 = 2.0;
 
-/// Measures, prints, and returns whether the targets hold.
+/// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(folder: &Path) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(folder);
     for number in 0..NODES {
-        // The TCP port has the number of the UDP port.
+        // HTTP uses the same port number as QUIC.
         let address = nodes.address(number).to_string();
         nodes.start_node_with(number, &format!("http_addr = \"{address}\""));
     }
@@ -41,7 +42,7 @@ pub fn measure(folder: &Path) -> bool {
     judge("its size: below 2 MB", megabytes, " MB", megabytes < MOST_MEGABYTES) && is_fast
 }
 
-/// The time of a scrape in ms, and its size in bytes.
+/// Performs a scrape and returns its duration in milliseconds and its size in bytes.
 fn scrape(address: &str) -> (f64, usize) {
     std::thread::sleep(PAUSE);
     let begun = Instant::now();

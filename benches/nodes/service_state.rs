@@ -1,5 +1,5 @@
-//! A service whose state is larger than the node's memory: what the node takes of it, and how soon it serves after
-//! `kill -9`. There is one node, since each needs a disk for all of the state.
+//! Measures a service whose state is larger than the node's memory: how much memory the node uses, and how soon it
+//! serves again after `kill -9`. There is only one node, since each would need disk space for the whole state.
 
 use std::path::Path;
 use std::time::Instant;
@@ -20,13 +20,13 @@ pub const LEDGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/
 const DOCUMENT_BYTES: u64 = 4_000;
 const DOCUMENTS_PER_CALL: u64 = 250;
 const WRITERS: u64 = 4;
-/// Documents that are read back after each restart, from all over the state.
+/// The number of documents, sampled from the whole state, that are read back after each restart.
 const SAMPLES: u64 = 2_000;
 
 const MOST_SECONDS: f64 = 5.0;
 const MOST_GIBIBYTES: f64 = 2.0;
 
-/// Measures at half of the size and at all of it, prints, and returns whether the targets hold.
+/// Runs the benchmark at half and at full size, prints the results, and returns whether the targets are met.
 pub fn measure(folder: &Path, gigabytes: u64) -> bool {
     let mut nodes = Nodes::prepare(1);
     nodes.keep_data_in(folder);
@@ -39,7 +39,7 @@ pub fn measure(folder: &Path, gigabytes: u64) -> bool {
         runtime.block_on(fill(&nodes, first, end));
         let rate = (half * DOCUMENT_BYTES) as f64 / 1e6 / begun.elapsed().as_secs_f64();
         peak_bytes = peak_bytes.max(Process(nodes.process_id(0)).peak_memory());
-        // In the middle of a checkpoint, and with more changes behind it.
+        // Kill the node in the middle of a checkpoint, with further changes pending.
         nodes.kill(0);
         let begun = Instant::now();
         nodes.start_node(0);

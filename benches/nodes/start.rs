@@ -1,4 +1,4 @@
-//! How long a node takes from its start until it answers a read, with a large state and a long log behind its snapshot.
+//! Measures the time from a node's start until it answers a read, with a large state and a long log after its snapshot.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,18 +10,18 @@ use crate::judge::{judge, median};
 use crate::large::Large;
 use crate::load;
 
-/// Entries behind the last snapshot.
+/// The number of entries after the last snapshot.
 const ENTRIES: u64 = 100_000;
-/// The node that is killed and started.
+/// The node that is killed and restarted.
 const NODE: usize = 2;
 const ROUNDS: usize = 3;
 const LOOK: Duration = Duration::from_millis(50);
-/// How long the client waits for an answer before it asks again.
+/// How long the client waits for an answer before it retries.
 const ATTEMPT: Duration = Duration::from_millis(100);
 
 const MOST_SECONDS: f64 = 5.0;
 
-/// Measures, prints, and returns whether the target holds.
+/// Runs the benchmark, prints the results, and returns whether the target is met.
 pub fn measure(folder: &Path, megabytes: usize) -> bool {
     let runtime = runtime();
     let mut large = runtime.block_on(Large::load(folder, megabytes));
@@ -42,8 +42,8 @@ pub fn measure(folder: &Path, megabytes: usize) -> bool {
     judge("from a node's start to its answer to a read: at most 5 s", seconds, " s", seconds <= MOST_SECONDS)
 }
 
-/// Writes small values until the node's log has `ENTRIES` behind its snapshot. An unused cluster takes another snapshot,
-/// so the node is killed at once.
+/// Writes small values until the node's log has `ENTRIES` entries after its snapshot. The caller must kill the node
+/// immediately, because an idle cluster takes another snapshot.
 async fn lengthen_log(large: &Large) {
     let is_long = async {
         while behind_snapshot(large).await < ENTRIES {
@@ -59,7 +59,7 @@ async fn behind_snapshot(large: &Large) -> u64 {
     status.last.0 - status.snapshot.0
 }
 
-/// Reads a key from the started node alone.
+/// Reads a key from the restarted node only.
 async fn read(large: &Large) {
     let options = SessionOptions { attempt_timeout: ATTEMPT, ..load::patient() };
     let session = LightSession::with_options(large.nodes.client(), vec![large.peers[NODE].clone()], options);

@@ -1,4 +1,4 @@
-//! The cost of a large state: memory, and snapshots under load.
+//! Measures the cost of a large state: memory use, and snapshots under load.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,17 +19,17 @@ pub const MEGABYTES: [usize; 3] = [1, 100, FULL_MEGABYTES];
 const NODES: usize = 3;
 const NAME: &str = "kv";
 
-/// Writes per second where latencies are measured.
+/// The writes per second while latencies are measured.
 const RATE: u32 = 500;
-/// How long writes are measured without a snapshot. One stall of the disk must be less than a hundredth of it.
+/// How long writes are measured without a snapshot. A single disk stall must be less than 1% of this.
 const WITHOUT: Duration = Duration::from_secs(40);
-/// Measuring during snapshots ends after this many writes, or after `MOST_SNAPSHOTS`.
+/// The measurement during snapshots ends after this many writes, or after `MOST_SNAPSHOTS` snapshots.
 const ENOUGH_WRITES: usize = 1000;
 const MOST_SNAPSHOTS: usize = 5;
 
-/// The most by which the p99 of writes may grow.
+/// Maximum factor by which the p99 write latency may grow.
 const MOST_OF_QUIET: f64 = 2.0;
-/// The least size for which the target is checked. With less there are too few writes during a snapshot.
+/// Minimum size at which the target is checked. With a smaller state, too few writes happen during a snapshot.
 const JUDGED_FROM_MEGABYTES: usize = FULL_MEGABYTES;
 
 /// A node counts as idle after this long without background work.
@@ -40,7 +40,7 @@ const LOOK: Duration = Duration::from_millis(10);
 const WASM_WORKERS: &str = "zraft-guest";
 const SNAPSHOT_THREAD: &str = "zraft-snapshot";
 
-/// Measures, prints, and returns whether the target holds.
+/// Runs the benchmark, prints the results, and returns whether the target is met.
 pub fn measure(folder: &Path, megabytes: &[usize]) -> bool {
     println!(
         "{NODES} nodes, values of {VALUE_BYTES} bytes, {RATE} writes a second where they are timed. \
@@ -104,8 +104,8 @@ impl Scenario {
         }
     }
 
-    /// Measures writes while no snapshot is made. Returns their latencies, and the wasm workers' processor time for
-    /// each.
+    /// Measures writes while no snapshot is being taken. Returns their latencies and the wasm workers' CPU time per
+    /// write.
     async fn without_snapshot(&self) -> (Latencies, Duration) {
         loop {
             self.until_quiet().await;
@@ -170,7 +170,8 @@ impl Scenario {
         }
     }
 
-    /// Waits until all replicas are equal, no snapshot is being written, and the system has flushed its page cache.
+    /// Waits until all replicas have converged, no snapshot is being written, and the system has flushed its page
+    /// cache.
     async fn until_quiet(&self) {
         let (mut last, mut since) = (self.activity().await, Instant::now());
         while since.elapsed() < QUIET {
@@ -184,13 +185,13 @@ impl Scenario {
         assert!(written.is_ok_and(|status| status.success()), "sync");
     }
 
-    /// Figures that change while a node is busy.
+    /// Returns counters that change while a node is busy.
     async fn activity(&self) -> (Vec<u64>, Duration, u64) {
         let busy = self.processes.iter().map(|node| node.time_of(WASM_WORKERS).as_millis() as u64).sum();
         (self.snapshots().await, self.snapshot_time(), busy)
     }
 
-    /// The entry of each replica's snapshot.
+    /// Returns the index of each replica's snapshot.
     async fn snapshots(&self) -> Vec<u64> {
         let mut snapshots = Vec::new();
         for peer in self.nodes.peers(NAME) {
@@ -199,12 +200,12 @@ impl Scenario {
         snapshots
     }
 
-    /// Processor time of the threads that make snapshots.
+    /// Returns the CPU time of the snapshot threads.
     fn snapshot_time(&self) -> Duration {
         Duration::from_secs_f64(self.max_of_nodes(|node| node.time_of(SNAPSHOT_THREAD).as_secs_f64()))
     }
 
-    /// Processor time of the wasm workers.
+    /// Returns the CPU time of the wasm workers.
     fn worker_time(&self) -> Duration {
         Duration::from_secs_f64(self.max_of_nodes(|node| node.time_of(WASM_WORKERS).as_secs_f64()))
     }
@@ -214,7 +215,7 @@ impl Scenario {
     }
 }
 
-/// The entry of a replica's snapshot.
+/// Returns the index of a replica's snapshot.
 async fn snapshot_of(client: &Client, peer: &PeerId) -> u64 {
     large::status_of(client, peer).await.snapshot.0
 }

@@ -1,6 +1,7 @@
-//! What 10,000 event streams cost a node, and how fast it answers probes and calls beside them.
+//! Measures what 10,000 event streams cost a node, and how fast it answers probes and calls while they are open.
 //!
-//! Each stream has a connection and a user of its own, as browser tabs behind a proxy have. All are at the first of three nodes.
+//! Each stream has its own connection and user, like browser tabs behind a proxy. All connect to the first of three
+//! nodes.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -20,12 +21,12 @@ use crate::usage::Process;
 
 const NODES: usize = 3;
 const STREAMS: usize = 10_000;
-/// Threads that open streams at the same time.
+/// The number of threads that open streams concurrently.
 const OPENERS: usize = 8;
-/// The seats of an event, and so the most calls that change its answer.
+/// The number of seats per event, which bounds the number of calls that change its answer.
 const SEATS: usize = 100;
 const MAX_CALLS: usize = 1_000;
-/// With this pause the calls span the 15 s in which each stream gets a keep-alive comment.
+/// With this pause, the calls span the 15 s in which each stream gets a keep-alive comment.
 const CALL_PAUSE: Duration = Duration::from_millis(15);
 const PROBE_PAUSE: Duration = Duration::from_millis(10);
 
@@ -35,7 +36,7 @@ const MOST_KIB: f64 = 50.0;
 struct Scenario {
     name: &'static str,
     has_tls: bool,
-    /// How many streams each call changes.
+    /// The number of streams that each call updates.
     streams_per_event: usize,
 }
 
@@ -45,7 +46,7 @@ const SCENARIOS: [Scenario; 3] = [
     Scenario { name: "broadcast", has_tls: false, streams_per_event: STREAMS },
 ];
 
-/// Measures the scenario with this name, or all. Prints, and returns whether the targets hold.
+/// Runs the named scenario, or all of them. Prints the results and returns whether the targets are met.
 pub fn measure(folder: &Path, name: &str) -> bool {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
@@ -83,7 +84,7 @@ fn measure_one(folder: &Path, scenario: &Scenario) -> bool {
         let probe_times: Vec<_> = std::iter::from_fn(|| (!calling.is_finished()).then(probe)).collect();
         (calling.join().unwrap(), probe_times)
     });
-    // No stream has ended, and each has followed the calls.
+    // Check that every stream is still open and has received the last update.
     let last = format!("data: {}\n", SEATS - calls / events);
     streams
         .iter_mut()
@@ -107,7 +108,7 @@ fn start(folder: &Path, scenario: &Scenario) -> Nodes {
     nodes.run_ok(&["cert", "token-key"]);
     let tls = if scenario.has_tls { "on" } else { "auto" };
     for number in 0..NODES {
-        // The TCP port has the number of the UDP port.
+        // HTTP uses the same port number as QUIC.
         let address = nodes.address(number).to_string();
         let settings =
             format!("http_addr = \"{address}\"\nhttp_tls = \"{tls}\"\nhttp_token_keys = \"certs/token.pem\"");
@@ -127,7 +128,7 @@ impl<S: Read + Write + Send> Stream for S {}
 struct Browsers {
     address: String,
     tls: Option<Arc<ClientConfig>>,
-    /// The header with each user's token.
+    /// The authorization header of each user.
     authorizations: Vec<String>,
 }
 
@@ -179,7 +180,7 @@ impl Browsers {
     }
 }
 
-/// Reads until `expected` has come. Fails with what came instead.
+/// Reads until `expected` has arrived. On failure, the error contains what was read instead.
 fn read_until(stream: &mut impl Read, expected: &str) -> Result<(), String> {
     let (mut text, mut buffer) = (String::new(), [0; 4096]);
     let deadline = Instant::now() + MAX_WAIT;
@@ -192,7 +193,7 @@ fn read_until(stream: &mut impl Read, expected: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Pauses, and returns how long `request` takes in ms.
+/// Sleeps for `pause`, then returns how long `request` takes, in milliseconds.
 fn timed(pause: Duration, request: impl FnOnce()) -> f64 {
     std::thread::sleep(pause);
     let began = Instant::now();

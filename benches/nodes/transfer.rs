@@ -1,5 +1,5 @@
-//! Sending a snapshot to another node: its rate, compared with plain TCP from file to file on the same disk, and its
-//! effect on write latency at the default rate.
+//! Measures snapshot transfers: their rate compared with plain TCP from file to file on the same disk, and their effect
+//! on write latency at the default rate limit.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -12,7 +12,6 @@ use crate::judge::{judge, median};
 use crate::load::{self, Puts};
 use crate::usage::Process;
 
-/// The size of the snapshot.
 const NODES: usize = 3;
 /// The number of the node that receives snapshots.
 const BEHIND: usize = 2;
@@ -24,7 +23,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 /// The name of the thread that sends and receives snapshots.
 const TRANSFER_THREAD: &str = "zraft-transfer";
 
-/// The least share of plain TCP's rate.
+/// Minimum transfer rate, as a fraction of the rate of plain TCP.
 const LEAST_OF_PLAIN: f64 = 0.6;
 
 /// Writes per second, and how long they are measured without a transfer.
@@ -32,10 +31,10 @@ const RATE: u32 = 500;
 const KEYS: usize = 1000;
 const VALUE_BYTES: usize = 128;
 const WITHOUT: Duration = Duration::from_secs(10);
-/// The most by which the p99 of writes may grow.
+/// Maximum factor by which the p99 write latency may grow.
 const MOST_OF_QUIET: f64 = 2.0;
 
-/// Measures, prints, and returns whether the targets hold.
+/// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(folder: &Path, megabytes: usize) -> bool {
     let mut scenario = Scenario::begin(folder, megabytes);
     println!("{megabytes} MB, from file to file on one disk, durable at the end, {ROUNDS} times by turns; MB/s");
@@ -51,7 +50,7 @@ pub fn measure(folder: &Path, megabytes: usize) -> bool {
     scenario.writes_beside() && is_fast
 }
 
-/// The rate at which the kernel copies a file to a socket, and from the socket to another file.
+/// Measures the rate at which the kernel copies a file to a socket, and from the socket to another file.
 fn plain_rate(folder: &Path, megabytes: usize) -> f64 {
     let (from, to) = (folder.join("plain"), folder.join("plain-copy"));
     let mut file = File::create(&from).unwrap();
@@ -101,7 +100,7 @@ impl Scenario {
             self.nodes.status(&peers[peer]).and_then(|status| status[key].as_u64()).unwrap_or_default()
         };
         let (last, deadline) = (number_of(0, "last"), Instant::now() + GIVE_UP_AFTER);
-        // There are no more writes than necessary, since each new snapshot takes time.
+        // Write no more than necessary, since each new snapshot takes time.
         while (0..BEHIND).any(|peer| number_of(peer, "first") <= last) {
             let before: [u64; BEHIND] = std::array::from_fn(|peer| number_of(peer, "snapshot"));
             (0..EVERY).for_each(|_| drop(self.nodes.zraft(&["write", &peers[0].to_string(), "x"])));
@@ -118,7 +117,7 @@ impl Scenario {
         }
     }
 
-    /// The rates of all snapshots that the node has received, from its log, in MB/s.
+    /// Parses the node's log for the rates of all received snapshots, in MB/s.
     fn rates(&self) -> Vec<f64> {
         let log = self.nodes.log(BEHIND);
         let lines = log.lines().filter(|line| line.contains("a snapshot was received"));
@@ -135,7 +134,7 @@ impl Scenario {
         self.rates().pop().expect("one was received")
     }
 
-    /// Waits for the log line, since asking the node for its status would take processor time.
+    /// Waits for the log line of a received snapshot. Polling the node's status would cost it CPU time.
     fn until_received(&mut self) {
         let deadline = Instant::now() + GIVE_UP_AFTER;
         while self.rates().len() == self.received {

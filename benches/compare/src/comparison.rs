@@ -1,4 +1,4 @@
-//! Measures systems under the same loads, in turns.
+//! Measures several systems under the same loads, alternating between them.
 
 use std::time::Duration;
 
@@ -8,24 +8,24 @@ use crate::processes::Process;
 use crate::table::Table;
 use crate::{DURATION, KEYS, VALUE_BYTES, WARM_UP};
 
-/// Runs of each scenario, one system after the other. Results are medians.
+/// The number of runs of each scenario on each system. Results are medians.
 const RUNS: usize = 5;
-/// The duration with `--quick`.
+/// The duration of a run with `--quick`.
 const QUICK_DURATION: Duration = Duration::from_secs(2);
 
-/// Every system is first used for this long: the JVM compiles what runs often, and first snapshots cost more than later
-/// ones.
+/// Every system is first warmed up for this long, because the JVM compiles hot code and early snapshots cost more than
+/// later ones.
 const USE_BEFORE: Duration = Duration::from_secs(20);
 const CLIENTS_BEFORE: usize = 64;
 
-/// The length of a trial with another number of connections.
+/// The duration of a trial run with one candidate number of connections.
 const TRIAL: Duration = Duration::from_secs(2);
 
-/// Some running nodes, and how clients ask them.
+/// A system under test: its running nodes and a way to put load on them.
 pub trait System {
     fn name(&self) -> &'static str;
 
-    /// The version, and what was chosen to suit it.
+    /// Describes the version and any tuning.
     fn about(&self) -> String;
 
     fn nodes(&self) -> &[Process];
@@ -33,7 +33,7 @@ pub trait System {
     /// Runs a load whose clients share this many connections.
     fn measure(&self, plan: &Plan, connections: usize) -> Measurement;
 
-    /// The memory that all nodes use together, in bytes.
+    /// Returns the total memory use of all nodes, in bytes.
     fn memory_bytes(&self) -> u64 {
         self.nodes().iter().map(|node| node.usage().memory()).sum()
     }
@@ -46,7 +46,7 @@ pub enum Kind {
     Reads,
 }
 
-/// The ratio that the first system should reach to another.
+/// The throughput ratio that the first system should reach relative to another.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
     /// The name of the other system.
@@ -94,19 +94,19 @@ impl Scenario {
     }
 }
 
-/// Systems to compare. The first one is compared with each other.
+/// The systems to compare. The first is compared with each of the others.
 pub struct Comparison<'a> {
     pub systems: Vec<&'a dyn System>,
-    /// The numbers of connections to choose from; the clients of a scenario use the one that suits the system best.
+    /// The candidate numbers of connections. Each scenario uses the one that suits the system best.
     pub connections: &'a [usize],
-    /// One short run of each scenario.
+    /// Whether to do only one short run of each scenario.
     pub is_quick: bool,
-    /// Only scenarios whose name contains this.
+    /// Selects the scenarios whose name contains this string.
     pub only: &'a str,
 }
 
 impl Comparison<'_> {
-    /// Measures, and prints each row as soon as it is there. Returns the table.
+    /// Runs the scenarios, printing each row as it completes. Returns the table.
     pub fn run(&self, scenarios: &[Scenario]) -> String {
         for system in &self.systems {
             println!("{}: {}", system.name(), system.about());
@@ -137,7 +137,7 @@ impl Comparison<'_> {
         assert!(used.all().count() > 0, "{} answers nothing: {:?}", system.name(), used.failures);
     }
 
-    /// Tries how many connections give the highest throughput.
+    /// Finds the number of connections that gives the highest throughput.
     fn best_connections(&self, system: &dyn System, plan: &Plan) -> usize {
         let choices: Vec<_> = self.connections.iter().copied().filter(|count| *count <= plan.clients).collect();
         if let [only] = choices[..] {

@@ -1,4 +1,4 @@
-//! Three nodes of the etcd on the PATH, with default settings. Its clients ask the leader.
+//! Runs three nodes of the etcd in `PATH`, with default settings. Clients connect to the leader.
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ pub const NAME: &str = "etcd";
 
 const NODES: usize = 3;
 const PROGRAM: &str = "etcd";
-/// More than the runs write. Beyond the default of 2 GiB etcd refuses writes.
+/// A quota larger than the runs write. With the default, etcd refuses writes beyond 2 GiB.
 const MOST_DATA_BYTES: &str = "8589934592";
 
 pub struct Etcd {
@@ -28,7 +28,7 @@ fn version() -> Option<String> {
 }
 
 impl Etcd {
-    /// Starts the nodes; none if there is no etcd.
+    /// Starts the nodes. Returns `None` if etcd is not installed.
     pub fn start(folder: &Folder) -> Option<Self> {
         let Some(version) = version() else {
             eprintln!("there is no etcd on the PATH: it is left out");
@@ -64,7 +64,7 @@ impl Etcd {
         Some(etcd)
     }
 
-    /// The endpoint of the leader, which answers clients fastest.
+    /// Returns the endpoint of the leader, which answers clients fastest.
     pub async fn leader(&self) -> Option<String> {
         for endpoint in &self.endpoints {
             let Ok(mut client) = Client::connect([endpoint], None).await else { continue };
@@ -96,7 +96,7 @@ impl System for Etcd {
     }
 }
 
-/// The leader, asked through some connections.
+/// The leader, reached through a number of connections.
 struct AtLeader<'a> {
     etcd: &'a Etcd,
     connections: usize,

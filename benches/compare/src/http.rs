@@ -1,8 +1,8 @@
-//! Calls of a service over HTTP, compared with etcd's JSON gateway.
+//! Compares service calls over HTTP with etcd's JSON gateway.
 //!
-//! Both get the same requests by the same client: HTTP/1.1, a connection for each client that is kept open, sent to the
-//! leader's node. A call of `set-capacity` reads a row and writes it, where etcd puts a key; a query of `free` reads a
-//! row, where etcd reads a key. The kv backend on the same nodes gets puts and gets, as bytes.
+//! Both get the same requests from the same client code: HTTP/1.1 to the leader's node, with one persistent connection
+//! per client. A call of `set-capacity` reads and writes a row, where etcd puts a key. A query of `free` reads a row,
+//! where etcd reads a key. The kv backend on the same nodes gets puts and gets as raw bytes.
 
 use std::path::Path;
 
@@ -27,13 +27,13 @@ use crate::zraft_nodes::Zraft;
 
 const NODES: usize = 3;
 const KV: &str = "kv";
-/// Clients, each with a connection of its own.
+/// The number of clients. Each has its own connection.
 const CLIENTS: usize = 64;
 const TARGET: Target = Target { to: etcd::NAME, least: 5.0, at_lower_p99: true };
 
-/// Measures, prints, and returns the table.
+/// Runs the comparison, prints the results, and returns the table.
 pub fn compare(arguments: &Arguments, folder: &Folder, binary: &Path) -> String {
-    // The TCP port has the number of the UDP port.
+    // HTTP uses the same port number as QUIC.
     let settings = |address: &str, certs: &Path| {
         format!("http_addr = \"{address}\"\nhttp_token_keys = \"{}/token.pem\"", certs.display())
     };
@@ -75,7 +75,7 @@ impl System for Cluster<'_> {
             address: leader,
             authorization: Some(self.authorization.to_owned()),
             write: |key, value| {
-                // Some number of seats that changes, above what is held.
+                // A varying capacity that exceeds the number of held seats.
                 let seats = u32::from_le_bytes([value[0], value[1], value[2], 1]);
                 (format!("/v1/{SEATS}/call/set-capacity"), format!("[\"{}\",{seats}]", key_name(key)).into())
             },
@@ -131,7 +131,7 @@ impl System for Gateway {
 /// The path and the body of a request.
 type Message = (String, Vec<u8>);
 
-/// An HTTP server, and the requests that it gets.
+/// An HTTP server and the requests to send to it.
 #[derive(Clone)]
 struct Server {
     address: String,
@@ -157,7 +157,7 @@ impl Server {
         let stream = TcpStream::connect(&self.address).await.map_err(|error| error.to_string())?;
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-        // Its end is noticed by the next request.
+        // If the connection fails, the next request reports it.
         tokio::spawn(connection);
         Ok(sender)
     }

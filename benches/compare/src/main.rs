@@ -1,20 +1,20 @@
-//! Compares zraft with etcd and ZooKeeper: three nodes of each on this machine, with fsync on, under the same load
-//! generator.
+//! Compares zraft with etcd and ZooKeeper. It runs three nodes of each on this machine, with fsync enabled, under the
+//! same load generator.
 //!
 //! ```text
 //! cargo run --release --manifest-path benches/compare/Cargo.toml              # writes and reads; 20 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- services  # functions, kv and etcd; ten minutes
-//! cargo run --release --manifest-path benches/compare/Cargo.toml -- http      # HTTP, and etcd's gateway; three minutes
+//! cargo run --release --manifest-path benches/compare/Cargo.toml -- http      # HTTP and etcd's gateway; 3 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --quick   # one short run of each
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --own sessions,lone,clusters,growth,memory
 //! ```
 //!
-//! Each system is asked as suits it best: at its leader, through the number of connections that a trial has found, and
-//! after it was used for a while. etcd must be on the PATH, and ZooKeeper where Debian's package `zookeeper` puts it. A
-//! missing system is left out. Building the client of etcd takes `protoc` and its include files.
+//! Each system is driven in the way that suits it best: at its leader, after a warm-up, and through the number of
+//! connections that a trial found fastest. etcd must be in `PATH`, and ZooKeeper must be where Debian's `zookeeper`
+//! package installs it. Missing systems are skipped. Building the etcd client requires `protoc` and its include files.
 //!
-//! The data is in a new folder under `target/`, which must be on a real disk. Other load disturbs the figures. With
-//! `--own` it compares zraft with itself (see [`own::Section`]), and with `--beside` one build of zraft with another.
+//! Data goes to a new directory under `target/`, which must be on a real disk. Other load on the machine distorts the
+//! results. `--own` compares zraft with itself (see [`own::Section`]), and `--beside` compares two builds of zraft.
 
 mod comparison;
 mod etcd;
@@ -46,10 +46,10 @@ const WARM_UP: Duration = Duration::from_secs(1);
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 128;
-/// Clients that share a connection where zraft is compared with itself.
+/// The number of clients per connection when zraft is compared with itself.
 const CLIENTS_A_CONNECTION: usize = 64;
 
-/// The numbers of connections of which each system gets the best.
+/// The candidate numbers of connections. Each system uses the one that suits it best.
 const CONNECTIONS: [usize; 3] = [1, 8, 16];
 
 /// Compares zraft with etcd and ZooKeeper.
@@ -64,7 +64,7 @@ struct Arguments {
     /// Run only scenarios whose name contains this.
     #[arg(long, default_value = "")]
     only: String,
-    /// Leave these systems out: etcd, zookeeper.
+    /// Skip these systems: etcd, zookeeper.
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
     /// Compare zraft with itself instead.
@@ -73,10 +73,10 @@ struct Arguments {
     /// The zraft binary [default: build it with `--profile dist`]
     #[arg(long)]
     zraft: Option<PathBuf>,
-    /// Compare with another zraft binary instead, to judge a change.
+    /// Compare with another zraft binary instead, to evaluate a change.
     #[arg(long)]
     beside: Option<PathBuf>,
-    /// Also write the table to this file, as Markdown; with `--own memory`, write a diagram to it.
+    /// Also write the table to this file as Markdown. With `--own memory`, write a chart instead.
     #[arg(long)]
     out: Option<PathBuf>,
 }
@@ -85,7 +85,7 @@ struct Arguments {
 enum Subject {
     /// Writes and linearizable reads of zraft, etcd and ZooKeeper.
     Systems,
-    /// Functions of a service, the kv backend and etcd; and queries on one and on all processors.
+    /// Service calls compared with the kv backend and etcd, and queries on one CPU and on all CPUs.
     Services,
     /// Calls over HTTP, and etcd's JSON gateway.
     Http,
@@ -149,7 +149,7 @@ impl Arguments {
     }
 }
 
-/// Writes and reads with more and more clients.
+/// Returns write and read scenarios with increasing numbers of clients.
 fn scenarios() -> Vec<Scenario> {
     let of = |kind| [1, 16, 64, 256, 1024].map(|clients| Scenario { kind, clients, targets: targets(kind, clients) });
     [Kind::Writes, Kind::Reads].into_iter().flat_map(of).collect()

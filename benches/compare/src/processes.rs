@@ -1,4 +1,4 @@
-//! Child processes that end with their owner, and the folder for their files.
+//! Child processes that are killed when dropped, and the directory for their files.
 
 use std::fs::File;
 use std::net::{TcpListener, UdpSocket};
@@ -10,22 +10,22 @@ use tempfile::TempDir;
 
 use crate::usage;
 
-/// The most that a system may take to start.
+/// Maximum time that a system may take to start.
 pub const MAX_WAIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 
-/// A temporary folder for all files of a run.
+/// A temporary directory for all files of a run.
 pub struct Folder(TempDir);
 
 impl Folder {
-    /// Creates the folder under `target/`, so that the systems write to that disk.
+    /// Creates the directory under `target/`, so that the systems write to that disk.
     pub fn new() -> Self {
         let above = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");
         std::fs::create_dir_all(&above).expect("target/ can be made");
         Self(TempDir::with_prefix_in("compare-", above).expect("a folder can be made in target/"))
     }
 
-    /// Creates a subfolder.
+    /// Creates a subdirectory.
     pub fn make(&self, name: &str) -> PathBuf {
         let path = self.0.path().join(name);
         std::fs::create_dir_all(&path).expect("a folder can be made");
@@ -37,7 +37,7 @@ impl Folder {
 pub struct Process(Child);
 
 impl Process {
-    /// Starts a process, with its output in the file `log` in its folder.
+    /// Starts a process and redirects its output to the file `log` in `folder`.
     pub fn start(command: &mut Command, folder: &Path) -> Self {
         let log = File::create(folder.join("log")).expect("a log can be written");
         let errors = log.try_clone().expect("a log can be shared");
@@ -45,7 +45,7 @@ impl Process {
         Self(child.unwrap_or_else(|error| panic!("{command:?} does not start: {error}")))
     }
 
-    /// The process, to read its use of memory and processors.
+    /// Returns a handle for reading the process's memory use and CPU time.
     pub fn usage(&self) -> usage::Process {
         usage::Process(self.0.id())
     }
@@ -53,13 +53,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The process may have ended already.
+        // The process might have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// A port that is free for TCP and UDP.
+/// Returns a port that is free for both TCP and UDP.
 pub fn free_port() -> u16 {
     loop {
         let tcp = TcpListener::bind("127.0.0.1:0").expect("a port can be had");
@@ -70,7 +70,7 @@ pub fn free_port() -> u16 {
     }
 }
 
-/// Repeats `find` until it returns something.
+/// Polls `find` until it returns a value.
 pub fn until_some<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + MAX_WAIT;
     loop {
@@ -82,7 +82,7 @@ pub fn until_some<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// A runtime for requests before and after a load.
+/// Creates a runtime for requests before and after a load.
 pub fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be made")
 }

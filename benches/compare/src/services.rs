@@ -1,7 +1,7 @@
-//! Functions of a service, compared with the kv backend and with etcd; and queries on all processors and on one.
+//! Compares service calls with the kv backend and with etcd, and queries on all CPUs with queries on one.
 //!
-//! Each command of the service `ledger` reads a row and writes two. Those of the bundled `seats`, `hold` and `confirm` in
-//! turns, also set or cancel a timer.
+//! Each command of the `ledger` service reads one row and writes two. The commands of the bundled `seats` alternate
+//! between `hold` and `confirm`, and also set or cancel a timer.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,27 +16,29 @@ use crate::processes::{Folder, Process, runtime, until_some};
 use crate::zraft_nodes::{Zraft, connect, patient};
 use crate::{Arguments, CONNECTIONS, KEYS, etcd};
 
-/// The clusters of the services.
+/// The cluster names of the services.
 pub const SEATS: &str = "seats";
 const LEDGER: &str = "ledger";
 const LEDGER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/ledger.wasm");
 
-/// The rows that a query of the ledger reads: so many that the load generator leaves the processors to the queries.
+/// The number of rows that a ledger query reads. It is large enough that the queries, not the load generator, use the
+/// CPUs.
 const QUERIED_ROWS: u32 = 200;
 
 const CLIENTS: [usize; 3] = [1, 64, 256];
-/// Clients where queries use all processors.
+/// The number of clients in the query benchmark.
 const ASKING: usize = 256;
 
-/// With how many clients the service is to write so many times what etcd writes.
+/// The target: a number of clients, and the multiple of etcd's write throughput that the service should reach with
+/// them.
 const TARGET: (usize, f64) = (256, 3.0);
 
-/// More than a benchmark sells.
+/// More seats than a benchmark sells.
 const CAPACITY: u32 = u32::MAX;
-/// Concurrent calls that prepare events.
+/// The number of concurrent calls that set up events.
 const PREPARING: usize = 256;
 
-/// Measures, prints, and returns the tables.
+/// Runs the comparisons, prints the results, and returns the tables.
 pub fn compare(arguments: &Arguments, folder: &Folder, binary: &Path) -> String {
     let writes = commands(arguments, folder, binary);
     writes + "\n" + &queries(arguments, binary)
@@ -57,7 +59,7 @@ fn commands(arguments: &Arguments, folder: &Folder, binary: &Path) -> String {
     arguments.comparison(systems, &CONNECTIONS).run(&CLIENTS.map(scenario))
 }
 
-/// Compares queries on one node that uses all processors for them with those on one that uses one.
+/// Compares a node that runs queries on all CPUs with a node that runs them on one.
 fn queries(arguments: &Arguments, binary: &Path) -> String {
     let folders = [Folder::new(), Folder::new()];
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -87,7 +89,7 @@ impl<'a> Hosted<'a> {
     }
 }
 
-/// Creates the cluster [`SEATS`], with events that have seats enough, or [`LEDGER`], with accounts.
+/// Creates the cluster [`SEATS`], with events that have enough seats, or [`LEDGER`], with accounts.
 pub fn create(zraft: &Zraft, cluster: &str) {
     let (component, function) = if cluster == LEDGER { (LEDGER_FILE, "book") } else { (SEATS, "set-capacity") };
     zraft.create(cluster, component);
@@ -111,7 +113,7 @@ pub fn create(zraft: &Zraft, cluster: &str) {
     until_some("preparing the service", || prepare().inspect_err(|error| eprintln!("{error}")).ok());
 }
 
-/// Clients of the service that share connections.
+/// Creates service clients that share `connections` connections.
 async fn services(zraft: &Zraft, cluster: &str, connections: usize, count: usize) -> Result<Vec<Service>, String> {
     let clients = connect(&zraft.credentials, connections)?;
     let session = |number: usize| {

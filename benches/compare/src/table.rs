@@ -4,7 +4,7 @@ use zraft::load::Measurement;
 
 use crate::comparison::{Scenario, Target};
 
-/// Rows of medians: requests a second with their p99, and the first system's ratio to each other.
+/// Rows of medians: requests per second with their p99 latency, and the first system's ratio to each of the others.
 pub struct Table {
     systems: Vec<&'static str>,
     rows: Vec<String>,
@@ -22,7 +22,7 @@ impl Table {
         )
     }
 
-    /// Adds and returns the row of a scenario, from several measurements of each system.
+    /// Adds a scenario's row, computed from several measurements of each system, and returns it.
     pub fn add(&mut self, scenario: &Scenario, connections: &[usize], measured: &[Vec<Measurement>]) -> String {
         let medians: Vec<Medians> = measured.iter().map(|runs| Medians::of(runs)).collect();
         let Some((first, others)) = medians.split_first() else { return String::new() };
@@ -44,7 +44,7 @@ impl Table {
     }
 }
 
-/// The ratio of two throughputs, in bold if it misses the target.
+/// Formats the ratio of two throughputs, in bold if it misses the target.
 fn ratio(first: &Medians, other: &Medians, target: Option<&Target>) -> String {
     let ratio = first.throughput / other.throughput;
     let Some(Target { least, at_lower_p99, .. }) = target else { return short(ratio) };
@@ -74,7 +74,7 @@ impl Medians {
     }
 }
 
-/// Two digits at least, and no more than one behind the point.
+/// Formats a figure with at least two digits and at most one decimal place.
 fn short(figure: f64) -> String {
     if figure < 10.0 { format!("{figure:.1}") } else { format!("{figure:.0}") }
 }
@@ -91,7 +91,7 @@ fn with_commas(figure: f64) -> String {
     text
 }
 
-/// The median; 0 if there are no figures.
+/// Returns the median, or 0 if there are no figures.
 pub fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures.get(figures.len() / 2).copied().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Three nodes of ZooKeeper with a heap of fixed size. Its clients ask the leader.
+//! Runs three ZooKeeper nodes with a fixed heap size. Clients connect to the leader.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -17,11 +17,11 @@ pub const NAME: &str = "ZooKeeper";
 /// The path in Debian's package.
 const SERVER: &str = "/usr/share/zookeeper/bin/zkServer.sh";
 const NODES: usize = 3;
-/// Far more than the data takes, so that the garbage collector has little to do; and the heap never grows.
+/// A fixed heap that is far larger than the data, so that the garbage collector has little to do.
 const HEAP: &str = "-Xms1g -Xmx1g";
 /// The parent of all znodes that are written.
 const ROOT: &str = "/compare";
-/// Concurrent creations of znodes.
+/// The number of znodes to create concurrently.
 const CREATING: usize = 256;
 
 pub struct ZooKeeper {
@@ -30,7 +30,7 @@ pub struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    /// Starts the nodes and creates the znodes that are written; none if ZooKeeper is not installed.
+    /// Starts the nodes and creates the znodes that the load writes. Returns `None` if ZooKeeper is not installed.
     pub fn start(folder: &Folder) -> Option<Self> {
         if !Path::new(SERVER).exists() {
             eprintln!("there is no {SERVER}: ZooKeeper is left out");
@@ -68,7 +68,7 @@ impl ZooKeeper {
         Some(zookeeper)
     }
 
-    /// The server that leads.
+    /// Returns the address of the leader.
     fn leader(&self) -> Option<&String> {
         self.servers.iter().find(|server| facts(server).is_some_and(|facts| facts.contains("Mode: leader")))
     }
@@ -93,7 +93,7 @@ impl ZooKeeper {
     }
 }
 
-/// What a server tells of itself.
+/// Returns a server's response to the `srvr` command.
 fn facts(server: &str) -> Option<String> {
     let mut connection = TcpStream::connect(server).ok()?;
     connection.write_all(b"srvr").ok()?;
@@ -110,7 +110,7 @@ impl System for ZooKeeper {
     fn about(&self) -> String {
         let facts = facts(&self.servers[0]).unwrap_or_default();
         let version = facts.lines().find_map(|line| line.strip_prefix("Zookeeper version: "));
-        // The date of its build follows.
+        // Strip the build date that follows the version.
         let version = version.and_then(|version| version.split([',', '-']).next()).unwrap_or("unknown version");
         format!("{version}, asked at the leader, java {HEAP}")
     }
@@ -124,7 +124,7 @@ impl System for ZooKeeper {
     }
 }
 
-/// The leader, asked through some connections.
+/// The leader, reached through a number of connections.
 struct AtLeader<'a> {
     zookeeper: &'a ZooKeeper,
     connections: usize,
@@ -150,7 +150,7 @@ impl LoadClient for ZooKeeperClient {
         self.0.set_data(&name(key), value, None).await.map(drop).map_err(|error| error.to_string())
     }
 
-    /// A read is linearizable after a sync. Both are sent at once.
+    /// A read is linearizable after a sync. The two requests are pipelined.
     async fn read(&mut self, key: u64) -> Result<(), String> {
         let name = name(key);
         let (sync, read) = tokio::join!(self.0.sync(&name), self.0.get_data(&name));

@@ -1,4 +1,5 @@
-//! Three nodes of zraft with default settings: mutual TLS, the bundled kv component, separate instances, snapshots on.
+//! Runs three zraft nodes with default settings: mutual TLS, the bundled kv component, separate instances, and
+//! snapshots.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,11 +26,11 @@ pub struct Zraft {
     /// The addresses of the nodes.
     addresses: Vec<String>,
     binary: PathBuf,
-    /// The folder of the certificates.
+    /// The certificate directory.
     pub certs: PathBuf,
 }
 
-/// Builds the binary with the profile of releases, and returns its path.
+/// Builds the binary with the profile that releases use, and returns its path.
 pub fn build() -> PathBuf {
     let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let built =
@@ -46,13 +47,13 @@ impl Zraft {
         zraft
     }
 
-    /// Starts nodes without clusters. `settings` returns more lines for their configurations, from a node's address and
-    /// the folder of the certificates.
+    /// Starts nodes without clusters. `settings` takes a node's address and the certificate directory, and returns
+    /// additional configuration lines.
     pub fn start_nodes(folder: &Folder, binary: &Path, count: usize, settings: impl Fn(&str, &Path) -> String) -> Self {
         let (certs, binary) = (folder.make("certs"), binary.to_owned());
         run(&binary, &certs, &["cert", "ca"]).unwrap_or_else(|error| panic!("{error}"));
         run(&binary, &certs, &["cert", "client", "admin", "--admin"]).unwrap_or_else(|error| panic!("{error}"));
-        // Builds without HTTP have no tokens, and can be compared all the same.
+        // Ignore errors, so that builds without HTTP and tokens can be compared too.
         let _ = run(&binary, &certs, &["cert", "token-key"]);
         let addresses: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         let start = |address: &String| {
@@ -77,7 +78,7 @@ impl Zraft {
         Self { nodes, credentials, addresses, binary, certs }
     }
 
-    /// Creates a cluster that runs a backend or service: a bundled one, or a file.
+    /// Creates a cluster that runs a backend or service, given by its bundled name or its path.
     pub fn create(&self, name: &str, backend: &str) {
         let peers = self.peers(name).into_iter().map(|peer| peer.to_string());
         let arguments: Vec<_> = ["create", "--backend", backend].map(str::to_owned).into_iter().chain(peers).collect();
@@ -86,7 +87,7 @@ impl Zraft {
         until_some("creating a cluster of zraft", || run(&self.binary, &self.certs, &arguments).ok());
     }
 
-    /// The peers of a cluster.
+    /// Returns the peers of a cluster.
     pub fn peers(&self, name: &str) -> Vec<PeerId> {
         self.addresses.iter().map(|address| format!("{name}@{address}").parse().expect("a peer")).collect()
     }
@@ -96,7 +97,8 @@ impl Zraft {
         self.drive_and_time(clusters, has_sessions, plan).0
     }
 
-    /// Does the same, and also returns the processor time of all nodes and of this process during the measurement.
+    /// Like [`drive`](Self::drive), but also returns the CPU time that all nodes and this process used during the
+    /// measurement.
     pub fn drive_and_time(
         &self,
         clusters: Vec<Vec<PeerId>>,
@@ -116,7 +118,7 @@ impl Zraft {
         (measured, after - before)
     }
 
-    /// The address of the node that leads a cluster.
+    /// Returns the address of the node that leads a cluster.
     pub async fn leader(&self, name: &str) -> Option<String> {
         let client = Client::new(self.credentials.clone()).ok()?;
         for peer in self.peers(name) {
@@ -128,7 +130,7 @@ impl Zraft {
         None
     }
 
-    /// A bearer token for HTTP, for a client with this name.
+    /// Issues an HTTP bearer token for `client`.
     pub fn token(&self, client: &str) -> String {
         run(&self.binary, &self.certs, &["token", client]).unwrap_or_else(|error| panic!("{error}"))
     }
@@ -138,13 +140,13 @@ impl Zraft {
         run(&self.binary, &self.certs, &["cert", "node", address]).unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// The memory that each node uses, in bytes.
+    /// Returns the memory use of each node, in bytes.
     pub fn memory_of_nodes(&self) -> Vec<u64> {
         self.nodes.iter().map(|node| node.usage().memory()).collect()
     }
 }
 
-/// Runs a zraft command, and returns what it prints; an error has what it complains of.
+/// Runs a zraft command and returns its standard output. On failure, the error contains its standard error.
 fn run(binary: &Path, certs: &Path, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(binary).args(arguments).env("ZRAFT_CERTS", certs).output();
     let output = output.unwrap_or_else(|error| panic!("{} does not start: {error}", binary.display()));
@@ -179,7 +181,7 @@ struct Clusters {
     /// The peers of each cluster.
     clusters: Vec<Vec<PeerId>>,
     has_sessions: bool,
-    /// How many connections all clients share.
+    /// The number of connections that all clients share.
     connections: usize,
 }
 
@@ -204,12 +206,12 @@ impl Service for Clusters {
     }
 }
 
-/// Options with long timeouts, so that no request fails because the machine is busy.
+/// Returns options with long timeouts, so that no request fails because the machine is busy.
 pub fn patient() -> SessionOptions {
     SessionOptions { request_timeout: MAX_WAIT, attempt_timeout: MAX_WAIT, ..SessionOptions::default() }
 }
 
-/// Creates clients with a connection each.
+/// Creates clients that each have their own connection.
 pub fn connect(credentials: &Credentials, count: usize) -> Result<Vec<Client>, String> {
     (0..count).map(|_| Client::new(credentials.clone()).map_err(|error| error.to_string())).collect()
 }

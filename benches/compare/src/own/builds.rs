@@ -1,5 +1,5 @@
-//! Compares two builds of zraft, to judge a change. The speed of most machines varies, so both builds are measured in
-//! each of many short turns, and the results are medians of ratios.
+//! Compares two builds of zraft to evaluate a change. The speed of most machines varies over time, so both builds are
+//! measured in each of many short rounds, and the results are medians of the ratios.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Writes to many clusters on the same nodes, compared with writes to one.
+//! Compares writes to many clusters on the same nodes with writes to one.
 
 use zraft::load::Plan;
 
@@ -8,8 +8,7 @@ use crate::zraft_nodes::{FIRST, Zraft};
 
 const CLUSTERS: usize = 64;
 
-/// Clients of all clusters together. With 256, each of the 64 clusters has four, so its batches have at most four
-/// writes.
+/// The total number of clients. With 256, each of the 64 clusters has four, so its batches have at most four writes.
 const CLIENTS: [usize; 2] = [256, 1024];
 
 /// Creates all clusters.
@@ -21,7 +20,7 @@ pub fn create(zraft: &Zraft) -> Clusters {
 
 pub fn measure(zraft: &Zraft) {
     let many = create(zraft);
-    // First with the same number of keys in all clusters together as in the one, then with as many in each of them.
+    // First spread the single cluster's number of keys over all clusters, then give each cluster that many.
     for (clients, keys) in CLIENTS.into_iter().flat_map(|clients| [(clients, KEYS / CLUSTERS as u64), (clients, KEYS)])
     {
         let Compared { first: one, second: all, ratio } = compare(

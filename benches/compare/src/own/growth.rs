@@ -1,4 +1,4 @@
-//! The cost of a write in a cluster with a long log, many idle sessions or many idle triggers.
+//! Measures the cost of a write in a cluster with a long log, many idle sessions or many idle triggers.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ const CLIENTS: usize = 256;
 const SESSIONS: usize = 10_000;
 const TRIGGERS: usize = 100_000;
 const TRIGGERS_A_SESSION: usize = 1_000;
-/// How long the long log is written before the measurement.
+/// How long to write to build the long log before the measurement.
 const LONG_LOG: Duration = Duration::from_secs(60);
-/// Sessions on each connection, which allows only so many streams.
+/// The number of sessions per connection, which is bounded by its stream limit.
 const SESSIONS_A_CONNECTION: usize = 500;
 const OPENED_AT_ONCE: usize = 100;
 
@@ -49,7 +49,7 @@ fn report(zraft: &Zraft, name: &str, has: &str) {
     );
 }
 
-/// Open, idle sessions on their own thread, until this is dropped.
+/// Keeps idle sessions open on a dedicated thread until it is dropped.
 struct Idle {
     end: Option<tokio::sync::oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<()>>,
@@ -74,7 +74,7 @@ impl Idle {
             }
             kept.extend(opening.join_all().await);
             opened.send(()).expect("`start` waits");
-            // An error means that the sender was dropped, which is the same.
+            // An error means that the sender was dropped, which is also a signal to stop.
             let _ = ended.await;
         };
         let thread = std::thread::spawn(move || runtime().block_on(work));

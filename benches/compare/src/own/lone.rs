@@ -1,7 +1,6 @@
-//! The latency of a lone client's write, compared with what it must wait for: one commit, since the leader and a
-//! follower commit at the same time, and two round trips, to the leader and from there to a follower. The reference is
-//! a commit of redb, the database that holds the log. The commit of a node takes less, since it goes to the write-ahead
-//! log first.
+//! Compares the write latency of a single client with its lower bound. That bound is one commit, since the leader and a
+//! follower commit in parallel, plus two round trips: to the leader, and from there to a follower. The reference is a
+//! commit of redb, the database that holds the log. A node's own commit is faster, since it goes to the WAL first.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Barrier};
@@ -22,7 +21,7 @@ use crate::{DURATION, VALUE_BYTES};
 
 const COMMITS: u64 = 1_000;
 const ROUND_TRIPS: usize = 5_000;
-/// The size of a key and of an entry's overhead.
+/// The size of a key plus the overhead of an entry.
 const AROUND_VALUE_BYTES: usize = 40;
 const MAX_FRAME_BYTES: usize = 4096;
 const CACHE_BYTES: usize = 64 << 20;
@@ -45,7 +44,7 @@ pub fn measure(zraft: &Zraft, folder: &Folder) {
     );
 }
 
-/// The median time of a transaction of redb that adds one entry and is durable, in microseconds.
+/// Returns the median time of a durable redb transaction that adds one entry, in microseconds.
 fn redb_commit(folder: &Folder) -> f64 {
     const TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
     let database = Database::create(folder.make("redb").join("log.redb")).expect("a database can be created");
@@ -62,8 +61,8 @@ fn redb_commit(folder: &Folder) -> f64 {
     median((0..COMMITS).map(commit).collect())
 }
 
-/// The median time of a commit of one entry while several stores commit at the same time, in microseconds. Three nodes
-/// share this machine's disk.
+/// Returns the median time to commit one entry while `stores` stores commit concurrently, in microseconds. The three
+/// nodes share this machine's disk in the same way.
 fn commits(folder: &Folder, stores: usize) -> f64 {
     let barrier = Barrier::new(stores);
     let medians = std::thread::scope(|scope| {
@@ -104,9 +103,9 @@ fn commits(folder: &Folder, stores: usize) -> f64 {
     median(medians)
 }
 
-/// The median time of a round trip over QUIC, on an open stream, in microseconds.
+/// Returns the median time of a round trip on an open QUIC stream, in microseconds.
 fn round_trip(zraft: &Zraft) -> f64 {
-    // The server is in this process, with the certificate of another node.
+    // The server runs in this process, with its own node certificate.
     let address = format!("127.0.0.1:{}", free_port());
     zraft.certify(&address);
     let node: NodeAddr = address.parse().expect("an address");

@@ -1,4 +1,4 @@
-//! The memory that nodes use under full load.
+//! Measures the memory use of nodes under full load.
 
 use std::error::Error;
 use std::path::Path;
@@ -15,7 +15,7 @@ const DURATION: Duration = Duration::from_secs(600);
 const SAMPLE_EVERY: Duration = Duration::from_secs(2);
 const SIZE: (u32, u32) = (900, 420);
 
-/// Seconds since the start, and the MiB that each node uses.
+/// The time since the start in seconds, and each node's memory use in MiB.
 type Sample = (f64, Vec<f64>);
 
 pub fn measure(zraft: &Zraft, out: Option<&Path>) {

@@ -19,10 +19,10 @@ use crate::table::median;
 use crate::zraft_nodes::Zraft;
 use crate::{DURATION, KEYS, VALUE_BYTES, WARM_UP};
 
-/// Turns of a comparison. Results are medians.
+/// The number of rounds in a comparison. Results are medians.
 const TURNS: usize = 5;
 
-/// How long a cluster is written to before the measurement, since its first snapshots cost more than later ones.
+/// How long to warm up a cluster before the measurement, since its first snapshots cost more than later ones.
 const USE_BEFORE: Duration = Duration::from_secs(15);
 
 /// The peers of each cluster under load.
@@ -33,7 +33,7 @@ type Clusters = Vec<Vec<PeerId>>;
 pub enum Section {
     /// Writes through sessions, which run exactly once, compared with writes through light sessions.
     Sessions,
-    /// The latency of a lone client's write, compared with what it must wait for: one commit and two round trips.
+    /// The write latency of a single client, compared with its lower bound of one commit and two round trips.
     Lone,
     /// Writes to 64 clusters, compared with writes to one.
     Clusters,
@@ -55,7 +55,7 @@ impl Section {
     }
 }
 
-/// A load of writes by `clients`, each as fast as it gets answers.
+/// Returns a closed-loop write load: each client sends its next write as soon as it gets an answer.
 fn writes(clients: usize, duration: Duration) -> Plan {
     Plan {
         clients,
@@ -75,21 +75,21 @@ fn drive(zraft: &Zraft, clusters: Clusters, plan: &Plan) -> Measurement {
     zraft.drive(clusters, false, plan)
 }
 
-/// Writes to a cluster for some time, so that it is like one in use.
+/// Warms up a cluster by writing to it for a while.
 fn warm_up_cluster(zraft: &Zraft, name: &str) {
     drive(zraft, vec![zraft.peers(name)], &writes(256, USE_BEFORE));
 }
 
 /// The result of a comparison.
 struct Compared {
-    /// Medians of the writes per second.
+    /// The median writes per second of each load.
     first: f64,
     second: f64,
-    /// The median of the ratios of second to first in each turn, since the speed of the machine varies between turns.
+    /// The median of the per-round ratios of second to first, since the machine's speed varies between rounds.
     ratio: f64,
 }
 
-/// Measures two loads in turns.
+/// Measures two loads alternately.
 fn compare(
     clients: usize,
     mut first: impl FnMut(&Plan) -> Measurement,

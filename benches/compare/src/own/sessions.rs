@@ -1,4 +1,4 @@
-//! The cost of exactly-once writes.
+//! Measures the cost of exactly-once writes.
 
 use super::{TURNS, us, warm_up_cluster, writes};
 use crate::DURATION;
