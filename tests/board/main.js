@@ -1,4 +1,4 @@
-// What several people see and do on the board: three tabs, each on a node of its own. Then the same page behind nginx.
+// Tests the board as several users see it: three tabs, each on its own node, and then the same page behind nginx.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -14,14 +14,14 @@ import { NODE_NAME, Proxy } from "./proxy.js";
 
 const { BOARD_SCREENSHOTS: SCREENSHOTS, BOARD_COMPONENT: COMPONENT, BOARD_PAGE: PAGE } = process.env;
 const PEOPLE = ["ann", "bob", "eve"];
-/** Much more than it should take, since the machine may be busy. */
+/** A generous time limit, since the machine might be busy. */
 const MAX_MS = 2_000;
-/** In one tab, as event streams and again in a session. */
+/** The number of live queries in one tab, both as event streams and in a session. */
 const LIVE_QUERIES = 100;
 const TYPES = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml" };
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
-/** Serves the page's files. `zraft dev` would do it, but its nodes cannot be killed one by one. */
+/** Serves the page's files. `zraft dev` could do that, but its nodes cannot be killed individually. */
 const server = createServer(({ url }, response) => {
   const file = url === "/" ? "index.html" : url.slice(1);
   const connect = nodes.urls.flatMap((url) => [url, url.replace("http", "ws")]).join(" ");
@@ -37,19 +37,19 @@ const browser = await chromium.launch({
   args: ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"],
 });
 
-/** Messages in the browser's console while all nodes are up, and requests to other hosts. */
+/** Browser console messages logged while all nodes are up, and requests to other hosts. */
 const complaints = [];
 let isCalm = true;
 
-/** Opens the page for somebody, who talks to this node. */
+/** Opens the page as user `name`, connected to node `number`. */
 async function open(name, number) {
   const urls = [...nodes.urls.slice(number), ...nodes.urls.slice(0, number)];
   return visit(`${origin}/#token=${await nodes.token(name)}&nodes=${urls.join(",")}`, urls);
 }
 
-/** Opens a page that may talk to its own server and to `urls`. */
+/** Opens a page that may connect to its own server and to `urls`. */
 async function visit(url, urls = []) {
-  // The browser does not know the CA of the test.
+  // The browser does not trust the test's CA.
   const context = await browser.newContext({ viewport: { width: 1280, height: 900 }, ignoreHTTPSErrors: true });
   const page = await context.newPage();
   watch(page, [url, ...urls]);
@@ -74,7 +74,7 @@ function watch(page, urls) {
   page.on("websocket", (socket) => check(socket.url()));
 }
 
-/** The notes on a page: texts with their places, in a fixed order. */
+/** Returns the text and position of each note on a page, in sorted order. */
 const notesOn = (page) =>
   page.evaluate(() =>
     [...document.querySelectorAll(".note")]
@@ -89,7 +89,7 @@ const noteWith = async (page, text) => {
   return page.locator(".note").nth(at);
 };
 
-/** Adds a note with a text. */
+/** Adds a note with the given text. */
 async function add(page, text) {
   const before = await page.locator(".note").count();
   await page.getByRole("button", { name: "Add a blue note" }).click();
@@ -116,7 +116,7 @@ async function checkAccessibility(page, what) {
   assert.deepEqual(found, [], what);
 }
 
-/** Follows the notes many times in a tab. `live` then has the texts that each query has last shown. */
+/** Starts many live queries of the notes in one tab. `live` then holds the texts that each query last returned. */
 function followManyTimes(page, token) {
   return page.evaluate(
     async ([token, count]) => {
@@ -129,11 +129,11 @@ function followManyTimes(page, token) {
           answered?.();
         }
       };
-      // One after the other, since each takes a TLS handshake with a node.
+      // Start them sequentially, since each needs a TLS handshake with a node.
       for (let number = 0; number < count; number += 1) {
         await new Promise((answered, failed) => show(number, zraft.live("board", "notes"), answered).catch(failed));
       }
-      // Like the board, this opens another session if one ends: on a busy machine it may not be resumed in time.
+      // Like the board, open a new session when one ends. On a busy machine, a session might not be resumed in time.
       const inSessions = async () => {
         for (;;) {
           const session = await zraft.session("board");
@@ -163,7 +163,7 @@ const tests = {
     await add(ann, "tea");
     await add(bob, "milk");
     await agree(pages, ["tea", "milk"]);
-    // Each way to move a note.
+    // Try each way of moving a note.
     await (await noteWith(eve, "tea")).locator(".grip").press("ArrowRight");
     const author = (await noteWith(bob, "milk")).locator(".author");
     const { x, y } = await author.boundingBox();
@@ -251,7 +251,7 @@ const tests = {
     const texts = ["tea", "milk", "bread"];
     isCalm = false;
     for (let round = 0; round < 12; round += 1) {
-      // In the middle of the changes, also of those in the tab that this node serves.
+      // Kill the leader in the middle of the changes, including those in the tab that it serves.
       if (round === 4) nodes.kill(leader);
       const text = `note ${round}`;
       await add(pages[round % 3], text);

@@ -1,8 +1,8 @@
-// Data as a node sends it, made up: for what is hard to bring about on real nodes.
+// Synthetic data in the format that a node sends, for states that are hard to produce on real nodes.
 
 const NODES = ["db1.example.com:7400", "db2.example.com:7400", "db3.example.com:7400"];
 
-/** An answer with this many clusters, whose names and messages begin with this text. */
+/** Builds a response with `count` clusters, whose names and messages begin with `text`. */
 export function changes(count, text = "") {
   const now = Date.now();
   const clusters = Array.from({ length: count }, (_, number) => cluster(number, text, now));

@@ -1,4 +1,4 @@
-// What a user sees and does on the console, on three real nodes.
+// Tests the console as a user sees it, on three real nodes.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -22,10 +22,10 @@ const browser = await chromium.launch({
   args: ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"],
 });
 
-/** Messages in the browser's console while the nodes that a page needs are up, and requests to other hosts. */
+/** Browser console messages logged while a page's nodes are up, and requests to other hosts. */
 const complaints = [];
 
-/** Opens a console. Errors and requests to other hosts are kept, unless `isCalm` says that errors are due. */
+/** Opens a console and records its errors and requests to other hosts. Clear `isCalm` while errors are expected. */
 async function open(url, options = {}) {
   const context = await browser.newContext({ viewport: DESKTOP, ignoreHTTPSErrors: true, ...options });
   const page = await context.newPage();
@@ -45,7 +45,7 @@ async function open(url, options = {}) {
 
 const rowOf = (page, name) => page.locator(".cluster", { has: page.locator(`.name b:text-is("${name}")`) });
 
-/** Waits until the page says this above everything else. */
+/** Waits until the page's main heading is `name`. */
 const says = (page, name) => page.getByRole("heading", { level: 1, name, exact: true }).waitFor();
 
 async function checkAccessibility(page, what) {
@@ -63,7 +63,7 @@ async function checkAccessibility(page, what) {
   assert.deepEqual(found, [], what);
 }
 
-/** Looks at the page at both widths and in both schemes: in all four combinations if somebody is to see them. */
+/** Checks the page at both widths and in both colour schemes. Screenshots need all four combinations. */
 async function lookAt(page, name) {
   for (const [size, viewport, scheme] of [
     ["phone", PHONE, "light"],
@@ -184,7 +184,7 @@ const tests = {
     const url = nodes.url(2);
     const files = { certPath: join(nodes.certs, "admin.pem"), keyPath: join(nodes.certs, "admin-key.pem") };
     const page = await open(url, { clientCertificates: [{ origin: new URL(url).origin, ...files }] });
-    // Another node leads, so this one asks it.
+    // Another node leads, so this node has to forward the request.
     await nodes.zraft("transfer", nodes.peers("kv")[0], "--to", nodes.peers("kv")[1]);
     const kv = rowOf(page, "kv");
     await kv.locator("button").first().click();
@@ -264,7 +264,7 @@ const tests = {
   },
 };
 
-/** Opens a console whose node sends made-up data. */
+/** Opens a console whose node sends synthetic data. */
 async function openMadeUp(data) {
   const context = await browser.newContext({ viewport: DESKTOP });
   await context.route(/\/console\/data\?/, (route) => route.fulfill({ json: data }));

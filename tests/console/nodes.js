@@ -1,4 +1,4 @@
-// Three nodes for a test: processes of the real binary on the loopback interface, each with an HTTP listener.
+// Runs nodes for a test: processes of the real binary on the loopback interface, each with an HTTP listener.
 
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -13,7 +13,7 @@ import { promisify } from "node:util";
 const ZRAFT = process.env.ZRAFT ?? "zraft";
 const run = promisify(execFile);
 
-/** A TCP port that is free now. The UDP port of this number is free too, or the node does not start. */
+/** Returns a TCP port that is currently free. The node fails to start if the same UDP port is taken. */
 export async function freePort() {
   const server = createServer();
   await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
@@ -26,13 +26,14 @@ export class Nodes {
   processes = [];
 
   /**
-   * The last node serves HTTPS, where administrators can act; the others plain HTTP. With `hasTokens` all serve plain HTTP and take
-   * tokens, also from pages of `origin`. With `httpsName` all serve HTTPS, and their certificates have that name too.
+   * Starts `count` nodes. By default, the last one serves HTTPS, which administrator actions require, and the others
+   * serve plain HTTP. With `hasTokens`, all serve plain HTTP and accept tokens, including from pages of `origin`. With
+   * `httpsName`, all serve HTTPS, and their certificates also carry that name.
    */
   static async start(count, { hasTokens = false, origin = "", httpsName } = {}) {
     const nodes = new Nodes();
     Object.assign(nodes, { hasTokens, origin, httpsName });
-    // Also if the browser does not start.
+    // Kill the nodes on exit, even if the browser fails to start.
     process.once("exit", () => nodes.processes.forEach((node) => node?.kill("SIGKILL")));
     nodes.folder = await mkdtemp(join(tmpdir(), "zraft-console-"));
     nodes.certs = join(nodes.folder, "certs");
@@ -60,18 +61,18 @@ export class Nodes {
     return `${this.isSecure(number) ? "https" : "http"}://${this.addresses[number]}/console`;
   }
 
-  /** Where services are called. */
+  /** The base URLs for calling services. */
   get urls() {
     return this.addresses.map((address, number) => `${this.isSecure(number) ? "https" : "http"}://${address}`);
   }
 
-  /** The paths of the CA's certificate, and of a node's certificate and key. */
+  /** Returns the paths of the CA certificate and of a node's certificate and key. */
   credentials(number) {
     const stem = join(this.certs, this.addresses[number].replace(":", "-"));
     return { ca: join(this.certs, "ca.pem"), cert: `${stem}.pem`, key: `${stem}-key.pem` };
   }
 
-  /** A token for this client. */
+  /** Issues a token for `client`. */
   token(client) {
     return this.zraft("token", client);
   }
@@ -80,7 +81,7 @@ export class Nodes {
     return this.addresses.map((address) => `${name}@${address}`);
   }
 
-  /** Starts a node, and returns once it answers. */
+  /** Starts a node and waits until it responds. */
   async startNode(number) {
     const address = this.addresses[number];
     const config = join(this.folder, `node-${number}.toml`);
@@ -131,7 +132,7 @@ export class Nodes {
     }
   }
 
-  /** The number of the node that leads a cluster. */
+  /** Returns the number of the node that leads a cluster. */
   async leaderOf(name) {
     return until(`${name} has a leader`, async () => {
       for (const address of this.addresses) {
@@ -150,7 +151,7 @@ export class Nodes {
   }
 }
 
-/** Tries again until something is true, and returns it. */
+/** Polls `isTrue` until it returns a truthy value, and returns that value. */
 export async function until(what, isTrue) {
   const deadline = Date.now() + 120_000;
   while (Date.now() < deadline) {

@@ -11,7 +11,7 @@ export class Client {
   #agent;
   #session;
 
-  /** `version` is that of HTTP: "1.1" or "2". Requests reuse their connection. */
+  /** `version` is the HTTP version, "1.1" or "2". Requests reuse their connection. */
   constructor(url, version, { ca, token }) {
     Object.assign(this, { url, ca, token });
     if (version === "2") this.#session = http2.connect(url, { ca });
@@ -28,12 +28,12 @@ export class Client {
     }
     const request = https.request(this.url, { method, path, headers, agent: this.#agent }).end(body);
     const [stream] = await once(request, "response");
-    // A connection that breaks later is reported by the response too.
+    // The response also reports a connection that breaks later.
     request.on("error", () => {});
     return { status: stream.statusCode, headers: stream.headers, stream };
   }
 
-  /** Sends a GET, or a POST if there are arguments. A body of JSON is parsed. */
+  /** Sends a GET, or a POST if there are arguments. JSON responses are parsed. */
   async request(path, args, headers = {}) {
     const [method, body] = args === undefined ? ["GET"] : ["POST", JSON.stringify(args)];
     const response = await this.#send(method, path, { authorization: `Bearer ${this.token}`, ...headers }, body);
@@ -53,7 +53,7 @@ export class Client {
     return events;
   }
 
-  /** Opens a WebSocket as a page of `origin` does. `ask` sends a message and returns the one with its ID. */
+  /** Opens a WebSocket as a page from `origin` would. `ask` sends a message and returns the reply with its ID. */
   async socket(path, origin = this.url) {
     const url = this.url.replace("https", "wss") + path;
     const socket = new WebSocket(url, ["zraft", `bearer.${this.token}`], { ca: this.ca, origin });

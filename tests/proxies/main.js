@@ -1,4 +1,4 @@
-// What clients see through nginx and HAProxy. Both stand in front of the same three nodes, which the last tests kill.
+// Tests clients behind nginx and HAProxy. Both proxies front the same three nodes, which the last tests kill.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -36,7 +36,7 @@ async function startBoth() {
   return Object.fromEntries(PROGRAMS.map((program, number) => [program, both[number]]));
 }
 
-/** A client that lasts as long as a test. */
+/** Creates a client that is closed when the test ends. */
 function connect(context, proxy, version = "2") {
   const client = new Client(proxy.url, version, { ca, token });
   context.after(() => client.close());
@@ -44,8 +44,8 @@ function connect(context, proxy, version = "2") {
 }
 
 /**
- * Stands in for a node that dies after it has applied a call: passes requests on to a real one, and closes the connection in
- * place of the answer if they have the header `lose`. With `lose: body` it sends the head of the answer first.
+ * Simulates a node that dies after it has applied a call. It forwards requests to a real node, but if a request has the
+ * `lose` header, it closes the connection instead of responding. With `lose: body`, it sends the headers first.
  */
 async function startLossyRelay(context, node) {
   const server = https.createServer({ cert, key }, (request, response) => {
@@ -99,7 +99,7 @@ for (const [program, proxy] of Object.entries(proxies)) {
       const { status, body } = await client.request(HOLD, [event, 1], { lose: "all" });
       assert.deepEqual([status, body.applied], [504, "maybe"]);
       assert.equal((await client.request(free(event))).body, 99);
-      // Clients retry by themselves after REFUSED_STREAM.
+      // Clients retry automatically after REFUSED_STREAM.
       const cut = await client.request(HOLD, [event, 1], { lose: "body" }).catch((error) => error);
       assert.doesNotMatch(String(cut.message), /REFUSED_STREAM|socket hang up/);
       assert.equal((await connect(context, proxy).request(free(event))).body, 98);
@@ -139,7 +139,7 @@ test("calls, event streams and sessions fail over when a node is killed", async 
   const users = [];
   for (const [program, proxy] of Object.entries(await startBoth())) {
     const [client, event] = [connect(context, proxy), `failover-${program}`];
-    // New proxies take the nodes in turn, so each node gets one of each.
+    // A fresh proxy uses the nodes round-robin, so each node gets one stream and one socket.
     const streams = await times(3, () => client.follow(free(event)));
     const sockets = await times(3, () => client.socket(SESSION));
     context.after(() => sockets.forEach((socket) => socket.terminate()));

@@ -1,4 +1,4 @@
-// Runs nginx or HAProxy on the loopback interface, with its file from packaging/proxies, which must be beside this one.
+// Runs nginx or HAProxy on the loopback interface. Its configuration from packaging/proxies must be next to this file.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -9,10 +9,10 @@ import { join } from "node:path";
 
 import { freePort, until } from "./nodes.js";
 
-/** The name for which nginx.conf checks the certificates of nodes. */
+/** The name that nginx.conf expects in node certificates. */
 export const NODE_NAME = "zraft.internal";
 
-/** Each writes its configuration into `folder`, and returns the program's arguments. */
+/** Each function writes its program's configuration into `folder` and returns the program's arguments. */
 const PROGRAMS = {
   nginx({ folder, port, upstreams, ca, cert, key, page }) {
     const site = substituted("nginx.conf", upstreams, {
@@ -24,7 +24,7 @@ const PROGRAMS = {
       "/var/www/app": page ?? join(folder, "empty"),
     });
     const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((use) => `${use}_temp_path ${use};`);
-    // What Debian's main file has around it, including logs that would show tokens.
+    // Wrap the site in the settings of Debian's main file, including logs that would reveal tokens.
     const main = `daemon off; master_process off; pid pid; error_log error.log;
       events { worker_connections 768; }
       http {
@@ -44,7 +44,7 @@ const PROGRAMS = {
       "/etc/ssl/app": folder,
       "/etc/zraft/ca.pem": ca,
       "log /dev/log": "log stdout format raw",
-      // These need root, and the package's user.
+      // These settings need root and the package's user account.
       "chroot /var/lib/haproxy": "",
       "user haproxy": "",
       "group haproxy": "",
@@ -91,7 +91,7 @@ export class Proxy {
     return proxy;
   }
 
-  /** All that it has logged, anywhere. */
+  /** Everything that the proxy has logged, to any destination. */
   get log() {
     const files = readdirSync(this.folder).filter((name) => name.endsWith(".log"));
     return this.#output + files.map((name) => readFileSync(join(this.folder, name), "utf8")).join("");

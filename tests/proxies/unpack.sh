@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # unpack DIR PROGRAM…
 #
-# Puts programs on the PATH that have a Debian package of their name. Those that are missing are unpacked into DIR, with the
-# libraries that they need. Installing them would start their services, on public ports.
+# Adds programs to PATH. Each must have a Debian package of the same name. Missing programs are unpacked into DIR with
+# the libraries that they need, because installing them would start their services on public ports.
 unpack() {
     local dir=$1 program missing=()
     PATH=$PATH:/usr/sbin:$dir/usr/sbin

@@ -1,4 +1,5 @@
-// Calls a node through openapi-fetch, with the types that openapi-typescript has generated. Arguments: the node's URL and a token.
+// Calls a node through openapi-fetch, with the types that openapi-typescript has generated. Arguments: the node's URL
+// and a token.
 
 import assert from "node:assert/strict";
 
@@ -7,7 +8,7 @@ import createClient from "openapi-fetch";
 import type { paths as Echo } from "./echo.js";
 import type { paths as Seats } from "./seats.js";
 
-/** Leaves out `text/event-stream`, which would add `string` to the result of each query. */
+/** Excludes `text/event-stream`, which would add `string` to the result type of each query. */
 type Json = `application/${string}`;
 
 const [baseUrl, token] = process.argv.slice(2);
@@ -32,7 +33,7 @@ async function result<T>(request: Promise<{ data?: T; error?: unknown }>): Promi
   const soldOut = await seats.POST("/v1/{cluster}/call/hold", { params: { path }, body: ["fetch", 99] });
   assert.deepEqual([soldOut.error?.status, soldOut.error?.applied], [422, "no"]);
   const body = { event: "fetch", seats: "2" };
-  // @ts-expect-error: the number of seats is no string.
+  // @ts-expect-error: the number of seats must not be a string.
   const wrong = await seats.POST("/v1/{cluster}/call/hold", { params: { path }, body });
   const type: string | undefined = wrong.error?.type;
   assert.equal(wrong.error?.status, 400);

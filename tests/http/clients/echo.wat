@@ -1,4 +1,4 @@
-;; A service whose functions return their argument, to see what arrives of each kind of value.
+;; A service whose functions return their argument, to check how each kind of value arrives.
 (component
   (type $item-record (record (field "count" u32) (field "note" (option string))))
   (import "item" (type $item (eq $item-record)))
@@ -26,7 +26,7 @@
   (alias core export $i "memory" (core memory $memory))
   (alias core export $i "realloc" (core func $realloc))
   (func (export "float") (param "value" f32) (result f32) (canon lift (core func $i "float")))
-  ;; The path has a parameter of this name too.
+  ;; The URL path also has a parameter with this name.
   (func (export "wide") (param "cluster" u64) (result u64) (canon lift (core func $i "wide")))
   (func (export "text") (param "value" string) (result string)
     (canon lift (core func $i "slice") (memory $memory) (realloc $realloc)))
