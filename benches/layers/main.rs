@@ -56,8 +56,8 @@ fn encoding(criterion: &mut Criterion) {
 
 /// Benchmarks the whole machine (sessions, hash chain and backend), with the backend as native code and as a component.
 fn applying(criterion: &mut Criterion) {
-    let folder = tempfile::tempdir().expect("a folder can be made");
-    let wasm = Wasm::in_process(folder.path()).expect("the engine starts");
+    let dir = tempfile::tempdir().expect("a folder can be made");
+    let wasm = Wasm::in_process(dir.path()).expect("the engine starts");
     let component = wasm.compile(include_bytes!("../../guests/dist/kv.wasm")).expect("it is a component");
     let component = component.factory(ClusterId(1), Budgets::default());
     let backends: [(&str, &dyn BackendFactory); 2] = [("native", &native::NativeFactory), ("component", &component)];
@@ -85,10 +85,10 @@ fn applying(criterion: &mut Criterion) {
 }
 
 fn committing(criterion: &mut Criterion) {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder can be made");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder can be made");
     let options = StoreOptions {
-        log_dir: folder.path().join("log"),
-        snapshot_dir: folder.path().join("snapshots"),
+        log_dir: dir.path().join("log"),
+        snapshot_dir: dir.path().join("snapshots"),
         node: "127.0.0.1:1".parse().expect("an address"),
         cache_bytes: CACHE_BYTES,
         max_segment_bytes: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,

@@ -17,15 +17,15 @@ const MOST_OF_COPY: f64 = 1.5;
 const MOST_OF_QUIET: f64 = 2.0;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(folder: &Path, megabytes: usize) -> bool {
+pub fn measure(dir: &Path, megabytes: usize) -> bool {
     runtime().block_on(async {
-        let large = Large::load(&folder.join("nodes"), megabytes).await;
+        let large = Large::load(&dir.join("nodes"), megabytes).await;
         large.until_quiet().await;
         let puts = large.small_puts();
         let quiet = puts.at_full_speed(tokio::time::sleep(WITHOUT)).await;
         println!("writes at full speed:  {quiet}");
 
-        let (backup, copy) = (folder.join("backup"), folder.join("copy"));
+        let (backup, copy) = (dir.join("backup"), dir.join("copy"));
         let (mut ratios, mut during) = (Vec::new(), Latencies::default());
         let back_up = async |rate: &'static str| {
             let (certs, peer, to) = (large.nodes.certs(), large.peers[1].to_string(), backup.clone());

@@ -36,9 +36,9 @@ const WORST_AFTER_KILL: f64 = 500.0;
 const MOST_AFTER_STOP: f64 = 200.0;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(folder: &Path, load_seconds: u64) -> bool {
+pub fn measure(dir: &Path, load_seconds: u64) -> bool {
     let mut nodes = Nodes::prepare(NODES);
-    nodes.keep_data_in(folder);
+    nodes.keep_data_in(dir);
     (0..NODES).for_each(|number| start_with_defaults(&mut nodes, number));
     nodes.create("kv", "kv", &[]);
     println!("{NODES} nodes with default settings, {RATE} puts a second are begun, {ROUNDS} rounds each\n");

@@ -17,10 +17,10 @@ const MOST_MS: f64 = 100.0;
 const MOST_SECONDS: f64 = 10.0;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(folder: &Path) -> bool {
+pub fn measure(dir: &Path) -> bool {
     let runtime = runtime();
     let (mut large, longest) = runtime.block_on(async {
-        let large = Large::load(folder, FULL_MEGABYTES).await;
+        let large = Large::load(dir, FULL_MEGABYTES).await;
         let kv = load::kv(&large.nodes, "kv");
         fill(&kv).await;
         let mut longest = Duration::ZERO;

@@ -68,9 +68,9 @@ enum Case {
 }
 
 /// Measures the cases whose names begin with `kind`, prints the results, and returns whether the target is met.
-pub fn measure(folder: &Path, kind: &str) -> bool {
+pub fn measure(dir: &Path, kind: &str) -> bool {
     let mut nodes = Nodes::prepare(NODES);
-    nodes.keep_data_in(folder);
+    nodes.keep_data_in(dir);
     (0..NODES).for_each(|number| nodes.start_node(number));
     nodes.create("kv", "kv", &[]);
     nodes.create("other", "kv", &[]);

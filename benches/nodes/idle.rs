@@ -51,9 +51,9 @@ struct Usage {
 }
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(folder: &Path) -> bool {
-    let alone_before = alone(&folder.join("before"));
-    let mut nodes = start(&folder.join("idle"));
+pub fn measure(dir: &Path) -> bool {
+    let alone_before = alone(&dir.join("before"));
+    let mut nodes = start(&dir.join("idle"));
     println!(
         "{NODES} nodes, unused clusters of {NODES} kv peers; measured for {} s, {} s after the last was created\n",
         MEASURED.as_secs(),
@@ -82,7 +82,7 @@ pub fn measure(folder: &Path) -> bool {
     println!("after the restart: {:.2} % of a processor, {} MiB", restarted.percent, restarted.memory_bytes >> 20);
     let among = busy(&nodes);
     drop(nodes);
-    let alone_after = alone(&folder.join("after"));
+    let alone_after = alone(&dir.join("after"));
     println!(
         "\np50 of {RATE} puts a second, ms: alone {alone_before:.2} and {alone_after:.2}, among {before} {among:.2}\n"
     );
@@ -92,10 +92,10 @@ pub fn measure(folder: &Path) -> bool {
     judge("p50 among 1,000 idle clusters / alone: at most 1.5", ratio, "", ratio <= MOST_OF_ALONE) && is_cheap
 }
 
-fn start(folder: &Path) -> Nodes {
-    fs::create_dir_all(folder).unwrap();
+fn start(dir: &Path) -> Nodes {
+    fs::create_dir_all(dir).unwrap();
     let mut nodes = Nodes::prepare(NODES);
-    nodes.keep_data_in(folder);
+    nodes.keep_data_in(dir);
     (0..NODES).for_each(|number| start_node(&mut nodes, number));
     nodes
 }
@@ -106,8 +106,8 @@ fn start_node(nodes: &mut Nodes, number: usize) {
 }
 
 /// Returns the p50 write latency of a cluster that is alone on its nodes, in milliseconds.
-fn alone(folder: &Path) -> f64 {
-    busy(&start(folder))
+fn alone(dir: &Path) -> f64 {
+    busy(&start(dir))
 }
 
 fn busy(nodes: &Nodes) -> f64 {

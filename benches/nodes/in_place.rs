@@ -39,14 +39,14 @@ pub fn serve(kind: &str, config: &Path) -> bool {
 }
 
 /// Runs the benchmark, prints the results, and returns whether the target is met.
-pub fn measure(folder: &Path) -> bool {
+pub fn measure(dir: &Path) -> bool {
     let program = std::env::current_exe().expect("the system tells which program this is");
     let program = program.to_str().expect("its path is text");
     let both: Vec<Nodes> = KINDS
         .into_iter()
         .map(|kind| {
             let mut nodes = Nodes::prepare(NODES);
-            nodes.keep_data_in(&folder.join(kind));
+            nodes.keep_data_in(&dir.join(kind));
             (0..NODES).for_each(|number| nodes.start_node_under(&[program, NODE, kind], number, ""));
             nodes.create("kv", "kv", &[]);
             nodes

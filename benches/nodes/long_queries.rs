@@ -29,9 +29,9 @@ const KINDS: [&str; 2] = ["writes", "queries"];
 const MOST_OF_ALONE: f64 = 2.0;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(folder: &Path) -> bool {
+pub fn measure(dir: &Path) -> bool {
     let mut nodes = Nodes::prepare(NODES);
-    nodes.keep_data_in(folder);
+    nodes.keep_data_in(dir);
     (0..NODES).for_each(|number| start_with_defaults(&mut nodes, number));
     nodes.create("backend", HOSTILE, &[]);
     nodes.create("service", LEDGER, &[]);

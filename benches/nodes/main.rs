@@ -73,28 +73,28 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let held = match arguments.as_slice() {
-        ["state"] => state::measure(folder().path(), &state::MEGABYTES),
-        ["state", megabytes] => state::measure(folder().path(), &[megabytes.parse().expect(USAGE)]),
-        ["transfer"] => transfer::measure(folder().path(), large::FULL_MEGABYTES),
-        ["transfer", megabytes] => transfer::measure(folder().path(), megabytes.parse().expect(USAGE)),
-        ["neighbours"] => neighbours::measure(folder().path()),
-        ["queries"] => long_queries::measure(folder().path()),
-        ["hostile"] => hostile::measure(folder().path(), ""),
-        ["hostile", kind] => hostile::measure(folder().path(), kind),
-        ["idle"] => idle::measure(folder().path()),
-        ["failover"] => failover::measure(folder().path(), failover::LOAD_SECONDS),
-        ["failover", seconds] => failover::measure(folder().path(), seconds.parse().expect(USAGE)),
-        ["start"] => start::measure(folder().path(), large::FULL_MEGABYTES),
-        ["start", megabytes] => start::measure(folder().path(), megabytes.parse().expect(USAGE)),
-        ["backup"] => backup::measure(folder().path(), large::FULL_MEGABYTES),
-        ["backup", megabytes] => backup::measure(folder().path(), megabytes.parse().expect(USAGE)),
-        ["full"] => full::measure(folder().path()),
-        ["scrape"] => scrape::measure(folder().path()),
-        ["streams"] => streams::measure(folder().path(), ""),
-        ["streams", scenario] => streams::measure(folder().path(), scenario),
-        ["service"] => service_state::measure(folder().path(), service_state::GIGABYTES),
-        ["service", gigabytes] => service_state::measure(folder().path(), gigabytes.parse().expect(USAGE)),
-        ["native"] => in_place::measure(folder().path()),
+        ["state"] => state::measure(data_dir().path(), &state::MEGABYTES),
+        ["state", megabytes] => state::measure(data_dir().path(), &[megabytes.parse().expect(USAGE)]),
+        ["transfer"] => transfer::measure(data_dir().path(), large::FULL_MEGABYTES),
+        ["transfer", megabytes] => transfer::measure(data_dir().path(), megabytes.parse().expect(USAGE)),
+        ["neighbours"] => neighbours::measure(data_dir().path()),
+        ["queries"] => long_queries::measure(data_dir().path()),
+        ["hostile"] => hostile::measure(data_dir().path(), ""),
+        ["hostile", kind] => hostile::measure(data_dir().path(), kind),
+        ["idle"] => idle::measure(data_dir().path()),
+        ["failover"] => failover::measure(data_dir().path(), failover::LOAD_SECONDS),
+        ["failover", seconds] => failover::measure(data_dir().path(), seconds.parse().expect(USAGE)),
+        ["start"] => start::measure(data_dir().path(), large::FULL_MEGABYTES),
+        ["start", megabytes] => start::measure(data_dir().path(), megabytes.parse().expect(USAGE)),
+        ["backup"] => backup::measure(data_dir().path(), large::FULL_MEGABYTES),
+        ["backup", megabytes] => backup::measure(data_dir().path(), megabytes.parse().expect(USAGE)),
+        ["full"] => full::measure(data_dir().path()),
+        ["scrape"] => scrape::measure(data_dir().path()),
+        ["streams"] => streams::measure(data_dir().path(), ""),
+        ["streams", scenario] => streams::measure(data_dir().path(), scenario),
+        ["service"] => service_state::measure(data_dir().path(), service_state::GIGABYTES),
+        ["service", gigabytes] => service_state::measure(data_dir().path(), gigabytes.parse().expect(USAGE)),
+        ["native"] => in_place::measure(data_dir().path()),
         [in_place::NODE, kind, .., config] => in_place::serve(kind, Path::new(config)),
         // A plain `cargo bench` also runs this program, and should not spend half an hour on it.
         [] => {
@@ -106,7 +106,7 @@ fn main() -> ExitCode {
     if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn folder() -> TempDir {
+fn data_dir() -> TempDir {
     let above = std::env::var_os("ZRAFT_BENCH_DIR").unwrap_or_else(|| env!("CARGO_TARGET_TMPDIR").into());
     std::fs::create_dir_all(&above).unwrap();
     TempDir::with_prefix_in("nodes-", PathBuf::from(above)).unwrap()

@@ -29,9 +29,9 @@ const COMMANDS: [&str; 8] =
 const QUERIES: [&str; 2] = ["query-loops", "query-traps"];
 
 /// Runs the benchmark, prints the results, and returns whether the target is met.
-pub fn measure(folder: &Path) -> bool {
+pub fn measure(dir: &Path) -> bool {
     let mut nodes = Nodes::prepare(NODES);
-    nodes.keep_data_in(folder);
+    nodes.keep_data_in(dir);
     let threads = std::thread::available_parallelism().unwrap();
     (0..NODES).for_each(|number| nodes.start_node_with(number, &format!("guest_threads = {threads}")));
     nodes.create("kv", "kv", &[]);

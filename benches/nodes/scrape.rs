@@ -22,9 +22,9 @@ const MOST_MS: f64 = 20.0;
 const MOST_MEGABYTES: f64 = 2.0;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(folder: &Path) -> bool {
+pub fn measure(dir: &Path) -> bool {
     let mut nodes = Nodes::prepare(NODES);
-    nodes.keep_data_in(folder);
+    nodes.keep_data_in(dir);
     for number in 0..NODES {
         // HTTP uses the same port number as QUIC.
         let address = nodes.address(number).to_string();

@@ -27,9 +27,9 @@ const MOST_SECONDS: f64 = 5.0;
 const MOST_GIBIBYTES: f64 = 2.0;
 
 /// Runs the benchmark at half and at full size, prints the results, and returns whether the targets are met.
-pub fn measure(folder: &Path, gigabytes: u64) -> bool {
+pub fn measure(dir: &Path, gigabytes: u64) -> bool {
     let mut nodes = Nodes::prepare(1);
-    nodes.keep_data_in(folder);
+    nodes.keep_data_in(dir);
     nodes.start_node(0);
     nodes.create(NAME, LEDGER, &["--memory-bytes", &(2 * gigabytes * 1_000_000_000).to_string()]);
     let half = gigabytes * 1_000_000_000 / DOCUMENT_BYTES / 2;

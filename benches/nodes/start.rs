@@ -22,9 +22,9 @@ const ATTEMPT: Duration = Duration::from_millis(100);
 const MOST_SECONDS: f64 = 5.0;
 
 /// Runs the benchmark, prints the results, and returns whether the target is met.
-pub fn measure(folder: &Path, megabytes: usize) -> bool {
+pub fn measure(dir: &Path, megabytes: usize) -> bool {
     let runtime = runtime();
-    let mut large = runtime.block_on(Large::load(folder, megabytes));
+    let mut large = runtime.block_on(Large::load(dir, megabytes));
     let mut found = Vec::new();
     for _ in 0..ROUNDS {
         runtime.block_on(lengthen_log(&large));

@@ -41,7 +41,7 @@ const WASM_WORKERS: &str = "zraft-guest";
 const SNAPSHOT_THREAD: &str = "zraft-snapshot";
 
 /// Runs the benchmark, prints the results, and returns whether the target is met.
-pub fn measure(folder: &Path, megabytes: &[usize]) -> bool {
+pub fn measure(root: &Path, megabytes: &[usize]) -> bool {
     println!(
         "{NODES} nodes, values of {VALUE_BYTES} bytes, {RATE} writes a second where they are timed. \
          Memory and processor time are those of the node with the highest figure."
@@ -50,7 +50,7 @@ pub fn measure(folder: &Path, megabytes: &[usize]) -> bool {
     for megabytes in megabytes {
         for isolation in ["separate", "shared"] {
             println!("\n{megabytes} MB, isolation = \"{isolation}\"");
-            let dir = folder.join(format!("{megabytes}-{isolation}"));
+            let dir = root.join(format!("{megabytes}-{isolation}"));
             held &= runtime().block_on(async { Scenario::begin(&dir, *megabytes, isolation).run().await });
             std::fs::remove_dir_all(dir).unwrap();
         }

@@ -47,17 +47,17 @@ const SCENARIOS: [Scenario; 3] = [
 ];
 
 /// Runs the named scenario, or all of them. Prints the results and returns whether the targets are met.
-pub fn measure(folder: &Path, name: &str) -> bool {
+pub fn measure(dir: &Path, name: &str) -> bool {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
     let chosen = SCENARIOS.iter().filter(|scenario| name.is_empty() || scenario.name == name);
-    let held: Vec<_> = chosen.map(|scenario| measure_one(&folder.join(scenario.name), scenario)).collect();
+    let held: Vec<_> = chosen.map(|scenario| measure_one(&dir.join(scenario.name), scenario)).collect();
     assert!(!held.is_empty(), "there is no scenario '{name}'");
     !held.contains(&false)
 }
 
-fn measure_one(folder: &Path, scenario: &Scenario) -> bool {
-    let nodes = start(folder, scenario);
+fn measure_one(dir: &Path, scenario: &Scenario) -> bool {
+    let nodes = start(dir, scenario);
     let (browsers, node) = (Browsers::of(&nodes, scenario), Process(nodes.process_id(0)));
     let events = STREAMS / scenario.streams_per_event;
     // The first requests load the service and open the connections between the nodes.
@@ -101,10 +101,10 @@ fn measure_one(folder: &Path, scenario: &Scenario) -> bool {
     judge("p99 of a call: at most 50 ms", call_ms, " ms", call_ms <= MOST_MS) && is_alive && is_small
 }
 
-fn start(folder: &Path, scenario: &Scenario) -> Nodes {
+fn start(dir: &Path, scenario: &Scenario) -> Nodes {
     let mut nodes = Nodes::prepare(NODES);
-    std::fs::create_dir_all(folder).unwrap();
-    nodes.keep_data_in(folder);
+    std::fs::create_dir_all(dir).unwrap();
+    nodes.keep_data_in(dir);
     nodes.run_ok(&["cert", "token-key"]);
     let tls = if scenario.has_tls { "on" } else { "auto" };
     for number in 0..NODES {

@@ -35,12 +35,12 @@ const WITHOUT: Duration = Duration::from_secs(10);
 const MOST_OF_QUIET: f64 = 2.0;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(folder: &Path, megabytes: usize) -> bool {
-    let mut scenario = Scenario::begin(folder, megabytes);
+pub fn measure(dir: &Path, megabytes: usize) -> bool {
+    let mut scenario = Scenario::begin(dir, megabytes);
     println!("{megabytes} MB, from file to file on one disk, durable at the end, {ROUNDS} times by turns; MB/s");
     let (mut plain, mut sent) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        plain.push(plain_rate(folder, megabytes));
+        plain.push(plain_rate(dir, megabytes));
         sent.push(scenario.snapshot_rate("snapshot_bytes_per_second = 0"));
         println!("plain TCP {:>8.0}    snapshot {:>8.0}", plain[plain.len() - 1], sent[sent.len() - 1]);
     }
@@ -51,8 +51,8 @@ pub fn measure(folder: &Path, megabytes: usize) -> bool {
 }
 
 /// Measures the rate at which the kernel copies a file to a socket, and from the socket to another file.
-fn plain_rate(folder: &Path, megabytes: usize) -> f64 {
-    let (from, to) = (folder.join("plain"), folder.join("plain-copy"));
+fn plain_rate(dir: &Path, megabytes: usize) -> f64 {
+    let (from, to) = (dir.join("plain"), dir.join("plain-copy"));
     let mut file = File::create(&from).unwrap();
     (0..megabytes).for_each(|_| file.write_all(&[7; 1_000_000]).unwrap());
     file.sync_all().unwrap();
@@ -68,7 +68,7 @@ fn plain_rate(folder: &Path, megabytes: usize) -> f64 {
     copy.sync_all().unwrap();
     let seconds = begun.elapsed().as_secs_f64();
     sending.join().unwrap();
-    std::fs::remove_file(folder.join("plain")).unwrap();
+    std::fs::remove_file(dir.join("plain")).unwrap();
     std::fs::remove_file(to).unwrap();
     megabytes as f64 / seconds
 }
@@ -79,11 +79,11 @@ struct Scenario {
 }
 
 impl Scenario {
-    fn begin(folder: &Path, megabytes: usize) -> Self {
+    fn begin(dir: &Path, megabytes: usize) -> Self {
         let mut nodes = Nodes::prepare(NODES);
-        nodes.keep_data_in(folder);
+        nodes.keep_data_in(dir);
         (0..NODES).for_each(|number| nodes.start_node_with(number, "snapshot_bytes_per_second = 0"));
-        let component = folder.join("bulky.wasm");
+        let component = dir.join("bulky.wasm");
         std::fs::write(&component, bulky(megabytes)).unwrap();
         let every = EVERY.to_string();
         let options = ["--max-log-count", &every, "--min-log-percent", "0", "--kept-log-count", "0"];

@@ -17,11 +17,11 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Creates a clock with no offset. Its offset file is stored in `folder`.
-    pub fn new(folder: &Path, node: usize) -> Result<Self, String> {
+    /// Creates a clock with no offset. Its offset file is stored in `dir`.
+    pub fn new(dir: &Path, node: usize) -> Result<Self, String> {
         let library = LIBRARIES.iter().map(Path::new).find(|path| path.exists());
         let library = library.ok_or("libfaketime is needed for clocks that jump: install the package faketime")?;
-        let clock = Self { library: library.to_owned(), file: folder.join(format!("clock-{node}")) };
+        let clock = Self { library: library.to_owned(), file: dir.join(format!("clock-{node}")) };
         clock.set(0)?;
         Ok(clock)
     }

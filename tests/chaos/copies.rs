@@ -13,7 +13,7 @@ impl FilesCopy {
     /// Copies a directory. It must not be modified during the copy.
     pub fn take(from: &Path, to: PathBuf) -> Result<Self, String> {
         let copy = Self(to);
-        copy_folder(from, &copy.0)?;
+        copy_dir(from, &copy.0)?;
         Ok(copy)
     }
 
@@ -24,7 +24,7 @@ impl FilesCopy {
     /// Replaces a directory with this copy and syncs it, since a power cut might follow.
     pub fn put_back(&self, to: &Path) -> Result<(), String> {
         fs::remove_dir_all(to).map_err(|error| format!("{}: {error}", to.display()))?;
-        copy_folder(&self.0, to)?;
+        copy_dir(&self.0, to)?;
         shell::run("sync", &["-f".as_ref(), to.as_os_str()]).map(drop)
     }
 }
@@ -37,7 +37,7 @@ impl Drop for FilesCopy {
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) -> Result<(), String> {
+fn copy_dir(from: &Path, to: &Path) -> Result<(), String> {
     shell::run("cp", &["-a".as_ref(), from.as_os_str(), to.as_os_str()]).map(drop)
 }
 

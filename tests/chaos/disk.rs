@@ -49,9 +49,9 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates and mounts a disk in `folder`. If loop devices are unavailable, the pool itself serves as the disk.
-    pub fn mount_new(folder: &Path, node: usize) -> Result<Self, String> {
-        let (pool, mounted) = (folder.join(format!("pool-{node}")), folder.join(format!("disk-{node}")));
+    /// Creates and mounts a disk in `dir`. If loop devices are unavailable, the pool itself serves as the disk.
+    pub fn mount_new(dir: &Path, node: usize) -> Result<Self, String> {
+        let (pool, mounted) = (dir.join(format!("pool-{node}")), dir.join(format!("disk-{node}")));
         for place in [&pool, &mounted] {
             fs::create_dir_all(place).map_err(|error| format!("{}: {error}", place.display()))?;
         }
@@ -134,8 +134,8 @@ impl Disk {
     /// remount. The check uses direct I/O, because the page cache must stay as the failure left it.
     pub fn is_readable(&self) -> bool {
         let read = ["-exec", "dd", "if={}", "of=/dev/null", "iflag=direct", "bs=1M", ";"];
-        let folder = self.mounted.to_string_lossy();
-        let unreadable = shell::run("find", &[&[&*folder, "-type", "f", "!"][..], &read, &["-print"]].concat());
+        let dir = self.mounted.to_string_lossy();
+        let unreadable = shell::run("find", &[&[&*dir, "-type", "f", "!"][..], &read, &["-print"]].concat());
         unreadable.is_ok_and(|names| names.trim().is_empty())
     }
 
@@ -203,17 +203,17 @@ impl Drop for Disk {
     }
 }
 
-/// Removes the mounts and loop devices that earlier runs left in `folder`.
-pub fn remove_leftovers(folder: &Path) -> Result<(), String> {
+/// Removes the mounts and loop devices that earlier runs left in `dir`.
+pub fn remove_leftovers(dir: &Path) -> Result<(), String> {
     // Detach loop devices first, because unmounting a pool loses the path of its image. A busy device is detached when
     // its last user closes it.
     let devices = shell::run("losetup", &["--list", "--noheadings", "--output", "NAME,BACK-FILE"])?;
     let attached = devices.lines().filter_map(|line| line.split_once(char::is_whitespace));
-    let mut of_folder = attached.filter(|(_, file)| Path::new(file.trim()).starts_with(folder));
-    of_folder.try_for_each(|(device, _)| detach(device))?;
+    let mut in_dir = attached.filter(|(_, file)| Path::new(file.trim()).starts_with(dir));
+    in_dir.try_for_each(|(device, _)| detach(device))?;
     let mounts = fs::read_to_string("/proc/mounts").map_err(|error| format!("/proc/mounts: {error}"))?;
     let places = mounts.lines().rev().filter_map(|line| line.split_whitespace().nth(1)).map(Path::new);
-    places.filter(|place| place.starts_with(folder)).try_for_each(unmount)
+    places.filter(|place| place.starts_with(dir)).try_for_each(unmount)
 }
 
 fn size(bytes: u64) -> String {

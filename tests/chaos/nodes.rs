@@ -29,7 +29,7 @@ const CLIENT: &str = "client";
 /// All nodes. Killed when dropped.
 pub struct Nodes {
     nodes: Vec<Node>,
-    folder: PathBuf,
+    dir: PathBuf,
     scratch: PathBuf,
     program: Program,
 }
@@ -50,12 +50,12 @@ struct State {
 }
 
 impl Nodes {
-    /// Prepares certificates, configurations, disks and clocks. `folder` is kept after the run, `scratch` is not.
+    /// Prepares certificates, configurations, disks and clocks. `dir` is kept after the run, `scratch` is not.
     pub fn prepare(
         network: &Network,
         count: usize,
         program: Program,
-        folder: &Path,
+        dir: &Path,
         scratch: &Path,
     ) -> Result<Self, String> {
         let mut nodes = Vec::new();
@@ -68,7 +68,7 @@ impl Nodes {
                 state: RefCell::default(),
             });
         }
-        let nodes = Self { nodes, folder: folder.to_owned(), scratch: scratch.to_owned(), program };
+        let nodes = Self { nodes, dir: dir.to_owned(), scratch: scratch.to_owned(), program };
         nodes.make_certificates()?;
         nodes.set("")?;
         Ok(nodes)
@@ -176,7 +176,7 @@ impl Nodes {
 
     /// Starts a clone from a copy of a node's files, with that node's name and certificate, in the spare namespace.
     pub fn start_clone(&self, number: usize, files: FilesCopy, network: &Network) -> Result<ClonedNode, String> {
-        let (config, log) = (self.folder.join("clone.toml"), self.folder.join("clone.log"));
+        let (config, log) = (self.dir.join("clone.toml"), self.dir.join("clone.log"));
         let (namespace, address) = network.spare();
         self.write_config(number, &config, files.path(), &format!("listen = \"{address}\"\n"))?;
         let process = self.program.serve(namespace, self.clock(number), &config, &log)?;
@@ -288,14 +288,14 @@ impl Nodes {
     /// Copies the data of all nodes to the report directory.
     pub fn keep_data(&self) -> Result<(), String> {
         for number in 0..self.nodes.len() {
-            let to = self.folder.join(format!("data-{number}"));
+            let to = self.dir.join(format!("data-{number}"));
             shell::run("cp", &["-r".as_ref(), self.data(number).as_os_str(), to.as_os_str()])?;
         }
         Ok(())
     }
 
     /// Repairs any damage left by interrupted faults. Returns the errors encountered.
-    pub fn mend(&self) -> Vec<String> {
+    pub fn repair(&self) -> Vec<String> {
         let mut errors = Vec::new();
         for number in 0..self.nodes.len() {
             errors.extend(self.disk(number).restore_capacity().err());
@@ -324,15 +324,15 @@ impl Nodes {
     }
 
     fn certs(&self) -> PathBuf {
-        self.folder.join("certs")
+        self.dir.join("certs")
     }
 
     fn config(&self, number: usize) -> PathBuf {
-        self.folder.join(format!("node-{number}.toml"))
+        self.dir.join(format!("node-{number}.toml"))
     }
 
     fn log_file(&self, number: usize) -> PathBuf {
-        self.folder.join(format!("node-{number}.log"))
+        self.dir.join(format!("node-{number}.log"))
     }
 }
 

@@ -15,10 +15,10 @@ pub struct Program {
 }
 
 impl Program {
-    /// Copies the binary to `folder`, because nodes start throughout a run and `binary` might be rebuilt in the
+    /// Copies the binary to `dir`, because nodes start throughout a run and `binary` might be rebuilt in the
     /// meantime.
-    pub fn with_copy(binary: &Path, planted: Option<String>, folder: &Path) -> Result<Self, String> {
-        let kept = folder.join("zraft");
+    pub fn with_copy(binary: &Path, planted: Option<String>, dir: &Path) -> Result<Self, String> {
+        let kept = dir.join("zraft");
         let copied = std::fs::copy(binary, &kept);
         copied.map_err(|error| format!("cannot copy {} to {}: {error}", binary.display(), kept.display()))?;
         Ok(Self { binary: kept, planted })

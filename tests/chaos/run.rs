@@ -38,27 +38,27 @@ pub struct Stage {
     pub admin: Admin,
     pub scratch: Scratch,
     /// The report directory.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
 }
 
 impl Stage {
     pub fn prepare(options: &Options, seed: u64) -> Result<Self, String> {
         check_requirements()?;
         remove_leftovers()?;
-        let folder = folder(options, seed)?;
+        let dir = report_dir(options, seed)?;
         let scratch = Scratch::make()?;
         let network = Network::make(options.nodes.into(), seed)?;
         let program = Program::with_copy(&options.binary, options.planted.clone(), scratch.path())?;
-        let nodes = Nodes::prepare(&network, options.nodes.into(), program, &folder, scratch.path())?;
+        let nodes = Nodes::prepare(&network, options.nodes.into(), program, &dir, scratch.path())?;
         let admin = Admin::new(&nodes.admin(), nodes.addresses())?;
-        Ok(Self { nodes, network, admin, scratch, folder })
+        Ok(Self { nodes, network, admin, scratch, dir })
     }
 }
 
 /// Executes one run and returns whether it passed.
 pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     let mut kinds = if options.only.is_empty() { Kind::ALL.to_vec() } else { options.only.clone() };
-    let Stage { nodes, network, admin, scratch, folder } = Stage::prepare(options, seed)?;
+    let Stage { nodes, network, admin, scratch, dir } = Stage::prepare(options, seed)?;
     if (0..nodes.count()).any(|node| !nodes.disk(node).is_device()) {
         println!("{} and {} are left out: they need loop devices", Kind::PowerCut.name(), Kind::ThinDisk.name());
         kinds.retain(|kind| !matches!(kind, Kind::PowerCut | Kind::ThinDisk));
@@ -84,7 +84,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     let clients = Clients::start(target, seed, start).await?;
     let clusters = clients.clusters().iter().map(cluster).collect();
     let world = Rc::new(World::new(nodes, network, admin, clusters, scratch));
-    println!("{} nodes, clusters {}, report in {}", options.nodes, names(&world), folder.display());
+    println!("{} nodes, clusters {}, report in {}", options.nodes, names(&world), dir.display());
 
     let length = Duration::from_secs(options.seconds);
     let plan = Plan::new(seed, kinds.clone(), length);
@@ -92,7 +92,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     let is_cut_short = result.is_err();
     let mut failures: Vec<String> = result.err().into_iter().collect();
     failures.iter().for_each(|failure| println!("cut short: {failure}"));
-    failures.extend(world.nodes.mend());
+    failures.extend(world.nodes.repair());
     let calm_since = start.elapsed();
     println!("{:7.1} s            all faults are over", calm_since.as_secs_f32());
     tokio::time::sleep(CALM).await;
@@ -122,9 +122,9 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     if !is_pass {
         world.nodes.keep_data()?;
     }
-    report::write(&folder, &info, &history, &records, &verdicts).map_err(|error| format!("the report: {error}"))?;
+    report::write(&dir, &info, &history, &records, &verdicts).map_err(|error| format!("the report: {error}"))?;
     println!("\n{}", report::summary(&info, history.operations.len(), &records, &verdicts));
-    println!("report: {}", folder.display());
+    println!("report: {}", dir.display());
     Ok(is_pass)
 }
 
@@ -140,7 +140,7 @@ pub fn check_again(history: &Path) -> Result<bool, String> {
 /// Removes the leftovers of killed runs. A lock serializes this, since several runs might start at the same time.
 fn remove_leftovers() -> Result<(), String> {
     let place = std::env::temp_dir();
-    let lock = fs::File::open(&place).and_then(|folder| folder.lock().map(|()| folder));
+    let lock = fs::File::open(&place).and_then(|dir| dir.lock().map(|()| dir));
     let _lock = lock.map_err(|error| format!("cannot lock {}: {error}", place.display()))?;
     net::remove_leftovers()?;
     scratch::remove_leftovers()
@@ -160,14 +160,14 @@ fn check_requirements() -> Result<(), String> {
     tools.iter().try_for_each(|tool| shell::is_there(tool).then_some(()).ok_or(format!("{tool} is needed: install it")))
 }
 
-fn folder(options: &Options, seed: u64) -> Result<PathBuf, String> {
-    let default_folder = || {
+fn report_dir(options: &Options, seed: u64) -> Result<PathBuf, String> {
+    let default_dir = || {
         Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("chaos").join(format!("{seed}-{}", std::process::id()))
     };
-    let folder = options.out.clone().unwrap_or_else(default_folder);
-    let parent = folder.parent().unwrap_or(Path::new("."));
-    let made = fs::create_dir_all(parent).and_then(|()| fs::create_dir(&folder)).and_then(|()| folder.canonicalize());
-    made.map_err(|error| format!("the folder for the report, {}: {error}", folder.display()))
+    let dir = options.out.clone().unwrap_or_else(default_dir);
+    let parent = dir.parent().unwrap_or(Path::new("."));
+    let made = fs::create_dir_all(parent).and_then(|()| fs::create_dir(&dir)).and_then(|()| dir.canonicalize());
+    made.map_err(|error| format!("the folder for the report, {}: {error}", dir.display()))
 }
 
 fn facts(options: &Options, nodes: &Nodes) -> Result<Vec<(String, String)>, String> {

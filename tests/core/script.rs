@@ -47,13 +47,13 @@ type InFlight = (Envelope, Option<Machine>);
 
 /// Whether a message arrives, and what is reported to its sender.
 #[derive(Clone, Copy)]
-struct Fate {
+struct Delivery {
     arrives: bool,
     /// The delivery status that is reported to the sender of a snapshot, or `None` if the report is lost.
     report: Option<bool>,
 }
 
-impl Fate {
+impl Delivery {
     const ARRIVES: Self = Self { arrives: true, report: Some(true) };
     const LOST: Self = Self { arrives: false, report: Some(false) };
 
@@ -119,10 +119,11 @@ impl Runner for Script {
             "read" => self.read(peer_id(&mut args)?)?,
             "persist" => self.persist(&mut args)?,
             "deliver" | "drop" => {
-                let fate = if command.name == "drop" { Fate::LOST } else { Fate::arrives(args.take_key("report"))? };
+                let delivery =
+                    if command.name == "drop" { Delivery::LOST } else { Delivery::arrives(args.take_key("report"))? };
                 let (selected, rest) = self.selected(&mut args)?;
                 self.network = rest;
-                selected.into_iter().try_for_each(|(envelope, file)| self.deliver_one(envelope, file, fate))?;
+                selected.into_iter().try_for_each(|(envelope, file)| self.deliver_one(envelope, file, delivery))?;
             }
             "repeat" => {
                 let (mut copies, rest) = self.selected(&mut args)?;
@@ -303,9 +304,9 @@ impl Script {
         Ok(parts)
     }
 
-    fn deliver_one(&mut self, envelope: Envelope, file: Option<Machine>, fate: Fate) -> Outcome {
+    fn deliver_one(&mut self, envelope: Envelope, file: Option<Machine>, delivery: Delivery) -> Outcome {
         let (from, to) = (envelope.from, envelope.to);
-        let lost = !fate.arrives
+        let lost = !delivery.arrives
             || self.down.contains(&to)
             || !self.peers.contains_key(&to)
             || self.cut.contains(&from) != self.cut.contains(&to);
@@ -323,7 +324,7 @@ impl Script {
             peer.raft.step(envelope, 0);
             self.pump(to)?;
         }
-        if let (Some(_), Some(report)) = (snapshot, fate.report)
+        if let (Some(_), Some(report)) = (snapshot, delivery.report)
             && !self.down.contains(&from)
         {
             self.peer(from)?.raft.snapshot_sent(to, report && !lost);
@@ -343,7 +344,7 @@ impl Script {
                 }
             }
             for (envelope, file) in std::mem::take(&mut self.network) {
-                self.deliver_one(envelope, file, Fate::ARRIVES)?;
+                self.deliver_one(envelope, file, Delivery::ARRIVES)?;
             }
             if !busy {
                 return Ok(());
@@ -426,9 +427,9 @@ impl Script {
 
 #[test]
 fn stories() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/raft");
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/raft");
     let mut count = 0;
-    for file in std::fs::read_dir(folder).expect("the folder of scripts") {
+    for file in std::fs::read_dir(dir).expect("the folder of scripts") {
         let path = file.expect("a file").path();
         if path.extension().is_some_and(|extension| extension == "golden") {
             println!("{}", path.display());
@@ -436,5 +437,5 @@ fn stories() {
             count += 1;
         }
     }
-    assert!(count > 10, "only {count} scripts found in {folder}");
+    assert!(count > 10, "only {count} scripts found in {dir}");
 }

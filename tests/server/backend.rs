@@ -6,20 +6,20 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use tempfile::TempDir;
 
-fn zraft(folder: &Path, arguments: &[&str]) -> Output {
+fn zraft(dir: &Path, arguments: &[&str]) -> Output {
     // An empty PATH hides the toolchains of all languages.
     let mut command = Command::new(env!("CARGO_BIN_EXE_zraft"));
-    command.args(arguments).current_dir(folder).env("PATH", "").env_remove("WASI_SDK_PATH").output().unwrap()
+    command.args(arguments).current_dir(dir).env("PATH", "").env_remove("WASI_SDK_PATH").output().unwrap()
 }
 
-fn run_ok(folder: &TempDir, arguments: &[&str]) -> String {
-    let output = zraft(folder.path(), arguments);
+fn run_ok(dir: &TempDir, arguments: &[&str]) -> String {
+    let output = zraft(dir.path(), arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn run_err(folder: &TempDir, code: i32, arguments: &[&str]) -> String {
-    let output = zraft(folder.path(), arguments);
+fn run_err(dir: &TempDir, code: i32, arguments: &[&str]) -> String {
+    let output = zraft(dir.path(), arguments);
     let complaint = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {complaint}");
     complaint
@@ -27,7 +27,7 @@ fn run_err(folder: &TempDir, code: i32, arguments: &[&str]) -> String {
 
 #[test]
 fn a_project_is_created_once_and_its_build_names_what_is_missing() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for (lang, needs) in [
         ("rust", "wasm32-wasip2"),
         ("c", "wasi-libc"),
@@ -36,28 +36,28 @@ fn a_project_is_created_once_and_its_build_names_what_is_missing() {
         ("go", "go 1.24 or newer, and there is none"),
     ] {
         let created: Value =
-            serde_json::from_str(&run_ok(&folder, &["--json", "backend", "new", lang, "--lang", lang])).unwrap();
+            serde_json::from_str(&run_ok(&dir, &["--json", "backend", "new", lang, "--lang", lang])).unwrap();
         for file in created["files"].as_array().unwrap() {
-            assert!(folder.path().join(lang).join(file.as_str().unwrap()).is_file(), "{file}");
+            assert!(dir.path().join(lang).join(file.as_str().unwrap()).is_file(), "{file}");
         }
-        let again = run_err(&folder, 2, &["backend", "new", lang, "--lang", lang]);
+        let again = run_err(&dir, 2, &["backend", "new", lang, "--lang", lang]);
         assert!(again.contains("exists already"), "{again}");
-        let missing = run_err(&folder, 1, &["backend", "build", lang]);
+        let missing = run_err(&dir, 1, &["backend", "build", lang]);
         assert!(missing.contains(needs), "{missing}");
     }
-    let nothing = run_err(&folder, 2, &["backend", "build"]);
+    let nothing = run_err(&dir, 2, &["backend", "build"]);
     assert!(nothing.contains("no project"), "{nothing}");
-    run_err(&folder, 2, &["backend", "new", "../elsewhere", "--lang", "c"]);
+    run_err(&dir, 2, &["backend", "new", "../elsewhere", "--lang", "c"]);
 }
 
 /// Without the checks, arithmetic that panics in tests would silently wrap in production.
 #[test]
 fn rust_projects_and_the_examples_are_built_with_overflow_checks() {
-    let folder = tempfile::tempdir().unwrap();
-    run_ok(&folder, &["backend", "new", "backend", "--lang", "rust"]);
-    run_ok(&folder, &["backend", "new", "service", "--service"]);
+    let dir = tempfile::tempdir().unwrap();
+    run_ok(&dir, &["backend", "new", "backend", "--lang", "rust"]);
+    run_ok(&dir, &["backend", "new", "service", "--service"]);
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("guests");
-    for project in [folder.path().join("backend"), folder.path().join("service"), examples] {
+    for project in [dir.path().join("backend"), dir.path().join("service"), examples] {
         let manifest: toml::Table = std::fs::read_to_string(project.join("Cargo.toml")).unwrap().parse().unwrap();
         let checks = manifest["profile"]["release"].get("overflow-checks");
         assert_eq!(checks, Some(&true.into()), "{}", project.display());
@@ -66,10 +66,10 @@ fn rust_projects_and_the_examples_are_built_with_overflow_checks() {
 
 #[test]
 fn a_component_is_inspected_and_one_that_a_node_refuses_exits_1() {
-    let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, bytes: &[u8]| std::fs::write(folder.path().join(name), bytes).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
     write("kv.wasm", include_bytes!("../../guests/dist/kv.wasm"));
-    let seen: Value = serde_json::from_str(&run_ok(&folder, &["--json", "backend", "inspect", "kv.wasm"])).unwrap();
+    let seen: Value = serde_json::from_str(&run_ok(&dir, &["--json", "backend", "inspect", "kv.wasm"])).unwrap();
     assert_eq!((&seen["kind"], &seen["refused"]), (&Value::from("component"), &Value::Null));
     assert_eq!(seen["component"]["exports"][0], "zraft:backend/machine@0.1.0");
     assert_eq!(seen["first_calls"]["version"], "kv 1");
@@ -77,15 +77,15 @@ fn a_component_is_inspected_and_one_that_a_node_refuses_exits_1() {
     assert!(seen["first_calls"]["calls"][1]["fuel"].as_u64().unwrap() > 0);
 
     write("core.wasm", &wat::parse_str(include_str!("../components/core.wat")).unwrap());
-    let text = run_ok(&folder, &["backend", "inspect", "core.wasm"]);
+    let text = run_ok(&dir, &["backend", "inspect", "core.wasm"]);
     assert!(text.contains("core module") && text.contains("wasi:clocks/wall-clock"), "{text}");
 
-    let config = run_err(&folder, 1, &["backend", "inspect", "kv.wasm", "--config", "fast=yes"]);
+    let config = run_err(&dir, 1, &["backend", "inspect", "kv.wasm", "--config", "fast=yes"]);
     assert!(config.contains("kv backend takes no config"), "{config}");
 
     let import = r#"(component (import "wasi:http/types@0.2.0" (instance)))"#;
     write("http.wasm", &wat::parse_str(import).unwrap());
-    let output = zraft(folder.path(), &["--json", "backend", "inspect", "http.wasm"]);
+    let output = zraft(dir.path(), &["--json", "backend", "inspect", "http.wasm"]);
     assert_eq!(output.status.code(), Some(1));
     let lines = String::from_utf8(output.stdout).unwrap();
     let seen: Value = serde_json::from_str(lines.lines().next().unwrap()).unwrap();
@@ -93,6 +93,6 @@ fn a_component_is_inspected_and_one_that_a_node_refuses_exits_1() {
     assert!(seen["refused"].as_str().unwrap().contains("wasi:http/types@0.2.0"), "{seen}");
 
     write("text.wasm", b"hello");
-    assert!(run_err(&folder, 1, &["backend", "inspect", "text.wasm"]).contains("not WebAssembly"));
-    assert!(run_err(&folder, 2, &["backend", "inspect", "absent.wasm"]).contains("absent.wasm"));
+    assert!(run_err(&dir, 1, &["backend", "inspect", "text.wasm"]).contains("not WebAssembly"));
+    assert!(run_err(&dir, 2, &["backend", "inspect", "absent.wasm"]).contains("absent.wasm"));
 }

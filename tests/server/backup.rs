@@ -162,8 +162,8 @@ fn archived_snapshots_and_stopped_nodes_become_clusters_too() {
     let data = nodes.data(0).to_str().unwrap().to_owned();
     let archived = until_some("a snapshot is archived", || {
         let running = nodes.status(&nodes.peers("kv")[0])?;
-        let folder = nodes.data(0).join("snapshots/archive").join(running["cluster"].as_str()?);
-        let peer = fs::read_dir(folder.join(running["incarnation"].as_str()?)).ok()?;
+        let dir = nodes.data(0).join("snapshots/archive").join(running["cluster"].as_str()?);
+        let peer = fs::read_dir(dir.join(running["incarnation"].as_str()?)).ok()?;
         let mut files = peer.map(|file| file.unwrap().path());
         files.find(|path| path.extension().is_some_and(|extension| extension == "snap"))
     });

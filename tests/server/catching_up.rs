@@ -80,8 +80,8 @@ fn until_caught_up(nodes: &Nodes) {
     let peer = &nodes.peers(NAME)[2];
     until("the peer has the snapshot", || snapshot_of(nodes, peer) >= MISSED);
     nodes.until_equal(NAME);
-    let folder = nodes.data(2).join("snapshots");
-    let files = std::fs::read_dir(folder).unwrap().flat_map(|peer| std::fs::read_dir(peer.unwrap().path()));
+    let dir = nodes.data(2).join("snapshots");
+    let files = std::fs::read_dir(dir).unwrap().flat_map(|peer| std::fs::read_dir(peer.unwrap().path()));
     let names: Vec<_> = files.flatten().map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
     assert!(!names.iter().any(|name| name.ends_with(".part")), "no partial file is left: {names:?}");
 }

@@ -54,7 +54,7 @@ fn is_running(process: &str) -> bool {
 
 /// Returns the number of components on a node, and the number of compiled ones.
 fn component_counts(nodes: &Nodes) -> (usize, usize) {
-    let count = |folder: &str| nodes.data(0).join(folder).read_dir().map_or(0, Iterator::count);
+    let count = |dir: &str| nodes.data(0).join(dir).read_dir().map_or(0, Iterator::count);
     (count("components"), count("compiled"))
 }
 
@@ -117,8 +117,8 @@ fn a_node_that_stops_or_dies_leaves_no_compiler_behind() {
 }
 
 /// Creates an engine that compiles with `program`. Applications that embed the library can choose their own.
-fn with_compiler(folder: &Path, program: &str) -> Wasm {
-    Wasm::new(folder, Compiler::Child(program.into()), CompileLimits::default()).unwrap()
+fn with_compiler(dir: &Path, program: &str) -> Wasm {
+    Wasm::new(dir, Compiler::Child(program.into()), CompileLimits::default()).unwrap()
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_child_compiles_to_the_same_bytes() {
     }
     for entry in here.path().read_dir().unwrap() {
         let name = entry.unwrap().file_name();
-        let read = |folder: &Path| std::fs::read(folder.join(&name)).unwrap();
+        let read = |dir: &Path| std::fs::read(dir.join(&name)).unwrap();
         assert!(read(here.path()) == read(there.path()), "{} differs", name.display());
     }
     for refused in [&KV[..5000], b"\0asm\x01\0\0\0\x05\x01\0"] {
@@ -142,7 +142,7 @@ fn a_child_compiles_to_the_same_bytes() {
 
 #[test]
 fn a_program_that_does_not_compile_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for (program, expected) in [
         ("/no/such/program", "cannot start /no/such/program to compile it"),
         ("false", "ended by exit status: 1"),
@@ -150,10 +150,10 @@ fn a_program_that_does_not_compile_is_reported() {
         ("echo", "gave an invalid answer"),
         ("ls", "memory-bytes"),
     ] {
-        let error = with_compiler(folder.path(), program).compile(KV).unwrap_err();
+        let error = with_compiler(dir.path(), program).compile(KV).unwrap_err();
         assert!(error.to_string().contains(expected), "{program}: {error}");
     }
-    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+    assert_eq!(dir.path().read_dir().unwrap().count(), 0);
 }
 
 /// The compiler parses types recursively, and nothing limits how deeply a component's types are nested.
@@ -174,9 +174,9 @@ fn a_component_that_overflows_the_stack_of_the_compiler_is_refused() {
 /// This lets a node recompile a component when its compiled form is lost or the engine has changed.
 #[test]
 fn a_component_that_was_accepted_before_may_exceed_the_limits() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let limits = CompileLimits { memory_bytes: CompileLimits::MIN_MEMORY_BYTES, ..CompileLimits::default() };
-    let wasm = Wasm::new(folder.path(), Compiler::Child(ZRAFT.into()), limits).unwrap();
+    let wasm = Wasm::new(dir.path(), Compiler::Child(ZRAFT.into()), limits).unwrap();
     let error = wasm.compile(&heavy()).unwrap_err();
     assert_eq!(error, ComponentError::CompileMemory(CompileLimits::MIN_MEMORY_BYTES));
     wasm.compile_again(&heavy()).unwrap();
@@ -184,8 +184,8 @@ fn a_component_that_was_accepted_before_may_exceed_the_limits() {
 
 #[test]
 fn after_a_stop_nothing_is_compiled() {
-    let folder = tempfile::tempdir().unwrap();
-    let wasm = with_compiler(folder.path(), ZRAFT);
+    let dir = tempfile::tempdir().unwrap();
+    let wasm = with_compiler(dir.path(), ZRAFT);
     wasm.compile(KV).unwrap();
     wasm.stop();
     wasm.compile(KV).unwrap();

@@ -11,13 +11,13 @@ use crate::harness::{KV, MAX_WAIT, Nodes, runtime, until};
 
 /// Lists the files that a node keeps for clusters, except for its log.
 fn cluster_files(nodes: &Nodes, number: usize) -> Vec<String> {
-    let names = |folder: &str| match nodes.data(number).join(folder).read_dir() {
-        Ok(entries) => entries.map(|entry| format!("{folder}/{}", entry.unwrap().file_name().display())).collect(),
+    let names = |dir: &str| match nodes.data(number).join(dir).read_dir() {
+        Ok(entries) => entries.map(|entry| format!("{dir}/{}", entry.unwrap().file_name().display())).collect(),
         Err(_) => Vec::new(),
     };
-    let folders = [names("components"), names("compiled"), names("snapshots")];
+    let dirs = [names("components"), names("compiled"), names("snapshots")];
     // This file records the directory's owner.
-    folders.into_iter().flatten().filter(|name| name != "snapshots/node").collect()
+    dirs.into_iter().flatten().filter(|name| name != "snapshots/node").collect()
 }
 
 fn create(nodes: &Nodes, backend: &str) -> String {

@@ -17,11 +17,11 @@ fn the_demo_succeeds_and_reports_what_it_measured() {
 
 #[test]
 fn dev_keeps_its_data() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let port = free_port();
     let zraft = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_zraft"));
-        command.args(arguments).current_dir(folder.path()).env("ZRAFT_CERTS", folder.path().join("zraft-dev/certs"));
+        command.args(arguments).current_dir(dir.path()).env("ZRAFT_CERTS", dir.path().join("zraft-dev/certs"));
         command
     };
     let peer = format!("kv@127.0.0.1:{port}");

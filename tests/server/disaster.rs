@@ -116,13 +116,13 @@ fn all_addresses_change_and_nothing_is_lost() {
     (0..3).for_each(|number| assert!(nodes.terminate(number)));
     let addresses: Vec<_> = (0..3).map(|number| nodes.move_node(number)).collect();
     for number in 0..3 {
-        let folder = data(&nodes, number);
-        let mut command = vec!["store", "readdress", &folder];
+        let dir = data(&nodes, number);
+        let mut command = vec!["store", "readdress", &dir];
         command.extend(addresses.iter().map(String::as_str));
         let told = nodes.run_ok(&command);
         assert!(told.contains(&format!("this is the node {}", nodes.address(number))), "{told}");
         assert!(nodes.run_ok(&command).contains("nothing was changed"));
-        nodes.run_ok(&["store", "check", &folder]);
+        nodes.run_ok(&["store", "check", &dir]);
     }
     (0..3).for_each(|number| nodes.start_node_with(number, SETTINGS));
     assert_eq!(write(&nodes, "37"), "42");

@@ -30,7 +30,7 @@ pub const KV: &[u8] = include_bytes!("../../guests/dist/kv.wasm");
 
 /// A set of nodes and the temporary directory that holds their files.
 pub struct Nodes {
-    folder: TempDir,
+    dir: TempDir,
     /// The parent of the nodes' data directories. It is the temporary directory unless it was moved.
     data_dir: PathBuf,
     addresses: Vec<NodeAddr>,
@@ -48,11 +48,11 @@ impl Nodes {
 
     /// Allocates addresses and certificates for `count` nodes without starting them.
     pub fn prepare(count: usize) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let data_dir = folder.path().to_owned();
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().to_owned();
         let address = |port: u16| format!("127.0.0.1:{port}").parse().unwrap();
         let addresses: Vec<NodeAddr> = (0..count).map(|_| address(free_port())).collect();
-        let nodes = Self { folder, data_dir, addresses, processes: (0..count).map(|_| None).collect() };
+        let nodes = Self { dir, data_dir, addresses, processes: (0..count).map(|_| None).collect() };
         nodes.run_ok(&["cert", "ca"]);
         nodes.run_ok(&["cert", "client", "admin", "--admin"]);
         nodes.run_ok(&["cert", "client", "alice"]);
@@ -85,7 +85,7 @@ impl Nodes {
         let certs = self.certs();
         let stem = address.as_str().replace(':', "-");
         let log = File::options().create(true).append(true).open(self.log_file(number)).unwrap();
-        let config = self.folder.path().join(format!("node-{number}.toml"));
+        let config = self.dir.path().join(format!("node-{number}.toml"));
         let text = format!(
             "node = \"{address}\"\nlog_dir = \"{data}\"\nca = \"certs/ca.pem\"\ncert = \"certs/{stem}.pem\"\n\
              key = \"certs/{stem}-key.pem\"\n{guest_threads}\n{settings}\n",
@@ -167,11 +167,11 @@ impl Nodes {
     }
 
     pub fn certs(&self) -> PathBuf {
-        self.folder.path().join("certs")
+        self.dir.path().join("certs")
     }
 
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     pub fn data(&self, number: usize) -> PathBuf {
@@ -184,7 +184,7 @@ impl Nodes {
     }
 
     fn log_file(&self, number: usize) -> PathBuf {
-        self.folder.path().join(format!("node-{number}.log"))
+        self.dir.path().join(format!("node-{number}.log"))
     }
 
     /// Runs `zraft` as the admin.
@@ -233,9 +233,9 @@ impl Nodes {
     /// few tests are about it.
     pub fn provide_compiled(&self, component: &[u8]) {
         let Some((file, compiled)) = compiled(component) else { return };
-        let folders = (0..self.addresses.len()).map(|number| self.data(number).join("compiled"));
-        for folder in folders.filter(|folder| folder.is_dir()) {
-            std::fs::write(folder.join(&file), &*compiled).unwrap();
+        let dirs = (0..self.addresses.len()).map(|number| self.data(number).join("compiled"));
+        for dir in dirs.filter(|dir| dir.is_dir()) {
+            std::fs::write(dir.join(&file), &*compiled).unwrap();
         }
     }
 
@@ -299,9 +299,9 @@ fn compiled(component: &[u8]) -> Option<(OsString, Arc<Vec<u8>>)> {
     type Files = BTreeMap<Digest, Option<(OsString, Arc<Vec<u8>>)>>;
     static COMPILED: Mutex<Files> = Mutex::new(BTreeMap::new());
     let compile = || {
-        let folder = tempfile::tempdir().unwrap();
-        Wasm::in_process(folder.path()).unwrap().compile_component(component).ok()?;
-        let file = folder.path().read_dir().unwrap().next().unwrap().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        Wasm::in_process(dir.path()).unwrap().compile_component(component).ok()?;
+        let file = dir.path().read_dir().unwrap().next().unwrap().unwrap();
         Some((file.file_name(), Arc::new(std::fs::read(file.path()).unwrap())))
     };
     COMPILED.lock().unwrap().entry(Digest::of(component)).or_insert_with(compile).clone()
@@ -343,8 +343,8 @@ pub fn until_idle_work(what: &str, holds: impl Fn() -> bool) {
     poll(10 * MAX_WAIT, what, || holds().then_some(()));
 }
 
-fn poll<T>(patience: Duration, what: &str, find: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + patience;
+fn poll<T>(timeout: Duration, what: &str, find: impl Fn() -> Option<T>) -> T {
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(found) = find() {
             return found;

@@ -57,28 +57,28 @@ struct SnapshotFile {
     identity: SnapshotIdentity,
 }
 
-fn snapshot_folder(nodes: &Nodes, of: &PeerStatus) -> PathBuf {
+fn snapshot_dir(nodes: &Nodes, of: &PeerStatus) -> PathBuf {
     nodes.data(number_of(nodes, &of.peer)).join("snapshots").join(format!("{:016x}", of.incarnation.0))
 }
 
-fn names_in(folder: &Path) -> Vec<String> {
-    std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+fn names_in(dir: &Path) -> Vec<String> {
+    std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
 }
 
-fn parts_in(folder: &Path) -> usize {
-    names_in(folder).iter().filter(|name| name.ends_with(".part")).count()
+fn parts_in(dir: &Path) -> usize {
+    names_in(dir).iter().filter(|name| name.ends_with(".part")).count()
 }
 
 /// Reads the newest snapshot of a peer whose node is down.
 fn snapshot_of(nodes: &Nodes, peer: &PeerStatus) -> SnapshotFile {
-    let folder = snapshot_folder(nodes, peer);
+    let dir = snapshot_dir(nodes, peer);
     let position = |name: &str| {
         let (index, term) = name.strip_suffix(SNAPSHOT_SUFFIX)?.split_once('-')?;
         Some(LogPosition::new(Term(term.parse().ok()?), Index(index.parse().ok()?)))
     };
-    let newest = names_in(&folder).into_iter().filter_map(|name| Some((position(&name)?, name)));
+    let newest = names_in(&dir).into_iter().filter_map(|name| Some((position(&name)?, name)));
     let (position, name) = newest.max().expect("the peer has a snapshot");
-    let bytes = std::fs::read(folder.join(name)).unwrap();
+    let bytes = std::fs::read(dir.join(name)).unwrap();
     let identity = SnapshotIdentity::of(position, bytes.len() as u64, &bytes).unwrap();
     SnapshotFile { bytes, identity }
 }
@@ -166,7 +166,7 @@ fn a_snapshot_of_a_peer_that_is_no_member_is_refused_before_any_of_it_is_stored(
             let is_counted = to == leader.incarnation;
             assert_eq!(refused().await, before + u64::from(is_counted), "{why}");
         }
-        assert_eq!(parts_in(&snapshot_folder(&nodes, leader)), 0);
+        assert_eq!(parts_in(&snapshot_dir(&nodes, leader)), 0);
 
         // The node accepts the same offer if it comes from the node that hosts that peer.
         nodes.kill(number_of(&nodes, &follower.peer));
@@ -199,7 +199,7 @@ fn a_snapshot_that_differs_from_its_announcement_or_never_ends_leaves_nothing() 
         let SnapshotFile { bytes, identity } = snapshot_of(&nodes, liar);
         let mallory = Mallory::with_the_key_of(&nodes, number_of(&nodes, &liar.peer));
         let connection = connect(&mallory, &leader.peer).await;
-        let folder = snapshot_folder(&nodes, leader);
+        let dir = snapshot_dir(&nodes, leader);
         let offer = async |identity| {
             offer_as(&connection, leader.cluster, (liar.incarnation, leader.incarnation), identity).await
         };
@@ -226,7 +226,7 @@ fn a_snapshot_that_differs_from_its_announcement_or_never_ends_leaves_nothing() 
             upload.send(sent.into()).await.unwrap();
             let reason = refusal(&upload.finish().await.unwrap());
             assert!(reason.contains(why), "{reason}");
-            assert_eq!(parts_in(&folder), 0, "{why}");
+            assert_eq!(parts_in(&dir), 0, "{why}");
         }
 
         // The transfer of a truncated file could be resumed, so one such file is kept per peer.
@@ -234,7 +234,7 @@ fn a_snapshot_that_differs_from_its_announcement_or_never_ends_leaves_nothing() 
             let mut upload = wanted(offer(identity).await);
             upload.send(Bytes::copy_from_slice(&bytes[..cut])).await.unwrap();
             upload.finish().await.unwrap_err();
-            assert!(parts_in(&folder) <= 1);
+            assert!(parts_in(&dir) <= 1);
         }
 
         // The node stops reading an endless upload and discards it.
@@ -254,10 +254,8 @@ fn a_snapshot_that_differs_from_its_announcement_or_never_ends_leaves_nothing() 
 
         drop((connection, mallory));
         assert_unharmed(&nodes, &[all[0].peer.clone(), all[1].peer.clone()]);
-        let kept: u64 = names_in(&folder)
-            .iter()
-            .map(|name| std::fs::metadata(folder.join(name)).map_or(0, |file| file.len()))
-            .sum();
+        let kept: u64 =
+            names_in(&dir).iter().map(|name| std::fs::metadata(dir.join(name)).map_or(0, |file| file.len())).sum();
         assert!(kept < CHUNK_BYTES as u64, "{kept} bytes are kept");
     });
     // When the member's real node is back, all three peers converge.

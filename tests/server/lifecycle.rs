@@ -67,7 +67,7 @@ fn a_deleted_cluster_leaves_nothing_on_its_nodes_and_others_stay() {
     let clusters = list(&nodes);
     assert_eq!(clusters.len(), 1, "{clusters:?}");
     for number in 0..3 {
-        let found = |folder: &str| std::fs::read_dir(nodes.data(number).join(folder)).unwrap().map(Result::unwrap);
+        let found = |dir: &str| std::fs::read_dir(nodes.data(number).join(dir)).unwrap().map(Result::unwrap);
         let snapshots = || found("snapshots").filter(|entry| entry.file_type().unwrap().is_dir()).count();
         until("the files are gone", || (found("components").count(), snapshots()) == (1, 0));
     }

@@ -51,7 +51,7 @@ fn until_equal(nodes: &Nodes, peers: &[PeerId]) {
 
 /// Waits until a node has removed its peer and all of the peer's files.
 fn until_gone(nodes: &Nodes, number: usize) {
-    let names = |folder: &str| nodes.data(number).join(folder).read_dir().map_or(0, Iterator::count);
+    let names = |dir: &str| nodes.data(number).join(dir).read_dir().map_or(0, Iterator::count);
     until("the peer is gone", || nodes.run_ok(&["status", nodes.address(number).as_str()]).contains("no peers"));
     // One file in the snapshot directory remains. It records the directory's owner.
     until("its files are gone", || (names("components"), names("compiled"), names("snapshots")) == (0, 0, 1));
@@ -234,7 +234,7 @@ fn a_peer_that_was_down_during_a_change_is_found_by_the_new_ones() {
     nodes.start_node(2);
     nodes.run_ok(&["kv", "put", &peers[3].to_string(), "a", "2"]);
     until_equal(&nodes, &peers[2..]);
-    // Its vote counts: one of the three may fail.
+    // Its vote counts, so the cluster survives the loss of one of the three.
     let leader = 2 + leader_among(&nodes, &peers[2..]);
     nodes.kill(leader);
     let left = list(&peers[2..].iter().filter(|peer| **peer != peers[leader]).cloned().collect::<Vec<_>>());

@@ -64,8 +64,8 @@ fn a_node_with_another_nodes_certificate_does_not_start() {
     let stem = nodes.address(0).as_str().replace(':', "-");
     let file = |name: &str| nodes.certs().join(name).display().to_string();
     let (ca, cert, key) = (file("ca.pem"), file(&format!("{stem}.pem")), file(&format!("{stem}-key.pem")));
-    let folder = nodes.folder().join("other").display().to_string();
-    let flags = ["--log-dir", &folder, "--ca", &ca, "--cert", &cert, "--key", &key];
+    let dir = nodes.folder().join("other").display().to_string();
+    let flags = ["--log-dir", &dir, "--ca", &ca, "--cert", &cert, "--key", &key];
     let mut arguments = vec!["serve", "--node", "127.0.0.1:1"];
     arguments.extend(flags);
     let complaint = nodes.run_err(1, &arguments);

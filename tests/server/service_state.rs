@@ -42,16 +42,16 @@ pub fn snapshot(nodes: &Nodes, number: usize) -> u64 {
 
 /// Returns the number of snapshot files on a node, and whether it has a state database.
 fn files(nodes: &Nodes, number: usize) -> (usize, bool) {
-    let folders = fs::read_dir(nodes.data(number).join("snapshots")).unwrap().map(|entry| entry.unwrap().path());
-    let files = folders.filter(|path| path.is_dir()).flat_map(|dir| fs::read_dir(dir).unwrap());
+    let directories = fs::read_dir(nodes.data(number).join("snapshots")).unwrap().map(|entry| entry.unwrap().path());
+    let files = directories.filter(|path| path.is_dir()).flat_map(|dir| fs::read_dir(dir).unwrap());
     let names: Vec<_> = files.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     (names.iter().filter(|name| name.ends_with(".snap")).count(), names.iter().any(|name| name == "state.redb"))
 }
 
 /// Returns the path of the state database on a node that has one peer.
 pub fn database(nodes: &Nodes, number: usize) -> PathBuf {
-    let folders = fs::read_dir(nodes.data(number).join("snapshots")).unwrap();
-    let mut files = folders.map(|entry| entry.unwrap().path().join("state.redb"));
+    let directories = fs::read_dir(nodes.data(number).join("snapshots")).unwrap();
+    let mut files = directories.map(|entry| entry.unwrap().path().join("state.redb"));
     files.find(|path| path.exists()).unwrap()
 }
 

@@ -25,7 +25,7 @@ impl Journal {
 
     fn at(&self, node: usize) -> Endpoint {
         let (address, token) = (self.api.nodes.address(node).to_string(), self.api.token("alice"));
-        Endpoint { address, cluster: CLUSTER, token, patience: MAX_WAIT }
+        Endpoint { address, cluster: CLUSTER, token, timeout: MAX_WAIT }
     }
 
     async fn upgrade(&self, build: Bytes) {

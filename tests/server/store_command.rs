@@ -9,9 +9,9 @@ use serde_json::Value;
 use crate::harness::{Nodes, runtime, until};
 
 /// Reads all files under a directory, recursively.
-fn files_in(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             files.extend(files_in(&path));
@@ -111,9 +111,9 @@ fn files_are_checked_after_a_stop_and_after_a_kill_but_not_while_the_node_runs()
 fn each_damaged_file_is_named_and_the_exit_code_is_1() {
     let (mut nodes, _) = node_with_snapshots("");
     assert!(nodes.terminate(0));
-    let folder = nodes.data(0);
+    let directory = nodes.data(0);
     let is_snapshot = |path: &&PathBuf| path.extension().is_some_and(|extension| extension == "snap");
-    let files = files_in(&folder);
+    let files = files_in(&directory);
     let snapshot = files.keys().find(is_snapshot).unwrap();
     let component = files.keys().find(|path| path.parent().unwrap().ends_with("components")).unwrap();
     for path in [snapshot, component] {
@@ -132,7 +132,7 @@ fn each_damaged_file_is_named_and_the_exit_code_is_1() {
     assert!(text.contains(&format!("DAMAGED {} is damaged: its digest is", component.display())), "{text}");
 
     // A log that is no longer a valid database is reported, and the other files are still checked.
-    let log = folder.join("log.redb");
+    let log = directory.join("log.redb");
     fs::write(&log, &files[&log][..5000]).unwrap();
     let checked = results_of_failed(&nodes, 1, &["store", "check", "--json", &data(&nodes)]);
     assert_eq!(checked["damage"].as_array().unwrap().len(), 3, "{checked}");

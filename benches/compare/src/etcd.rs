@@ -6,7 +6,7 @@ use etcd_client::Client;
 use zraft::load::{self, LoadClient, Measurement, Plan, Service, key_name};
 
 use crate::comparison::System;
-use crate::processes::{Folder, Process, free_port, runtime, until_some};
+use crate::processes::{Process, RunDir, free_port, runtime, until_some};
 
 pub const NAME: &str = "etcd";
 
@@ -29,7 +29,7 @@ fn version() -> Option<String> {
 
 impl Etcd {
     /// Starts the nodes. Returns `None` if etcd is not installed.
-    pub fn start(folder: &Folder) -> Option<Self> {
+    pub fn start(run_dir: &RunDir) -> Option<Self> {
         let Some(version) = version() else {
             eprintln!("there is no etcd on the PATH: it is left out");
             return None;
@@ -38,7 +38,7 @@ impl Etcd {
         let (endpoints, peers): (Vec<_>, Vec<_>) = (0..NODES).map(|_| (url(), url())).unzip();
         let names: Vec<_> = peers.iter().enumerate().map(|(number, peer)| format!("n{number}={peer}")).collect();
         let nodes = (0..NODES).map(|number| {
-            let data = folder.make(&format!("etcd-{number}"));
+            let data = run_dir.make(&format!("etcd-{number}"));
             let (endpoint, peer) = (&endpoints[number], &peers[number]);
             let mut command = Command::new(PROGRAM);
             command.args(["--name", &format!("n{number}"), "--log-level", "error"]).arg("--data-dir").arg(&data).args(

@@ -21,7 +21,7 @@ use zraft::load::{self, LoadClient, Measurement, Plan, key_name};
 use crate::Arguments;
 use crate::comparison::{Kind, Scenario, System, Target};
 use crate::etcd::{self, Etcd};
-use crate::processes::{Folder, Process, runtime, until_some};
+use crate::processes::{Process, RunDir, runtime, until_some};
 use crate::services::{self, SEATS};
 use crate::zraft_nodes::Zraft;
 
@@ -32,17 +32,17 @@ const CLIENTS: usize = 64;
 const TARGET: Target = Target { to: etcd::NAME, least: 5.0, at_lower_p99: true };
 
 /// Runs the comparison, prints the results, and returns the table.
-pub fn compare(arguments: &Arguments, folder: &Folder, binary: &Path) -> String {
+pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
     // HTTP uses the same port number as QUIC.
     let settings = |address: &str, certs: &Path| {
         format!("http_addr = \"{address}\"\nhttp_token_keys = \"{}/token.pem\"", certs.display())
     };
-    let zraft = Zraft::start_nodes(folder, binary, NODES, settings);
+    let zraft = Zraft::start_nodes(run_dir, binary, NODES, settings);
     services::create(&zraft, SEATS);
     zraft.create(KV, "kv");
     let authorization = format!("Bearer {}", zraft.token("bench"));
     let [seats, kv] = [SEATS, KV].map(|name| Cluster { zraft: &zraft, name, authorization: &authorization });
-    let etcd = arguments.etcd(folder).map(Gateway);
+    let etcd = arguments.etcd(run_dir).map(Gateway);
     let mut systems: Vec<&dyn System> = vec![&seats, &kv];
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
     let scenario = |kind| Scenario { kind, clients: CLIENTS, targets: vec![TARGET] };

@@ -37,7 +37,7 @@ use clap::{Parser, ValueEnum};
 
 use comparison::{Comparison, Kind, Scenario, System, Target};
 use etcd::Etcd;
-use processes::Folder;
+use processes::RunDir;
 use zookeeper::ZooKeeper;
 use zraft_nodes::Zraft;
 
@@ -93,23 +93,24 @@ enum Subject {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let folder = Folder::new();
+    let run_dir = RunDir::new();
     let binary = arguments.zraft.clone().unwrap_or_else(zraft_nodes::build);
     if let Some(other) = &arguments.beside {
-        let other_folder = Folder::new();
-        let builds = [(&other_folder, other), (&folder, &binary)].map(|(folder, binary)| Zraft::start(folder, binary));
+        let other_run_dir = RunDir::new();
+        let builds =
+            [(&other_run_dir, other), (&run_dir, &binary)].map(|(run_dir, binary)| Zraft::start(run_dir, binary));
         own::builds::measure(builds.each_ref(), &arguments.only);
         return ExitCode::SUCCESS;
     }
     if !arguments.own.is_empty() {
-        let zraft = Zraft::start(&folder, &binary);
-        arguments.own.iter().for_each(|section| section.measure(&zraft, &folder, arguments.out.as_deref()));
+        let zraft = Zraft::start(&run_dir, &binary);
+        arguments.own.iter().for_each(|section| section.measure(&zraft, &run_dir, arguments.out.as_deref()));
         return ExitCode::SUCCESS;
     }
     let tables = match arguments.subject {
-        Subject::Systems => arguments.compare_systems(&folder, &binary),
-        Subject::Services => services::compare(&arguments, &folder, &binary),
-        Subject::Http => http::compare(&arguments, &folder, &binary),
+        Subject::Systems => arguments.compare_systems(&run_dir, &binary),
+        Subject::Services => services::compare(&arguments, &run_dir, &binary),
+        Subject::Http => http::compare(&arguments, &run_dir, &binary),
     };
     if let Some(out) = &arguments.out
         && let Err(error) = std::fs::write(out, tables)
@@ -121,10 +122,10 @@ fn main() -> ExitCode {
 }
 
 impl Arguments {
-    fn compare_systems(&self, folder: &Folder, binary: &Path) -> String {
-        let zraft = Zraft::start(folder, binary);
-        let etcd = self.etcd(folder);
-        let zookeeper = if self.leaves_out("zookeeper") { None } else { ZooKeeper::start(folder) };
+    fn compare_systems(&self, run_dir: &RunDir, binary: &Path) -> String {
+        let zraft = Zraft::start(run_dir, binary);
+        let etcd = self.etcd(run_dir);
+        let zookeeper = if self.leaves_out("zookeeper") { None } else { ZooKeeper::start(run_dir) };
         let mut systems: Vec<&dyn System> = vec![&zraft];
         systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
         systems.extend(zookeeper.as_ref().map(|zookeeper| zookeeper as &dyn System));
@@ -140,8 +141,8 @@ impl Arguments {
         Comparison { systems, connections, is_quick: self.quick, only: &self.only }
     }
 
-    fn etcd(&self, folder: &Folder) -> Option<Etcd> {
-        if self.leaves_out("etcd") { None } else { Etcd::start(folder) }
+    fn etcd(&self, run_dir: &RunDir) -> Option<Etcd> {
+        if self.leaves_out("etcd") { None } else { Etcd::start(run_dir) }
     }
 
     fn leaves_out(&self, name: &str) -> bool {

@@ -15,9 +15,9 @@ pub const MAX_WAIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 
 /// A temporary directory for all files of a run.
-pub struct Folder(TempDir);
+pub struct RunDir(TempDir);
 
-impl Folder {
+impl RunDir {
     /// Creates the directory under `target/`, so that the systems write to that disk.
     pub fn new() -> Self {
         let above = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");
@@ -37,9 +37,9 @@ impl Folder {
 pub struct Process(Child);
 
 impl Process {
-    /// Starts a process and redirects its output to the file `log` in `folder`.
-    pub fn start(command: &mut Command, folder: &Path) -> Self {
-        let log = File::create(folder.join("log")).expect("a log can be written");
+    /// Starts a process and redirects its output to the file `log` in `dir`.
+    pub fn start(command: &mut Command, dir: &Path) -> Self {
+        let log = File::create(dir.join("log")).expect("a log can be written");
         let errors = log.try_clone().expect("a log can be shared");
         let child = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
         Self(child.unwrap_or_else(|error| panic!("{command:?} does not start: {error}")))

@@ -12,7 +12,7 @@ use zraft::client::{LightSession, Service};
 use zraft::load::{self, LoadClient, Measurement, Plan, key_name};
 
 use crate::comparison::{Kind, Scenario, System, Target};
-use crate::processes::{Folder, Process, runtime, until_some};
+use crate::processes::{Process, RunDir, runtime, until_some};
 use crate::zraft_nodes::{Zraft, connect, patient};
 use crate::{Arguments, CONNECTIONS, KEYS, etcd};
 
@@ -39,17 +39,17 @@ const CAPACITY: u32 = u32::MAX;
 const PREPARING: usize = 256;
 
 /// Runs the comparisons, prints the results, and returns the tables.
-pub fn compare(arguments: &Arguments, folder: &Folder, binary: &Path) -> String {
-    let writes = commands(arguments, folder, binary);
+pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
+    let writes = commands(arguments, run_dir, binary);
     writes + "\n" + &queries(arguments, binary)
 }
 
-fn commands(arguments: &Arguments, folder: &Folder, binary: &Path) -> String {
-    let zraft = Zraft::start(folder, binary);
+fn commands(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
+    let zraft = Zraft::start(run_dir, binary);
     let about = "three nodes with default settings";
     let [ledger, seats] = [LEDGER, SEATS].map(|cluster| Hosted::create(&zraft, cluster, cluster, about));
     let kv = Kv(&zraft);
-    let etcd = arguments.etcd(folder);
+    let etcd = arguments.etcd(run_dir);
     let mut systems: Vec<&dyn System> = vec![&ledger, &seats, &kv];
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
     let scenario = |clients| {
@@ -61,13 +61,13 @@ fn commands(arguments: &Arguments, folder: &Folder, binary: &Path) -> String {
 
 /// Compares a node that runs queries on all CPUs with a node that runs them on one.
 fn queries(arguments: &Arguments, binary: &Path) -> String {
-    let folders = [Folder::new(), Folder::new()];
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let start = |folder: &Folder, threads: usize| {
-        Zraft::start_nodes(folder, binary, 1, move |_, _| format!("guest_threads = {threads}"))
+    let run_dirs = [RunDir::new(), RunDir::new()];
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let start = |run_dir: &RunDir, threads: usize| {
+        Zraft::start_nodes(run_dir, binary, 1, move |_, _| format!("guest_threads = {threads}"))
     };
-    let (all, one) = (start(&folders[0], processors), start(&folders[1], 1));
-    let about = format!("one node with {processors} threads for queries");
+    let (all, one) = (start(&run_dirs[0], cpus), start(&run_dirs[1], 1));
+    let about = format!("one node with {cpus} threads for queries");
     let all = Hosted::create(&all, LEDGER, "all processors", &about);
     let one = Hosted::create(&one, LEDGER, "one processor", "one node with one thread for queries");
     let scenario = Scenario { kind: Kind::Reads, clients: ASKING, targets: Vec::new() };

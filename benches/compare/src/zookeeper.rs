@@ -10,7 +10,7 @@ use zraft::load::{self, LoadClient, Measurement, Plan, Service, key_name};
 
 use crate::KEYS;
 use crate::comparison::System;
-use crate::processes::{Folder, Process, free_port, runtime, until_some};
+use crate::processes::{Process, RunDir, free_port, runtime, until_some};
 
 pub const NAME: &str = "ZooKeeper";
 
@@ -31,7 +31,7 @@ pub struct ZooKeeper {
 
 impl ZooKeeper {
     /// Starts the nodes and creates the znodes that the load writes. Returns `None` if ZooKeeper is not installed.
-    pub fn start(folder: &Folder) -> Option<Self> {
+    pub fn start(run_dir: &RunDir) -> Option<Self> {
         if !Path::new(SERVER).exists() {
             eprintln!("there is no {SERVER}: ZooKeeper is left out");
             return None;
@@ -43,7 +43,7 @@ impl ZooKeeper {
             .map(|(number, (_, peer, election))| format!("server.{}=127.0.0.1:{peer}:{election}\n", number + 1))
             .collect();
         let nodes = ports.iter().enumerate().map(|(number, (client, ..))| {
-            let data = folder.make(&format!("zookeeper-{number}"));
+            let data = run_dir.make(&format!("zookeeper-{number}"));
             let config = data.join("zoo.cfg");
             let text = format!(
                 "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\

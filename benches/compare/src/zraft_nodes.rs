@@ -12,7 +12,7 @@ use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{PeerId, RoleName};
 
 use crate::comparison::System;
-use crate::processes::{Folder, MAX_WAIT, Process, free_port, until_some};
+use crate::processes::{MAX_WAIT, Process, RunDir, free_port, until_some};
 use crate::{CLIENTS_A_CONNECTION, usage};
 
 const NODES: usize = 3;
@@ -41,16 +41,21 @@ pub fn build() -> PathBuf {
 
 impl Zraft {
     /// Starts the nodes and creates the cluster [`FIRST`].
-    pub fn start(folder: &Folder, binary: &Path) -> Self {
-        let zraft = Self::start_nodes(folder, binary, NODES, |_, _| String::new());
+    pub fn start(run_dir: &RunDir, binary: &Path) -> Self {
+        let zraft = Self::start_nodes(run_dir, binary, NODES, |_, _| String::new());
         zraft.create(FIRST, "kv");
         zraft
     }
 
     /// Starts nodes without clusters. `settings` takes a node's address and the certificate directory, and returns
     /// additional configuration lines.
-    pub fn start_nodes(folder: &Folder, binary: &Path, count: usize, settings: impl Fn(&str, &Path) -> String) -> Self {
-        let (certs, binary) = (folder.make("certs"), binary.to_owned());
+    pub fn start_nodes(
+        run_dir: &RunDir,
+        binary: &Path,
+        count: usize,
+        settings: impl Fn(&str, &Path) -> String,
+    ) -> Self {
+        let (certs, binary) = (run_dir.make("certs"), binary.to_owned());
         run(&binary, &certs, &["cert", "ca"]).unwrap_or_else(|error| panic!("{error}"));
         run(&binary, &certs, &["cert", "client", "admin", "--admin"]).unwrap_or_else(|error| panic!("{error}"));
         // Ignore errors, so that builds without HTTP and tokens can be compared too.
@@ -59,7 +64,7 @@ impl Zraft {
         let start = |address: &String| {
             run(&binary, &certs, &["cert", "node", address]).unwrap_or_else(|error| panic!("{error}"));
             let stem = certs.join(address.replace(':', "-"));
-            let data = folder.make(&format!("zraft-{}", address.replace(':', "-")));
+            let data = run_dir.make(&format!("zraft-{}", address.replace(':', "-")));
             let config = data.join("zraft.toml");
             let text = format!(
                 "node = \"{address}\"\nlog_dir = \"{data}/data\"\nca = \"{certs}/ca.pem\"\ncert = \"{stem}.pem\"\n\

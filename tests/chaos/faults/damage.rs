@@ -157,10 +157,10 @@ pub(super) fn flip_bit(path: &Path, place: u64, bit: u32) -> Result<(), String> 
     flip().map_err(|error: std::io::Error| format!("{}: {error}", path.display()))
 }
 
-fn snapshots_below(folder: &Path) -> Result<Vec<PathBuf>, String> {
+fn snapshots_below(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
-    let describe = |error| format!("{}: {error}", folder.display());
-    for entry in fs::read_dir(folder).map_err(describe)? {
+    let describe = |error| format!("{}: {error}", dir.display());
+    for entry in fs::read_dir(dir).map_err(describe)? {
         let path = entry.map_err(describe)?.path();
         if path.is_dir() {
             files.extend(snapshots_below(&path)?);

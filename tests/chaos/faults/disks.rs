@@ -141,11 +141,14 @@ impl FaultContext<'_> {
     fn check_stop(&self, node: usize, status: ExitStatus, logged: usize) -> Result<(), String> {
         let log = self.world.nodes.log(node)?;
         // The node logs the second message if the sync failed for lack of space.
-        let cures = ["check the disk, then restart the node", "make room there, then try again"];
-        let has_cure = |log: &str| cures.iter().any(|cure| log.contains(cure));
-        if status.code() == Some(1) && log.get(logged..).is_some_and(has_cure) {
+        let messages = ["check the disk, then restart the node", "make room there, then try again"];
+        let has_message = |log: &str| messages.iter().any(|message| log.contains(message));
+        if status.code() == Some(1) && log.get(logged..).is_some_and(has_message) {
             return Ok(());
         }
-        Err(format!("node {node} ended with {status} after a sync failed, and did not log '{}'", cures.join("' or '")))
+        Err(format!(
+            "node {node} ended with {status} after a sync failed, and did not log '{}'",
+            messages.join("' or '")
+        ))
     }
 }

@@ -107,6 +107,6 @@ impl FaultContext<'_> {
     }
 }
 
-fn count_files(folder: &Path) -> Result<usize, String> {
-    fs::read_dir(folder).map(Iterator::count).map_err(|error| format!("{}: {error}", folder.display()))
+fn count_files(dir: &Path) -> Result<usize, String> {
+    fs::read_dir(dir).map(Iterator::count).map_err(|error| format!("{}: {error}", dir.display()))
 }

@@ -116,10 +116,10 @@ impl Switch {
 
     fn forward(&self, path: (usize, usize), bytes: &[u8]) {
         let mut state = self.lock();
-        let fate = self.rules.decide(path, &mut state.random);
+        let decision = self.rules.decide(path, &mut state.random);
         state.next += 1;
-        for delay in fate.copies {
-            let packet = Packet { number: state.next, path, held_by: fate.held_by.clone(), bytes: bytes.to_vec() };
+        for delay in decision.copies {
+            let packet = Packet { number: state.next, path, held_by: decision.held_by.clone(), bytes: bytes.to_vec() };
             if delay == Duration::ZERO {
                 self.deliver(&mut state, &packet);
             } else if state.held.len() < MAX_HELD_PACKETS {

@@ -48,7 +48,7 @@ impl Disturbance {
 
 /// The router's decision for one packet.
 #[derive(Default)]
-pub struct Fate {
+pub struct Decision {
     /// The delay of each copy to deliver. If this is empty, the packet is dropped.
     pub copies: Vec<Duration>,
     /// The disturbance that holds the packet back. It counts the packet if another overtakes it.
@@ -97,34 +97,34 @@ impl Rules {
     }
 
     /// Decides what to do with a packet.
-    pub fn decide(&self, path: Path, random: &mut ChaCha8Rng) -> Fate {
-        let mut fate = Fate { copies: vec![Duration::ZERO], held_by: None };
+    pub fn decide(&self, path: Path, random: &mut ChaCha8Rng) -> Decision {
+        let mut decision = Decision { copies: vec![Duration::ZERO], held_by: None };
         for disturbance in self.lock().iter().filter(|disturbance| disturbance.paths.contains(&path)) {
             let mut hits = |percent| random.random_range(0..100) < percent;
             match disturbance.effect {
                 Effect::Watch => {}
-                Effect::Cut => fate.copies.clear(),
-                Effect::Lose { percent } if hits(percent) => fate.copies.clear(),
+                Effect::Cut => decision.copies.clear(),
+                Effect::Lose { percent } if hits(percent) => decision.copies.clear(),
                 Effect::Delay { by, jitter } => {
                     let delay = by + jitter.mul_f64(random.random());
-                    fate.copies.iter_mut().for_each(|copy| *copy += delay);
+                    decision.copies.iter_mut().for_each(|copy| *copy += delay);
                 }
                 Effect::HoldBack { percent, by } if hits(percent) => {
-                    fate.copies.iter_mut().for_each(|copy| *copy += by);
-                    fate.held_by = Some(Arc::clone(disturbance));
+                    decision.copies.iter_mut().for_each(|copy| *copy += by);
+                    decision.held_by = Some(Arc::clone(disturbance));
                     continue;
                 }
                 Effect::Repeat { percent, within } if hits(percent) => {
-                    fate.copies.push(within.mul_f64(random.random()));
+                    decision.copies.push(within.mul_f64(random.random()));
                 }
                 Effect::Lose { .. } | Effect::HoldBack { .. } | Effect::Repeat { .. } => continue,
             }
             disturbance.count_packet();
-            if fate.copies.is_empty() {
+            if decision.copies.is_empty() {
                 break;
             }
         }
-        fate
+        decision
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Arc<Disturbance>>> {

@@ -92,8 +92,8 @@ fn a_time_is_found_in_a_log_by_its_day_and_second() {
 
 #[test]
 fn a_restored_copy_replaces_all_later_files_and_is_removed() {
-    let folder = tempfile::tempdir().unwrap();
-    let (data, place) = (folder.path().join("data"), folder.path().join("copy"));
+    let dir = tempfile::tempdir().unwrap();
+    let (data, place) = (dir.path().join("data"), dir.path().join("copy"));
     std::fs::create_dir(&data).unwrap();
     std::fs::write(data.join("log"), "old").unwrap();
     let copy = FilesCopy::take(&data, place.clone()).unwrap();
@@ -126,10 +126,10 @@ fn effects_add_up_and_each_counts_what_it_did() {
     let delay = rules.begin(Effect::Delay { by, jitter: Duration::ZERO }, rules.everywhere());
     let repeat = rules.begin(Effect::Repeat { percent: 100, within: Duration::ZERO }, rules.everywhere());
     let loss = rules.begin(Effect::Lose { percent: 30 }, rules.everywhere());
-    let fates: Vec<_> = (0..1000).map(|_| rules.decide((0, rules.clients()), &mut random)).collect();
-    let lost = fates.iter().filter(|fate| fate.copies.is_empty()).count();
+    let decisions: Vec<_> = (0..1000).map(|_| rules.decide((0, rules.clients()), &mut random)).collect();
+    let lost = decisions.iter().filter(|decision| decision.copies.is_empty()).count();
     assert!((250..350).contains(&lost), "{lost} of 1000");
-    assert!(fates.iter().all(|fate| fate.copies.is_empty() || fate.copies == [by, Duration::ZERO]));
+    assert!(decisions.iter().all(|decision| decision.copies.is_empty() || decision.copies == [by, Duration::ZERO]));
     assert_eq!(
         (watch.affected(), delay.affected(), repeat.affected(), loss.affected()),
         (1000, 1000, 1000, lost as u64)

@@ -37,8 +37,8 @@ fn fault(kind: &'static str, nodes: &[usize], from: u64, to: u64, proof: &str) -
 
 #[test]
 fn a_report_has_every_fault_and_verdict() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("report");
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("report");
     let history = history();
     let faults = [
         fault("kill", &[0], 1, 3, "new leader 2"),

@@ -6,7 +6,6 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
 use tokio_tungstenite::{WebSocketStream, client_async};
 
@@ -16,13 +15,13 @@ pub struct Endpoint {
     pub cluster: &'static str,
     pub token: String,
     /// The timeout for each step of a request.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Endpoint {
     /// Calls a function with an `Idempotency-Key`. Returns the status and the body.
     pub async fn call(&self, function: &str, arguments: &Value, key: u64) -> Result<(u16, Value), String> {
-        let (Self { address, cluster, token, patience }, body) = (self, arguments.to_string());
+        let (Self { address, cluster, token, timeout }, body) = (self, arguments.to_string());
         let request = format!(
             "POST /v1/{cluster}/call/{function} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
              authorization: Bearer {token}\r\nidempotency-key: {key}\r\ncontent-length: {}\r\n\r\n{body}",
@@ -33,7 +32,7 @@ impl Endpoint {
             stream.write_all(request.as_bytes()).await?;
             stream.read_to_string(&mut answer).await.map(|_| answer)
         };
-        let answer = within(*patience, exchange).await?;
+        let answer = within(*timeout, exchange).await?;
         let parse = || {
             let (head, body) = answer.split_once("\r\n\r\n")?;
             Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).ok()?))
@@ -43,31 +42,31 @@ impl Endpoint {
 
     /// Opens a WebSocket with version 2 of the protocol.
     pub async fn socket(&self) -> Result<Socket, String> {
-        let Self { address, cluster, token, patience } = self;
+        let Self { address, cluster, token, timeout } = self;
         let uri = format!("ws://{address}/v1/{cluster}/session").parse().expect("the address is valid");
         let request = ClientRequestBuilder::new(uri).with_sub_protocol("zraft.2");
         let request = request.with_header("authorization", format!("Bearer {token}"));
-        let stream = within(*patience, TcpStream::connect(address)).await?;
+        let stream = within(*timeout, TcpStream::connect(address)).await?;
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        let (stream, _) = within(*patience, client_async(request, stream)).await?;
-        Ok(Socket { stream: Box::new(stream), patience: *patience })
+        let (stream, _) = within(*timeout, client_async(request, stream)).await?;
+        Ok(Socket { stream: Box::new(stream), timeout: *timeout })
     }
 }
 
 /// A WebSocket. Dropping it ends the connection without a close frame.
 pub struct Socket {
     stream: Box<WebSocketStream<TcpStream>>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Socket {
     pub async fn send(&mut self, text: String) -> Result<(), String> {
-        within(self.patience, self.stream.send(Message::text(text))).await
+        within(self.timeout, self.stream.send(Message::text(text))).await
     }
 
     /// Returns the next message, or the reason that the socket closed. For a close frame, that is its code and reason.
     pub async fn receive(&mut self) -> Result<Value, String> {
-        within(self.patience, async {
+        within(self.timeout, async {
             loop {
                 match self.stream.next().await.ok_or("the connection has ended")?.map_err(|error| error.to_string())? {
                     Message::Text(text) => return serde_json::from_str(&text).map_err(|error| error.to_string()),
@@ -88,7 +87,7 @@ impl Socket {
 
     /// Ends the session, and waits until the node has answered the close frame.
     pub async fn close(mut self) -> Result<(), String> {
-        within(self.patience, async {
+        within(self.timeout, async {
             self.stream.send(Message::Close(None)).await?;
             while self.stream.next().await.transpose()?.is_some_and(|message| !message.is_close()) {}
             Ok::<_, Error>(())
@@ -97,6 +96,9 @@ impl Socket {
     }
 }
 
-async fn within<T, E: ToString>(patience: Duration, step: impl Future<Output = Result<T, E>>) -> Result<T, String> {
-    timeout(patience, step).await.map_err(|_| "the node does not answer")?.map_err(|error| error.to_string())
+async fn within<T, E: ToString>(timeout: Duration, step: impl Future<Output = Result<T, E>>) -> Result<T, String> {
+    tokio::time::timeout(timeout, step)
+        .await
+        .map_err(|_| "the node does not answer")?
+        .map_err(|error| error.to_string())
 }

@@ -135,7 +135,7 @@ impl Worker {
     pub fn endpoint(&mut self, cluster: &'static str) -> Endpoint {
         let Target { addresses, token, .. } = &self.shared.target;
         let address = addresses[self.rng.random_range(0..addresses.len())].to_string();
-        Endpoint { address, cluster, token: token.clone(), patience: OPTIONS.request_timeout }
+        Endpoint { address, cluster, token: token.clone(), timeout: OPTIONS.request_timeout }
     }
 
     /// Returns the time since the start of the run.

@@ -192,16 +192,16 @@ impl Node {
 
     /// Returns the position of the peer's partially received snapshot. There is at most one.
     fn partial_position(&self, incarnation: Incarnation) -> Option<LogPosition> {
-        let folder = snapshot_path((incarnation, LogPosition::ZERO)).parent()?.to_owned();
-        let name = self.paths(&folder).into_iter().find(|path| is_partial(path))?;
+        let directory = snapshot_path((incarnation, LogPosition::ZERO)).parent()?.to_owned();
+        let name = self.paths(&directory).into_iter().find(|path| is_partial(path))?;
         let mut numbers = name.file_name()?.to_str()?.split('-').map(|number| number.parse().ok());
         let (index, term) = (numbers.next()??, numbers.next()??);
         Some(LogPosition::new(Term(term), Index(index)))
     }
 
     pub fn snapshot_files(&self) -> BTreeSet<PathBuf> {
-        let folders = self.paths(SNAPSHOT_DIR.as_ref()).into_iter().filter(|path| self.disk.is_dir(path));
-        folders.flat_map(|folder| self.paths(&folder)).collect()
+        let directories = self.paths(SNAPSHOT_DIR.as_ref()).into_iter().filter(|path| self.disk.is_dir(path));
+        directories.flat_map(|directory| self.paths(&directory)).collect()
     }
 
     fn paths(&self, dir: &Path) -> Vec<PathBuf> {

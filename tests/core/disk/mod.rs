@@ -51,14 +51,14 @@ struct State {
 
 /// Describes how much unsynced state survives a power cut.
 #[derive(Clone, Copy)]
-pub struct Fate {
+pub struct Survival {
     /// The probability that each piece survives.
     share: f64,
     /// Whether the surviving directory changes form a prefix, as on a journaling file system.
     in_order: bool,
 }
 
-impl Fate {
+impl Survival {
     fn draw(rng: &mut ChaCha8Rng) -> Self {
         let share = [0.0, 0.1, 0.5, 0.5, 0.9, 1.0][rng.random_range(0..6)];
         Self { share, in_order: rng.random() }
@@ -123,10 +123,10 @@ impl SimDisk {
     pub fn cut(&self) {
         let mut state = self.state();
         let State { rng, names, contents, .. } = &mut *state;
-        let fate = Fate::draw(rng);
-        let reachable = names.cut(fate, rng);
+        let survival = Survival::draw(rng);
+        let reachable = names.cut(survival, rng);
         contents.retain(|id, _| reachable.contains(id));
-        contents.values_mut().for_each(|content| content.cut(fate.share, rng));
+        contents.values_mut().for_each(|content| content.cut(survival.share, rng));
         state.end_process();
     }
 
@@ -189,7 +189,7 @@ impl State {
             Some(0) => {
                 self.syncs_left = None;
                 self.has_failed_sync = true;
-                content.fail_sync(Fate::draw(&mut self.rng).share, &mut self.rng);
+                content.fail_sync(Survival::draw(&mut self.rng).share, &mut self.rng);
                 return Err(io::Error::other("the disk has failed a sync"));
             }
             Some(left) => *left -= 1,

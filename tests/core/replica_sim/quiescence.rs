@@ -24,11 +24,11 @@ const MAX_TRIES: usize = 32;
 pub struct Quiet {
     until: u64,
     /// Keyed by observer and observed node.
-    known: BTreeMap<(Incarnation, Incarnation), Known>,
+    known: BTreeMap<(Incarnation, Incarnation), Contact>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Contact {
     silent_steps: u64,
     process_id: Option<u64>,
 }

@@ -16,7 +16,7 @@ use super::{STEP_MS, Sim};
 
 const MAX_SESSION_TIMEOUT_MS: u64 = 2000;
 /// The number of steps without an answer after which a client may abandon a stream.
-const PATIENCE_STEPS: u64 = 60;
+const ANSWER_TIMEOUT_STEPS: u64 = 60;
 /// Maximum number of pending queries and triggers per client.
 const MAX_TRIGGERS: usize = 4;
 
@@ -178,7 +178,7 @@ impl Sim {
             Some(stream) => {
                 let (stream_id, is_attached) = (stream.stream_id, stream.is_attached);
                 let waits_since = stream.waits_since().unwrap_or(self.now);
-                if waits_since + PATIENCE_STEPS < self.now && self.rng.random_bool(0.02) {
+                if waits_since + ANSWER_TIMEOUT_STEPS < self.now && self.rng.random_bool(0.02) {
                     self.count("stream: given up");
                     self.leave_stream(number);
                 } else if !self.is_healed && self.rng.random_bool(0.003) {

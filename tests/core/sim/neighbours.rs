@@ -13,10 +13,10 @@ const LOST_AFTER: u64 = 15;
 
 /// Each host's view of every other host, keyed by observer and observed host.
 #[derive(Default)]
-pub struct Neighbours(BTreeMap<(Incarnation, Incarnation), Known>);
+pub struct Neighbours(BTreeMap<(Incarnation, Incarnation), Contact>);
 
 #[derive(Default)]
-struct Known {
+struct Contact {
     silent_steps: u64,
     /// The process that was last heard from.
     process_id: Option<u64>,

@@ -14,7 +14,7 @@ use zraft::transport::{Credentials, Endpoint, EndpointOptions, FrameReader, Fram
 use zraft::types::{Incarnation, Index, NodeAddr, Term};
 
 use super::{us, writes};
-use crate::processes::{Folder, free_port, runtime};
+use crate::processes::{RunDir, free_port, runtime};
 use crate::table::median;
 use crate::zraft_nodes::{FIRST, Zraft};
 use crate::{DURATION, VALUE_BYTES};
@@ -26,10 +26,10 @@ const AROUND_VALUE_BYTES: usize = 40;
 const MAX_FRAME_BYTES: usize = 4096;
 const CACHE_BYTES: usize = 64 << 20;
 
-pub fn measure(zraft: &Zraft, folder: &Folder) {
+pub fn measure(zraft: &Zraft, run_dir: &RunDir) {
     let write = super::drive(zraft, vec![zraft.peers(FIRST)], &writes(1, DURATION)).writes.percentile(50.0);
-    let redb = redb_commit(folder);
-    let [alone, two, three] = [1, 2, 3].map(|nodes| commits(folder, nodes));
+    let redb = redb_commit(run_dir);
+    let [alone, two, three] = [1, 2, 3].map(|nodes| commits(run_dir, nodes));
     let round_trip = round_trip(zraft);
     let ratio = |commit: f64| us(write) / (commit + 2.0 * round_trip);
     println!(
@@ -45,9 +45,9 @@ pub fn measure(zraft: &Zraft, folder: &Folder) {
 }
 
 /// Returns the median time of a durable redb transaction that adds one entry, in microseconds.
-fn redb_commit(folder: &Folder) -> f64 {
+fn redb_commit(run_dir: &RunDir) -> f64 {
     const TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
-    let database = Database::create(folder.make("redb").join("log.redb")).expect("a database can be created");
+    let database = Database::create(run_dir.make("redb").join("log.redb")).expect("a database can be created");
     let commit = |number: u64| {
         let began = Instant::now();
         let transaction = database.begin_write().expect("there is no other writer");
@@ -63,11 +63,11 @@ fn redb_commit(folder: &Folder) -> f64 {
 
 /// Returns the median time to commit one entry while `stores` stores commit concurrently, in microseconds. The three
 /// nodes share this machine's disk in the same way.
-fn commits(folder: &Folder, stores: usize) -> f64 {
+fn commits(run_dir: &RunDir, stores: usize) -> f64 {
     let barrier = Barrier::new(stores);
     let medians = std::thread::scope(|scope| {
         let store = |number| {
-            let dir = folder.make(&format!("commits-{stores}-{number}"));
+            let dir = run_dir.make(&format!("commits-{stores}-{number}"));
             let barrier = &barrier;
             scope.spawn(move || {
                 let options = StoreOptions {

@@ -14,7 +14,7 @@ use clap::ValueEnum;
 use zraft::load::{Measurement, Plan};
 use zraft::types::PeerId;
 
-use crate::processes::Folder;
+use crate::processes::RunDir;
 use crate::table::median;
 use crate::zraft_nodes::Zraft;
 use crate::{DURATION, KEYS, VALUE_BYTES, WARM_UP};
@@ -44,10 +44,10 @@ pub enum Section {
 }
 
 impl Section {
-    pub fn measure(self, zraft: &Zraft, folder: &Folder, out: Option<&Path>) {
+    pub fn measure(self, zraft: &Zraft, run_dir: &RunDir, out: Option<&Path>) {
         match self {
             Self::Sessions => sessions::measure(zraft),
-            Self::Lone => lone::measure(zraft, folder),
+            Self::Lone => lone::measure(zraft, run_dir),
             Self::Clusters => clusters::measure(zraft),
             Self::Growth => growth::measure(zraft),
             Self::Memory => memory::measure(zraft, out),
