@@ -113,8 +113,11 @@ fn code_in_the_pages_is_code_that_is_tested() {
     let service = [&format!("{templates}/service/wit"), &format!("{templates}/service/src")].map(|path| sources(path));
     check_code("README.md", &service.concat());
     // The tests of the guests run the others, and the examples in the documentation of the SDKs.
-    check_code("docs/backends.md", &[sources(&format!("{templates}/rust/src")), sources("guests/sdk/src")].concat());
-    check_code("docs/services.md", &[sources("guests/seats/src"), sources("guests/service/src")].concat());
+    check_code(
+        "docs/guides/backends.md",
+        &[sources(&format!("{templates}/rust/src")), sources("guests/sdk/src")].concat(),
+    );
+    check_code("docs/guides/services.md", &[sources("guests/seats/src"), sources("guests/service/src")].concat());
 }
 
 /// The text of the files in a folder. Lines are trimmed, and those of examples in comments are without their marks.

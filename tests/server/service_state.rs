@@ -124,7 +124,10 @@ fn a_state_that_is_lost_or_damaged_comes_back_from_the_leader() {
     (0..3).for_each(|number| nodes.start_node(number));
     until("all name the cure", || {
         let reason = |peer| Some(nodes.status(peer)?["stopped"].as_str()?.to_owned());
-        nodes.peers("seats").iter().all(|peer| reason(peer).is_some_and(|reason| reason.contains("docs/backup.md")))
+        nodes
+            .peers("seats")
+            .iter()
+            .all(|peer| reason(peer).is_some_and(|reason| reason.contains("docs/operating/backup.md")))
     });
 }
 

@@ -19,7 +19,7 @@ const PAST_QUARANTINE_MS: u64 = 7 * 86_400_000;
 /// Shown for a peer whose files were put back to an older copy.
 const ROLLED_BACK: &str = "its files were put back to an older copy, so it does not vote; a new peer takes its place \
      by itself once a majority of the others is there. If most peers of the cluster say this, no leader can be elected: \
-     stop their nodes and run `zraft store recover` on the one with the latest entry, as docs/operations.md describes";
+     stop their nodes and run `zraft store recover` on the one with the latest entry, as docs/operating/disasters.md describes";
 
 /// Shown for a peer whose cluster was recovered without it.
 const EXCLUDED: &str = "its cluster was recovered from the files of another node, without this peer. It takes part in nothing, \
@@ -174,7 +174,7 @@ impl HostedPeer {
 }
 
 /// The cure for a cluster whose state no peer has.
-const FROM_BACKUP: &str = "create the cluster again from a backup, as docs/backup.md describes";
+const FROM_BACKUP: &str = "create the cluster again from a backup, as docs/operating/backup.md describes";
 
 /// Shown for a peer whose files were put back to an older copy in which it was alone, and that was used then.
 const FORKED: &str = "it may hold acknowledged writes that the cluster lacks: its files were put back to an older \

@@ -1,5 +1,5 @@
 //! Hostile components. Whatever they do must harm neither the node nor other clusters.
-//! `docs/security.md` describes what must happen. `tests/server/hostile.rs` runs such components on real nodes.
+//! `docs/operating/security.md` describes what must happen. `tests/server/hostile.rs` runs such components on real nodes.
 //!
 //! An empty snapshot is accepted, since a component may have an empty state; if that is wrong the hash chain shows it,
 //! because it does not depend on snapshots.

@@ -1,7 +1,7 @@
 //! The settings of a node as an operator gives them: flags, environment variables and a TOML file, in this order of
 //! precedence. [`Settings::into_config`] checks them and makes a [`Config`].
 //!
-//! A new setting also goes into `docs/settings.md` and `docs/zraft.toml`; a test compares them.
+//! A new setting also goes into `docs/reference/settings.md` and `docs/zraft.toml`; a test compares them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -28,7 +28,7 @@ use crate::wasm::Compiler;
 /// How similar an unknown key must be to a setting to be taken for a misspelling of it: from 0 to 1.
 const MIN_SIMILARITY: f64 = 0.6;
 
-/// The settings of a node, each optional here. `docs/settings.md` explains them, with units and defaults. The name of a
+/// The settings of a node, each optional here. `docs/reference/settings.md` explains them, with units and defaults. The name of a
 /// field is the key in the file; the flag and the environment variable (`ZRAFT_`) follow from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
@@ -479,7 +479,7 @@ mod tests {
     #[test]
     fn every_setting_is_documented_and_in_the_example() {
         let (documented, example) =
-            (include_str!("../../../../docs/settings.md"), include_str!("../../../../docs/zraft.toml"));
+            (include_str!("../../../../docs/reference/settings.md"), include_str!("../../../../docs/zraft.toml"));
         for key in Settings::keys() {
             assert!(documented.contains(&format!("| `{key}` |")), "{key} is not documented");
             let is_shown = example.lines().any(|line| line.trim_start_matches("# ").starts_with(&format!("{key} = ")));

@@ -18,7 +18,7 @@ const MAX_WHOLE: f64 = (1_u64 << 53) as f64;
 pub(in crate::node::http) struct Family {
     pub(in crate::node::http) name: &'static str,
     pub(in crate::node::http) kind: Kind,
-    /// One line, also for `docs/monitoring.md`.
+    /// One line, also for `docs/operating/monitoring.md`.
     pub(in crate::node::http) help: &'static str,
 }
 

@@ -1,6 +1,6 @@
 //! `/metrics`: what the node counts, in Prometheus' text format.
 //!
-//! A new metric goes into the table of `docs/monitoring.md` as well; a test compares them. Only the name of a cluster may
+//! A new metric goes into the table of `docs/operating/monitoring.md` as well; a test compares them. Only the name of a cluster may
 //! make many samples of one metric: a node can have thousands of clusters, and each sample takes a place in the memory of
 //! whoever collects them.
 
@@ -348,7 +348,8 @@ pub(in crate::node::http) mod tests {
     fn the_documented_metrics_are_those_that_are_served() {
         let text = render(&scrape(vec![cluster("kv")]));
         let served = families(&text);
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md")).unwrap();
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/monitoring.md")).unwrap();
         let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |")?.split_once("` | "));
         let rows = rows.filter_map(|(name, rest)| Some((name, rest.split_once(" | ")?)));
         let documented: BTreeMap<_, _> =

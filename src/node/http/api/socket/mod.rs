@@ -1,6 +1,6 @@
 //! A session over a WebSocket: calls that run exactly once and in order, ephemeral data, and live queries.
 //!
-//! `docs/sessions.md` has the protocol. A client that closes the socket ends the session, and all data that lives as long. If
+//! `docs/reference/websocket.md` has the protocol. A client that closes the socket ends the session, and all data that lives as long. If
 //! the socket is lost, or the node ends it, the client can resume the session on another one.
 //!
 //! | file | content |
