@@ -1,17 +1,21 @@
-//! Runs what README.md and the pages of `docs/` tell a reader to type.
+//! Checks README.md and the manual in `docs/`: their commands, their code and their links.
 //!
-//! All blocks of `bash` of a page run one after another in one shell, in an empty folder, with this build's `zraft`. A number in a
-//! comment behind a command is what it must print. A block is tagged `no-test` if a test cannot run it, and the page says why;
-//! `ci` if `.ci/run` does. Backends are built on the way, which takes a toolchain for wasm: so this runs by name,
-//! `cargo test --test docs`.
+//! All `bash` blocks of a page run in order, in one shell, in an empty directory, with this build's `zraft`. If a
+//! command is followed by a comment that is just a number, it must print that number. A block is tagged `no-test` if a
+//! test cannot run it, and `ci` if `.ci/run` runs it.
+//!
+//! Some pages build components, which needs a toolchain for wasm. So this runs only by name: `cargo test --test docs`.
+
+mod links;
+mod programs;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// In seconds. Most is spent on building backends.
+/// The time limit for one page, in seconds. Most of the time goes into building components.
 const PAGE_TIMEOUT: &str = "600";
 
-/// A fenced block: the words behind the fence, and the lines.
+/// A fenced block: the words after the opening fence, and the lines.
 struct Block {
     tags: Vec<String>,
     lines: Vec<String>,
@@ -27,11 +31,25 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// The Markdown files in a directory and below it, without those of build output and installed packages.
+fn markdown_files(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in dir.read_dir().unwrap().map(Result::unwrap) {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let kind = entry.file_type().unwrap();
+        if kind.is_dir() && !name.starts_with('.') && !["book", "node_modules", "target"].contains(&name.as_str()) {
+            files.extend(markdown_files(&entry.path()));
+        } else if kind.is_file() && name.ends_with(".md") {
+            files.push(entry.path());
+        }
+    }
+    files.sort();
+    files
+}
+
 fn pages() -> Vec<PathBuf> {
-    let docs = root().join("docs").read_dir().unwrap().map(|entry| entry.unwrap().path());
-    let mut pages: Vec<_> = docs.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect();
-    pages.push(root().join("README.md"));
-    pages.sort();
+    let mut pages = vec![root().join("README.md")];
+    pages.extend(markdown_files(&root().join("docs")));
     pages
 }
 
@@ -54,7 +72,7 @@ fn blocks(page: &Path) -> Vec<Block> {
     blocks
 }
 
-/// The command, made to fail unless it prints the number in its comment.
+/// Rewrites a command so that it fails unless it prints the number in its comment.
 fn checked(line: &str) -> String {
     match line.rsplit_once(" # ") {
         Some((command, output)) if output.parse::<u64>().is_ok() => format!("[ \"$({})\" = {output} ]", command.trim()),
@@ -63,14 +81,15 @@ fn checked(line: &str) -> String {
 }
 
 fn run(page: &Path, script: &str) {
-    let folder = tempfile::tempdir().unwrap();
-    let programs = Path::new(env!("CARGO_BIN_EXE_zraft")).parent().unwrap();
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let bin_dir = Path::new(env!("CARGO_BIN_EXE_zraft")).parent().unwrap();
+    let path = format!("{}:{}", bin_dir.display(), std::env::var("PATH").unwrap());
+    let script = format!("{script}\n{}", programs::command(page).unwrap_or_default());
     // Whatever happens, nodes that were started in the background end with the shell.
     let script = format!("set -euo pipefail\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\nset -v\n{script}");
     let status = Command::new("timeout")
         .args([PAGE_TIMEOUT, "bash", "-c", &script])
-        .current_dir(folder.path())
+        .current_dir(dir.path())
         .env("PATH", path)
         // The projects of all pages are built with the same dependencies.
         .env("CARGO_TARGET_DIR", concat!(env!("CARGO_MANIFEST_DIR"), "/guests/target/docs"))
@@ -111,8 +130,9 @@ fn ci_runs_the_commands_that_are_left_to_it() {
 fn code_in_the_pages_is_code_that_is_tested() {
     let templates = "src/cli/backend/templates";
     let service = [&format!("{templates}/service/wit"), &format!("{templates}/service/src")].map(|path| sources(path));
-    check_code("README.md", &service.concat());
-    // The tests of the guests run the others, and the examples in the documentation of the SDKs.
+    check_code("README.md", &[service.concat(), sources("tests/docs/programs")].concat());
+    check_code("docs/guides/rust-client.md", &sources("tests/docs/programs"));
+    // The tests in `guests` run the code of `seats`, and the examples in the documentation of the SDKs.
     check_code(
         "docs/guides/backends.md",
         &[sources(&format!("{templates}/rust/src")), sources("guests/sdk/src")].concat(),
@@ -120,14 +140,15 @@ fn code_in_the_pages_is_code_that_is_tested() {
     check_code("docs/guides/services.md", &[sources("guests/seats/src"), sources("guests/service/src")].concat());
 }
 
-/// The text of the files in a folder. Lines are trimmed, and those of examples in comments are without their marks.
-fn sources(folder: &str) -> String {
-    let files = root().join(folder).read_dir().unwrap().map(|entry| entry.unwrap().path());
+/// The text of all files in a directory, normalized by [`plain`].
+fn sources(dir: &str) -> String {
+    let files = root().join(dir).read_dir().unwrap().map(|entry| entry.unwrap().path());
     let mut files: Vec<_> = files.filter(|path| path.is_file()).collect();
     files.sort();
     files.iter().map(|file| plain(&std::fs::read_to_string(file).unwrap())).collect()
 }
 
+/// Removes indentation, empty lines and the markers of doc comments.
 fn plain(text: &str) -> String {
     let lines = text.lines().map(|line| {
         let line = line.trim();

@@ -1,0 +1,85 @@
+//! Checks the links in all Markdown files of the repository, and the manual's table of contents.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::{markdown_files, root};
+
+/// The lines outside fenced blocks.
+fn prose(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_fenced = false;
+    text.lines().filter(move |line| {
+        let is_fence = line.trim_start().starts_with("```");
+        is_fenced ^= is_fence;
+        !is_fenced && !is_fence
+    })
+}
+
+/// The targets of inline links and images, without those that have a scheme.
+fn relative_links(text: &str) -> Vec<String> {
+    let prose = prose(text).collect::<Vec<_>>().join("\n");
+    let without_code: String = prose.split('`').step_by(2).collect();
+    let targets = without_code.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
+    targets.filter(|target| !target.contains(':')).map(str::to_owned).collect()
+}
+
+/// The anchors of the headings, as both GitHub and mdBook derive them.
+fn anchors(text: &str) -> BTreeSet<String> {
+    let mut anchors = BTreeSet::new();
+    for heading in prose(text).filter(|line| line.starts_with('#')) {
+        let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        let base: String = title.chars().filter(|&c| c.is_alphanumeric() || c == '-' || c == '_').collect();
+        let mut anchor = base.clone();
+        let mut duplicates = 0;
+        while !anchors.insert(anchor) {
+            duplicates += 1;
+            anchor = format!("{base}-{duplicates}");
+        }
+    }
+    anchors
+}
+
+fn resolves(page: &Path, link: &str) -> bool {
+    let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = if path.is_empty() { page.to_owned() } else { page.parent().unwrap().join(path) };
+    if anchor.is_empty() {
+        return target.exists();
+    }
+    std::fs::read_to_string(target).is_ok_and(|text| anchors(&text).contains(anchor))
+}
+
+#[test]
+fn relative_links_and_their_anchors_resolve() {
+    let mut count = 0;
+    let mut broken = Vec::new();
+    for page in markdown_files(root()) {
+        for link in relative_links(&std::fs::read_to_string(&page).unwrap()) {
+            count += 1;
+            if !resolves(&page, &link) {
+                broken.push(format!("{}: {link}", page.strip_prefix(root()).unwrap().display()));
+            }
+        }
+    }
+    assert!(count > 200, "only {count} links were found");
+    assert!(broken.is_empty(), "these links are broken:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn both_tables_of_contents_list_every_page() {
+    let docs = root().join("docs");
+    for contents in [docs.join("SUMMARY.md"), docs.join("README.md")] {
+        let links = relative_links(&std::fs::read_to_string(&contents).unwrap());
+        let listed: BTreeSet<PathBuf> = links.iter().map(|link| docs.join(link)).collect();
+        let mut missing = markdown_files(&docs);
+        missing.retain(|page| !listed.contains(page) && *page != contents && !page.ends_with("SUMMARY.md"));
+        assert!(missing.is_empty(), "{} does not list {missing:?}", contents.display());
+    }
+}
+
+#[test]
+fn code_has_neither_links_nor_headings() {
+    let text =
+        "# The `kv` store, 2\n[`a`](a.md#b) `[c](d)` [e](https://e.example)\n```bash\n# f [g](h)\n```\n## I\n## I";
+    assert_eq!(relative_links(text), ["a.md#b"]);
+    assert_eq!(Vec::from_iter(anchors(text)), ["i", "i-1", "the-kv-store-2"]);
+}

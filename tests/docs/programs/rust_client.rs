@@ -1,0 +1,111 @@
+use std::time::Duration;
+
+use serde_json::json;
+use zraft::client::{Api, Client, Json, Kv, KvSession, LightSession, Notice, Service, ServiceError, Session, Typed};
+use zraft::transport::{Credentials, TlsFiles};
+use zraft::types::PeerId;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let credentials = Credentials::load(&TlsFiles::in_folder("zraft-dev/certs".as_ref(), "alice"))?;
+    let client = Client::new(credentials)?;
+    read_and_write(&client).await?;
+    write_once(&client).await?;
+    watch_workers(&client).await?;
+    count(&client).await?;
+    hold_seats(&client).await?;
+    be_present(&client).await
+}
+
+fn peers(cluster: &str) -> Result<Vec<PeerId>> {
+    Ok(vec![format!("{cluster}@127.0.0.1:7400").parse()?, format!("{cluster}@127.0.0.1:7401").parse()?])
+}
+
+async fn read_and_write(client: &Client) -> Result<()> {
+    let kv = Kv::new(LightSession::new(client.clone(), peers("kv")?));
+    kv.put("greeting", "hello").await?;
+    let entry = kv.get("greeting").await?.ok_or("the key is missing")?;
+    assert_eq!(entry.value, b"hello");
+    Ok(())
+}
+
+async fn write_once(client: &Client) -> Result<()> {
+    let counter = LightSession::new(client.clone(), peers("counter")?);
+    let first = counter.write_once("order-17", "5").await?;
+    let retry = counter.write_once("order-17", "5").await?;
+    assert_eq!(retry.reply, first.reply);
+    Ok(())
+}
+
+async fn watch_workers(client: &Client) -> Result<()> {
+    let (session, mut notices) = Session::connect(client.clone(), peers("kv")?, Duration::from_secs(10)).await?;
+    let kv = KvSession::new(session);
+    let mut workers = kv.watch_prefix("workers/", 100).await?;
+    kv.put_ephemeral("workers/ann", "idle").await?;
+
+    while workers.page.entries.is_empty() {
+        match notices.next().await.ok_or("the session is gone")? {
+            // A trigger fires once. Reading again arms the next one.
+            Notice::Fired { .. } => workers = kv.watch_prefix("workers/", 100).await?,
+            Notice::Suspended => println!("the session might have expired: stop relying on its keys"),
+            Notice::Resumed => println!("the session was alive all along"),
+            Notice::Ended(ending) => return Err(format!("the session {ending}").into()),
+        }
+    }
+    assert_eq!(workers.page.entries[0].key, b"workers/ann");
+    Ok(kv.session().close().await?)
+}
+
+enum Counter {}
+
+impl Api for Counter {
+    type Codec = Json;
+    type Command = i64;
+    type Query = ();
+    type Reply = i64;
+}
+
+async fn count(client: &Client) -> Result<()> {
+    let counter = Typed::<Counter, _>::new(LightSession::new(client.clone(), peers("counter")?));
+    let before = counter.query(&()).await?;
+    assert_eq!(counter.write(&37).await?, before + 37);
+    Ok(())
+}
+
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Ticket {
+    id: u64,
+    until_ms: u64,
+}
+
+async fn hold_seats(client: &Client) -> Result<()> {
+    let seats = Service::new(LightSession::new(client.clone(), peers("seats")?)).await?;
+    let mut sold = seats.live("sold", &json!({ "event": "rustconf" })).await?;
+    assert_eq!(sold.next().await?.result, 0);
+
+    let ticket: Ticket = seats.call_as("hold", ("rustconf", 2)).await?;
+    println!("ticket {} is held until {}", ticket.id, ticket.until_ms);
+    seats.call("confirm", &json!([ticket.id]), Some("payment-4711")).await?;
+    assert_eq!(sold.next().await?.result, 2);
+
+    match seats.call("hold", &json!(["rustconf", 1000]), None).await {
+        Err(ServiceError::Returned(reason)) => assert_eq!(reason, "98 seats are free"),
+        other => panic!("expected the function's error, got {other:?}"),
+    }
+    Ok(())
+}
+
+async fn be_present(client: &Client) -> Result<()> {
+    let seats = Service::new(LightSession::new(client.clone(), peers("seats")?)).await?;
+    let (session, _) = Session::connect(client.clone(), peers("seats")?, Duration::from_secs(10)).await?;
+    let call = seats.prepare("here", &json!(["rustconf"]))?;
+    call.read(&session.write(call.data.clone()).await?.reply)?;
+    assert_eq!(seats.query("present", &json!(["rustconf"])).await?, 1);
+
+    session.close().await?;
+    assert_eq!(seats.query("present", &json!(["rustconf"])).await?, 0);
+    Ok(())
+}
