@@ -9,6 +9,8 @@
 mod links;
 mod programs;
 
+mod examples;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -103,7 +105,7 @@ fn run(page: &Path, script: &str) {
 fn commands_do_what_the_pages_say() {
     let mut count = 0;
     for page in pages() {
-        let blocks = blocks(&page);
+        let blocks = examples::expand(blocks(&page));
         let shell = blocks.iter().filter(|block| block.has("bash") && !block.has("no-test") && !block.has("ci"));
         let lines: Vec<_> = shell.flat_map(|block| &block.lines).map(|line| checked(line)).collect();
         count += lines.len();
