@@ -15,9 +15,9 @@ const PRELOADED_ENTRIES: u64 = 100_000;
 
 const ENTRY_BYTES: usize = 128;
 
-/// The least share of the raw disk's commits per second, with one entry in each commit.
+/// Minimum fraction of the raw disk's commits per second, with one entry per commit.
 const LEAST_OF_RAW: f64 = 0.75;
-/// The least ratio to the entries per second with one row for each entry, with 64 entries of 64 groups in each commit.
+/// Minimum speedup over one row per entry, with 64 entries of 64 groups per commit.
 const LEAST_OF_ROWS: f64 = 3.5;
 
 /// One line of the table.
@@ -90,7 +90,7 @@ impl Line {
         );
     }
 
-    /// The median of the ratios of each turn, since the machine is about as fast for all parts of a turn.
+    /// The median of the per-round ratios. The machine's speed is about constant within a round.
     fn of_rows(&self) -> f64 {
         median(self.turns.iter().map(|turn| turn.store.entries / turn.rows.entries).collect())
     }

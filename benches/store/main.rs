@@ -6,9 +6,9 @@
 //! cargo bench --bench store -- verify  # what checksums add to a read of a service's state
 //! ```
 //!
-//! The data is in a new folder under `target/`, or under `ZRAFT_BENCH_DIR`, which must be on a real disk: on tmpfs a
-//! sync costs nothing. It takes up to 5 GB, and is removed at the end. Other load on the machine disturbs the figures,
-//! but hardly the targets, which are medians of ratios, each of measurements in succession.
+//! The data goes into a new directory under `target/`, or under `ZRAFT_BENCH_DIR`. It must be on a real disk, because a
+//! sync costs nothing on tmpfs. It takes up to 5 GB and is removed at the end. Other load on the machine disturbs the
+//! figures but hardly affects the targets, which are medians of ratios between consecutive measurements.
 //!
 //! The exit code is 1 when a target is missed.
 

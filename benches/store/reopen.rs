@@ -22,8 +22,8 @@ const LOG_BYTES: u64 = 1 << 30;
 
 const MAX_OPEN: Duration = Duration::from_secs(5);
 
-/// The number of peers whose logs are read, twice each, as for followers that are behind, and the size of a read. With
-/// many peers, each entry is in another commit batch, so this reads many times as much as the cache holds.
+/// The number of peers whose logs are read twice each, as for lagging followers, and the size of a read. With many
+/// peers, each entry is in a different commit batch, so this reads many times the size of the cache.
 const READERS: usize = 8;
 const READ_BYTES: usize = 64 << 10;
 

@@ -200,7 +200,7 @@ impl StoreSubject {
     }
 }
 
-/// What the store counts for a queued write besides its entries.
+/// The overhead that the store adds to the size of a queued write.
 const WAITING_WRITE_BYTES: usize = 256;
 
 fn entry_bytes(shape: Shape) -> usize {

@@ -1,5 +1,6 @@
-//! What it costs to verify the pages of a service's state: random reads of a state that is six times as large as its cache,
-//! compared with the same reads from a copy of the file by redb alone. The system's cache has both files.
+//! Measures the cost of verifying the pages of a service's state. Compares random reads from a state that is six times
+//! the size of its cache with the same reads from a copy of the file through plain redb. Both files are in the OS page
+//! cache.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::judge::{judge, median};
 const PEER: Incarnation = Incarnation(1);
 const ROWS: u64 = 400_000;
 const VALUE_BYTES: usize = 480;
-/// That of a state's database.
+/// The cache size of a state database.
 const CACHE_BYTES: usize = 32 << 20;
 const ROUNDS: u64 = 41;
 const READS: u32 = 10_000;

@@ -1,4 +1,5 @@
-//! The WebAssembly components of backends: files named by their digest, `log_dir/components/<digest>.wasm`.
+//! Stores WebAssembly components, both backends and services, in files named by their digest:
+//! `log_dir/components/<digest>.wasm`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,10 +11,10 @@ use crate::store::disk::file_system::{Disk, SystemDisk};
 use crate::store::disk::files::{self, AtomicFile};
 use crate::types::Digest;
 
-pub(super) const FOLDER: &str = "components";
+pub(super) const DIR_NAME: &str = "components";
 const SUFFIX: &str = ".wasm";
 
-/// The components on this node. A handle: clones share the folder, and any thread may use them.
+/// A handle to the components on this node. Clones share the directory and can be used from any thread.
 #[derive(Clone, Debug)]
 pub struct Components {
     disk: Arc<dyn Disk>,
@@ -21,9 +22,9 @@ pub struct Components {
 }
 
 impl Components {
-    /// Opens the folder and removes unfinished files.
+    /// Opens the directory and removes unfinished files.
     pub(super) fn open(disk: Arc<dyn Disk>, log_dir: &Path) -> Result<Self, StoreError> {
-        let dir = log_dir.join(FOLDER);
+        let dir = log_dir.join(DIR_NAME);
         files::create_dir(disk.as_ref(), &dir)?;
         files::remove_files(disk.as_ref(), &dir, files::is_temporary)?;
         // The components that exist are treated as durable from here on.
@@ -31,25 +32,25 @@ impl Components {
         Ok(Self { disk, dir: dir.into() })
     }
 
-    /// The files of all components.
+    /// Lists the paths of all components.
     pub(super) fn files(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
-        let dir = log_dir.join(FOLDER);
+        let dir = log_dir.join(DIR_NAME);
         let names = files::names(disk, &dir)?;
         Ok(names.iter().filter(|name| name.ends_with(SUFFIX)).map(|name| dir.join(name)).collect())
     }
 
-    /// Opens the folder read-only. Also returns its unfinished files.
+    /// Opens the directory read-only. Also returns its unfinished files.
     pub(super) fn find(disk: Arc<dyn Disk>, log_dir: &Path) -> Result<(Self, Vec<PathBuf>), StoreError> {
-        let dir = log_dir.join(FOLDER);
+        let dir = log_dir.join(DIR_NAME);
         let names = files::names(disk.as_ref(), &dir)?;
         let leftovers = names.iter().filter(|name| files::is_temporary(name)).map(|name| dir.join(name)).collect();
         Ok((Self { disk, dir: dir.into() }, leftovers))
     }
 
-    /// Stores a component, durably on return. Storing it again is harmless.
+    /// Stores a component. It is durable on return. Storing the same component again is harmless.
     ///
     /// # Errors
-    /// [`StoreError::WrongDigest`] when the bytes have another digest, [`StoreError::Io`] when they cannot be written.
+    /// [`StoreError::WrongDigest`] if the bytes do not match the digest, [`StoreError::Io`] if they cannot be written.
     pub fn put(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError> {
         let found = Digest::of(bytes);
         if found != digest {
@@ -61,7 +62,7 @@ impl Components {
         Ok(())
     }
 
-    /// Reads a component and checks it.
+    /// Reads a component and verifies its digest.
     ///
     /// # Errors
     /// [`StoreError::ComponentMissing`], [`StoreError::Corrupt`] when the file's digest is not its name,
@@ -70,10 +71,10 @@ impl Components {
         read(self.disk.as_ref(), self.path(digest), digest)
     }
 
-    /// Reads a component of a node that may be stopped, and checks it.
+    /// Reads and verifies a component without opening the store, so the node does not have to be running.
     ///
     /// # Errors
-    /// As [`Components::get`].
+    /// The same errors as [`Components::get`].
     pub fn get_in(log_dir: &Path, digest: Digest) -> Result<Bytes, StoreError> {
         read(&SystemDisk, Self::path_in(log_dir, digest), digest)
     }
@@ -87,7 +88,7 @@ impl Components {
         files::sync_dir(self.disk.as_ref(), &self.dir)
     }
 
-    /// The digests of all stored components, ordered.
+    /// Lists the digests of all stored components in ascending order.
     ///
     /// # Errors
     /// [`StoreError::Io`].
@@ -102,7 +103,7 @@ impl Components {
     /// The path of a component.
     #[must_use]
     pub fn path_in(log_dir: &Path, digest: Digest) -> PathBuf {
-        log_dir.join(FOLDER).join(format!("{digest}{SUFFIX}"))
+        log_dir.join(DIR_NAME).join(format!("{digest}{SUFFIX}"))
     }
 
     pub(super) fn path(&self, digest: Digest) -> PathBuf {
@@ -120,7 +121,7 @@ fn read(disk: &dyn Disk, path: PathBuf, digest: Digest) -> Result<Bytes, StoreEr
     }
 }
 
-/// Parses a digest as `Digest` prints it. Other spellings are not names that this module creates.
+/// Parses a digest in exactly the form that `Digest` prints. This module never creates files with other spellings.
 fn parse_digest(text: &str) -> Option<Digest> {
     let mut digest = Digest::default();
     for (byte, digits) in digest.0.iter_mut().zip(text.as_bytes().chunks(2)) {

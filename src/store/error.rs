@@ -1,4 +1,4 @@
-//! The errors of the store, and who must act on each.
+//! The store's error type.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,28 +12,28 @@ use crate::util::permission;
 /// * The operator must act on [`InUse`](Self::InUse), [`OtherNode`](Self::OtherNode),
 ///   [`UnknownVersion`](Self::UnknownVersion), [`LogMissing`](Self::LogMissing), [`NothingThere`](Self::NothingThere)
 ///   and [`DiskFull`](Self::DiskFull). Nothing was changed.
-/// * The disk is to blame for [`Io`](Self::Io), [`Database`](Self::Database), [`Corrupt`](Self::Corrupt),
-///   [`CorruptBatch`](Self::CorruptBatch), [`State`](Self::State) and [`SnapshotMissing`](Self::SnapshotMissing). When the sink receives one of
-///   them the node must stop: nobody knows whether its last writes are durable.
-/// * The sender of a file is to blame for [`WrongContent`](Self::WrongContent), [`WrongDigest`](Self::WrongDigest) and
-///   [`WrongSize`](Self::WrongSize). Nothing was stored.
-/// * The others mean that the node used the store wrongly.
+/// * [`Io`](Self::Io), [`Database`](Self::Database), [`Corrupt`](Self::Corrupt), [`CorruptBatch`](Self::CorruptBatch),
+///   [`State`](Self::State) and [`SnapshotMissing`](Self::SnapshotMissing) are disk failures. When the sink receives
+///   one of them, the node must stop, because its last writes might not be durable.
+/// * [`WrongContent`](Self::WrongContent), [`WrongDigest`](Self::WrongDigest) and [`WrongSize`](Self::WrongSize) mean
+///   that the sender of a file sent bad data. Nothing was stored.
+/// * The others mean that the node misused the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// Another process, or another node of this one, has the folder or the log open.
-    #[error("{} is in use by another node: stop that one, or give this one a folder of its own", path.display())]
+    /// Another process, or another node in this process, has the directory or the log open.
+    #[error("{} is in use by another node: stop that one, or give this one a directory of its own", path.display())]
     InUse {
-        /// The folder or the log file.
+        /// The directory or the log file.
         path: PathBuf,
     },
-    /// The folder holds the data of another node.
+    /// The directory holds the data of another node.
     #[error(
-        "{} belongs to node {found}, this is {expected}: give each node a folder of its own, or, if the node's address \
-         has changed, see `zraft store readdress --help`",
+        "{} belongs to node {found}, this is {expected}: give each node a directory of its own, or, if the node's \
+         address has changed, see `zraft store readdress --help`",
         dir.display()
     )]
     OtherNode {
-        /// The log or snapshot folder.
+        /// The log or snapshot directory.
         dir: PathBuf,
         /// The address of the node that it belongs to.
         found: String,
@@ -53,18 +53,18 @@ pub enum StoreError {
         /// The newest version that this release reads.
         supported: u32,
     },
-    /// The snapshot folder was used by a node, but the log is missing. With a new log the node would have forgotten its
-    /// votes and entries.
+    /// A node has used the snapshot directory, but the log is missing. Starting with a new log would make the node
+    /// forget its votes and entries.
     #[error(
-        "{} holds a node's snapshots but {} holds no log: mount or restore the log folder, or start the node with both \
-         folders empty: its peers then get their state from the other nodes",
+        "{} holds a node's snapshots but {} holds no log: mount or restore the log directory, or start the node \
+         with both directories empty: its peers then get their state from the other nodes",
         snapshot_dir.display(),
         log_dir.display()
     )]
     LogMissing {
         /// Where the log should be.
         log_dir: PathBuf,
-        /// The folder of the snapshots.
+        /// The directory of the snapshots.
         snapshot_dir: PathBuf,
     },
     /// The disk is full.
@@ -73,20 +73,20 @@ pub enum StoreError {
         /// The file that could not be written.
         path: PathBuf,
     },
-    /// The folder holds no data of a node.
+    /// The directory does not contain a node's data.
     #[error("{} holds no data of a node: give the log_dir of one", dir.display())]
     NothingThere {
-        /// The folder.
+        /// The directory.
         dir: PathBuf,
     },
-    /// A file or folder could not be used.
+    /// A file or directory could not be used.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The operation that failed.
         action: &'static str,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The database could not be read or written.
@@ -94,7 +94,7 @@ pub enum StoreError {
     Database {
         /// The file.
         path: PathBuf,
-        /// The error of the database.
+        /// The underlying database error.
         source: Box<redb::Error>,
     },
     /// A file is damaged.
@@ -133,7 +133,7 @@ pub enum StoreError {
         /// Where it should be.
         path: PathBuf,
     },
-    /// The state of a service cannot be read, for this reason.
+    /// A service's state cannot be read. The string gives the reason.
     #[error("the state of the service cannot be read: {0}")]
     State(String),
     /// A component is missing.
@@ -150,7 +150,7 @@ pub enum StoreError {
         /// What is wrong with the bytes.
         reason: String,
     },
-    /// The bytes of a component have another digest than announced.
+    /// A component's bytes do not match its announced digest.
     #[error("the component has digest {found}, not {expected}; it was dropped, request it again")]
     WrongDigest {
         /// The announced digest.
@@ -163,17 +163,17 @@ pub enum StoreError {
     WrongSize {
         /// The file.
         path: PathBuf,
-        /// Its announced or greatest possible size in bytes.
+        /// The announced size, or the maximum size, in bytes.
         expected_bytes: u64,
         /// The number of bytes found so far.
         found_bytes: u64,
     },
-    /// A write does not fit the state of its peer. It was not made durable, and the store has stopped.
+    /// A write is inconsistent with its peer's state. It was not made durable, and the store has stopped.
     #[error("a write of peer {incarnation} does not fit its log: {reason}")]
     WrongWrite {
         /// The peer.
         incarnation: Incarnation,
-        /// What does not fit.
+        /// Describes the inconsistency.
         reason: String,
     },
     /// The peer is not in the store.
@@ -206,7 +206,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// For `map_err`: a system error during `action` on `path`.
+    /// Returns a `map_err` adapter for an I/O error that occurred during `action` on `path`.
     pub(super) fn io(path: &Path, action: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| match source.kind() {
             kind if is_disk_full(kind) => Self::DiskFull { path: path.to_owned() },
@@ -214,7 +214,7 @@ impl StoreError {
         }
     }
 
-    /// For `map_err`: an error of the database at `path`.
+    /// Returns a `map_err` adapter for an error from the database at `path`.
     pub(super) fn database<E: Into<redb::Error>>(path: &Path) -> impl Fn(E) -> Self {
         move |error| match error.into() {
             redb::Error::DatabaseAlreadyOpen | redb::Error::LockProtocolMismatch => {
@@ -230,7 +230,7 @@ impl StoreError {
         }
     }
 
-    /// What is wrong with a file that is damaged or cannot be read; none if the error has another cause.
+    /// Describes the damage if this error means that a file is corrupt or unreadable. Returns `None` otherwise.
     pub(super) fn damage(&self) -> Option<String> {
         match self {
             Self::Corrupt { path, reason } => Some(format!("{} is damaged: {reason}", path.display())),
@@ -240,7 +240,7 @@ impl StoreError {
         }
     }
 
-    /// A damaged file.
+    /// Creates the error for a damaged file.
     pub(super) fn corrupt(path: &Path, reason: impl Into<String>) -> Self {
         Self::Corrupt { path: path.to_owned(), reason: reason.into() }
     }

@@ -29,7 +29,7 @@
 //! log_dir/head                                         the number of the newest batch, to detect that it was lost
 //! log_dir/openings, openings-alone, openings-seen      see `rollback_detection`
 //! log_dir/components/<digest>.wasm
-//! snapshot_dir/node                                    the address of the node that owns the folder
+//! snapshot_dir/node                                    the address of the node that owns the directory
 //! snapshot_dir/<incarnation>/<index>-<term>.snap
 //! snapshot_dir/<incarnation>/<index>-<term>-<size>-<checksum>.part    partially received
 //! snapshot_dir/<incarnation>/state.redb                the state of a service, in place of a snapshot (`state_database`)
@@ -37,11 +37,12 @@
 //! snapshot_dir/archive/<cluster>/<incarnation>/<index>-<term>.snap
 //! ```
 //!
-//! Everything that is read is checked against a checksum, also each page of a database (`verified_storage`). Damage is an
-//! error that names the file, never a fresh start; so is a file that is missing beside the others (`manifest`). Only the
-//! state of a service is replaced (`state_damage`), and a [`Scrub`] looks for damage in it. After a failed sync the page cache is not trusted
-//! (`page_cache`). If a batch cannot be written the writer stops: it acknowledges nothing more, and only the next open
-//! can tell whether that batch is durable. A full disk is the exception: the writer waits for space (`space_wait`).
+//! Everything that is read is checked against a checksum, also each page of a database (`verified_storage`). Damage is
+//! an error that names the file, never a fresh start; so is a file that is missing beside the others (`manifest`). Only
+//! the state of a service is replaced (`state_damage`), and a [`Scrub`] looks for damage in it. After a failed sync the
+//! page cache is not trusted (`page_cache`). If a batch cannot be written the writer stops: it acknowledges nothing
+//! more, and only the next open can tell whether that batch is durable. A full disk is the exception: the writer waits
+//! for space (`space_wait`).
 //!
 //! [`BackupSource`] writes all that a peer has of its cluster to one file, and [`BackupReader`] reads it.
 //!
@@ -107,26 +108,27 @@ pub type StoredLog = ReadOnlyLog;
 use crate::raft::{Entry, LogRead, PersistentState, Write, WriteToken};
 use crate::types::{Incarnation, NodeAddr};
 use crate::util::histogram::Histogram;
-use disk::lock::FolderLocks;
+use disk::lock::DirLocks;
 use disk::space_wait::SpaceMonitor;
 use log::queue::WriteQueue;
 use log::view::View;
 
-/// Where a store is and how large its parts may get.
+/// The locations and size limits of a store.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// The folder of the log and the components. It belongs to one node and is created if it is missing.
+    /// The directory of the log and the components. It belongs to one node and is created if it is missing.
     pub log_dir: PathBuf,
-    /// The folder of the snapshots. It belongs to one node and is created if it is missing.
+    /// The directory of the snapshots. It belongs to one node and is created if it is missing.
     pub snapshot_dir: PathBuf,
     /// The node whose data this is.
     pub node: NodeAddr,
-    /// Memory that the store uses while no writes wait, in bytes. Half of it is the page cache of the database. The
-    /// other half is meant for the indexes, which grow with the log and are not limited: two to six bytes per entry and
-    /// eight per batch.
+    /// Memory that the store uses while its write queue is empty, in bytes. Half of it is the database's page cache.
+    /// The other half is an allowance for the indexes, which grow with the log without a limit: two to six bytes per
+    /// entry and eight per batch.
     pub cache_bytes: usize,
-    /// The most bytes in a batch, measured by [`Entry::size_bytes`]; further operations go into the next batch. A
-    /// single write may exceed it, and entries that a purge moves are not counted.
+    /// Maximum size of a batch, in bytes, as measured by [`Entry::size_bytes`](crate::raft::Entry::size_bytes). Further
+    /// operations go into the next batch. A single write can exceed the limit, and entries that a purge moves do not
+    /// count towards it.
     pub max_segment_bytes: usize,
     /// How many snapshots of each peer the archive holds; 0 disables the archive.
     pub snapshot_backup_count: usize,
@@ -138,39 +140,40 @@ impl StoreOptions {
     pub const DEFAULT_MAX_SEGMENT_BYTES: usize = (4 << 20) - 4096;
 }
 
-/// A peer found on open.
+/// A peer that was found when the store was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredPeer {
     /// The peer's ID.
     pub incarnation: Incarnation,
-    /// The node's description of the peer, as given to [`Store::create_peer`].
+    /// The node's description of the peer, as passed to [`Store::create_peer`](crate::store::Store::create_peer).
     pub record: Bytes,
-    /// The state to start its Raft from.
+    /// The persistent state from which Raft restarts.
     pub restored: PersistentState,
 }
 
-/// Receives the store's results. The writer thread calls it and writes nothing meanwhile, so it must return quickly. It
-/// must not call [`Store::close`].
+/// Receives the store's results. It runs on the writer thread and blocks further writes, so it must return quickly. It
+/// must not call [`Store::close`](crate::store::Store::close).
 pub trait DurableSink: Send + 'static {
-    /// These operations are durable, in the order in which they were requested. Called once per batch.
+    /// Reports durable operations in the order in which they were requested. Called once per batch.
     fn durable(&mut self, completions: Vec<Completion>);
 
-    /// The store has failed and makes nothing durable any more: the node must stop. This is the last call.
+    /// Reports that the store has failed and will not make anything else durable. The node must stop. This is the last
+    /// call.
     fn failed(&mut self, error: StoreError);
 }
 
-/// An operation that is durable.
+/// An operation that has become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Completion {
     /// The peer was created, with its bootstrap write.
     Created(Incarnation),
     /// The peer was removed.
     Removed(Incarnation),
-    /// The write with this token was made.
+    /// The write with this token is durable.
     Written(Incarnation, WriteToken),
 }
 
-/// A handle to the store of a node. Clones share the store, and any thread may use them. Dropping the last one closes
+/// A handle to a node's store. Clones share the store and can be used from any thread. Dropping the last clone closes
 /// it.
 #[derive(Clone)]
 pub struct Store {
@@ -189,13 +192,13 @@ struct Shared {
 }
 
 impl Store {
-    /// Opens the store of a node, or creates it for a new node, and returns the peers in it, ordered.
+    /// Opens a node's store, or creates one for a new node, and returns its peers ordered by ID.
     ///
-    /// Reads and checks all of the log. Of each peer's snapshot it checks only that the file exists and that its header
-    /// is valid. Removes unfinished files and snapshots that no peer refers to.
+    /// Reads and verifies the whole log. For each peer's snapshot, it only checks that the file exists and has a valid
+    /// header. Removes unfinished files and snapshots that no peer refers to.
     ///
     /// # Errors
-    /// [`StoreError`] says what the operator must do, or what the disk has lost. The data in the files is unchanged.
+    /// A [`StoreError`] that says what the operator must do or what the disk has lost. The stored data is unchanged.
     pub fn open(options: StoreOptions, sink: Box<dyn DurableSink>) -> Result<(Self, Vec<StoredPeer>), StoreError> {
         Self::open_on(Arc::new(SystemDisk), options, sink, PurgeLimits::default())
     }
@@ -208,7 +211,7 @@ impl Store {
     ) -> Result<(Self, Vec<StoredPeer>), StoreError> {
         let dirs = [options.log_dir.as_path(), options.snapshot_dir.as_path()];
         dirs.iter().try_for_each(|dir| disk::files::create_dir(disk.as_ref(), dir))?;
-        let locks = FolderLocks::exclusive(&dirs)?;
+        let locks = DirLocks::exclusive(&dirs)?;
         let (mut engine, peers) = StorageEngine::open(disk, &options, purge_limits)?;
         let queue = Arc::new(WriteQueue::default());
         let worker_queue = Arc::clone(&queue);
@@ -232,8 +235,8 @@ impl Store {
         Ok((Self { shared: Arc::new(shared) }, peers))
     }
 
-    /// Adds a peer, which must not exist, with its first write. Never blocks; [`Completion::Created`] reports when both
-    /// are durable. Further writes of the peer may follow at once.
+    /// Adds a new peer together with its first write. Never blocks; [`Completion::Created`] reports when both are
+    /// durable. Further writes for the peer can be queued immediately.
     pub fn create_peer(&self, incarnation: Incarnation, record: Bytes, bootstrap: Write) {
         self.shared.queue.push(Operation::Create { incarnation, record, bootstrap });
     }
@@ -248,20 +251,19 @@ impl Store {
     /// Makes a write of a peer durable, after all earlier requests. Never blocks; [`Completion::Written`] reports when
     /// it is done. A store that is closed or has failed drops the write.
     ///
-    /// The store fails, and tells the sink, if more than [`MAX_QUEUED_BYTES`] wait or if the write does not fit the
-    /// peer's log: both are errors of the caller.
+    /// The store fails, and notifies the sink, if more than [`MAX_QUEUED_BYTES`] are queued or if the write is
+    /// inconsistent with the peer's log. Both are caller errors.
     pub fn write(&self, incarnation: Incarnation, write: Write) {
         self.shared.queue.push(Operation::Write(incarnation, write));
     }
 
-    /// Makes writes of several peers durable, as [`write`](Self::write) does for one: with a single sync if they fit in
-    /// one batch.
+    /// Like [`write`](Self::write), for several peers. The writes share one sync if they fit in one batch.
     pub fn write_all(&self, writes: impl IntoIterator<Item = (Incarnation, Write)>) {
         self.shared.queue.push_all(writes.into_iter().map(|(incarnation, write)| Operation::Write(incarnation, write)));
     }
 
-    /// Reads durable entries of the requested range: at least one, and no more once their sizes exceed `max_bytes`.
-    /// Blocks on the disk when they are not cached.
+    /// Reads durable entries from the requested range. Returns at least one entry, and stops once their total size
+    /// exceeds `max_bytes`. Blocks on the disk if they are not cached.
     ///
     /// # Errors
     /// [`StoreError::NotInLog`] when the log does not hold the first entry, [`StoreError::UnknownPeer`],
@@ -282,7 +284,7 @@ impl Store {
         self.shared.components.clone()
     }
 
-    /// Former peers of this node that have become clusters of one, by their former IDs.
+    /// Peers of this node that were recovered as single-member clusters, keyed by their former IDs.
     #[must_use]
     pub fn recovered_peers(&self) -> &BTreeMap<Incarnation, RecoveredPeer> {
         &self.shared.recovered_peers
@@ -294,7 +296,7 @@ impl Store {
         Arc::clone(&self.shared.sync_latencies)
     }
 
-    /// The space that is left for the log. Makes a system call, so a thread that must not block must not call it.
+    /// Measures the free space for the log. This makes a system call, which can block.
     ///
     /// # Errors
     /// [`StoreError::Io`].
@@ -302,9 +304,8 @@ impl Store {
         self.shared.space_monitor.space()
     }
 
-    /// Returns disk space of purged entries to the file system. Never blocks. Call it only when the disk is short of
-    /// space: a log that keeps growing needs the space again, and reads of old entries wait while the file is
-    /// compacted.
+    /// Returns the disk space of purged entries to the file system. Never blocks. Call it only when the disk is low on
+    /// space: a growing log will need the space again, and reads of old entries wait while the file is compacted.
     pub fn reclaim(&self) {
         self.shared.queue.push(Operation::Reclaim);
     }

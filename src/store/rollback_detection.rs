@@ -1,14 +1,14 @@
-//! Detects that a store's files went back in time, for example because somebody restored an old backup.
+//! Detects that a store's files were rolled back, for example because an operator restored an old backup.
 //!
-//! Raft requires that a node keeps its promises. A folder that was restored from an older copy has forgotten votes and
-//! entries, and looks as valid as any other. So each opening of a store appends a random token to its [`History`].
-//! Nodes send each other their histories and remember them. If a history lacks an opening that another node has seen,
-//! the store is an older copy ([`HistoryCheck::Outdated`]). The other node sends the missing opening as proof. Only the
-//! store itself can have created that opening, so nobody can trick a node into giving up its peers.
+//! Raft requires a node to keep its promises. A directory restored from an older copy has forgotten votes and entries,
+//! yet looks perfectly valid. To detect this, each opening of a store appends a random token to its [`History`]. Nodes
+//! exchange their histories and remember them. If a history lacks an opening that another node has seen, the store is
+//! an older copy ([`HistoryCheck::Outdated`]), and the other node sends the missing opening as proof. Only the store
+//! itself can have created that opening, so an attacker cannot trick a node into giving up its peers.
 //!
-//! A copy that was made while the node ran lacks no opening as long as the node runs on. It still lacks entries, which
-//! a leader notices. But no leader watches a peer that is alone in its cluster. So a token is also added before such a
-//! cluster gets peers on other nodes ([`RollbackDetector::add_opening`]).
+//! A copy taken from a running node lacks no opening until the node restarts. It still lacks entries, which a leader
+//! notices. However, no leader watches a peer that is the only member of its cluster, so a token is also added before
+//! such a cluster gains peers on other nodes ([`RollbackDetector::add_opening`]).
 //!
 //! ```text
 //! log_dir/openings          this store's own history, and the peers that must not vote any more
@@ -94,13 +94,13 @@ impl OwnHistory {
 
     /// Whether this store created an opening that the files lack.
     fn lacks(&self, seen: SeenOpening) -> bool {
-        // A copy from before histories existed has another secret than its original, so the proof cannot be checked.
+        // A copy that predates histories has a different secret from its original, so the proof cannot be checked.
         (self.has_created(seen) || self.history.is_adopted) && !self.history.covers(seen)
     }
 }
 
-/// This store's own history, and those of other nodes' stores. A handle: clones share them. Methods may block on the
-/// disk.
+/// A handle to this store's history and to the known histories of other nodes' stores. Clones share them. Methods can
+/// block on the disk.
 #[derive(Clone, Debug)]
 pub struct RollbackDetector {
     shared: Arc<DetectorState>,
@@ -111,7 +111,7 @@ struct DetectorState {
     disk: Arc<dyn Disk>,
     log_dir: PathBuf,
     own: Mutex<OwnHistory>,
-    /// The peers that were alone when the files were found to be outdated, in any history of this folder.
+    /// The peers that were alone when the files were found to be outdated, in any history of this directory.
     alone: Mutex<BTreeSet<Incarnation>>,
     seen: Mutex<KnownHistories>,
 }
@@ -151,7 +151,8 @@ impl RollbackDetector {
         self.own().outdated.contains(&peer)
     }
 
-    /// Whether a peer was alone when the files were found to be outdated. Perhaps its cluster has grown since.
+    /// Whether a peer was the only member of its cluster when the files were found to be outdated. The cluster might
+    /// have grown since the copy was taken.
     #[must_use]
     pub fn was_alone(&self, peer: Incarnation) -> bool {
         self.alone().contains(&peer)
@@ -164,22 +165,22 @@ impl RollbackDetector {
         self.own().lacks(seen)
     }
 
-    /// Whether the store was opened before this time, since it was restored from an older copy. `lacking` is the first
-    /// opening that the copy lacks.
+    /// Whether the store has already been opened at least once since it was restored from an older copy, not counting
+    /// the current opening. `lacking` is the first opening that the copy lacks.
     #[must_use]
     pub fn was_opened_since(&self, lacking: SeenOpening) -> bool {
         let own = self.own();
-        // If it is not of this history, the copy is from before histories existed.
+        // If the opening does not belong to this history, the copy predates histories.
         let first = if own.has_created(lacking) { lacking.number } else { 1 };
         own.history.count > first
     }
 
-    /// A cluster that only this node has is about to get peers on other nodes, led by this peer. Adds an opening to the
-    /// history though the store is open already, so that copies made before lack it, and forgets that the peer was
-    /// alone. Durable on return.
+    /// Call this before a cluster that exists only on this node, led by `leader`, gains peers on other nodes. Adds an
+    /// opening to the history, so that earlier copies of the files lack it, and forgets that the peer was alone.
+    /// Durable on return.
     ///
     /// # Errors
-    /// [`StoreError`]. The history is the same as before then.
+    /// On a [`StoreError`], the history is unchanged.
     pub fn add_opening(&self, random: u64, leader: Incarnation) -> Result<(), StoreError> {
         let mut own = self.own();
         let mut next = own.clone();
@@ -194,7 +195,7 @@ impl RollbackDetector {
     /// history under a new store ID, so that other nodes accept messages from this node again. Durable on return.
     ///
     /// # Errors
-    /// [`StoreError`]. The history is the same as before then.
+    /// On a [`StoreError`], the history is unchanged.
     pub fn begin_anew(
         &self,
         outdated: &BTreeSet<Incarnation>,
@@ -226,7 +227,7 @@ impl RollbackDetector {
     /// Remembers another node's history, durably on return unless the disk is full.
     ///
     /// # Errors
-    /// [`StoreError`]. The history is not remembered then.
+    /// On a [`StoreError`], the history is not remembered.
     pub fn remember(&self, node: &NodeAddr, history: &History) -> Result<(), StoreError> {
         self.change(|seen| seen.remember(node, history))
     }
@@ -235,7 +236,7 @@ impl RollbackDetector {
     /// disk is full.
     ///
     /// # Errors
-    /// [`StoreError`]. The refusal is not remembered then.
+    /// On a [`StoreError`], the refusal is not remembered.
     pub fn refuse(&self, node: &NodeAddr, history: &History) -> Result<(), StoreError> {
         self.change(|seen| seen.refuse(node, history))
     }
@@ -253,7 +254,7 @@ impl RollbackDetector {
         let mut alone = self.alone();
         let mut next = alone.clone();
         change(&mut next);
-        // Few nodes ever have such peers, and need the file.
+        // Few nodes ever have such peers, so the file is only written when the set changes.
         if next != *alone {
             write(&self.shared.disk, self.shared.log_dir.join(ALONE_FILE), &next)?;
             *alone = next;
@@ -274,7 +275,7 @@ impl RollbackDetector {
     }
 }
 
-/// Remembers the histories of nodes under their new addresses as well, `addresses` from old to new.
+/// Copies the remembered histories of nodes to their new addresses. `addresses` maps old addresses to new ones.
 pub(super) fn copy_histories(
     disk: &Arc<dyn Disk>,
     log_dir: &Path,

@@ -1,4 +1,4 @@
-//! Why a connection could not be opened or was lost, and what to do about it.
+//! Errors from opening endpoints and connections, and from losing connections.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub enum TransportError {
     Bind {
         /// The address.
         addr: SocketAddr,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// The socket cannot be used.
@@ -43,7 +43,7 @@ pub enum TransportError {
     Tls(#[from] rustls::Error),
 }
 
-/// Why a node could not be connected to.
+/// Why connecting to a node failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
     /// The name does not resolve, or nothing speaks QUIC at the address.
@@ -95,7 +95,7 @@ pub enum ConnectError {
         /// What is wrong with it.
         reason: String,
     },
-    /// The certificate is valid, but belongs to another identity than the node dialed.
+    /// The certificate is valid, but does not belong to the node that was dialed.
     #[error(
         "{found} answers at {expected}; dial it by the address in its certificate, or issue one that has the other name \
          too: zraft cert node --host"
@@ -159,7 +159,7 @@ pub enum ConnectionLost {
 }
 
 impl ConnectionLost {
-    /// The host of the other side says that nothing listens there any more.
+    /// The remote host reported that nothing listens on the port any more.
     pub(crate) fn process_ended() -> Self {
         Self::Broken { reason: "the process at the other end has ended".to_owned() }
     }
@@ -216,7 +216,7 @@ impl From<quinn::ConnectionError> for ConnectionLost {
     }
 }
 
-/// The reason that the other side sent, shortened and without control characters, for logs and terminals.
+/// Truncates text from the other side and strips control characters, so that it is safe for logs and terminals.
 pub(super) fn printable(reason: &[u8]) -> String {
     const MAX_REASON_CHARS: usize = 300;
     String::from_utf8_lossy(reason).chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect()
@@ -242,7 +242,7 @@ impl ConnectError {
         }
     }
 
-    /// Whether the node answered. Then its other addresses would answer the same.
+    /// Whether the node answered. If it did, its other addresses would give the same answer.
     pub(super) fn is_an_answer(&self) -> bool {
         !matches!(self, Self::Unreachable { .. } | Self::Timeout { .. })
     }

@@ -104,7 +104,7 @@ impl Protocol {
         Self::ALL.into_iter().find(|protocol| protocol.alpn().as_bytes() == name)
     }
 
-    /// The protocols that are offered when dialing for this one: it, and older versions of it.
+    /// The protocols to offer when dialing for this one: this version and all older ones.
     fn offered(self) -> &'static [Self] {
         match self {
             Self::Peer => &[Self::Peer, Self::PeerV1],
@@ -120,7 +120,7 @@ impl Protocol {
         self.offered().contains(&since)
     }
 
-    /// Whether a role may use this protocol. Only nodes may use the ones between nodes.
+    /// Whether a role may use this protocol. Only nodes may use the node-to-node protocols.
     #[must_use]
     pub fn is_open_to(self, role: &Role) -> bool {
         self == Self::Client || matches!(role, Role::Node(_))

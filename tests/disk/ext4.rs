@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-/// Perl that shuts down a folder's file system without writing its journal or dirty pages: the ioctl
+/// Perl that shuts down a directory's file system without writing its journal or dirty pages: the ioctl
 /// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`.
 const SHUTDOWN_SCRIPT: &str = r#"
     open(my $dir, "<", $ARGV[0]) or die "open: $!";
@@ -20,7 +20,7 @@ pub struct Ext4 {
 }
 
 impl Ext4 {
-    /// Makes and mounts a file system of this size.
+    /// Creates and mounts a file system of this size.
     pub fn mount_new(size_bytes: u64) -> Self {
         let folder = TempDir::with_prefix_in("disk-", env!("CARGO_TARGET_TMPDIR")).unwrap();
         let disk = Self { folder };

@@ -23,7 +23,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     let peer = nodes.peers("kv")[0].to_string();
     let history = WriteHistory::default();
 
-    // First up to that bound, then to the last byte.
+    // Fill the disk first up to that limit, then completely.
     for all in [false, true] {
         let writers = Writers::start(&nodes, &history);
         writers.until_acknowledged(&history, 50);
@@ -35,7 +35,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
             !output.status.success() && complaint.contains(&format!("the disk of {} is full", nodes.address(0)))
         });
         let entries = runtime().block_on(async { nodes.kv("kv").list("", usize::MAX).await.unwrap() });
-        assert!(!entries.is_empty(), "reads go on");
+        assert!(!entries.is_empty(), "reads continue");
 
         std::fs::remove_file(&ballast).unwrap();
         until("writes are accepted", || nodes.zraft(&["kv", "put", &peer, "other", "2"]).status.success());

@@ -1,4 +1,4 @@
-//! A sync or a write fails. What was written before may or may not be on the disk, so the node must stop at once.
+//! A sync or a write fails. Earlier writes might not be on the disk, so the node must stop immediately.
 
 use std::path::Path;
 
@@ -38,7 +38,7 @@ fn a_node_whose_log_fails_stops_and_acknowledges_nothing_more() {
         let last = log.lines().last().unwrap_or_default();
         assert!(last.contains("/log.") && last.contains("Input/output error"), "{last}");
         assert!(last.contains("check the disk, then restart the node"), "{last}");
-        assert_eq!(syncs_after_the_fault(&trace), 0, "the node went on after the failure");
+        assert_eq!(syncs_after_the_fault(&trace), 0, "the node continued after the failure");
 
         nodes.start_node(0);
         let pending = history.check(&nodes);
@@ -64,7 +64,7 @@ fn a_failed_snapshot_loses_nothing_and_the_log_is_kept() {
     nodes.start_node(0);
     nodes.create("kv", "kv", &["--max-log-count", "40", "--kept-log-count", "5"]);
     assert!(nodes.terminate(0), "{}", nodes.log(0));
-    // Only snapshots sync this folder.
+    // Only snapshots sync this directory.
     let (folder, trace) = (disk.path().join("data-0/snapshots"), nodes.folder().join("fsync.strace"));
     let (folder, trace) = (folder.to_str().unwrap(), trace.to_str().unwrap());
     let fault = "inject=fsync:error=EIO:when=1";

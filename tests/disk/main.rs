@@ -5,8 +5,8 @@
 //! DISK_CUTS=200 cargo test --test disk power -- --nocapture        # many power cuts; DISK_SEED=N chooses others
 //! ```
 //!
-//! Needs root on Linux, loop devices, `mkfs.ext4`, `perl` and `strace`, so `cargo test` leaves it out. Each test mounts
-//! an image of its own below `target/`, and removes it again.
+//! Needs root on Linux, loop devices, `mkfs.ext4`, `perl` and `strace`, so `cargo test` skips it. Each test mounts its
+//! own image below `target/` and removes it afterwards.
 
 mod ext4;
 mod full;

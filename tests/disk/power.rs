@@ -67,7 +67,7 @@ fn power_cuts_lose_nothing_that_was_acknowledged() {
     assert!(cuts < ENOUGH_CUTS || total.lost > 0, "no cut lost anything: was the power really cut?");
 }
 
-/// Whether a folder has a file that was being written.
+/// Whether a directory has a file that was being written.
 fn has_unfinished(dir: &Path) -> bool {
     let entries: Vec<PathBuf> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     entries

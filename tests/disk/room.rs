@@ -40,7 +40,8 @@ fn deleting_a_cluster_that_has_filled_the_disk_lets_other_clusters_write() {
     until("the other cluster takes writes", || nodes.zraft(&["kv", "put", &other, "a", "1"]).status.success());
 }
 
-/// The log of a small state does not fill the disk for good: what snapshots have replaced gives its space back.
+/// The log of a small state does not fill the disk permanently: entries that snapshots have replaced release their
+/// space.
 #[test]
 fn a_cluster_writes_more_than_the_disk_holds_and_waits_little_for_space() {
     require(&["mkfs.ext4", "mount", "umount"]);

@@ -12,18 +12,18 @@ use zraft::transport::{Credentials, TlsFiles};
 
 use crate::harness::{Nodes, runtime, until};
 
-/// How many clients write at once, and how many keys each has.
+/// Number of concurrent clients, and number of keys per client.
 const WRITERS: u64 = 4;
 const KEYS: u64 = 25;
 
-/// What is known of a key. Its values are numbers that grow.
+/// The expected state of a key. Its values are increasing numbers.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     acknowledged: u64,
     attempted: u64,
 }
 
-/// What all clients know of their writes.
+/// The writes of all clients.
 #[derive(Clone, Default)]
 pub struct WriteHistory {
     keys: Arc<Mutex<BTreeMap<String, Known>>>,
@@ -31,7 +31,7 @@ pub struct WriteHistory {
     has_no_power: Arc<AtomicBool>,
 }
 
-/// What became of the writes that were pending.
+/// The outcome of the writes that were pending.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PendingWrites {
     /// Pending writes that the cluster has.
@@ -53,8 +53,8 @@ impl WriteHistory {
         known.attempted
     }
 
-    /// From now on no write counts as acknowledged, since a node without power answers nobody. The test's node still
-    /// runs, and a sync may claim success while the file system is being shut down.
+    /// Stops counting writes as acknowledged, since a node without power cannot reply. The test's node still runs, and
+    /// a sync can report success while the file system is being shut down.
     pub fn power_fails(&self) {
         self.has_no_power.store(true, Ordering::SeqCst);
     }
@@ -72,8 +72,8 @@ impl WriteHistory {
         self.acknowledged.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Checks that the cluster has all acknowledged writes, and nothing that was never written. What it has counts as
-    /// acknowledged from then on.
+    /// Checks that the cluster has all acknowledged writes, and nothing that was never written. The values found count
+    /// as acknowledged from then on.
     pub fn check(&self, nodes: &Nodes) -> PendingWrites {
         let entries = runtime().block_on(async { nodes.kv("kv").list("", usize::MAX).await.unwrap() });
         let number = |value: &[u8]| String::from_utf8_lossy(value).split('.').next().unwrap().parse().unwrap();

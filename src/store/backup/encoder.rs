@@ -6,10 +6,10 @@ use super::{BackupPart, BackupWriteError, MAGIC, MAX_PART_BYTES, PREFIX_BYTES, V
 use crate::codec;
 use crate::store::snapshot::format::extend_checksum;
 
-/// Parts are collected until they have so many bytes.
+/// Parts are buffered until they total this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The most bytes that are passed on at a time.
+/// Maximum size of a chunk that is passed to the sink, in bytes.
 const MAX_CHUNK_BYTES: usize = 2 * CHUNK_BYTES;
 
 /// Encodes parts, and passes them on in large chunks.

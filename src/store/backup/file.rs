@@ -12,13 +12,13 @@ use crate::store::disk::files::{self, AtomicFile};
 #[derive(Debug)]
 pub struct BackupFile {
     writer: DirectWriter,
-    /// The same file, to publish or remove it.
+    /// A second handle to the file, used to publish or remove it.
     file: AtomicFile,
 }
 
 impl BackupFile {
-    /// Starts a file beside `target`. Other processes may write a backup of the same name meanwhile: the last one that is
-    /// published stays.
+    /// Creates a temporary file beside `target`. If other processes write a backup with the same name concurrently, the
+    /// last one to be published wins.
     ///
     /// # Errors
     /// [`StoreError::Io`], [`StoreError::DiskFull`].
@@ -36,15 +36,15 @@ impl BackupFile {
     /// Appends bytes.
     ///
     /// # Errors
-    /// [`StoreError::Io`], [`StoreError::DiskFull`]. Drop the file then.
+    /// [`StoreError::Io`], [`StoreError::DiskFull`]. Drop the file after an error.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.writer.write(bytes).map_err(StoreError::io(self.file.target(), "write"))
     }
 
-    /// Makes the content durable, and gives the file its name. It replaces a file of that name.
+    /// Syncs the file and gives it its final name, replacing any existing file.
     ///
     /// # Errors
-    /// [`StoreError::Io`], [`StoreError::DiskFull`]. The file is removed then.
+    /// [`StoreError::Io`], [`StoreError::DiskFull`]. On error, the file is removed.
     pub fn publish(self) -> Result<(), StoreError> {
         self.writer.finish().map_err(StoreError::io(self.file.target(), "write"))?;
         self.file.publish().map(drop)

@@ -1,7 +1,7 @@
 //! The part of a running peer's log that a backup has yet to read.
 //!
-//! A peer that keeps these entries also keeps all later ones, so its log grows for as long as the backup takes. A slow backup
-//! therefore copies its entries to a temporary file, and lets the log go.
+//! A peer that retains these entries also retains all later ones, so its log grows for as long as the backup takes. A
+//! slow backup therefore copies its entries to a temporary file and releases the log.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -28,7 +28,7 @@ pub struct HeldLog {
 enum Source {
     /// The peer keeps its log from `next` on while the hold exists.
     Log { next: Index, _hold: Arc<()> },
-    /// A file without a name. Each batch of entries follows its length (4 bytes) and its CRC-32 (4), little-endian.
+    /// An unlinked file. Each batch of entries is preceded by its length (4 bytes) and its CRC-32 (4), little-endian.
     Copy { file: File, path: PathBuf },
 }
 
@@ -39,11 +39,11 @@ impl HeldLog {
         Self { store, peer, last, source: Mutex::new(Source::Log { next: first, _hold: hold }) }
     }
 
-    /// Copies the entries that are not read yet, and drops the hold. Does nothing the second time.
+    /// Copies the unread entries and drops the hold. Later calls do nothing.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`] if the copy would leave less than `min_free_bytes`, and other errors of the disk. The entries
-    /// are still read from the log then.
+    /// [`StoreError::DiskFull`] if the copy would leave less than `min_free_bytes`, or another disk error. After an
+    /// error, the entries are still read from the log.
     pub fn release(&self, min_free_bytes: u64) -> Result<(), StoreError> {
         let mut source = self.lock();
         let Source::Log { mut next, .. } = *source else { return Ok(()) };
@@ -92,7 +92,8 @@ impl BackupLog for HeldLog {
     }
 }
 
-/// Creates a file that disappears when it is closed. If the process dies before the name is gone, the next start removes it.
+/// Creates a file that disappears when it is closed. If the process dies before unlinking it, the next start removes
+/// it.
 fn create_unnamed(path: &Path) -> io::Result<File> {
     let file = File::options().read(true).write(true).create_new(true).open(path)?;
     fs::remove_file(path)?;

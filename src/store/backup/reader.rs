@@ -26,23 +26,23 @@ pub struct BackupReader<S> {
 struct Order {
     /// Where the header says that the log ends.
     end: LogPosition,
-    /// The place of the last part, zero before the first.
+    /// The rank of the last part, or zero before the first.
     last: u8,
     /// The last entry that the parts so far cover.
     covered: LogPosition,
 }
 
 impl<S: FnMut() -> Result<Option<Bytes>, String>> BackupReader<S> {
-    /// Reads from `source`, which returns the next bytes, and none at the end.
+    /// Reads from `source`, which returns the next bytes, or `None` at the end.
     pub fn new(source: S) -> Self {
         Self { source, buffer: BytesMut::new(), checksum: None, order: Order::default() }
     }
 
-    /// The next part; none once all of the file was read and found intact.
+    /// Returns the next part, or `None` once the whole file has been read and verified.
     ///
     /// # Errors
     /// [`BackupError`]. After an error, drop the reader and discard the parts that it returned.
-    #[expect(clippy::should_implement_trait, reason = "an iterator would go on after an error")]
+    #[expect(clippy::should_implement_trait, reason = "an iterator would continue after an error")]
     pub fn next(&mut self) -> Result<Option<BackupPart>, BackupError> {
         let checksum = match self.checksum {
             Some(checksum) => checksum,
@@ -146,7 +146,7 @@ impl Order {
         self.check_log(part)
     }
 
-    /// Checks that the snapshot and the entries behind it lead to the end without a gap.
+    /// Checks that the snapshot and the entries after it reach the end position without a gap.
     fn check_log(&mut self, part: &BackupPart) -> Result<(), BackupError> {
         match part {
             BackupPart::Header(header) => {

@@ -1,4 +1,4 @@
-//! What a backup is made from: the files of one peer.
+//! Writes a backup from the files of one peer.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::raft::{Entry, LogRead, LogReadPurpose, Payload};
 use crate::store::{Components, ReadOnlyLog, SnapshotReader, Store, StoreError};
 use crate::types::{Digest, Incarnation, Index};
 
-/// Bytes of the log that are read at a time.
+/// Number of log bytes to read at a time.
 pub(super) const READ_BYTES: usize = 256 << 10;
 
 /// The log and the components of a node.
@@ -20,13 +20,13 @@ pub trait BackupLog {
     /// Reads entries, as [`Store::read`] does.
     ///
     /// # Errors
-    /// Those of [`Store::read`].
+    /// The same errors as [`Store::read`].
     fn entries(&self, peer: Incarnation, read: &LogRead) -> Result<Vec<Entry>, StoreError>;
 
     /// Reads a component.
     ///
     /// # Errors
-    /// Those of [`Components::get`].
+    /// The same errors as [`Components::get`].
     fn component(&self, digest: Digest) -> Result<Bytes, StoreError>;
 }
 
@@ -52,15 +52,15 @@ impl BackupLog for ReadOnlyLog {
     }
 }
 
-/// The cluster of which a backup is made, as one peer has it.
+/// One peer's copy of the cluster that is to be backed up.
 pub struct BackupSource<'a> {
     /// The backup's header. Its `size_hint_bytes` is set here.
     pub header: BackupHeader,
     /// The peer.
     pub incarnation: Incarnation,
-    /// Its snapshot, behind which its log must be complete. None for a young cluster.
+    /// The peer's snapshot. The log must be complete from there on. `None` if the cluster has no snapshot yet.
     pub snapshot: Option<SnapshotReader>,
-    /// Where the rest is read from.
+    /// The source of the entries and components.
     pub log: &'a dyn BackupLog,
 }
 
@@ -68,7 +68,7 @@ impl BackupSource<'_> {
     /// Writes the backup to `sink`, in chunks of at most 512 KiB.
     ///
     /// # Errors
-    /// [`BackupWriteError`]. What was written is no backup then.
+    /// After a [`BackupWriteError`], the output is not a valid backup.
     pub fn write(mut self, sink: &mut dyn FnMut(Bytes) -> Result<(), String>) -> Result<(), BackupWriteError> {
         let first_component = match &self.snapshot {
             Some(snapshot) => snapshot.header().backend,
@@ -117,7 +117,7 @@ impl BackupSource<'_> {
         Ok(())
     }
 
-    /// Whether an entry is not applied. The component of such an upgrade may be missing.
+    /// Whether a ruling skips this entry. The component of a skipped upgrade might be missing.
     fn is_skipped(&self, on: Index) -> bool {
         self.header.rulings.iter().any(|(index, ruling)| *index == on && matches!(ruling, Ruling::Skip(_)))
     }

@@ -80,8 +80,8 @@ fn snapshot_header(at: u64) -> SnapshotHeader {
     }
 }
 
-/// Writes a snapshot of `blocks` elsewhere than in a node's folder.
-fn snapshot(folder: &Path, at: u64, blocks: &[&[u8]]) -> SnapshotReader {
+/// Writes a snapshot of `blocks` outside a node's directory.
+fn snapshot(directory: &Path, at: u64, blocks: &[&[u8]]) -> SnapshotReader {
     let (mut encoder, header) = (SnapshotEncoder::default(), codec::encode(&snapshot_header(at)));
     let mut file = [&encoder.start(&header).unwrap()[..], &header].concat();
     for block in blocks {
@@ -89,7 +89,7 @@ fn snapshot(folder: &Path, at: u64, blocks: &[&[u8]]) -> SnapshotReader {
         file.extend(*block);
     }
     file.extend(encoder.end());
-    let path = folder.join("copy");
+    let path = directory.join("copy");
     std::fs::write(&path, file).unwrap();
     SnapshotReader::open_copy(&path).unwrap().expect("it is a snapshot")
 }
@@ -108,8 +108,8 @@ fn write(end: u64, snapshot: Option<SnapshotReader>) -> Vec<Bytes> {
 
 /// A backup of a snapshot at entry 5 and of the log up to entry 9.
 fn small_backup() -> Vec<u8> {
-    let folder = TempDir::new().unwrap();
-    write(9, Some(snapshot(folder.path(), 5, &[b"state", b"more"]))).concat()
+    let directory = TempDir::new().unwrap();
+    write(9, Some(snapshot(directory.path(), 5, &[b"state", b"more"]))).concat()
 }
 
 /// Reads a backup that arrives in pieces of `piece_bytes`.
@@ -173,15 +173,15 @@ fn a_young_cluster_has_only_a_log_and_a_quiet_one_only_a_snapshot() {
     let parts = read(&write(3, None).concat(), 100).unwrap();
     assert_eq!(parts[1], component(OLD));
     assert_eq!(parts[2..4], [BackupPart::Entries(log()[..2].to_vec()), BackupPart::Entries(log()[2..3].to_vec())]);
-    let folder = TempDir::new().unwrap();
-    let parts = read(&write(9, Some(snapshot(folder.path(), 9, &[b"state"]))).concat(), 100).unwrap();
+    let directory = TempDir::new().unwrap();
+    let parts = read(&write(9, Some(snapshot(directory.path(), 9, &[b"state"]))).concat(), 100).unwrap();
     assert_eq!(parts[3..], [state(b"state"), BackupPart::End]);
 }
 
 #[test]
 fn a_large_state_passes_in_chunks_that_fit_a_frame() {
-    let (folder, block) = (TempDir::new().unwrap(), vec![7; MAX_BLOCK_BYTES]);
-    let chunks = write(5, Some(snapshot(folder.path(), 5, &[&block[..]; 9])));
+    let (directory, block) = (TempDir::new().unwrap(), vec![7; MAX_BLOCK_BYTES]);
+    let chunks = write(5, Some(snapshot(directory.path(), 5, &[&block[..]; 9])));
     assert!(chunks.len() > 4 && chunks.iter().all(|chunk| chunk.len() <= 512 << 10), "{}", chunks.len());
     assert_eq!(read(&chunks.concat(), 100_000).unwrap().len(), 3 + 9 + 1);
 }
@@ -214,7 +214,7 @@ fn a_backup_with_any_altered_byte_is_refused() {
 }
 
 #[test]
-fn parts_that_lead_nowhere_are_refused_though_their_checksums_match() {
+fn inconsistent_parts_are_refused_although_their_checksums_match() {
     let (start, log) = (BackupPart::Header(header(9).into()), log());
     let snapshot = BackupPart::Snapshot(snapshot_header(5).into());
     let entries = |from: usize, to: usize| BackupPart::Entries(log[from - 1..to].to_vec());
@@ -266,9 +266,9 @@ fn backups_of_the_first_version_stay_readable() {
 
 #[test]
 fn a_file_appears_when_it_is_complete_and_an_abandoned_one_leaves_nothing() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("backup");
-    let names = || std::fs::read_dir(folder.path()).unwrap().count();
+    let directory = TempDir::new().unwrap();
+    let path = directory.path().join("backup");
+    let names = || std::fs::read_dir(directory.path()).unwrap().count();
     let mut file = BackupFile::create(&path).unwrap();
     file.write(b"one").unwrap();
     assert!(!path.exists());

@@ -1,7 +1,7 @@
 //! Removes large files in chunks.
 //!
-//! A file system frees the blocks of a removed file in one go, and syncs wait meanwhile: a gigabyte delays the log by a
-//! tenth of a second. So a large file loses its name first and then its content, chunk by chunk, unless it is open for
+//! A file system frees the blocks of a removed file in one go and blocks syncs meanwhile: a gigabyte delays the log by
+//! a tenth of a second. So a large file is unlinked first and then truncated chunk by chunk, unless it is open for
 //! reading.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -9,14 +9,14 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// The size of a chunk, and the pause after each, in which the disk serves others.
+/// The size of a chunk, and the pause after each chunk that leaves the disk free for other I/O.
 const STEP_BYTES: u64 = 8 << 20;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Opens a file and keeps its content until it is closed, even if the file is removed meanwhile.
 ///
 /// # Errors
-/// Those of the system. `NotFound` also for a file that is being removed.
+/// Any I/O error. A file that is being removed yields `NotFound`.
 pub(in crate::store) fn open_pinned(path: &Path) -> io::Result<File> {
     let file = File::open(path)?;
     match file.try_lock_shared() {
@@ -28,10 +28,10 @@ pub(in crate::store) fn open_pinned(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Removes a file. The name is gone at once; the call takes about 10 ms more for every 8 MiB.
+/// Removes a file. It is unlinked immediately; the call then takes about 10 ms for every 8 MiB.
 ///
 /// # Errors
-/// Those of the system, if the name could not be removed.
+/// Any I/O error from unlinking the file.
 pub(in crate::store) fn remove(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path);
     fs::remove_file(path)?;
@@ -44,8 +44,8 @@ pub(in crate::store) fn remove(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Frees the blocks of a removed file, except the last chunk, which goes when the file is closed. Does nothing if the
-/// file has another name (a hard link that somebody made to keep it) or if a reader has locked it.
+/// Frees the blocks of an unlinked file, except for the last chunk, which is freed on close. Does nothing if the file
+/// has another hard link, such as an operator's copy, or if a reader has locked it.
 fn truncate_in_steps(file: &File) -> io::Result<()> {
     if has_name(file)? || file.try_lock().is_err() {
         return Ok(());

@@ -1,7 +1,7 @@
-//! Read-only access to a database file of redb.
+//! Read-only access to a redb file.
 //!
-//! redb repairs a database after a crash before it allows reads, and it checks every page only if it may write. So it
-//! gets this wrapper: reads come from the file, and writes stay in memory and are dropped at the end.
+//! redb repairs a database after a crash before it allows reads, and it only verifies every page if it can write. This
+//! wrapper lets it: reads come from the file, and writes stay in memory and are discarded at the end.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,8 @@ use redb::{BackendError, StorageBackend};
 /// The size of the blocks in which writes are kept.
 const BLOCK_BYTES: u64 = 4096;
 
-/// The most bytes of writes that are kept. A repair writes the map of free pages, about a ten-thousandth of the file.
+/// Maximum size of the writes kept in memory, in bytes. A repair writes the map of free pages, which is about a
+/// ten-thousandth of the file.
 const MAX_KEPT_BYTES: u64 = 512 << 20;
 
 /// A file, and the blocks that would have been written to it.
@@ -26,7 +27,7 @@ pub(in crate::store) struct CopyOnWriteFile<B> {
 #[derive(Debug)]
 struct WrittenBlocks {
     len: u64,
-    /// How many bytes of the file are still valid: bytes that were cut off once are zeros when the file grows again.
+    /// Length of the file's prefix that is still valid. Truncated bytes read as zeros if the file grows again.
     file_len: u64,
     blocks: BTreeMap<u64, Vec<u8>>,
 }
@@ -46,13 +47,13 @@ impl<B: StorageBackend> CopyOnWriteFile<B> {
     }
 
     fn lock(&self) -> MutexGuard<'_, WrittenBlocks> {
-        // After a panic nobody uses this file any more.
+        // The file is not used after a panic.
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The part of a range of bytes at `offset` that lies in a block: its start in the range, its start in the block, its
-/// length.
+/// Intersects a block with the byte range at `offset`. Returns the start of the intersection within the range, its
+/// start within the block, and its length.
 fn overlap(block: u64, offset: u64, length: usize) -> (usize, usize, usize) {
     let start = block * BLOCK_BYTES;
     let (from, to) = (offset.max(start), (offset + length as u64).min(start + BLOCK_BYTES));
@@ -124,7 +125,7 @@ impl<B: StorageBackend> StorageBackend for CopyOnWriteFile<B> {
         self.file.close()
     }
 
-    // The file is open for reading only, so it can only take shared locks. These keep a node away as well.
+    // The file is open read-only, so it can only take shared locks. They are enough to lock out a node.
 
     fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
         self.file.try_lock_shared_range(start, end)

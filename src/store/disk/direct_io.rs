@@ -1,11 +1,11 @@
-//! A file that is written past the system's page cache (`O_DIRECT`).
+//! Direct I/O (`O_DIRECT`), which bypasses the OS page cache.
 //!
-//! Blocks that are synced at once and never read gain nothing from the cache, and each sync has to search it for them.
-//! Without the cache, three nodes that commit on one disk wait a quarter less for it. Where the file system does not
-//! support it, or a write does not cover whole blocks, the write goes through the cache as usual. The required block
-//! size is known only when the device refuses a write: from then on all writes go through the cache.
+//! Blocks that are synced immediately and never read gain nothing from the cache, and each sync has to search the cache
+//! for them. Without it, three nodes that commit to one disk spend a quarter less time waiting. If the file system does
+//! not support direct I/O, or a write does not cover whole blocks, the write goes through the cache as usual. The
+//! device's block size is not known in advance, so once it rejects a write, all further writes go through the cache.
 //!
-//! A wrapper that keeps track of writes must be above this one, because there are two file handles below it.
+//! A wrapper that tracks writes must be layered above this one, because there are two file handles below it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -17,13 +17,13 @@ use redb::backends::FileBackend;
 
 use super::forward::forward_locks;
 
-/// Writes go past the cache if their offset, length and memory address are multiples of this.
+/// Writes bypass the cache if their offset, length and memory address are multiples of this.
 pub(in crate::store) const BLOCK_BYTES: usize = 4096;
 
 /// No device requires a larger alignment.
 const MAX_ALIGNMENT_BYTES: usize = 64 << 10;
 
-/// A file that is written past the page cache where that is possible.
+/// A file whose writes bypass the page cache where possible.
 #[derive(Debug)]
 pub(in crate::store) struct DirectIoFile {
     storage: FileBackend,
@@ -41,7 +41,7 @@ impl DirectIoFile {
         Self { storage, direct, write_all_at, is_refused: AtomicBool::new(false) }
     }
 
-    /// Writes past the cache; false if that is not possible.
+    /// Writes with direct I/O. Returns false if that is not possible.
     fn write_direct(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
         let is_whole = offset.is_multiple_of(BLOCK_BYTES as u64)
             && data.len().is_multiple_of(BLOCK_BYTES)
@@ -59,10 +59,10 @@ impl DirectIoFile {
     }
 }
 
-/// A file that is read past the page cache where that is possible, in whole blocks.
+/// Reads whole blocks of a file, bypassing the page cache where possible.
 pub(in crate::store) struct UncachedReader {
     cached: File,
-    /// The same file, opened for direct I/O. None once that was refused.
+    /// The same file, opened for direct I/O. `None` once direct I/O has been rejected.
     direct: Option<File>,
     size_bytes: u64,
 }
@@ -99,7 +99,7 @@ impl UncachedReader {
     }
 }
 
-/// Reads the first bytes of a file past the cache. Returns the number of bytes read.
+/// Reads the first bytes of a file with direct I/O. Returns the number of bytes read.
 pub(in crate::store) fn read_first(path: &Path, out: &mut [u8]) -> io::Result<usize> {
     let mut file = open_direct(path, OpenOptions::new().read(true))?;
     let mut memory = vec![0; 2 * MAX_ALIGNMENT_BYTES];

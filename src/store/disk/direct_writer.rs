@@ -1,7 +1,7 @@
-//! Writes a large file from start to end past the page cache (`O_DIRECT`).
+//! Writes a large file sequentially with direct I/O (`O_DIRECT`).
 //!
-//! Through the cache, a sync would have the disk write much at once, while the syncs of a log wait behind it. Here the disk
-//! has one small write at a time, and nothing that nodes need is pushed out of the cache.
+//! With the page cache, a sync would send a large burst to the disk, and log syncs would queue behind it. Direct I/O
+//! issues one small write at a time and evicts nothing that the node needs from the cache.
 
 use std::io;
 use std::path::Path;
@@ -11,15 +11,16 @@ use redb::StorageBackend;
 use super::direct_io::{BLOCK_BYTES, DirectIoFile};
 use crate::store::disk::file_system::open_file;
 
-/// Bytes of one write.
+/// Size of each write, in bytes.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Appends to a file that is empty at first. Where the file system has no direct writes, they go through the cache.
+/// Appends to an initially empty file. Falls back to the page cache if the file system does not support direct I/O.
 #[derive(Debug)]
 pub(in crate::store) struct DirectWriter {
     file: DirectIoFile,
     written_bytes: u64,
-    /// Has the next write from `start` on, where the address is aligned. It never grows, so it never moves.
+    /// Holds the next write from `start`, which is an aligned address. It never reallocates, so the alignment stays
+    /// valid.
     buffer: Vec<u8>,
     start: usize,
 }
@@ -42,7 +43,7 @@ impl DirectWriter {
         Ok(())
     }
 
-    /// Writes what is left. The file is not durable yet.
+    /// Writes the buffered bytes. Does not sync.
     pub(in crate::store) fn finish(mut self) -> io::Result<()> {
         self.write_buffer()
     }
@@ -62,9 +63,9 @@ mod tests {
 
     #[test]
     fn the_file_has_exactly_what_was_written_in_pieces_of_any_size() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (size, piece) in [(0, 1), (5, 2), (STEP_BYTES, BLOCK_BYTES), (3 * STEP_BYTES + 7, 2 * STEP_BYTES + 1)] {
-            let path = folder.path().join(size.to_string());
+            let path = directory.path().join(size.to_string());
             let content: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
             let mut writer = DirectWriter::open(&path).unwrap();
             content.chunks(piece).for_each(|piece| writer.write(piece).unwrap());

@@ -22,29 +22,29 @@ const READ_AHEAD_STEP_BYTES: usize = 1 << 20;
 
 /// A file system.
 ///
-/// After a power cut a file has its content as of its last [`sync`](DiskFile::sync), and a folder its names as of its
-/// last [`sync_dir`](Self::sync_dir). Of later changes any part may survive. A rename happens or not; it never leaves
-/// the new name without one of the two files.
+/// After a power cut, a file has its content as of its last [`sync`](DiskFile::sync), and a directory has its entries
+/// as of its last [`sync_dir`](Self::sync_dir). Any subset of later changes can survive. A rename is atomic: the new
+/// name always refers to one of the two files.
 ///
 /// Errors are those of [`std::fs`]. `NotFound`, `AlreadyExists` and `DirectoryNotEmpty` must be reported as such.
 pub trait Disk: Debug + Send + Sync {
     /// Creates a file for writing, or truncates an existing one.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
 
     /// Opens a file for reading.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
 
     /// Opens a file for reading. Its content stays until it is closed, even if
     /// [`remove_in_chunks`](Self::remove_in_chunks) removes it.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn open_pinned(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         self.open(path)
     }
@@ -52,19 +52,19 @@ pub trait Disk: Debug + Send + Sync {
     /// Opens an existing file for appending after its first `size_bytes`, and truncates the rest.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn resume(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn DiskFile>>;
 
     /// Renames a file, replacing a file of the new name.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Gives a file a second name, which must be free.
+    /// Creates a hard link. The new name must not exist.
     ///
     /// # Errors
-    /// Those of the system, also if it has no such names.
+    /// Any I/O error, including `Unsupported` if the file system has no hard links.
     fn link(&self, _path: &Path, _second: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -72,63 +72,63 @@ pub trait Disk: Debug + Send + Sync {
     /// Removes a file.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a file that may be large, slowly enough that the disk can serve others meanwhile.
+    /// Removes a potentially large file gradually, to keep the disk responsive.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn remove_in_chunks(&self, path: &Path) -> io::Result<()> {
         self.remove_file(path)
     }
 
-    /// Whether a folder exists.
+    /// Whether a directory exists.
     fn is_dir(&self, path: &Path) -> bool;
 
-    /// Creates a folder; its parent must exist.
+    /// Creates a directory; its parent must exist.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Removes an empty folder.
+    /// Removes an empty directory.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn remove_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// The names in a folder, in any order.
+    /// Lists the entries of a directory, in any order.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn names(&self, dir: &Path) -> io::Result<Vec<OsString>>;
 
-    /// Makes the names in a folder durable.
+    /// Makes the entries of a directory durable.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// Opens the file of a database, and creates it if it is missing.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn open_storage(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>>;
 
-    /// As [`open_storage`](Self::open_storage), for a file that may be large, and of which little is read at first.
+    /// Like [`open_storage`](Self::open_storage), for a potentially large file of which little is read at first.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn open_large_storage(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
         self.open_storage(path)
     }
 
-    /// As [`open_storage`](Self::open_storage), for a file that is written in whole blocks with a sync after each
+    /// Like [`open_storage`](Self::open_storage), for a file that is written in whole blocks with a sync after each
     /// write: see `store/disk/direct_io.rs`.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn open_direct_io(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
         self.open_storage(path)
     }
@@ -137,19 +137,19 @@ pub trait Disk: Debug + Send + Sync {
     /// the cache may hold data that the disk does not have and never will.
     ///
     /// # Errors
-    /// Those of the system. The cache may then still differ from the disk.
+    /// Any I/O error. After an error, the cache might still differ from the disk.
     fn drop_cache(&self, path: &Path) -> io::Result<()>;
 
-    /// Reads the first bytes of a file from the disk, past the page cache. Returns the number of bytes read.
+    /// Reads the first bytes of a file from the disk, bypassing the page cache. Returns the number of bytes read.
     ///
     /// # Errors
-    /// Those of the system, also when it cannot read past its cache.
+    /// Any I/O error. It is also an error if the cache cannot be bypassed.
     fn read_uncached(&self, path: &Path, out: &mut [u8]) -> io::Result<usize>;
 
-    /// The free space of the file system that a folder is on, in bytes.
+    /// The free space of the file system that a directory is on, in bytes.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
 }
 
@@ -158,17 +158,17 @@ pub trait DiskFile: Read + Write + Debug + Send + Sync {
     /// The size of the file in bytes.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Any I/O error.
     fn size_bytes(&self) -> io::Result<u64>;
 
     /// Makes the content durable.
     ///
     /// # Errors
-    /// Those of the system. Then nobody knows what is durable, not even after a later sync that succeeds.
+    /// Any I/O error. After an error, it is unknown what is durable, even if a later sync succeeds.
     fn sync(&mut self) -> io::Result<()>;
 }
 
-/// The file system of this machine.
+/// The host's real file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemDisk;
 
@@ -244,8 +244,8 @@ impl Disk for SystemDisk {
 
     fn drop_cache(&self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
-        // The system reports an earlier failure to write back only once. The pages that it left in the cache are
-        // dropped here; the second sync shows whether the disk accepts the rest.
+        // The kernel reports an earlier writeback failure only once. Drop the pages that the failure left in the cache;
+        // the second sync shows whether the disk accepts the rest.
         let written_back = file.sync_all();
         drop_pages(&file)?;
         if written_back.is_err() {
@@ -297,9 +297,8 @@ fn drop_pages(_: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a file from beginning to end on a thread of its own, so that it is in the page cache. Opening a database reads
-/// the whole file and checks what it read, and would leave the disk idle meanwhile. Correctness does not depend on
-/// this.
+/// Prefetches a file into the page cache on a background thread. Opening a database reads and verifies the whole file,
+/// and the disk would otherwise be idle during verification. Correctness does not depend on this.
 fn read_ahead(path: &Path) {
     let Ok(mut file) = File::open(path) else { return };
     let is_large = file.metadata().is_ok_and(|metadata| metadata.len() >= READ_AHEAD_FROM_BYTES);

@@ -1,4 +1,4 @@
-//! Helpers for files that appear whole or not at all, and for folders whose names are durable.
+//! Helpers for creating files atomically and for making directory entries durable.
 
 use std::ffi::OsStr;
 use std::io;
@@ -12,8 +12,8 @@ use crate::store::disk::file_system::{Disk, DiskFile};
 /// The suffix of unfinished files.
 pub(in crate::store) const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// A file is synced each time this much was written. One sync of a whole large file would keep the disk busy for long,
-/// and delay the syncs of the log, for which clients wait.
+/// A file is synced after every this many written bytes. Syncing a large file in one go would keep the disk busy and
+/// delay the log's syncs, which clients wait for.
 const SYNC_STEP_BYTES: usize = 2 << 20;
 
 /// A file that is written under a temporary name. Dropping it before it is published removes it, unless it can be
@@ -29,12 +29,12 @@ pub(in crate::store) struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Starts a file that will be named `target`, in an existing folder. Several drafts of one target may exist; the
+    /// Starts a file that will be named `target`, in an existing directory. Several drafts of one target may exist; the
     /// last one published wins.
     pub(in crate::store) fn create(disk: &Arc<dyn Disk>, target: PathBuf) -> Result<Self, StoreError> {
         let temporary = temporary_name(&target);
         let file = disk.create(&temporary).map_err(StoreError::io(&temporary, "create"))?;
-        Ok(Self::new(disk, file, (temporary, target), false))
+        Ok(Self::new(disk, file, temporary, target, false))
     }
 
     /// Continues the file `temporary` after its first `size_bytes`, or starts it. Dropping it leaves the file, so that
@@ -47,20 +47,21 @@ impl AtomicFile {
     ) -> Result<Self, StoreError> {
         let resumed = if size_bytes == 0 { disk.create(&temporary) } else { disk.resume(&temporary, size_bytes) };
         let file = resumed.map_err(StoreError::io(&temporary, "open"))?;
-        Ok(Self::new(disk, file, (temporary, target), true))
+        Ok(Self::new(disk, file, temporary, target, true))
     }
 
     fn new(
         disk: &Arc<dyn Disk>,
         file: Box<dyn DiskFile>,
-        (temporary, target): (PathBuf, PathBuf),
+        temporary: PathBuf,
+        target: PathBuf,
         keeps_file: bool,
     ) -> Self {
         let disk = Arc::clone(disk);
         Self { disk, file, temporary, target, unsynced_bytes: 0, keeps_file }
     }
 
-    /// Makes a drop remove the file.
+    /// Causes the file to be removed on drop.
     pub(in crate::store) fn discard(&mut self) {
         self.keeps_file = false;
     }
@@ -111,8 +112,9 @@ impl Drop for AtomicFile {
     }
 }
 
-/// Creates a folder and its parents, durably. The name of an existing folder is synced too, as the process that created
-/// it may have been killed before that. A parent that this process may not read is not the node's, so it is not synced.
+/// Durably creates a directory and its parents. The entry of an existing directory is synced too, because the process
+/// that created it might have been killed before it did so. An unreadable parent does not belong to the node and is not
+/// synced.
 pub(in crate::store) fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
     let parent_dir = parent(dir);
     if disk.is_dir(dir) {
@@ -128,12 +130,12 @@ pub(in crate::store) fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<(), St
     }
 }
 
-/// Makes the names in a folder durable.
+/// Makes the entries of a directory durable.
 pub(in crate::store) fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
     synced_dir(dir, disk.sync_dir(dir))
 }
 
-/// Some file systems, squashfs among them, cannot sync folders. That is not an error.
+/// Some file systems, squashfs among them, cannot sync directories. That is not an error.
 fn synced_dir(dir: &Path, result: io::Result<()>) -> Result<(), StoreError> {
     match result {
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => Ok(()),
@@ -141,7 +143,7 @@ fn synced_dir(dir: &Path, result: io::Result<()>) -> Result<(), StoreError> {
     }
 }
 
-/// The names in a folder, without those that are not UTF-8; none if the folder does not exist.
+/// Lists the entries of a directory, skipping names that are not UTF-8. A missing directory counts as empty.
 pub(in crate::store) fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, StoreError> {
     match disk.names(dir) {
         Ok(names) => Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect()),
@@ -160,7 +162,7 @@ pub(in crate::store) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<
     }
 }
 
-/// Removes the files of a folder whose names satisfy `chosen`. A file that is already gone is not an error.
+/// Removes the files of a directory whose names satisfy `chosen`. A file that is already gone is not an error.
 pub(in crate::store) fn remove_files(
     disk: &dyn Disk,
     dir: &Path,
@@ -172,7 +174,7 @@ pub(in crate::store) fn remove_files(
     Ok(())
 }
 
-/// As [`remove_files`], for large files: it takes some time, so that the disk can serve others.
+/// Like [`remove_files`], but removes each file gradually to keep the disk responsive.
 pub(in crate::store) fn remove_large_files(
     disk: &dyn Disk,
     dir: &Path,
@@ -211,12 +213,12 @@ pub(in crate::store) fn size_bytes(disk: &dyn Disk, path: &Path) -> Result<Optio
     }
 }
 
-/// Whether a name is that of an unfinished file.
+/// Whether a name belongs to an unfinished file.
 pub(in crate::store) fn is_temporary(name: &str) -> bool {
     name.ends_with(TEMPORARY_SUFFIX)
 }
 
-/// A name beside `target` for an unfinished file, which this process has not used before.
+/// Returns a path beside `target` for an unfinished file. It is unique within this process.
 pub(in crate::store) fn temporary_name(target: &Path) -> PathBuf {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -225,7 +227,7 @@ pub(in crate::store) fn temporary_name(target: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// The parent folder of a path. The root is its own parent.
+/// The parent directory of a path. The root is its own parent.
 fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent_dir) if parent_dir.as_os_str() == OsStr::new("") => Path::new("."),
@@ -240,7 +242,7 @@ mod tests {
     use crate::store::disk::file_system::SystemDisk;
 
     #[test]
-    fn a_folder_may_be_on_a_file_system_that_cannot_sync_folders() {
+    fn a_directory_may_be_on_a_file_system_that_cannot_sync_directories() {
         let parent_dir = Path::new("/proc");
         assert_eq!(SystemDisk.sync_dir(parent_dir).unwrap_err().kind(), io::ErrorKind::InvalidInput);
         create_dir(&SystemDisk, &parent_dir.join("self")).unwrap();

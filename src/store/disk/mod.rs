@@ -1,4 +1,5 @@
-//! Files and directories: how the store writes, syncs, verifies, locks and deletes them, whatever they hold.
+//! File and directory primitives: syncing, atomic creation, verification, locking and deletion. They do not depend on
+//! what the files contain.
 
 pub(super) mod chunked_delete;
 pub(super) mod copy_on_write;

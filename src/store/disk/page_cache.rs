@@ -1,14 +1,13 @@
-//! Drops pages from the system's page cache that may differ from the disk.
+//! Evicts pages that might differ from the disk from the OS page cache.
 //!
-//! After a failed fsync ext4, XFS and btrfs mark the pages clean. Until the next unmount every process then reads data
-//! that was never written, and a log that continues from there refers to pages that no disk has. That is why the node
-//! stops after a failed sync, and why the store writes its files back and drops them from the cache before it reads
+//! After a failed fsync, ext4, XFS and btrfs mark the pages clean. Until the next unmount, every process then reads
+//! data that was never written, and a log that continues from there refers to pages that are not on the disk. That is
+//! why the node stops after a failed sync, and why the store writes its files back and evicts them before it reads
 //! them.
 //!
-//! A large log is read much faster from the cache. It stays there if the disk itself says that the last run ended well:
-//! redb durably marks its file as in use before it writes anything else, and removes the mark once everything is
-//! synced. Complete snapshots always stay: each was synced before it got its name, and a state of gigabytes would take
-//! seconds to come from the disk.
+//! A large database is much faster to read from the cache, so it stays cached if the disk itself shows a clean
+//! shutdown. redb durably marks its file as in use before it writes anything else, and clears the mark once everything
+//! is synced.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,8 +23,9 @@ use crate::store::{Components, Snapshots, StoreError, rollback_detection};
 /// finish something.
 const REDB_HARMLESS_FLAGS: u8 = 0b101;
 
-/// Makes all later reads of the store come from the disk. If a node has the files open, that node only reads slower for
-/// a while.
+/// Makes later reads of the store come from the disk: see [`page_cache`]. Complete snapshots stay cached, because each
+/// was synced before it got its name, and rereading gigabytes would take seconds. If a node has the files open, the
+/// only effect on it is slower reads for a while.
 pub(in crate::store) fn drop_stale(disk: &dyn Disk, log_dir: &Path, snapshot_dir: &Path) -> Result<(), StoreError> {
     let database = database::path_in(log_dir);
     // These files are small, and written until the store is closed.
@@ -45,8 +45,9 @@ pub(in crate::store) fn drop_stale(disk: &dyn Disk, log_dir: &Path, snapshot_dir
 pub(in crate::store) fn drop_file(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
     match disk.drop_cache(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            let with_cure = io::Error::new(error.kind(), format!("{error}; check the disk, then start the node again"));
-            Err(StoreError::io(path, "write back the cached pages of")(with_cure))
+            let with_advice =
+                io::Error::new(error.kind(), format!("{error}; check the disk, then start the node again"));
+            Err(StoreError::io(path, "write back the cached pages of")(with_advice))
         }
         _ => Ok(()),
     }

@@ -1,8 +1,9 @@
 //! The parts of redb's file format (version 3) that are needed to verify a page.
 //!
-//! A file is a Merkle tree. The header has the XXH3 checksums of two *catalogs*, the trees that list the user's tables and
-//! redb's own. A catalog has the checksum of each table's root, and a branch page has those of its children. redb keeps all
-//! of them up to date, but compares them only when it repairs a file. `docs/design.md` in its source has the layout.
+//! A file is a Merkle tree. The header holds the XXH3 checksums of two *catalogs*, the trees that list the user's
+//! tables and redb's own. A catalog holds the checksum of each table's root, and a branch page holds those of its
+//! children. redb keeps all of them up to date, but compares them only when it repairs a file. The layout is described
+//! in redb's `docs/design.md`.
 
 use twox_hash::XxHash3_128;
 
@@ -15,12 +16,13 @@ pub(in crate::store) const HEADER_BYTES: usize = 320;
 /// The first bytes of a file. A byte of flags follows.
 pub(in crate::store) const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
 
-/// The pages in a region of the file. Page numbers have as many bits for the region as for the page in it.
+/// Number of pages in a region of the file. A page number uses equally many bits for the region and for the page within
+/// it.
 const REGION_PAGES: u64 = 1 << 20;
 
 /// The offset of the page size in the header. The pages of a region's header and of its data follow.
 const GEOMETRY_AT: usize = 12;
-/// The offset of the first of two commit slots. The lowest flag tells which one is current.
+/// The offset of the first of two commit slots. The lowest flag bit selects the current one.
 const SLOTS_AT: usize = 64;
 const SLOT_BYTES: usize = 128;
 
@@ -36,14 +38,14 @@ const PLAIN_TABLE: u8 = 3;
 /// How the pages of a tree are laid out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct TreeLayout {
-    /// The size of each key, if all have the same. Pages then have no offsets for them.
+    /// The size of each key, if it is fixed. Pages then store no key offsets.
     key_bytes: Option<u32>,
     value_bytes: Option<u32>,
     /// Whether the values describe tables.
     is_catalog: bool,
 }
 
-/// Where a page is, and what its parent says about it.
+/// A page's location, and its checksum and layout according to its parent.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct PageRef {
     pub(in crate::store) offset: u64,
@@ -52,7 +54,7 @@ pub(in crate::store) struct PageRef {
     pub(in crate::store) layout: TreeLayout,
 }
 
-/// A leaf or a branch. Its methods return `None` for what is out of bounds.
+/// A leaf or a branch. Its methods return `None` if an offset is out of bounds.
 pub(in crate::store) struct Page<'a> {
     /// The bytes that are in use, which the checksum covers.
     bytes: &'a [u8],
@@ -87,7 +89,7 @@ pub(in crate::store) fn catalogs(header: &[u8; HEADER_BYTES]) -> Result<Vec<Page
     Ok(present.filter_map(|(_, at)| PageRef::read(fields, at, at + PAGE_NUMBER_BYTES, layout)).collect())
 }
 
-/// The reason to report for a page that is not what it should be.
+/// The error message for a page with a wrong checksum.
 pub(in crate::store) fn mismatch(offset: u64) -> String {
     format!("the checksum of the page at byte {offset} does not match")
 }
@@ -98,7 +100,7 @@ impl PageRef {
         let order = number >> 59;
         let (region, index) = ((number / REGION_PAGES) % REGION_PAGES, number & ((REGION_PAGES - 1) >> order));
         Some(Self {
-            // The header has the first page of the file.
+            // The header occupies the first page of the file.
             offset: (1 + region * REGION_PAGES + (index << order)) * PAGE_BYTES,
             size_bytes: PAGE_BYTES << order,
             checksum: u128::from_le_bytes(array_at(bytes, checksum_at)?),
@@ -138,8 +140,8 @@ impl<'a> Page<'a> {
         let mut tables = Vec::new();
         let count = if self.is_leaf && self.layout.is_catalog { self.key_count } else { 0 };
         for index in 0..count {
-            // The kind (1 byte) and the number of rows (8). Then the root (32), the size of keys (4) and that of values (4),
-            // each behind a flag that it is present.
+            // The kind (1 byte) and the number of rows (8) are followed by the root (32), the key size (4) and the
+            // value size (4). Each of the last three is preceded by a presence flag.
             let definition = self.value(index).filter(|definition| definition.first() == Some(&PLAIN_TABLE))?;
             let size = |at: usize| u32_at(definition, at + 1).map(|bytes| (definition[at] != 0).then_some(bytes));
             let layout = TreeLayout { key_bytes: size(42)?, value_bytes: size(47)?, is_catalog: false };
@@ -166,7 +168,8 @@ impl<'a> Page<'a> {
         self.bytes.get(start..self.value_end(index)?)
     }
 
-    /// Where the end offsets of the keys are. In a leaf those of the values follow, then come the keys and the values.
+    /// Where the end offsets of the keys start. In a leaf, they are followed by the end offsets of the values, the
+    /// keys, and the values.
     fn key_ends_at(&self) -> usize {
         if self.is_leaf { 4 } else { 8 + (CHECKSUM_BYTES + PAGE_NUMBER_BYTES) * (self.key_count + 1) }
     }

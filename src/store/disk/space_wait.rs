@@ -1,9 +1,9 @@
 //! Makes writes to the databases and the WAL wait while the disk is full.
 //!
-//! After a failed write redb refuses all further work: its file would have to be opened and checked again, and could
-//! not be read meanwhile. A full disk is no reason for that. A write that finds no space waits here, on the thread that
-//! writes, until there is some or the store is closed. The operations in it are not acknowledged before, and readers
-//! continue. All other errors are returned: after a failed sync nobody knows what is durable.
+//! After a failed write, redb refuses all further work. Its file would have to be reopened and verified, and would be
+//! unreadable in the meantime. A full disk does not justify that, so a write that finds no space blocks here until
+//! there is space or the store is closed. Its operations are not acknowledged until then, and reads continue. All other
+//! errors are returned, because after a failed sync it is unknown what is durable.
 
 use std::io;
 use std::path::PathBuf;
@@ -31,12 +31,13 @@ struct State {
     /// How many callers want writes to wait.
     enabled: usize,
     is_cancelled: bool,
-    /// The number of writes that wait.
+    /// Number of writes that are waiting.
     waiting: usize,
 }
 
 impl SpaceWait {
-    /// Makes writes wait for space. Before, while the store is being opened, they fail: the operator is present.
+    /// Makes writes wait for space. Until this is called, they fail instead, so that an operator sees the error at
+    /// startup.
     pub(in crate::store) fn enable(&self) {
         self.lock().enabled += 1;
     }
@@ -46,7 +47,7 @@ impl SpaceWait {
         self.lock().enabled -= 1;
     }
 
-    /// Makes all writes fail for good when there is no space, including those that wait.
+    /// Permanently disables waiting. Writes that find no space fail, including those that are already waiting.
     pub(in crate::store) fn cancel(&self) {
         self.lock().is_cancelled = true;
         self.changed.notify_all();
@@ -57,7 +58,7 @@ impl SpaceWait {
         self.lock().waiting > 0
     }
 
-    /// Repeats a write that finds no space until it succeeds or waiting is cancelled.
+    /// Retries a write that finds no space until it succeeds or waiting is cancelled.
     fn wait_for_space(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         let is_out_of_space = |result: &io::Result<()>| result.as_ref().is_err_and(|error| is_disk_full(error.kind()));
         let mut result = write();

@@ -1,17 +1,18 @@
 //! Verifies every page that redb reads from a file, before redb sees it.
 //!
-//! redb trusts its pages, so a flipped bit can hide rows, make it panic, or make it loop. Here such a read fails instead, and
-//! redb then refuses all further reads and writes. So a damaged page is never copied under a new checksum.
+//! redb trusts its pages, so a flipped bit can hide rows or make it panic or loop. This wrapper fails such a read
+//! instead, and redb then refuses all further reads and writes. A damaged page is therefore never copied under a new
+//! checksum.
 //!
-//! Nothing is added to the file, so there is nothing to migrate and nothing to keep consistent across a crash. The expected
-//! checksums are in memory, and come from three sources:
+//! Nothing is added to the file, so there is nothing to migrate and nothing to keep consistent across a crash. The
+//! expected checksums are in memory, and come from three sources:
 //!
 //! * A page that was written since the file was opened must be read back as it was written.
-//! * redb reaches an older page only through its parent, which has the page's checksum ([`page_format`]). So reading a page
-//!   reveals the checksums of its children, from the header down. This needs files whose commits have two phases: after a
-//!   crash their current commit is complete.
-//! * The log commits in one phase, and redb must see a torn commit to roll it back. But redb checks all pages of the log
-//!   when it opens it, so later reads are compared with those ([`open_checked`]).
+//! * redb reaches an older page only through its parent, which has the page's checksum ([`page_format`]). So reading a
+//!   page reveals the checksums of its children, from the header down. This needs files whose commits have two phases:
+//!   after a crash their current commit is complete.
+//! * The log commits in one phase, and redb must see a torn commit to roll it back. But redb checks all pages of the
+//!   log when it opens it, so later reads are compared with those ([`open_checked`]).
 //!
 //! The checksums take five bytes for each 4 KiB of the file, in the parts of it that were used.
 
@@ -25,7 +26,7 @@ use redb::{Database, DatabaseError, StorageBackend};
 use super::forward::forward_locks;
 use super::page_format::{self, PAGE_BYTES, Page, PageRef, TreeLayout};
 
-/// The checksums of so many pages are allocated together.
+/// Number of pages whose checksums are allocated together.
 const CHUNK_PAGES: usize = 256;
 
 /// Opens a database whose commits have two phases, or creates it. Reads only what redb needs to start.
@@ -56,7 +57,7 @@ struct VerifiedStorage<B> {
     is_checked_by_redb: Arc<AtomicBool>,
 }
 
-/// What a page must be.
+/// The expected checksum of a page.
 #[derive(Clone, Copy)]
 enum Expected {
     /// The CRC-32 of all its bytes.
@@ -65,11 +66,11 @@ enum Expected {
     Child(u32, TreeLayout),
 }
 
-/// What is expected of each page, by the offset at which it starts.
+/// The expected checksum of each page, by its start offset.
 #[derive(Debug, Default)]
 struct Checksums {
     chunks: BTreeMap<u64, Box<Chunk>>,
-    /// The layouts of the file's trees. There are a few.
+    /// The layouts of the file's trees. There are only a few.
     layouts: Vec<TreeLayout>,
 }
 
@@ -119,7 +120,8 @@ impl<B> VerifiedStorage<B> {
         let checksum = crc32fast::hash(bytes);
         let mut checksums = self.lock();
         let (chunk, index) = checksums.place(offset);
-        (chunk.kinds[index], chunk.checksums[index]) = (BYTES, checksum);
+        chunk.kinds[index] = BYTES;
+        chunk.checksums[index] = checksum;
     }
 
     fn lock(&self) -> RwLockWriteGuard<'_, Checksums> {
@@ -139,7 +141,7 @@ impl Checksums {
         }
     }
 
-    /// Notes what a verified page says about its children, unless they are known already.
+    /// Records the checksums that a verified page holds for its children, unless they are already known.
     fn add_children(&mut self, children: &[PageRef]) -> Result<(), String> {
         for child in children {
             let layout = self.layouts.iter().position(|known| *known == child.layout).unwrap_or_else(|| {
@@ -149,7 +151,8 @@ impl Checksums {
             let kind = u8::try_from(layout + usize::from(FIRST_LAYOUT)).map_err(|_| "it has too many tables")?;
             let (chunk, index) = self.place(child.offset);
             if chunk.kinds[index] == UNKNOWN {
-                (chunk.kinds[index], chunk.checksums[index]) = (kind, child.checksum as u32);
+                chunk.kinds[index] = kind;
+                chunk.checksums[index] = child.checksum as u32;
             }
         }
         Ok(())

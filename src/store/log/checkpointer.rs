@@ -1,13 +1,13 @@
-//! Copies batches from the WAL to the database, while the writer goes on with the next ones.
+//! Flushes batches from the WAL to the database while the writer continues with the next ones.
 //!
-//! A megabyte takes some milliseconds, for which every write would wait. So a node does it on a thread of its own. If
-//! that fails the store stops at once, though the WAL may still work. Simulations do the work on their own thread, when
-//! the next checkpoint is due or its result is needed, so that a seed determines what happens.
+//! Flushing a megabyte takes several milliseconds, which would stall every write, so a node flushes on a dedicated
+//! thread. If a flush fails, the store stops immediately, even though the WAL might still work. Simulations flush on
+//! the calling thread, when the next flush is due or its result is needed, so that the seed determines what happens.
 //!
-//! The same thread compacts the file when the disk is short of space. It moves the batches at the end of the file to
-//! free pages before them and cuts off the end, in transactions of redb, so a crash at any point leaves an intact
-//! database. Unlike writing a new file, this needs no space for a copy. It takes as long as copying the remaining
-//! batches. Meanwhile new batches go to the WAL until one half of it is full, and reads from the database wait.
+//! The same thread compacts the file when the disk is low on space. It moves batches from the end of the file into
+//! earlier free pages and truncates the file. This happens in redb transactions, so a crash at any point leaves the
+//! database intact. Unlike writing a new file, it needs no space for a copy. It takes as long as copying the remaining
+//! batches. Meanwhile, new batches go to the WAL until one half of it is full, and reads from the database wait.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -21,8 +21,8 @@ use super::space_usage::PurgeLimits;
 use super::view::View;
 use crate::store::StoreError;
 
-/// The number of database commits for the batches that come between two checks for a purge. Each costs a sync and some pages of
-/// its own, while a larger one holds up a sync of the WAL for longer.
+/// Number of database commits over which the batches between two purge checks are spread. Each commit costs a sync and
+/// a few pages, but larger commits delay WAL syncs for longer.
 const STEPS: u64 = 4;
 
 /// The database, and the thread that writes to it.
@@ -30,24 +30,24 @@ pub(in crate::store) struct Checkpointer {
     /// The writer thread locks it only while the worker is idle.
     database: Arc<Mutex<Database>>,
     path: PathBuf,
-    /// The database commits after this many bytes. The syncs of the WAL, for which clients wait, are delayed by one
-    /// such commit at most.
+    /// A flush commits after this many bytes. A WAL sync, which clients wait for, is delayed by at most one such
+    /// commit.
     step_bytes: u64,
     submitted: Option<Submitted>,
     worker: Option<Worker>,
 }
 
-/// The last task, until its result has been collected.
+/// The most recent task, until its result is collected.
 enum Submitted {
-    /// Without a worker: the task is still to be done, on this thread.
+    /// There is no worker, so the flush will run on this thread when its result is needed.
     Checkpoint(Checkpoint),
-    /// The worker has the task. This is the number of its last batch.
+    /// The worker has the task. Holds the number of its last batch.
     Through(u64),
 }
 
-/// The worker thread. Dropping this waits until the thread has ended.
+/// The worker thread. Dropping it joins the thread.
 struct Worker {
-    /// `None` tells the thread to end.
+    /// Set to `None` to stop the thread.
     channels: Option<Channels>,
     thread: Option<JoinHandle<()>>,
 }
@@ -55,7 +55,7 @@ struct Worker {
 /// A task for the worker.
 enum Task {
     Apply(Checkpoint),
-    /// Compacts the database. The view keeps readers away meanwhile.
+    /// Compacts the database. The view blocks readers in the meantime.
     Compact(Arc<View>),
 }
 
@@ -84,7 +84,7 @@ impl Checkpointer {
         &self.path
     }
 
-    /// Starts a worker thread, which does the work from now on. If a task fails it calls `failed` and ends.
+    /// Starts a worker thread that runs all further tasks. If a task fails, the thread calls `failed` and exits.
     pub(in crate::store) fn spawn_worker(&mut self, failed: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
         let (tasks, waiting) = sync_channel(1);
         let (done, results) = sync_channel(1);
@@ -116,8 +116,7 @@ impl Checkpointer {
         }
     }
 
-    /// Starts to copy batches to the database. The result of the previous task must have been
-    /// [collected](Self::wait_for_checkpoint).
+    /// Starts a flush. The result of the previous task must have been [collected](Self::wait_for_flush).
     pub(in crate::store) fn submit(&mut self, checkpoint: Checkpoint) -> Result<(), StoreError> {
         let Some((through, _)) = checkpoint.batches.last() else { return Ok(()) };
         self.submitted = Some(match &self.worker {
@@ -152,8 +151,8 @@ impl Checkpointer {
         }
     }
 
-    /// Copies batches to the database on this thread. Returns the batches in it and the number of the last one. The
-    /// result of the previous task must have been collected.
+    /// Runs a flush on this thread. Returns the batches in the database and the number of the last one. The result of
+    /// the previous task must have been collected.
     pub(in crate::store) fn apply_checkpoint(&self, checkpoint: &Checkpoint) -> Result<(BatchTable, u64), StoreError> {
         let table = database::apply_checkpoint(&lock(&self.database), &self.path, checkpoint, self.step_bytes)?;
         let last = table.last().map_err(StoreError::database(&self.path))?.map_or(0, |(seq, _)| seq.value());
@@ -170,7 +169,7 @@ impl Checkpointer {
 }
 
 fn lock(database: &Mutex<Database>) -> MutexGuard<'_, Database> {
-    // Panics of the database are caught while it is locked, so a poisoned lock guards consistent data.
+    // Database panics are caught while the lock is held, so the data is consistent even if the lock is poisoned.
     database.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -21,26 +21,26 @@ use crate::store::log::offline_changes;
 use crate::store::{Snapshots, StoreError, StoreOptions};
 use crate::types::{NodeAddr, ParseError};
 
-/// `seq -> batch`. New batches go to the right edge of the tree, whatever peers they are for.
+/// `seq -> batch`. New batches go to the right edge of the tree, regardless of the peers that they belong to.
 pub(in crate::store) const BATCHES: TableDefinition<u64, &[u8]> = TableDefinition::new("rounds");
 
 /// The batches as of one commit.
 pub(in crate::store) type BatchTable = ReadOnlyTable<u64, &'static [u8]>;
 
-/// The rows named below: the node that the database belongs to, and the format version.
+/// Keys in the `meta` table: the format version, and the node that owns the database.
 pub(in crate::store) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const META_VERSION: &str = "version";
 pub(in crate::store) const META_NODE: &str = "node";
 
-/// The version of the tables. Batches have a version of their own.
+/// The version of the tables. Batches are versioned separately.
 const VERSION: u32 = 1;
 
 pub(in crate::store) const FILE_NAME: &str = "log.redb";
 /// The file's name until it is complete.
 const NEW_FILE_NAME: &str = "log.redb.tmp";
 
-/// A file in the snapshot folder that names the node. It is written once the log exists, so a node whose log is missing
-/// reports that instead of starting as a new node.
+/// A file in the snapshot directory that names the owning node. It is written after the log is created, so a node that
+/// has lost its log reports an error instead of starting as a new node.
 pub(in crate::store) const OWNER_FILE_NAME: &str = "node";
 
 /// Calls `act` on the database at `path` and turns a panic into an error: redb panics on some damage.
@@ -61,7 +61,7 @@ pub(in crate::store) fn path_in(log_dir: &Path) -> PathBuf {
 
 /// Opens the node's database, or creates it for a new node.
 ///
-/// Checks every page now, since all batches are read on open anyway, and again whenever it is read later.
+/// Verifies every page now, since opening reads all batches anyway, and again on each later read.
 ///
 /// Once `space_wait` is enabled, writes to the database wait for disk space.
 pub(in crate::store) fn open(
@@ -83,7 +83,7 @@ pub(in crate::store) fn open(
         Some(0) => return Err(StoreError::corrupt(path, "it is empty")),
         Some(_) => {}
     }
-    // The process that created or renamed it may have been killed before it synced the folder.
+    // The process that created or renamed it may have been killed before it synced the directory.
     files::sync_dir(disk.as_ref(), &options.log_dir)?;
     let database = open_file(disk, options.cache_bytes / 2, space_wait, path)?;
     check_node(&options.log_dir, read_node(&database, path)?.to_string(), &options.node)?;
@@ -136,12 +136,12 @@ pub(in crate::store) fn read_node(database: &Database, path: &Path) -> Result<No
     node.map_err(|error: ParseError| StoreError::corrupt(path, format!("its node address is invalid: {error}")))
 }
 
-/// Whether a node has used the folder for its snapshots.
+/// Whether a node has used the directory for its snapshots.
 pub(in crate::store) fn has_snapshots(disk: &dyn Disk, snapshot_dir: &Path) -> Result<bool, StoreError> {
     Ok(read_owner(disk, snapshot_dir)?.is_some() || Snapshots::any(disk, snapshot_dir)?)
 }
 
-/// Checks that the snapshot folder belongs to this node, if it names one.
+/// Checks that the snapshot directory belongs to this node or names no owner.
 pub(in crate::store) fn check_owner(disk: &dyn Disk, snapshot_dir: &Path, node: &NodeAddr) -> Result<(), StoreError> {
     read_owner(disk, snapshot_dir)?.map_or(Ok(()), |found| check_node(snapshot_dir, found, node))
 }
@@ -157,7 +157,7 @@ fn initialize(database: &Database, node: &NodeAddr) -> Result<(), redb::Error> {
     Ok(transaction.commit()?)
 }
 
-/// A node without a log must not use a folder that holds snapshots: it would delete them.
+/// Refuses to start a node without a log on a directory that holds snapshots, because it would delete them.
 fn refuse_lost_log(disk: &dyn Disk, options: &StoreOptions) -> Result<(), StoreError> {
     check_owner(disk, &options.snapshot_dir, &options.node)?;
     if !has_snapshots(disk, &options.snapshot_dir)? {
@@ -201,7 +201,7 @@ pub(in crate::store) fn write_owner(
     Ok(())
 }
 
-/// Reads and checks every batch: those in the database at `path`, then those only in the WAL.
+/// Reads and verifies every batch: first those in the database at `path`, then those that are only in the WAL.
 pub(in crate::store) fn recover(disk: &dyn Disk, database: &Database, path: &Path) -> Result<Recovered, StoreError> {
     let transaction = database.begin_read().map_err(StoreError::database(path))?;
     let table = transaction.open_table(BATCHES).map_err(StoreError::database(path))?;
@@ -225,7 +225,7 @@ pub(in crate::store) fn recover(disk: &dyn Disk, database: &Database, path: &Pat
     recovery.finish(wal, changes).map_err(|reason| StoreError::corrupt(path, reason))
 }
 
-/// Checks that a file does not end before a batch that was durable in it.
+/// Checks that a file has not lost a batch that is known to have been durable in it.
 pub(in crate::store) fn check_end(path: &Path, next_seq: u64, newest: u64) -> Result<(), StoreError> {
     let last = next_seq - 1;
     if last < newest {
@@ -235,17 +235,17 @@ pub(in crate::store) fn check_end(path: &Path, next_seq: u64, newest: u64) -> Re
     Ok(())
 }
 
-/// Batches to copy from the WAL to the database, and old ones to delete.
+/// A flush: batches to copy from the WAL to the database, and old batches to delete.
 #[derive(Debug)]
 pub(in crate::store) struct Checkpoint {
     /// The batches that follow those in the database, with their keys.
     pub(in crate::store) batches: Vec<(u64, Bytes)>,
-    /// All batches up to this key are deleted, as nothing in them is needed any more; 0 deletes none.
+    /// All batches up to this key are obsolete and are deleted. 0 deletes nothing.
     pub(in crate::store) purged_through: u64,
 }
 
-/// Writes a checkpoint to the database at `path`, with a commit after each `step_bytes` of batches. All of it is
-/// durable on return. After an error, the first batches may be durable.
+/// Writes a flush to the database at `path`, committing after every `step_bytes` of batches. Everything is durable on
+/// return. After an error, a prefix of the batches might be durable.
 pub(in crate::store) fn apply_checkpoint(
     database: &Database,
     path: &Path,
@@ -261,7 +261,7 @@ pub(in crate::store) fn apply_checkpoint(
             has_room
         });
         let (step, rest) = remaining.split_at(in_step.count());
-        // The last batch holds the entries of the purged batches that are still needed.
+        // Purge only in the final step: the last batch holds the live entries of the purged batches.
         let purged_through = Some(checkpoint.purged_through).filter(|_| rest.is_empty());
         catch_panics(path, || insert(database, step, purged_through).map_err(StoreError::database(path)))?;
         remaining = rest;
@@ -284,8 +284,8 @@ fn insert(database: &Database, batches: &[(u64, Bytes)], purged_through: Option<
     Ok(transaction.commit()?)
 }
 
-/// Compacts the file at `path`: moves batches to free pages at its front and cuts off the end. Nobody may read the
-/// database meanwhile.
+/// Compacts the file at `path` by moving batches into free pages at its front and truncating it. The database must have
+/// no readers.
 pub(in crate::store) fn compact(database: &mut Database, path: &Path) -> Result<(), StoreError> {
     catch_panics(path, || database.compact().map(drop).map_err(StoreError::database(path)))
 }

@@ -1,9 +1,9 @@
 //! The storage engine: makes operations durable, one commit batch at a time.
 //!
-//! One sync makes everything in a batch durable: usually a sync of the WAL, for a large batch one of the database.
-//! Whenever a purge is due, the batches that are only in the WAL also go to the database (`checkpointer`), one row
-//! each. Database transactions commit in one phase, since two phases would sync twice: redb detects a torn commit by
-//! its checksums and goes back to the previous one, and the WAL still holds everything later.
+//! One sync makes a whole batch durable. Usually that is a WAL sync; a large batch goes straight to the database.
+//! Whenever a purge is due, the batches that are only in the WAL are also *flushed* to the database, one row each.
+//! Database transactions commit in one phase, because two phases would sync twice. redb detects a torn commit by its
+//! checksums and rolls back to the previous one, and the WAL still holds everything after that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +32,8 @@ use crate::types::{Incarnation, Index};
 use crate::util::fault_injection::{self, Bug};
 use crate::util::histogram::Histogram;
 
-/// The store without its threads: calls block. [`Store`](crate::store::Store) runs an engine on a thread; simulations call one
-/// directly.
+/// The store without its threads; all calls block. [`Store`](crate::store::Store) runs an engine on a writer thread,
+/// and simulations call one directly.
 pub struct StorageEngine {
     checkpointer: Checkpointer,
     wal: Wal,
@@ -77,16 +77,16 @@ struct CommitBatch {
     completions: Vec<Completion>,
 }
 
-/// Work that remains after a batch is durable and its completions were reported.
+/// Work that remains once a batch is durable and its completions have been reported.
 #[must_use]
 pub(in crate::store) struct FollowUp {
     /// The newest batch, to record in the high-water mark file.
     newest: Option<HighWaterMark>,
-    /// Set if a checkpoint is due. Batches up to this one are purged.
+    /// Set if a flush is due. Batches up to this one are purged.
     purged_through: Option<u64>,
 }
 
-/// The oldest batches, which are to be deleted, and the entries in them that must be kept.
+/// A planned purge: the oldest batches to delete, and the entries in them that must be kept.
 struct Purge {
     through: u64,
     moved: BTreeMap<Incarnation, Vec<(Index, Vec<u8>)>>,
@@ -96,7 +96,7 @@ impl StorageEngine {
     /// Opens the files of a node as [`Store::open`](crate::store::Store::open) does, on any disk.
     ///
     /// # Errors
-    /// [`StoreError`] says what the operator must do, or what the disk has lost. The data in the files is unchanged.
+    /// A [`StoreError`] that says what the operator must do or what the disk has lost. The stored data is unchanged.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: &StoreOptions,
@@ -110,7 +110,7 @@ impl StorageEngine {
                 let recovered = database::recover(disk.as_ref(), &database, &path)?;
                 Ok((database, recovered))
             })?;
-        // How much of the file is free is unknown, so the whole file counts as purged.
+        // The amount of free space in the file is unknown, so the whole file counts as purged.
         let purged_bytes = files::size_bytes(disk.as_ref(), &path)?.unwrap_or_default();
         let head = HighWaterMarkFile::open(disk.as_ref(), &options.log_dir)?;
         let mut checkpointer = Checkpointer::new(database, path.clone(), purge_limits);
@@ -162,10 +162,10 @@ impl StorageEngine {
         Ok((engine, stored))
     }
 
-    /// Makes operations durable, all of them or none. An empty list needs no disk access unless a purge is due.
+    /// Makes operations durable atomically. An empty list does not touch the disk unless a purge is due.
     ///
     /// # Errors
-    /// [`StoreError`]. Drop the engine then: only the next open can tell which of the operations are durable.
+    /// After a [`StoreError`], drop the engine. Only reopening it reveals which of the operations are durable.
     pub fn commit(&mut self, operations: Vec<Operation>) -> Result<Vec<Completion>, StoreError> {
         let (completions, follow_up) = self.make_durable(operations)?;
         self.follow_up(follow_up)?;
@@ -222,7 +222,9 @@ impl StorageEngine {
         &mut self,
         FollowUp { newest, purged_through }: FollowUp,
     ) -> Result<(), StoreError> {
-        newest.into_iter().for_each(|newest| self.head.advance(newest));
+        if let Some(newest) = newest {
+            self.head.advance(newest);
+        }
         if let Some(purged_through) = purged_through {
             self.checkpointer.submit(self.next_checkpoint(purged_through)?)?;
             self.wal.switch_half();
@@ -233,7 +235,7 @@ impl StorageEngine {
     /// Reclaims disk space, as [`Store::reclaim`](crate::store::Store::reclaim) does.
     ///
     /// # Errors
-    /// Those of [`commit`](Self::commit).
+    /// The same errors as [`commit`](Self::commit).
     pub fn reclaim(&mut self) -> Result<(), StoreError> {
         self.commit(vec![Operation::Reclaim])?;
         while self.is_reclaiming() {
@@ -242,13 +244,13 @@ impl StorageEngine {
         Ok(())
     }
 
-    /// Whether disk space is being reclaimed. Then a commit has work to do even without operations.
+    /// Whether disk space is being reclaimed. If so, a commit has work to do even without operations.
     pub(in crate::store) fn is_reclaiming(&self) -> bool {
         self.reclaimed_through.is_some()
     }
 
-    /// Compacts the database once the purge is finished, if that frees more bytes than remain in the log: at most those
-    /// must be moved.
+    /// Compacts the database once the purge has finished, provided that this frees more bytes than remain in the log.
+    /// The remaining bytes bound the cost of the compaction.
     fn continue_reclaiming(&mut self) -> Result<(), StoreError> {
         let Some(through) = self.reclaimed_through else { return Ok(()) };
         if self.space_usage.has_any(through) && self.space_usage.purgeable(self.purge_limits).is_some() {
@@ -267,7 +269,7 @@ impl StorageEngine {
     /// Reads durable entries, as [`Store::read`](crate::store::Store::read) does.
     ///
     /// # Errors
-    /// Those of [`Store::read`](crate::store::Store::read).
+    /// The same errors as [`Store::read`](crate::store::Store::read).
     pub fn read(&self, incarnation: Incarnation, read: &LogRead) -> Result<Vec<Entry>, StoreError> {
         self.view.read(incarnation, read)
     }
@@ -284,7 +286,7 @@ impl StorageEngine {
         self.components.clone()
     }
 
-    /// Former peers of this node that have become clusters of one.
+    /// Peers of this node that were recovered as single-member clusters.
     pub(in crate::store) fn recovered_peers(&self) -> &BTreeMap<Incarnation, RecoveredPeer> {
         &self.recovered_peers
     }
@@ -294,7 +296,7 @@ impl StorageEngine {
         Arc::clone(&self.sync_latencies)
     }
 
-    /// Closes the files. Everything is durable before, so after an error the next open only has more to do.
+    /// Closes the files. Everything is already durable, so an error only leaves more work for the next open.
     pub fn close(mut self) {
         let settled = self.checkpoint_all();
         self.view.close();
@@ -305,13 +307,13 @@ impl StorageEngine {
         }
     }
 
-    /// Starts the thread that copies batches to the database. If that fails the thread calls `failed`, and
-    /// [`wait_for_checkpoint`](Self::wait_for_checkpoint) returns the error.
+    /// Starts the thread that flushes batches to the database. If a flush fails, the thread calls `failed`, and
+    /// [`wait_for_flush`](Self::wait_for_flush) returns the error.
     pub(in crate::store) fn spawn_worker(&mut self, failed: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
         self.checkpointer.spawn_worker(failed)
     }
 
-    /// Measures the free disk space, and knows whether writes wait for it.
+    /// Returns a monitor that reports the free disk space and whether writes are waiting for space.
     pub(in crate::store) fn space_monitor(&self) -> SpaceMonitor {
         self.space_monitor.clone()
     }
@@ -320,8 +322,8 @@ impl StorageEngine {
         Arc::clone(&self.view)
     }
 
-    /// Makes a batch durable: in the WAL, or, if it is too large for that, in the database. Then batches up to
-    /// `purged_through` are not needed any more.
+    /// Makes a batch durable in the WAL, or in the database if it does not fit in the WAL. Afterwards, batches up to
+    /// `purged_through` are no longer needed.
     fn write_batch(
         &mut self,
         seq: u64,
@@ -343,8 +345,8 @@ impl StorageEngine {
         Ok(CommittedTo::Database(table))
     }
 
-    /// Waits until the database has the last checkpoint. If writing it failed, the error is returned here; the batches
-    /// are still in the WAL.
+    /// Waits for the last flush to finish, and returns its error if it failed. In that case, the batches are still in
+    /// the WAL.
     pub(in crate::store) fn wait_for_checkpoint(&mut self) -> Result<(), StoreError> {
         if let Some((table, through)) = self.checkpointer.wait_for_checkpoint()? {
             self.last_checkpointed = through;
@@ -353,7 +355,7 @@ impl StorageEngine {
         Ok(())
     }
 
-    /// Copies all batches that are only in the WAL to the database.
+    /// Flushes all batches that are only in the WAL.
     fn checkpoint_all(&mut self) -> Result<(), StoreError> {
         self.wait_for_checkpoint()?;
         self.checkpointer.submit(self.next_checkpoint(0)?)?;
@@ -362,7 +364,7 @@ impl StorageEngine {
         Ok(())
     }
 
-    /// The batches that are only in the WAL. The previous checkpoint must be finished.
+    /// Collects the batches that are only in the WAL. The previous flush must have finished.
     fn next_checkpoint(&self, purged_through: u64) -> Result<Checkpoint, StoreError> {
         let batches = self.view.batches()?.into_wal().into_iter().collect();
         Ok(Checkpoint { batches, purged_through })
@@ -370,7 +372,7 @@ impl StorageEngine {
 
     /// Adds an operation to the batch and applies it to the state of its peer.
     ///
-    /// A write to an unknown peer is dropped: it may have been queued when the peer was removed.
+    /// A write to an unknown peer is dropped, because it might have been in the queue when the peer was removed.
     fn add(&mut self, operation: Operation, batch: &mut CommitBatch) -> Result<(), StoreError> {
         match operation {
             Operation::Create { incarnation, record, bootstrap } => {
@@ -409,7 +411,7 @@ impl StorageEngine {
         if dead_bytes < self.purge_limits.every_bytes { 0 } else { self.space_usage.next_seq() - 1 }
     }
 
-    /// Whether a purge and a checkpoint are due.
+    /// Whether a purge and a flush are due.
     fn purge_is_due(&self) -> bool {
         let (batches, bytes) = self.since_purge;
         let is_due = batches >= self.purge_limits.every_batches || bytes >= self.purge_limits.every_bytes;
@@ -425,7 +427,7 @@ impl StorageEngine {
         for seq in self.space_usage.live_batches(through) {
             found_bytes += self.collect_live(seq, batches.get(self.checkpointer.path(), seq)?.bytes(), &mut purge)?;
         }
-        assert_eq!(found_bytes, live_bytes, "a purge through round {through} would lose live data");
+        assert_eq!(found_bytes, live_bytes, "a purge through batch {through} would lose live data");
         Ok(Some(purge))
     }
 
@@ -465,8 +467,8 @@ impl StorageEngine {
         }
     }
 
-    /// Removes the snapshots of removed peers. If that fails the next open does it: it removes the folders of peers
-    /// that are not in the log.
+    /// Removes the snapshots of removed peers. If this fails, the next open cleans up: it removes the directories of
+    /// all peers that are not in the log.
     fn remove_files(&self, changes: &[Change]) {
         for change in changes {
             if let Change::Removed { incarnation } = change
@@ -482,9 +484,9 @@ impl StorageEngine {
     }
 }
 
-/// Whether a batch is synced before its completions are reported: always, except under fault injection
-/// ([`Bug::AckBeforeFsync`]). Then only one in `FAULTY_SYNC_EVERY` of the batches that hold nothing but entries,
-/// terms and votes is synced. The others are needed to open the log again.
+/// Whether a batch is synced before its completions are reported. This is always true, except with the injected fault
+/// [`Bug::AckBeforeFsync`]. That fault syncs only one in `FAULTY_SYNC_EVERY` of the batches that hold nothing but
+/// entries, terms and votes. All other batches are still synced, because the log cannot be reopened without them.
 fn is_synced(seq: u64, operations: &[Operation]) -> bool {
     const FAULTY_SYNC_EVERY: u64 = 64;
     let holds_only_raft_state = |operation: &Operation| match operation {
@@ -495,7 +497,7 @@ fn is_synced(seq: u64, operations: &[Operation]) -> bool {
     !skips_sync || seq.is_multiple_of(FAULTY_SYNC_EVERY)
 }
 
-/// The peers in the form that [`StorageEngine::open`] returns.
+/// Converts recovered peers into their public form.
 pub(in crate::store) fn stored_peers(peers: &BTreeMap<Incarnation, Peer>, changes: &OfflineChanges) -> Vec<StoredPeer> {
     let moved = Arc::new(changes.moved.clone());
     let stored = |(&incarnation, peer): (&Incarnation, &Peer)| StoredPeer {
@@ -531,7 +533,7 @@ impl CommitBatch {
     }
 }
 
-/// The base of a log never goes back: that would leave a hole in the log.
+/// Checks that the base of a log does not move backwards, which would leave a hole in the log.
 fn check_base(restored: &PersistentState, write: &Write) -> Result<(), String> {
     match write.discard_through {
         Some(base) if base.index < restored.base.index => {

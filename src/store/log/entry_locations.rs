@@ -1,16 +1,16 @@
-//! Where the entries of one peer are in the log. A log of 1 GB may hold ten million entries, so all but the newest
+//! An index of where one peer's entries are in the log. A 1 GB log can hold ten million entries, so all but the newest
 //! locations are packed.
 //!
-//! Consecutive entries usually are next to each other in a batch, or at the same offset of the next batch, and have
-//! similar sizes. So a block of locations stores only the differences from that expectation: two bytes per entry where
-//! it holds, five or six where it does not, instead of the 16 of a [`Location`].
+//! Consecutive entries are usually adjacent in a batch, or at the same offset of the next batch, and have similar
+//! sizes. A block of locations therefore stores only the differences from that prediction. An entry takes two bytes if
+//! the prediction holds and five or six if it does not, instead of the 16 bytes of a [`Location`].
 
 use std::collections::VecDeque;
 
 use super::format::Location;
 use crate::types::Index;
 
-/// Entries in a packed block. A lookup unpacks half a block on average.
+/// Number of entries in a packed block. On average, a lookup unpacks half a block.
 const BLOCK_ENTRIES: usize = 128;
 
 /// The locations of consecutive entries. New ones are appended at one end, and old ones are discarded at the other.
@@ -39,8 +39,8 @@ impl EntryLocations {
         Index(self.packed_last().0 + self.tail.len() as u64)
     }
 
-    /// The location of each entry from `from` to `to`; none for those that are not in the log. Each block is unpacked
-    /// once.
+    /// Yields the location of each entry from `from` to `to`, or `None` for an entry that is not in the log. Each block
+    /// is unpacked once.
     pub(in crate::store) fn each(&self, from: Index, to: Index) -> impl Iterator<Item = Option<Location>> + '_ {
         let mut locations = self.from(from.max(self.first()));
         (from.0..=to.0).map(move |index| if index > self.base.0 { locations.next() } else { None })
@@ -185,7 +185,7 @@ impl Block {
             }
             last = *location;
         }
-        // Copied, because shrinking a vector in place leaves a gap in memory behind it.
+        // Copy instead of shrinking in place, which would fragment the heap.
         Self { first, entries: locations.len() as u32, bytes: bytes.as_slice().into() }
     }
 
@@ -210,7 +210,7 @@ impl Block {
     }
 }
 
-/// The location from which the first entry of a block differs.
+/// The reference location for the first entry of a block.
 const START: Location = Location { seq: 0, offset: 0, size_bytes: 0 };
 
 fn expected_offset(last: Location, seq: u64) -> i64 {
@@ -306,7 +306,7 @@ mod tests {
         assert_eq!((log.first(), log.last()), (Index(21), Index(20)));
     }
 
-    /// Locations like those of a store: runs within a batch, now and then an older or a much later batch.
+    /// Generates realistic locations: runs within a batch, with an occasional older or much later batch.
     fn random_locations(rng: &mut ChaCha8Rng, count: usize) -> Vec<Location> {
         let mut seq = rng.random_range(0..1_000);
         let locate = |_| {

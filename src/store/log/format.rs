@@ -18,8 +18,8 @@ use crate::codec;
 use crate::raft::{Configuration, Entry, HardState, Payload, PersistentState, SnapshotMeta, Upgrade, Verdict};
 use crate::types::{Digest, Incarnation, Index, LogPosition, NodeAddr, Term};
 
-/// The only format version. The codec writes neither names nor versions, so every change of a type below needs a new
-/// one.
+/// The only format version. The codec writes neither field names nor versions, so any change to a type below needs a
+/// new version.
 pub(in crate::store) const VERSION: u8 = 1;
 
 /// The version and the checksum.
@@ -67,7 +67,7 @@ pub(in crate::store) enum Header {
         #[serde(with = "RestoredFields")]
         restored: PersistentState,
     },
-    /// As `Moved`, for a peer that has upgrades in its log.
+    /// Like `Moved`, for a peer that has upgrades in its log.
     MovedWithUpgrades {
         record: Bytes,
         #[serde(with = "RestoredFields")]
@@ -139,7 +139,7 @@ impl BatchBuilder {
         self.bytes.reserve(bytes);
     }
 
-    /// Begins a record that `entries` entries will follow. Returns its size in bytes without them.
+    /// Begins a record with `entries` entries. Returns the size of the record without its entries, in bytes.
     pub(in crate::store) fn record(&mut self, incarnation: Incarnation, header: &Header, entries: usize) -> u32 {
         let start = self.bytes.len();
         codec::encode_into(&incarnation, &mut self.bytes);
@@ -190,7 +190,7 @@ pub(in crate::store) struct Record {
     pub(in crate::store) header: Header,
     /// The record's size without its entries.
     pub(in crate::store) header_bytes: u32,
-    /// Its entries, without their data, which is not copied.
+    /// The record's entries, with their data left out to avoid a copy.
     pub(in crate::store) entries: Vec<Entry>,
     /// The locations of the entries.
     pub(in crate::store) locations: Vec<Location>,
@@ -247,7 +247,7 @@ struct Outline<'a> {
     payload: OutlinePayload<'a>,
 }
 
-/// A [`Payload`], variant by variant.
+/// Mirrors the variants of [`Payload`].
 #[derive(Deserialize)]
 enum OutlinePayload<'a> {
     Noop,
@@ -349,9 +349,9 @@ mod tests {
         Entry { term: Term(2), index: Index(index), time_ms: 1_000, payload }
     }
 
-    /// If this test fails, the format has changed: raise [`VERSION`].
+    /// If this test fails, the format has changed: bump [`VERSION`].
     #[test]
-    fn a_round_is_written_as_it_was_agreed_on() {
+    fn the_batch_format_is_stable() {
         let peers = Configuration::of(std::collections::BTreeMap::from([(Incarnation(1), "kv@h:1".parse().unwrap())]));
         let position = LogPosition::new(Term(2), Index(7));
         let restored = PersistentState {

@@ -1,10 +1,10 @@
 //! The high-water mark: the numbers of the newest batches, kept beside the log to detect that the log has lost its end.
 //!
-//! When its newest commit is damaged, redb assumes a power cut and silently goes back to the one before. That is right
-//! for a torn commit, which nobody was told of, but an acknowledged batch must not vanish. So the number of each batch
-//! is written here once the batch is durable. This write is not synced: after a power cut the file may be behind the
-//! log, but never ahead. A damaged file says nothing; `manifest` knows whether it must exist. The newest batch in the
-//! database is recorded as well, to tell which file has lost one.
+//! When its newest commit is damaged, redb assumes a power cut and silently rolls back to the previous one. That is
+//! correct for a torn commit, which was never acknowledged, but an acknowledged batch must not vanish. The number of
+//! each batch is therefore written here once the batch is durable. This write is not synced, so after a power cut the
+//! file can be behind the log, but never ahead of it. A damaged file is ignored; `manifest` knows whether it must
+//! exist. The newest batch in the database is recorded too, to identify which file has lost a batch.
 
 use std::path::{Path, PathBuf};
 
@@ -21,13 +21,13 @@ pub(in crate::store) const SIZE_BYTES: u64 = 20;
 /// The numbers of the newest batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct HighWaterMark {
-    /// The newest batch of all.
+    /// The newest batch, whether in the WAL or in the database.
     pub(in crate::store) batch: u64,
     /// The newest batch in the database.
     pub(in crate::store) last_checkpointed: u64,
 }
 
-/// The file, open.
+/// The open high-water mark file.
 #[derive(Debug)]
 pub(in crate::store) struct HighWaterMarkFile {
     file: Box<dyn StorageBackend>,
@@ -46,7 +46,7 @@ impl HighWaterMarkFile {
         Ok(Self { file, path })
     }
 
-    /// The batches that the log with the database at `database` must have at least.
+    /// Reads the newest batches that the log must contain. `database` is the path of the log's database.
     pub(in crate::store) fn read(disk: &dyn Disk, database: &Path) -> Result<HighWaterMark, StoreError> {
         let content = files::read(disk, &path_beside(database))?.unwrap_or_default();
         Ok(decode(&content).unwrap_or_default())
@@ -60,7 +60,7 @@ impl HighWaterMarkFile {
         }
     }
 
-    /// Makes the file durable, with its current content or with space for one.
+    /// Syncs the file, after extending it to its full size if necessary.
     pub(in crate::store) fn make_durable(&self) -> Result<(), StoreError> {
         let made =
             self.file.len().and_then(|len| if len < SIZE_BYTES { self.file.set_len(SIZE_BYTES) } else { Ok(()) });
@@ -75,7 +75,7 @@ impl HighWaterMarkFile {
     }
 }
 
-/// The numbers; `None` when they are damaged.
+/// Returns `None` if the content is damaged.
 fn decode(content: &[u8]) -> Option<HighWaterMark> {
     let (batch, rest) = content.split_first_chunk()?;
     let newest = HighWaterMark {

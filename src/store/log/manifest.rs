@@ -1,8 +1,8 @@
 //! The manifest: the database records which files must exist beside it, so a missing or truncated one is detected.
 //!
-//! The database is created first. Once the other files are durable, it records that: the row `manifest` of its table
-//! `meta` holds the size of the WAL in bytes, little-endian. The WAL never gets shorter. Logs of earlier releases get
-//! the row when this release opens them, and earlier releases ignore it.
+//! The database is created first. Once the other files are durable, the `manifest` row of the `meta` table records the
+//! size of the WAL in bytes, little-endian. The WAL never shrinks. A log from an earlier release gets the row when this
+//! release opens it, and earlier releases ignore the row.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use crate::store::log::wal;
 
 const META_MANIFEST: &str = "manifest";
 
-/// Checks that the files beside the database at `path` exist and have their size, if it has a manifest.
+/// If the database at `path` has a manifest, checks that the files beside it exist and are not truncated.
 pub(in crate::store) fn check(disk: &dyn Disk, database: &Database, path: &Path) -> Result<(), StoreError> {
     let Some(wal_bytes) = read(database, path)? else { return Ok(()) };
     for (path, least_bytes) in
@@ -48,7 +48,8 @@ pub(in crate::store) fn complete(
     database::catch_panics(path, || write(database, wal_bytes).map_err(StoreError::database(path)))
 }
 
-/// Returns an error if the database is missing but other files exist. It is created first, so it was lost.
+/// Returns an error if the database is missing but other log files exist. The database is created first, so it must
+/// have been lost.
 pub(in crate::store) fn refuse_lost_database(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
     for other in [wal::path_beside(path), high_water_mark::path_beside(path)] {
         if files::size_bytes(disk, &other)?.is_some() {

@@ -1,5 +1,5 @@
-//! What an operator has changed in the files of a stopped node and the node has to know for good: a row of the
-//! database's table `meta`.
+//! Changes that an operator made to a stopped node and that the node must remember permanently. They are stored in a
+//! row of the database's `meta` table.
 //!
 //! ```text
 //! offline_changes    version (1 byte), changes (bincode)
@@ -23,23 +23,23 @@ pub(in crate::store) const META_OFFLINE_CHANGES: &str = "offline_changes";
 
 const VERSION: u8 = 1;
 
-/// All such changes of a node's files.
+/// All offline changes to a node's files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::store) struct OfflineChanges {
-    /// Peers whose node was given another address, and that address. The logs and the peers' records keep the old one.
+    /// The new addresses of peers whose nodes were readdressed. The logs and the peers' records keep the old ones.
     pub(in crate::store) moved: BTreeMap<Incarnation, NodeAddr>,
-    /// Former peers of this node that have become clusters of one.
+    /// Peers of this node that were recovered as single-member clusters.
     pub(in crate::store) recovered: BTreeMap<Incarnation, RecoveredPeer>,
 }
 
-/// What the former members of a cluster are told of its recovery. The recovered peer has another ID.
+/// Describes a cluster's recovery to its former members. The recovered peer has a new ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveredPeer {
     /// The cluster.
     pub cluster: ClusterId,
     /// The term in which the recovered cluster begins.
     pub term: Term,
-    /// The log with which it begins.
+    /// The log with which the recovered cluster begins.
     pub log: LogOutline,
 }
 
@@ -78,9 +78,9 @@ mod tests {
     use super::*;
     use crate::raft::{Configuration, MemStorage, Write};
 
-    /// If this test fails, the format has changed: raise [`VERSION`].
+    /// If this test fails, the format has changed: bump [`VERSION`].
     #[test]
-    fn changes_are_written_as_it_was_agreed_on() {
+    fn the_format_of_offline_changes_is_stable() {
         let mut disk = MemStorage::default();
         let voters = Configuration::of([(Incarnation(1), "kv@h:1".parse().unwrap())].into());
         disk.write(&Write::bootstrap(voters, 0)).unwrap();

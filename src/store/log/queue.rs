@@ -9,11 +9,11 @@ use crate::raft::{Entry, Write};
 use crate::store::StoreError;
 use crate::types::Incarnation;
 
-/// The most bytes that may wait for the writer. Raft's limits on entries in flight keep the queue far below this. A
-/// caller that exceeds it has an error, and the store stops instead of growing without limit.
+/// Maximum size of all queued operations, in bytes. Raft's limits on in-flight entries keep the queue far below this.
+/// Exceeding it is a bug in the caller, and the store stops instead of growing without limit.
 pub const MAX_QUEUED_BYTES: usize = 256 << 20;
 
-/// The overhead of an operation, beyond its entries and bytes, when the queue is measured.
+/// Fixed overhead that each operation adds to the size of the queue, in bytes.
 const OPERATION_BYTES: usize = 256;
 
 /// A change to make durable.
@@ -60,10 +60,10 @@ pub(in crate::store) struct WriteQueue {
 struct QueueState {
     operations: VecDeque<(Operation, usize)>,
     size_bytes: usize,
-    /// The consumer must return even if no operation waits.
+    /// Makes the consumer return even if the queue is empty.
     is_interrupted: bool,
-    /// The consumer sleeps. Waking it otherwise would waste a system call: a node with many busy clusters adds dozens
-    /// of operations while one batch is made durable.
+    /// Whether the consumer is asleep. Notifying a busy consumer would waste a system call, and a node with many busy
+    /// clusters adds dozens of operations while one batch is being synced.
     is_idle: bool,
     status: QueueStatus,
 }
@@ -75,7 +75,7 @@ impl QueueState {
             return;
         }
         if self.size_bytes + size_bytes > MAX_QUEUED_BYTES {
-            self.status = QueueStatus::Overflown;
+            self.status = QueueStatus::Overflowed;
         } else {
             self.size_bytes += size_bytes;
             self.operations.push_back((operation, size_bytes));
@@ -83,13 +83,13 @@ impl QueueState {
     }
 }
 
-/// Whether the queue still takes operations.
+/// Whether the queue still accepts operations.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum QueueStatus {
     #[default]
     Open,
     Closed,
-    Overflown,
+    Overflowed,
 }
 
 impl WriteQueue {
@@ -98,8 +98,8 @@ impl WriteQueue {
         self.push_all([operation]);
     }
 
-    /// Adds operations, of which the consumer sees all or none; drops them when the queue is closed. If the first one
-    /// woke the consumer, it would be synced alone while the others wait.
+    /// Adds operations atomically, or drops them if the queue is closed. Pushing them one by one would wake the
+    /// consumer for the first, which would then be synced alone while the others wait.
     pub(in crate::store) fn push_all(&self, operations: impl IntoIterator<Item = Operation>) {
         let mut state = self.lock();
         for operation in operations {
@@ -124,7 +124,7 @@ impl WriteQueue {
         self.wake(state);
     }
 
-    /// Wakes the consumer, if it sleeps.
+    /// Wakes the consumer if it is asleep.
     fn wake(&self, mut state: MutexGuard<'_, QueueState>) {
         let is_idle = std::mem::take(&mut state.is_idle);
         // The consumer needs the lock as soon as it wakes up.
@@ -153,7 +153,7 @@ impl WriteQueue {
         };
         let mut state =
             self.changed.wait_while(self.lock(), is_idle).expect("no thread panics while it holds the queue");
-        if state.status == QueueStatus::Overflown {
+        if state.status == QueueStatus::Overflowed {
             return Err(StoreError::QueueFull { max_bytes: MAX_QUEUED_BYTES });
         }
         if std::mem::take(&mut state.is_interrupted) {
@@ -222,7 +222,7 @@ mod tests {
         );
         let changes: [(&dyn Fn(), _); 4] = [
             (&|| queue.push(write(1)), Some(vec![1])),
-            // All at once, so one sync is enough for them.
+            // Pushed together, so they share one sync.
             (&|| queue.push_all((2..=50).map(write)), Some((2..=50).collect())),
             (&|| queue.interrupt(), Some(Vec::new())),
             (&|| queue.close(), None),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_the_bound_is_an_error_and_not_kept() {
+    fn an_overflow_is_an_error_and_the_excess_is_dropped() {
         let queue = WriteQueue::default();
         let record = Bytes::from(vec![0; MAX_QUEUED_BYTES / 2]);
         for _ in 0..2 {

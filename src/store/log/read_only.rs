@@ -1,4 +1,4 @@
-//! Reads the log of a stopped node. Writes nothing, and keeps nodes from opening the log meanwhile.
+//! Read-only access to the log of a stopped node. No node can open the log in the meantime.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use super::view::View;
 use crate::raft::{Entry, LogRead};
 use crate::store::disk::copy_on_write::CopyOnWriteFile;
 use crate::store::disk::file_system::SystemDisk;
-use crate::store::disk::lock::FolderLocks;
+use crate::store::disk::lock::DirLocks;
 use crate::store::disk::verified_storage;
 use crate::store::{StoreError, StoredPeer};
 use crate::types::{Incarnation, NodeAddr};
@@ -22,7 +22,7 @@ const CACHE_BYTES: usize = 64 << 20;
 
 /// The log of a stopped node.
 pub struct ReadOnlyLog {
-    _locks: FolderLocks,
+    _locks: DirLocks,
     // Keeps the file locked.
     database: Database,
     path: PathBuf,
@@ -31,7 +31,7 @@ pub struct ReadOnlyLog {
 }
 
 impl ReadOnlyLog {
-    /// Opens the log in a folder, and reads and checks all of it.
+    /// Opens the log in a directory, and reads and checks all of it.
     ///
     /// # Errors
     /// [`StoreError::NothingThere`], [`StoreError::InUse`] while a node has the log open, and the errors of opening the
@@ -41,7 +41,7 @@ impl ReadOnlyLog {
         if !path.exists() {
             return Err(StoreError::NothingThere { dir: log_dir.to_owned() });
         }
-        let locks = FolderLocks::shared(&[log_dir])?;
+        let locks = DirLocks::shared(&[log_dir])?;
         let (database, recovered) = database::catch_panics(&path, || {
             let database = open(&path, true)?;
             database::read_node(&database, &path)?;
@@ -61,13 +61,13 @@ impl ReadOnlyLog {
         &self.path
     }
 
-    /// Checks that the log is that of this node.
+    /// Checks that the log belongs to this node.
     pub(in crate::store) fn check_node(&self, log_dir: &Path, node: &NodeAddr) -> Result<(), StoreError> {
         let found = database::read_node(&self.database, &self.path)?;
         database::check_node(log_dir, found.to_string(), node)
     }
 
-    /// The peers in it, ordered.
+    /// The peers in the log, ordered by ID.
     #[must_use]
     pub fn peers(&self) -> &[StoredPeer] {
         &self.peers
@@ -76,21 +76,21 @@ impl ReadOnlyLog {
     /// Reads entries, as [`Store::read`](crate::store::Store::read) does.
     ///
     /// # Errors
-    /// Those of [`Store::read`](crate::store::Store::read).
+    /// The same errors as [`Store::read`](crate::store::Store::read).
     pub fn read(&self, incarnation: Incarnation, read: &LogRead) -> Result<Vec<Entry>, StoreError> {
         self.view.read(incarnation, read)
     }
 }
 
-/// Opens a database that no node has open, and may check every page of it first, as the log requires. Repairs after
-/// a crash are done in memory.
+/// Opens a database that no node has open, without writing to it. Crash repairs happen in memory. With `is_checked`,
+/// every page is verified first, which the log requires.
 pub(in crate::store) fn open(path: &Path, is_checked: bool) -> Result<Database, StoreError> {
     let overlay = CopyOnWriteFile::new(open_file(path)?).map_err(StoreError::io(path, "measure"))?;
     let open = if is_checked { verified_storage::open_checked } else { verified_storage::open };
     open(overlay, CACHE_BYTES).map_err(StoreError::database(path))
 }
 
-/// Whether the node closed the database, which must be undamaged. If not, the node's next start repairs it.
+/// Whether the database was closed cleanly. If not, the node's next start repairs it. The database must be undamaged.
 pub(in crate::store) fn was_closed(path: &Path) -> Result<bool, StoreError> {
     match Database::builder().open_read_only_with_backend(open_file(path)?) {
         Ok(_) => Ok(true),

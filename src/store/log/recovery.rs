@@ -1,9 +1,10 @@
-//! Rebuilds the state of every peer, the index of entries and the space accounts from the batches, oldest first.
+//! Rebuilds each peer's state, the entry index and the space usage by replaying the batches, oldest first.
 //!
-//! A purge moves entries into a later batch, so the early entries of a peer may be in a later batch than the entries
-//! after them. If the node crashed before the old batches were deleted, an entry is there twice, and the later location
-//! counts. So locations are collected in pieces; moved entries fill the gaps between them or replace older locations. A
-//! peer's state begins with the first record that holds all of it. Earlier records only say where entries are.
+//! A purge moves entries into a later batch, so a peer's early entries can be in a later batch than the entries that
+//! follow them. If the node crashed before the old batches were deleted, an entry exists twice, and the later location
+//! wins. Locations are therefore collected in pieces, and moved entries fill the gaps between the pieces or replace
+//! older locations. A peer's state starts at the first record that holds all of it. Earlier records only contribute
+//! entry locations.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use super::space_usage::SpaceUsage;
 use crate::raft::{Entry, PersistentState, Write, WriteToken};
 use crate::types::{Incarnation, Index};
 
-/// A peer as the writer knows it.
+/// The writer's record of a peer.
 #[derive(Debug)]
 pub(in crate::store) struct Peer {
     pub(in crate::store) record: Bytes,
@@ -47,7 +48,7 @@ struct PeerRecovery {
     pieces: Pieces,
 }
 
-/// The known parts of a log, by their first entries. None is empty.
+/// The known parts of a log, keyed by their first index. No piece is empty.
 #[derive(Debug, Default)]
 struct Pieces(BTreeMap<Index, EntryLocations>);
 

@@ -1,5 +1,5 @@
-//! How much of each batch is still needed. The needed ("live") bytes are the entries in the logs, and for each peer the
-//! latest record that holds its whole state. Kept in memory by the writer, and rebuilt on open.
+//! Tracks how much of each batch is still needed. The *live* bytes are the entries in the logs and, for each peer, the
+//! latest record that holds its whole state. The writer keeps this in memory, and opening the store rebuilds it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +13,7 @@ struct BatchUsage {
     live: u32,
 }
 
-/// The same for many batches.
+/// The total size and live bytes of several batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct TotalUsage {
     size: u64,
@@ -33,18 +33,18 @@ pub(in crate::store) struct SpaceUsage {
 /// When a purge is considered, and how much it may do at once.
 #[derive(Clone, Copy, Debug)]
 pub struct PurgeLimits {
-    /// A purge is considered after this many batches. The database then also gets the batches that are only in the WAL.
+    /// A purge is considered after this many batches. The WAL is flushed to the database at the same time.
     pub every_batches: u64,
-    /// A purge is also considered after this many bytes. This must not exceed what one purge moves, so that purges keep
-    /// up with writes. A larger value would need a larger WAL, without faster writes.
+    /// A purge is also considered after this many bytes. This must not exceed what one purge can move, or purges would
+    /// fall behind writes. A larger value would need a larger WAL and would not speed up writes.
     pub every_bytes: u64,
-    /// The most bytes of entries and states that a purge moves. The first batch alone may exceed it.
+    /// Maximum size of the entries and states that one purge moves, in bytes. A single batch can exceed it.
     pub max_moved_bytes: u64,
-    /// The most batches that a purge deletes.
+    /// Maximum number of batches that one purge deletes.
     pub max_batches: usize,
-    /// The most bytes of batches that a purge deletes, since the database reads what it deletes while writes wait.
-    /// Several times [`PurgeLimits::every_bytes`], so that many dead batches go quickly. The first batch alone may
-    /// exceed it.
+    /// Maximum size of the batches that one purge deletes, in bytes. The database reads what it deletes, and writes
+    /// wait meanwhile. Several times [`PurgeLimits::every_bytes`], so that a backlog of dead batches clears quickly. A
+    /// single batch can exceed it.
     pub max_deleted_bytes: u64,
 }
 

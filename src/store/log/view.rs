@@ -5,9 +5,9 @@
 //! location always leads to an existing batch, even while a purge moves entries, and no thread holds the lock while it
 //! waits for a disk. A plain lock is enough, since it is held for microseconds and there is one writer.
 //!
-//! Nobody may read the database while it is compacted. A second lock ensures that: readers share it while they read the
-//! database, and compaction takes it exclusively. The writer never takes it. Batches that are only in the WAL can
-//! always be read, from memory.
+//! The database must have no readers during a compaction. A second lock enforces that: readers share it while they read
+//! the database, and compaction takes it exclusively. The writer never takes it. Batches that are only in the WAL can
+//! always be read from memory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -118,7 +118,7 @@ impl View {
         Ok((BatchReader { table, wal }, locations))
     }
 
-    /// The current batches. For the writer thread, while the database is not being compacted.
+    /// Returns the current batches. Only the writer thread may call this, and not during a compaction.
     ///
     /// # Errors
     /// [`StoreError::Closed`].
@@ -127,7 +127,7 @@ impl View {
         Ok(BatchReader { table: Some(current.table()?), wal: current.wal.clone() })
     }
 
-    /// The location of each entry from `from` to `to`; none for those that are not in the log.
+    /// Returns the location of each entry from `from` to `to`, or `None` for an entry that is not in the log.
     pub(in crate::store) fn locations(
         &self,
         incarnation: Incarnation,
@@ -139,7 +139,7 @@ impl View {
         current.groups.get(&incarnation).unwrap_or(&empty).each(from, to).collect()
     }
 
-    /// Adds batch `seq`, which is durable, and applies its changes to the index and to the space accounts.
+    /// Adds the durable batch `seq`, and applies its changes to the index and the space usage.
     pub(in crate::store) fn advance(
         &self,
         seq: u64,
@@ -162,8 +162,8 @@ impl View {
         self.write_lock().apply_checkpoint(table, through);
     }
 
-    /// Runs `compact` once nobody reads the database any more, and then shows readers the batches that it returns.
-    /// Readers of the database wait meanwhile.
+    /// Waits for all database readers to finish, runs `compact`, and publishes the table that it returns. New database
+    /// readers wait in the meantime.
     pub(in crate::store) fn without_readers(
         &self,
         compact: impl FnOnce() -> Result<BatchTable, StoreError>,
@@ -198,9 +198,9 @@ pub(in crate::store) enum CommittedTo {
     Database(BatchTable),
 }
 
-/// The batches as of one moment.
+/// A point-in-time view of the batches.
 pub(in crate::store) struct BatchReader {
-    /// `None` if the database may not be read.
+    /// `None` if this reader is not allowed to read the database.
     table: Option<Arc<BatchTable>>,
     wal: BTreeMap<u64, Bytes>,
 }

@@ -1,9 +1,9 @@
 //! The write-ahead log (WAL): it holds the newest batches until the database has them.
 //!
-//! However small a commit of redb is, it writes about seven pages that are far apart, and each costs time in the system
-//! and on the disk. So a batch first goes here, right after the previous one, into blocks that the file already has:
-//! one write and one sync. The database gets many batches in one transaction. Meanwhile new batches go to the other
-//! half of the file; the first half is free again once that transaction is durable.
+//! Even the smallest redb commit writes about seven scattered pages, and each costs time in the kernel and on the disk.
+//! So a batch is first appended here, into preallocated blocks, with one write and one sync. Many batches are then
+//! flushed to the database in one transaction. Meanwhile, new batches go to the other half of the file. The first half
+//! can be reused once that transaction is durable.
 //!
 //! ```text
 //! file  = two halves, each with batches from its beginning on
@@ -12,9 +12,9 @@
 //! block = kind (1 byte: the format version in the first block of a batch, else 0), 4,095 bytes of a batch, or old data
 //! ```
 //!
-//! Durable blocks are not overwritten before the database has them, so a power cut can only tear the newest batch,
-//! which nobody was told of. Remains of older batches have lower numbers. The first byte of a block never comes from
-//! the content of a batch, so no client can write data that would be read as a batch.
+//! Durable blocks are not overwritten until they have been flushed, so a power cut can only tear the newest batch,
+//! which was never acknowledged. Leftovers of older batches have lower numbers. The first byte of a block never comes
+//! from the content of a batch, so a client cannot write data that would be mistaken for a batch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,8 +33,7 @@ use crate::store::disk::space_wait::{SpaceWait, SpaceWaitStorage};
 
 pub(in crate::store) const FILE_NAME: &str = "log.ahead";
 
-/// Larger batches go directly to the database: there they cost little more than here, and here they would be written
-/// twice.
+/// Larger batches go directly to the database. That costs little more than the WAL and avoids writing them twice.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// The only format version.
@@ -43,7 +42,7 @@ const CONTINUATION: u8 = 0;
 /// Number, length and checksum.
 const HEADER_BYTES: usize = 16;
 
-/// The file, open for writing.
+/// The WAL file, open for writing.
 #[derive(Debug)]
 pub(in crate::store) struct Wal {
     file: SpaceWaitStorage,
@@ -64,10 +63,10 @@ pub(in crate::store) fn path_beside(database: &Path) -> PathBuf {
 }
 
 impl Wal {
-    /// Opens the file in the folder of the log, or creates it. The database must have all batches in it.
+    /// Opens or creates the file in the log directory. All batches in it must already be in the database.
     ///
-    /// A half has space for the batches that come until the next checkpoint, including the unused ends of their last
-    /// blocks. The file never gets shorter: a file that is too short is damaged.
+    /// Each half has room for all batches until the next flush, including the padding in their last blocks. The file
+    /// never shrinks, so a short file is a damaged one.
     pub(in crate::store) fn open(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -95,8 +94,8 @@ impl Wal {
     /// done. Everything in the file is durable on return. Also returns the number of the first batch in the current
     /// half: the database must have all earlier ones before the next [`switch_half`](Self::switch_half).
     ///
-    /// `None` if the size of the halves has changed. Then the database must have all batches before the file is
-    /// [opened](Self::open).
+    /// Returns `None` if the size of the halves has changed. In that case, flush all batches and then call
+    /// [`open`](Self::open).
     pub(in crate::store) fn resume(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -135,7 +134,8 @@ impl Wal {
 
     /// Continues in the other half. All batches in that half must be durable in the database.
     pub(in crate::store) fn switch_half(&mut self) {
-        (self.half, self.written_bytes) = (self.half_bytes - self.half, 0);
+        self.half = self.half_bytes - self.half;
+        self.written_bytes = 0;
     }
 }
 
@@ -146,8 +146,8 @@ impl Wal {
 pub(in crate::store) fn read(disk: &dyn Disk, path: &Path, next: u64) -> Result<Vec<(u64, Bytes)>, StoreError> {
     let content = files::read(disk, path)?.unwrap_or_default();
     let halves = content.split_at(content.len() / 2);
-    // Either half may have the older batches. The database may already have the first ones of each half, if a
-    // checkpoint was in progress.
+    // Either half can hold the older batches. If a flush was in progress, the database might already have the first
+    // batches of a half.
     let mut found: BTreeMap<u64, Bytes> = batches_in(halves.0).chain(batches_in(halves.1)).collect();
     let batches: Vec<_> = (next..).map_while(|seq| found.remove_entry(&seq)).collect();
     let missing = next + batches.len() as u64;
@@ -237,7 +237,7 @@ fn reserve(disk: &dyn Disk, path: &Path, size_bytes: u64) -> io::Result<()> {
     file.sync_data()
 }
 
-/// The size of a half, for a file that has `found_bytes` and must not get shorter.
+/// The size of a half, given that the file has `found_bytes` and must not shrink.
 fn half_bytes(limits: PurgeLimits, found_bytes: u64) -> u64 {
     let needed_bytes = limits.every_bytes + (limits.every_batches + 1) * BLOCK_BYTES as u64 + MAX_BATCH_BYTES as u64;
     needed_bytes.max(found_bytes / 2).next_multiple_of(BLOCK_BYTES as u64)

@@ -33,8 +33,8 @@ fn serve(
 ) -> Result<(), StoreError> {
     while let Some(operations) = queue.take(max_segment_bytes, engine.is_reclaiming())? {
         if operations.is_empty() {
-            // The queue was interrupted because the database failed, or there is only space to reclaim. After a failure
-            // nothing more may be acknowledged, though the WAL may still accept writes.
+            // Either a failed flush interrupted the queue, or the only work is reclaiming space. After a failure,
+            // nothing more may be acknowledged, even though the WAL might still accept writes.
             engine.wait_for_checkpoint()?;
         }
         let (completions, follow_up) = engine.make_durable(operations)?;

@@ -11,7 +11,7 @@ use redb::{Database, ReadableDatabase, ReadableTable};
 
 use crate::raft::PersistentState;
 use crate::store::disk::file_system::SystemDisk;
-use crate::store::disk::lock::FolderLocks;
+use crate::store::disk::lock::DirLocks;
 use crate::store::disk::page_cache;
 use crate::store::log::database::{self, BATCHES};
 use crate::store::log::engine::stored_peers;
@@ -32,14 +32,14 @@ use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
 /// The check stops listing damaged batches after this many.
 const MAX_DAMAGED_BATCHES: usize = 1000;
 
-/// What the files of a node hold.
+/// The result of checking a node's files.
 #[derive(Debug, Default)]
 pub struct StoreCheck {
     /// The log; `None` when it could not be opened.
     pub log: Option<CheckedLog>,
     /// The peers in the log, ordered. Empty when the log is damaged, since their state cannot be derived then.
     pub peers: Vec<CheckedPeer>,
-    /// The undamaged snapshots, ordered by folder and position.
+    /// The undamaged snapshots, ordered by directory and position.
     pub snapshots: Vec<CheckedSnapshot>,
     /// The undamaged components, and their sizes in bytes.
     pub components: Vec<(Digest, u64)>,
@@ -111,13 +111,13 @@ pub struct DamagedFile {
 }
 
 impl StoreCheck {
-    /// Reads and checks all files in the folders of a stopped node.
+    /// Reads and checks all files in the directories of a stopped node.
     ///
     /// # Errors
-    /// [`StoreError::InUse`] while a node has the log open, [`StoreError::NothingThere`] when the folders hold no files
-    /// of a node. All other errors are in [`damage`](Self::damage).
+    /// [`StoreError::InUse`] while a node has the log open, [`StoreError::NothingThere`] when the directories hold no
+    /// files of a node. All other errors are in [`damage`](Self::damage).
     pub fn run(log_dir: &Path, snapshot_dir: &Path) -> Result<Self, StoreError> {
-        let _locks = FolderLocks::shared(&[log_dir, snapshot_dir])?;
+        let _locks = DirLocks::shared(&[log_dir, snapshot_dir])?;
         let mut check = Self::default();
         // After a failed sync the page cache holds data that is not on the disk, and would hide the damage until the
         // next reboot.
@@ -232,7 +232,7 @@ impl StoreCheck {
         }
     }
 
-    /// The snapshot folder must belong to the same node as the log.
+    /// The snapshot directory must belong to the same node as the log.
     fn owner(&mut self, snapshot_dir: &Path) {
         let Some(node) = self.log.as_ref().map(|log| log.node.clone()) else { return };
         let checked = database::check_owner(&SystemDisk, snapshot_dir, &node);
@@ -269,7 +269,7 @@ impl StoreCheck {
         }
     }
 
-    /// Reads all of a service's state. After a crash it may be ahead of what the log says.
+    /// Reads and verifies a service's whole state. After a crash, it can be newer than the log's record of it.
     fn state(&self, incarnation: Incarnation, path: &Path) -> Result<CheckedSnapshot, StoreError> {
         let metadata = fs::metadata(path).map_err(StoreError::io(path, "measure"))?;
         let checkpoint = StateDatabase::open_stopped(path, true)?;

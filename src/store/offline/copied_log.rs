@@ -1,4 +1,4 @@
-//! Copies the log of a stopped peer for another replica ID, which takes its place.
+//! Copies the log of a stopped peer to a new peer ID, which replaces the old one.
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use crate::store::log::format::{BatchBuilder, Header};
 use crate::store::log::view::View;
 use crate::types::{Incarnation, Index};
 
-/// Bytes of entries in a batch. Purges move whole batches, so these are small.
+/// Size of the entries in one batch, in bytes. Purges move whole batches, so this is small.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A copy to be written.

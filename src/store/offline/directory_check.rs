@@ -1,4 +1,4 @@
-//! Tries whether a node could start on its folders, and changes nothing.
+//! Checks whether a node could start on its directories, without changing anything.
 
 use std::fs;
 use std::io;
@@ -20,11 +20,11 @@ use crate::types::NodeAddr;
 /// The directory in `log_dir` where a node caches the machine code of components.
 pub(crate) const COMPILED_FOLDER: &str = "compiled";
 
-/// The fixed names of what a node keeps directly in its two directories, which may be the same one.
+/// The fixed names of the files that a node keeps at the top of its two directories, which can be the same directory.
 const OWN_NAMES: [&str; 10] = [
     COMPILED_FOLDER,
-    archive::FOLDER,
-    components::FOLDER,
+    archive::DIR_NAME,
+    components::DIR_NAME,
     database::FILE_NAME,
     database::OWNER_FILE_NAME,
     high_water_mark::FILE_NAME,
@@ -34,9 +34,9 @@ const OWN_NAMES: [&str; 10] = [
     wal::FILE_NAME,
 ];
 
-/// Checks that a node with this address could use these folders: that they are its own or new, complete, undamaged,
-/// and open to this process. Reads the whole log, as a start does. Returns whether a node has the folders open now;
-/// then its log cannot be checked.
+/// Checks that a node with this address could use these directories: they must be new or its own, complete, undamaged,
+/// and accessible to this process. Reads the whole log, as startup does. Returns whether a node currently has the
+/// directories open, in which case the log cannot be checked.
 ///
 /// # Errors
 /// The error with which [`Store::open`](crate::store::Store::open) would fail.
@@ -78,14 +78,14 @@ fn check_access(dir: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether a node uses a file of this name. It leaves others alone, such as the `lost+found` at the top of a volume.
+/// Whether a node uses a file with this name. It ignores others, such as `lost+found` at the root of a volume.
 fn is_own(name: &str) -> bool {
-    OWN_NAMES.contains(&name) || files::is_temporary(name) || snapshots::parse_folder_name(name).is_some()
+    OWN_NAMES.contains(&name) || files::is_temporary(name) || snapshots::parse_dir_name(name).is_some()
 }
 
 fn may_use(dir: &Path, rights: Access) -> io::Result<()> {
     if !dir.is_dir() {
-        return Err(io::Error::new(io::ErrorKind::NotADirectory, format!("{} is not a folder", dir.display())));
+        return Err(io::Error::new(io::ErrorKind::NotADirectory, format!("{} is not a directory", dir.display())));
     }
     Ok(access(dir, rights)?)
 }
@@ -106,10 +106,10 @@ mod tests {
 
     #[test]
     fn only_the_files_of_the_node_must_be_accessible() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         // Unlike permissions, a dangling link also stops root.
-        let add_inaccessible = |name| std::os::unix::fs::symlink("nowhere", folder.path().join(name)).unwrap();
-        let check = || check_folders(folder.path(), folder.path(), &"h:1".parse().unwrap());
+        let add_inaccessible = |name| std::os::unix::fs::symlink("nowhere", directory.path().join(name)).unwrap();
+        let check = || check_folders(directory.path(), directory.path(), &"h:1".parse().unwrap());
         add_inaccessible("lost+found");
         add_inaccessible(".snapshot");
         assert!(!check().unwrap());
@@ -119,12 +119,12 @@ mod tests {
 
     #[test]
     fn a_check_refuses_what_a_start_would_refuse_and_creates_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let (log_dir, snapshot_dir) = (folder.path().join("a/log"), folder.path().join("a/snapshots"));
+        let directory = tempfile::tempdir().unwrap();
+        let (log_dir, snapshot_dir) = (directory.path().join("a/log"), directory.path().join("a/snapshots"));
         let [node, other] = ["h:1", "h:2"].map(|node| node.parse::<NodeAddr>().unwrap());
         let check = |node: &NodeAddr| check_folders(&log_dir, &snapshot_dir, node);
         assert!(!check(&node).unwrap());
-        assert!(!folder.path().join("a").exists());
+        assert!(!directory.path().join("a").exists());
 
         let options = StoreOptions {
             log_dir: log_dir.clone(),
@@ -148,7 +148,7 @@ mod tests {
         fs::remove_file(database::path_in(&log_dir)).unwrap();
         assert!(matches!(check(&node), Err(StoreError::Corrupt { .. })));
 
-        let file = folder.path().join("file");
+        let file = directory.path().join("file");
         fs::write(&file, "").unwrap();
         for taken in [&file, &file.join("log")] {
             let refused = check_folders(taken, &snapshot_dir, &node);

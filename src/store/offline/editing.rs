@@ -1,7 +1,7 @@
 //! Changes the files of a stopped node after a disaster: its address, or the members of its clusters.
 //!
-//! All that counts is changed by one transaction of the database, so a crash leaves the files as they were, or as they
-//! are to be. What is written beside the database before that does no harm if the transaction does not follow.
+//! One database transaction makes the whole change, so a crash leaves either the old or the new state. Files that are
+//! written before the transaction are harmless if it never commits.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use super::copied_log::CopiedLog;
 use crate::raft::{LogOutline, Write};
 use crate::store::disk::file_system::{Disk, SystemDisk};
 use crate::store::disk::files;
-use crate::store::disk::lock::FolderLocks;
+use crate::store::disk::lock::DirLocks;
 use crate::store::disk::page_cache;
 use crate::store::log::database::{self, BATCHES, META, META_NODE, OWNER_FILE_NAME};
 use crate::store::log::engine::stored_peers;
@@ -27,7 +27,7 @@ use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
 /// Memory for the page cache of the database, in bytes.
 const CACHE_BYTES: usize = 64 << 20;
 
-/// The files of a stopped node, locked against its start.
+/// The files of a stopped node, locked so that the node cannot start.
 pub struct OfflineStore {
     // Reads the database, so it is dropped first.
     view: View,
@@ -41,14 +41,14 @@ pub struct OfflineStore {
     /// The batches that the database does not have yet.
     wal: Vec<(u64, Bytes)>,
     next_seq: u64,
-    _locks: FolderLocks,
+    _locks: DirLocks,
 }
 
 /// The tables of the database, open for writing.
 type MetaTable<'a> = Table<'a, &'static str, &'static [u8]>;
 type BatchTable<'a> = Table<'a, u64, &'static [u8]>;
 
-/// A peer that is to go on as the only member of its cluster.
+/// A peer that will continue as the only member of its cluster.
 #[derive(Debug)]
 pub struct PeerRecovery {
     /// The peer in the files.
@@ -74,7 +74,7 @@ impl OfflineStore {
         if !path.exists() {
             return Err(StoreError::NothingThere { dir: log_dir.to_owned() });
         }
-        let locks = FolderLocks::exclusive(&[log_dir, snapshot_dir])?;
+        let locks = DirLocks::exclusive(&[log_dir, snapshot_dir])?;
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         page_cache::drop_stale(disk.as_ref(), log_dir, snapshot_dir)?;
         let (database, node, recovered) = database::catch_panics(&path, || {
@@ -113,11 +113,11 @@ impl OfflineStore {
         &self.peers
     }
 
-    /// Gives the node and the members of its clusters other addresses: `addresses` from old to new, and the members on
-    /// these nodes with their new ones.
+    /// Changes the addresses of this node and of the members of its clusters. `addresses` maps old addresses to new
+    /// ones, and `members` gives the new address of each peer on those nodes.
     ///
     /// # Errors
-    /// [`StoreError`]. The node then has its old address.
+    /// After a [`StoreError`], the node keeps its old address.
     pub fn readdress(
         mut self,
         addresses: &BTreeMap<NodeAddr, NodeAddr>,
@@ -127,7 +127,7 @@ impl OfflineStore {
         let node = addresses.get(&self.node).unwrap_or(&self.node).clone();
         self.changes.moved.extend(members);
         rollback_detection::copy_histories(&disk, &self.log_dir, addresses)?;
-        // If the transaction does not follow, the next start writes this file again.
+        // If the transaction never commits, the next start rewrites this file.
         files::remove_file(disk.as_ref(), &self.snapshot_dir.join(OWNER_FILE_NAME))?;
         files::sync_dir(disk.as_ref(), &self.snapshot_dir)?;
         database::catch_panics(&self.path, || {
@@ -139,10 +139,10 @@ impl OfflineStore {
         database::write_owner(&disk, &self.snapshot_dir, &node)
     }
 
-    /// Makes peers the only members of their clusters, with all that is in their logs.
+    /// Makes each of these peers the only member of its cluster, keeping its whole log.
     ///
     /// # Errors
-    /// [`StoreError`]. All peers are as before then.
+    /// After a [`StoreError`], all peers are unchanged.
     pub fn recover(mut self, recoveries: &[PeerRecovery]) -> Result<(), StoreError> {
         let snapshot_of = |peer: &StoredPeer| peer.restored.snapshot.as_ref().map(|meta| meta.position);
         let referring: Vec<_> = self.peers.iter().map(|peer| (peer.incarnation, snapshot_of(peer))).collect();
@@ -179,7 +179,7 @@ impl OfflineStore {
         // The next start removes the snapshots of the former peers.
     }
 
-    /// Changes the tables `meta` and `rounds`, all or nothing.
+    /// Changes the `meta` and `rounds` tables atomically.
     fn change(
         &self,
         change: impl FnOnce(&mut MetaTable<'_>, &mut BatchTable<'_>) -> Result<(), StoreError>,

@@ -1,4 +1,4 @@
-//! Lists all snapshot files in a folder, including those that the log does not refer to.
+//! Lists all snapshot files in a directory, including those that the log does not refer to.
 
 use std::path::{Path, PathBuf};
 
@@ -10,11 +10,11 @@ use crate::store::state;
 use crate::store::{SnapshotHeader, SnapshotReader, StoreError};
 use crate::types::{ClusterId, Incarnation, LogPosition};
 
-/// The files in a snapshot folder.
+/// The files in a snapshot directory.
 #[derive(Default)]
 pub(super) struct SnapshotListing {
     pub(super) snapshots: Vec<FoundSnapshot>,
-    /// The states of services, by their peers.
+    /// The state databases of services, with their peers.
     pub(super) states: Vec<(Incarnation, PathBuf)>,
     pub(super) leftovers: Vec<PathBuf>,
 }
@@ -34,12 +34,12 @@ impl SnapshotListing {
         for name in files::names(disk, snapshot_dir)? {
             if files::is_temporary(&name) {
                 found.leftovers.push(snapshot_dir.join(name));
-            } else if let Some(incarnation) = snapshots::parse_folder_name(&name) {
-                found.folder(disk, &snapshot_dir.join(name), incarnation, None)?;
+            } else if let Some(incarnation) = snapshots::parse_dir_name(&name) {
+                found.add_dir(disk, &snapshot_dir.join(name), incarnation, None)?;
             }
         }
-        for folder in archive::peer_folders(disk, snapshot_dir)? {
-            found.folder(disk, &folder.dir, folder.incarnation, Some(folder.cluster))?;
+        for directory in archive::peer_dirs(disk, snapshot_dir)? {
+            found.add_dir(disk, &directory.dir, directory.incarnation, Some(directory.cluster))?;
         }
         found.leftovers.sort_unstable();
         found.states.sort_unstable();
@@ -49,7 +49,7 @@ impl SnapshotListing {
         Ok(found)
     }
 
-    fn folder(
+    fn add_dir(
         &mut self,
         disk: &dyn Disk,
         dir: &Path,

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The most openings in a history. A node that missed more than these cannot compare, and accepts the history.
+/// Maximum number of openings in a history. A node that has missed more than this cannot compare histories, and accepts
+/// the new one.
 pub(super) const MAX_OPENINGS: usize = 64;
 
-/// The random ID of a store. It changes when the files were found to have gone back in time.
+/// The random ID of a store. It changes when a rollback is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreId(pub u128);
 
@@ -16,8 +17,8 @@ pub(super) struct Opening {
     pub(super) proof: u64,
 }
 
-/// An opening that another node has seen. Sent to its store, it shows whether that has gone back in time. Only the
-/// store can create one.
+/// An opening that another node has seen. When it is sent back to its store, it shows whether that store was rolled
+/// back. Only the store itself can create one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenOpening {
     /// The number of the opening, counted from 1.
@@ -29,7 +30,7 @@ pub struct SeenOpening {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     pub(super) store: StoreId,
-    /// The folder was in use before histories existed.
+    /// The directory was in use before histories existed.
     pub(super) is_adopted: bool,
     /// The number of openings so far.
     pub(super) count: u64,
@@ -56,7 +57,7 @@ impl History {
         self.store
     }
 
-    /// Whether the history is valid. Another node sent it, so it may hold anything.
+    /// Whether the history is well-formed. It comes from another node, so it cannot be trusted.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         (1..=MAX_OPENINGS).contains(&self.last.len()) && self.count >= self.last.len() as u64

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::history::{History, Opening, SeenOpening};
 use crate::types::NodeAddr;
 
-/// The most nodes whose histories are remembered.
+/// Maximum number of nodes whose histories are remembered.
 pub(super) const MAX_NODES: usize = 1024;
-/// The most stores that are remembered per node: a node may get another folder, and later its former one again.
+/// Maximum number of stores remembered per node. A node can switch to another directory and later switch back.
 pub(super) const MAX_STORES: usize = 4;
-/// The most refused openings that are remembered per store.
+/// Maximum number of refused openings remembered per store.
 pub(super) const MAX_REFUSED: usize = 16;
 
 /// The result of comparing a history with the remembered histories of the same node.
@@ -52,7 +52,7 @@ impl KnownHistories {
         let Some(stores) = self.nodes.get(node) else { return HistoryCheck::New };
         let latest = stores.last().and_then(|latest| latest.history.newest());
         let Some(known) = stores.iter().find(|known| known.history.store == history.store) else {
-            // A folder that was in use before histories existed is older than any known history.
+            // A directory that was in use before histories existed is older than any known history.
             return latest.filter(|_| history.is_adopted).map_or(HistoryCheck::Replaced, HistoryCheck::Outdated);
         };
         let (Some(seen), Some(newest)) = (known.history.newest(), history.newest()) else { return HistoryCheck::New };

@@ -38,7 +38,7 @@ fn a_history_that_lacks_what_was_seen_is_outdated() {
         // The store was opened more often since then.
         (history([1, 2, 9, 10, 11, 12]), third),
         (History { store: StoreId(8), ..history([1]) }, HistoryCheck::Replaced),
-        // A copy from before histories existed.
+        // A copy that predates histories.
         (History { store: StoreId(8), is_adopted: true, ..history([1]) }, third),
     ];
     for (history, verdict) in cases {
@@ -81,24 +81,24 @@ fn memory_for_histories_is_bounded() {
     assert_eq!([seen.nodes.len(), stores.len(), stores[0].refused.len()], [MAX_NODES, MAX_STORES, MAX_REFUSED]);
 }
 
-fn open(folder: &Path, is_in_use: bool, number: u64) -> Result<RollbackDetector, StoreError> {
+fn open(directory: &Path, is_in_use: bool, number: u64) -> Result<RollbackDetector, StoreError> {
     let (store, secret) = (u128::from(number), u128::from(number) + 100);
-    RollbackDetector::open(folder, is_in_use, Seeds { store, secret, opening: number })
+    RollbackDetector::open(directory, is_in_use, Seeds { store, secret, opening: number })
 }
 
 #[test]
 fn both_files_survive_a_restart_and_damage_is_an_error() {
-    let folder = tempfile::tempdir().unwrap();
-    let first = open(folder.path(), false, 1).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let first = open(directory.path(), false, 1).unwrap();
     first.remember(&node(), &history([1, 2])).unwrap();
-    let second = open(folder.path(), false, 2).unwrap();
+    let second = open(directory.path(), false, 2).unwrap();
     let History { store, count, last, .. } = second.history();
     assert_eq!((store, count, last.len()), (StoreId(1), 2, 2));
     assert!(matches!(second.judge(&node(), &history([1, 3])), HistoryCheck::Outdated(_)));
     let seeds = Seeds { store: 9, secret: 9, opening: 9 };
     let [outdated, alone] = [5, 6].map(|peer| BTreeSet::from([Incarnation(peer)]));
     second.begin_anew(&outdated, &alone, seeds).unwrap();
-    let third = open(folder.path(), false, 3).unwrap();
+    let third = open(directory.path(), false, 3).unwrap();
     assert_eq!((third.history().store, third.history().count), (StoreId(9), 2));
     let marks = |peer| (third.is_outdated(Incarnation(peer)), third.was_alone(Incarnation(peer)));
     assert_eq!([5, 6, 7].map(marks), [(true, false), (false, true), (false, false)]);
@@ -106,24 +106,24 @@ fn both_files_survive_a_restart_and_damage_is_an_error() {
     assert!(!third.was_alone(Incarnation(6)) && third.history().count == 3);
     assert_eq!(third.known_nodes(), [node()]);
 
-    let path = folder.path().join(OWN_FILE);
+    let path = directory.path().join(OWN_FILE);
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[9] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    assert!(matches!(open(folder.path(), false, 4), Err(StoreError::Corrupt { .. })));
+    assert!(matches!(open(directory.path(), false, 4), Err(StoreError::Corrupt { .. })));
 }
 
 #[test]
 fn a_copy_from_before_an_added_opening_is_outdated_and_knows_whether_it_was_in_use_since() {
-    let folder = tempfile::tempdir().unwrap();
-    let original = open(folder.path(), false, 1).unwrap();
-    let path = folder.path().join(OWN_FILE);
+    let directory = tempfile::tempdir().unwrap();
+    let original = open(directory.path(), false, 1).unwrap();
+    let path = directory.path().join(OWN_FILE);
     let copy = std::fs::read(&path).unwrap();
     let mut seen = KnownHistories::default();
     seen.remember(&node(), &original.history());
     let check = |seen: &KnownHistories, restored: &RollbackDetector| seen.judge(&node(), &restored.history());
     std::fs::write(&path, &copy).unwrap();
-    let restored = open(folder.path(), false, 2).unwrap();
+    let restored = open(directory.path(), false, 2).unwrap();
     assert_eq!(check(&seen, &restored), HistoryCheck::Later, "the original has added nothing since the copy");
 
     original.add_opening(3, Incarnation(5)).unwrap();
@@ -132,24 +132,24 @@ fn a_copy_from_before_an_added_opening_is_outdated_and_knows_whether_it_was_in_u
     assert!(restored.lacks(lacking) && !original.lacks(lacking));
     assert!(!restored.was_opened_since(lacking), "this is the first time");
     std::fs::write(&path, &copy).unwrap();
-    open(folder.path(), false, 2).unwrap();
-    assert!(open(folder.path(), false, 4).unwrap().was_opened_since(lacking));
+    open(directory.path(), false, 2).unwrap();
+    assert!(open(directory.path(), false, 4).unwrap().was_opened_since(lacking));
 }
 
 #[test]
 fn only_an_opening_of_its_own_convinces_a_store_that_it_is_outdated() {
-    let folder = tempfile::tempdir().unwrap();
-    open(folder.path(), false, 1).unwrap();
-    let path = folder.path().join(OWN_FILE);
+    let directory = tempfile::tempdir().unwrap();
+    open(directory.path(), false, 1).unwrap();
+    let path = directory.path().join(OWN_FILE);
     let copy = std::fs::read(&path).unwrap();
-    let seen = open(folder.path(), false, 2).unwrap().history().newest().unwrap();
-    assert!(!open(folder.path(), false, 3).unwrap().lacks(seen));
+    let seen = open(directory.path(), false, 2).unwrap().history().newest().unwrap();
+    assert!(!open(directory.path(), false, 3).unwrap().lacks(seen));
     std::fs::write(&path, copy).unwrap();
-    let restored = open(folder.path(), false, 4).unwrap();
+    let restored = open(directory.path(), false, 4).unwrap();
     assert!(restored.lacks(seen));
     let forged = SeenOpening { number: 2, opening: Opening { random: 5, ..seen.opening } };
     assert!(!restored.lacks(forged) && !restored.lacks(SeenOpening { number: 3, ..seen }));
-    // A copy from before histories existed has no secret to check the proof with.
+    // A copy that predates histories has no secret to check the proof with.
     std::fs::remove_file(&path).unwrap();
-    assert!(open(folder.path(), true, 5).unwrap().lacks(seen));
+    assert!(open(directory.path(), true, 5).unwrap().lacks(seen));
 }

@@ -1,9 +1,9 @@
 //! The archive: copies of the latest snapshots of each peer, `snapshot_dir/archive/<cluster>/<incarnation>/`.
 //!
-//! The store removes a peer's own snapshot when a newer one replaces it, or when the peer is removed. A copy in the
-//! archive stays until the archive holds enough newer ones of the same peer, also after the peer was removed. It is a
-//! copy and not a hard link, so damage to one file does not reach the other, and the archive may be on another file
-//! system.
+//! The store removes a peer's own snapshot when a newer one replaces it or when the peer is removed. An archived copy
+//! stays until the archive holds enough newer copies for the same peer, even if the peer has been removed. Archiving
+//! copies the file instead of hard-linking it, so damage to one file does not affect the other, and the archive can be
+//! on another file system.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::store::snapshot::snapshots;
 use crate::store::{SnapshotReader, StoreError};
 use crate::types::{ClusterId, Incarnation, LogPosition};
 
-pub(in crate::store) const FOLDER: &str = "archive";
+pub(in crate::store) const DIR_NAME: &str = "archive";
 
 /// The archive of a node.
 #[derive(Clone, Debug)]
@@ -25,24 +25,24 @@ pub(in crate::store) struct Archive {
     count: usize,
 }
 
-/// The folder of a peer in the archive.
-pub(in crate::store) struct PeerFolder {
+/// The directory of a peer in the archive.
+pub(in crate::store) struct PeerDir {
     pub(in crate::store) cluster: ClusterId,
     pub(in crate::store) incarnation: Incarnation,
     pub(in crate::store) dir: PathBuf,
 }
 
 impl Archive {
-    /// Opens the archive in a snapshot folder and removes unfinished files. It holds `count` snapshots of each peer;
-    /// with 0 it takes in no new ones and keeps those that are there.
+    /// Opens the archive in a snapshot directory and removes unfinished files. It keeps `count` snapshots per peer. If
+    /// `count` is 0, it accepts no new snapshots and leaves the existing ones alone.
     pub(in crate::store) fn open(disk: Arc<dyn Disk>, snapshot_dir: &Path, count: usize) -> Result<Self, StoreError> {
-        for PeerFolder { dir, .. } in peer_folders(disk.as_ref(), snapshot_dir)? {
+        for PeerDir { dir, .. } in peer_dirs(disk.as_ref(), snapshot_dir)? {
             files::remove_files(disk.as_ref(), &dir, files::is_temporary)?;
         }
-        Ok(Self { disk, root: snapshot_dir.join(FOLDER).into(), count })
+        Ok(Self { disk, root: snapshot_dir.join(DIR_NAME).into(), count })
     }
 
-    /// Whether it takes in snapshots.
+    /// Whether archiving is enabled.
     pub(in crate::store) fn is_on(&self) -> bool {
         self.count > 0
     }
@@ -59,7 +59,7 @@ impl Archive {
         }
         let reader = SnapshotReader::open(self.disk.as_ref(), snapshot, position)?;
         let cluster = self.root.join(reader.header().cluster.to_string());
-        let dir = cluster.join(snapshots::folder_name(incarnation));
+        let dir = cluster.join(snapshots::dir_name(incarnation));
         let name = snapshots::file_name(position);
         files::create_dir(self.disk.as_ref(), &dir)?;
         if !files::names(self.disk.as_ref(), &dir)?.contains(&name) {
@@ -94,21 +94,20 @@ impl Archive {
     }
 }
 
-/// The folders of peers in the archive of a snapshot folder. Folders with other names do not belong to the node and are
-/// skipped.
-pub(in crate::store) fn peer_folders(disk: &dyn Disk, snapshot_dir: &Path) -> Result<Vec<PeerFolder>, StoreError> {
-    let root = snapshot_dir.join(FOLDER);
-    let mut folders = Vec::new();
+/// Lists the peer directories in the archive. Directories with other names do not belong to the node and are skipped.
+pub(in crate::store) fn peer_dirs(disk: &dyn Disk, snapshot_dir: &Path) -> Result<Vec<PeerDir>, StoreError> {
+    let root = snapshot_dir.join(DIR_NAME);
+    let mut directories = Vec::new();
     for cluster_name in files::names(disk, &root)? {
         let Some(cluster) = parse_cluster(&cluster_name) else { continue };
         let dir = root.join(&cluster_name);
         for name in files::names(disk, &dir)? {
-            if let Some(incarnation) = snapshots::parse_folder_name(&name) {
-                folders.push(PeerFolder { cluster, incarnation, dir: dir.join(name) });
+            if let Some(incarnation) = snapshots::parse_dir_name(&name) {
+                directories.push(PeerDir { cluster, incarnation, dir: dir.join(name) });
             }
         }
     }
-    Ok(folders)
+    Ok(directories)
 }
 
 fn parse_cluster(name: &str) -> Option<ClusterId> {

@@ -6,8 +6,8 @@
 //! end    = 0 (4 bytes), checksum (4), number of blocks (8), bytes of data (8)
 //! ```
 //!
-//! Numbers are little-endian. A checksum is the CRC-32 of everything before it in the file and of the data that it
-//! precedes, without other checksums. So a block that is missing, repeated or from another file is detected too.
+//! Numbers are little-endian. Each checksum is the CRC-32 of everything before it in the file and of the data that
+//! follows it, excluding other checksums. This also detects a block that is missing, duplicated or from another file.
 
 use std::path::Path;
 
@@ -22,21 +22,21 @@ use crate::types::{ClusterId, Digest, HashChain, LogPosition};
 pub(in crate::store) const MAGIC: [u8; 8] = *b"zraftsnp";
 const VERSION: u32 = 2;
 
-/// The most data in a block, in bytes.
+/// Maximum size of the data in a block, in bytes.
 pub const MAX_BLOCK_BYTES: usize = 256 << 10;
 
 const START_BYTES: usize = 20;
 const PREFIX_BYTES: usize = 8;
 pub(in crate::store) const END_BYTES: usize = PREFIX_BYTES + Totals::SIZE_BYTES;
 
-/// The header of a snapshot. The store reads from it what a snapshot contains.
+/// Describes the contents of a snapshot file or of a service's checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotHeader {
     /// The cluster that the snapshot belongs to.
     pub cluster: ClusterId,
     /// What Raft needs to continue from it: index, term and membership.
     pub meta: SnapshotMeta,
-    /// The digest of the backend whose state it holds.
+    /// The digest of the component whose state the snapshot holds.
     pub backend: Digest,
     /// The hash chain at its index.
     pub chain: HashChain,
@@ -110,7 +110,7 @@ impl SnapshotEncoder {
 /// Checks a file piece by piece, from its beginning.
 #[derive(Debug)]
 pub(in crate::store) struct Checker {
-    /// The snapshot that the file must be. None if it may be any.
+    /// The expected position of the snapshot, or `None` to accept any.
     position: Option<LogPosition>,
     next: Piece,
     /// The checksum of all pieces so far.
@@ -192,9 +192,11 @@ impl Checker {
         Mark { next: self.next, checksum: self.checksum, totals: self.totals }
     }
 
-    /// Goes back to a mark.
+    /// Rewinds to an earlier mark.
     pub(in crate::store) fn rewind_to(&mut self, mark: Mark) {
-        (self.next, self.checksum, self.totals) = (mark.next, mark.checksum, mark.totals);
+        self.next = mark.next;
+        self.checksum = mark.checksum;
+        self.totals = mark.totals;
     }
 
     /// Whether the file is complete.

@@ -16,7 +16,7 @@ use crate::store::state;
 use crate::store::state::database::{Checkpoint, StateDatabase};
 use crate::types::{Incarnation, LogPosition};
 
-/// Reads a snapshot and checks it while reading.
+/// Reads a snapshot, from a file or from a service's checkpoint, and verifies it while reading.
 #[derive(Debug)]
 pub struct SnapshotReader(Source);
 
@@ -32,15 +32,15 @@ struct FileReader {
     file: Box<dyn DiskFile>,
     path: PathBuf,
     checker: Checker,
-    /// Bytes of the file that are not read yet.
+    /// Number of bytes in the file that have not been read yet.
     left_bytes: u64,
 }
 
-/// Reads the state of a service out of its database, as the snapshot that it stands for.
+/// Reads a checkpoint as a stream of snapshot data.
 struct CheckpointReader {
     checkpoint: Arc<Checkpoint>,
     state: BaseReader,
-    /// About how many bytes are not read yet.
+    /// Approximate number of bytes that have not been read yet.
     left_bytes: u64,
 }
 
@@ -51,11 +51,11 @@ impl SnapshotReader {
         Self::new(file, path, position)
     }
 
-    /// Opens the latest snapshot of a peer whose node is stopped, and checks its header. The log refers to the one at
-    /// `position`; the state of a service may be later, after a crash. Changes no file.
+    /// Opens the latest snapshot of a peer on a stopped node and checks its header. `position` is the snapshot that the
+    /// log refers to; after a crash, a service's checkpoint can be newer. Does not modify any file.
     ///
     /// # Errors
-    /// As [`Snapshots::open`](crate::store::Snapshots::open).
+    /// The same errors as [`Snapshots::open`](crate::store::Snapshots::open).
     pub fn open_in(snapshot_dir: &Path, incarnation: Incarnation, position: LogPosition) -> Result<Self, StoreError> {
         let path = path_in(snapshot_dir, incarnation, position);
         match Self::open(&SystemDisk, &path, position) {
@@ -68,7 +68,7 @@ impl SnapshotReader {
         }
     }
 
-    /// Reads the state of a service.
+    /// Reads a service's checkpoint.
     #[must_use]
     pub fn of_checkpoint(checkpoint: Arc<Checkpoint>) -> Self {
         let state = BaseReader::new(Arc::clone(&checkpoint) as Arc<dyn Base>);
@@ -77,11 +77,11 @@ impl SnapshotReader {
         Self(Source::Checkpoint(CheckpointReader { checkpoint, state, left_bytes }))
     }
 
-    /// Opens a snapshot that may have been copied elsewhere, and checks its header. None if the file begins like no
-    /// snapshot.
+    /// Opens a snapshot file at any path and checks its header. Returns `None` if the file does not start with the
+    /// magic bytes of a snapshot.
     ///
     /// # Errors
-    /// As [`Snapshots::open`](crate::store::Snapshots::open).
+    /// The same errors as [`Snapshots::open`](crate::store::Snapshots::open).
     pub fn open_copy(path: &Path) -> Result<Option<Self>, StoreError> {
         let mut start = [0; MAGIC.len()];
         let mut file = SystemDisk.open(path).map_err(missing_or_io(path))?;
@@ -110,12 +110,13 @@ impl SnapshotReader {
         Ok(Self(Source::File(Box::new(reader))))
     }
 
-    /// Whether it reads a snapshot file.
+    /// Whether the source is a snapshot file.
     pub(in crate::store) fn is_file(&self) -> bool {
         matches!(self.0, Source::File(_))
     }
 
-    /// The header of the snapshot. Its `host` may lack the request IDs: to restore or copy it, use the [full](Self::full_header) one.
+    /// The snapshot's header. Its `host` field might lack the request IDs, so use [`full_header`](Self::full_header) to
+    /// restore or copy the snapshot.
     #[must_use]
     pub fn header(&self) -> &SnapshotHeader {
         match &self.0 {
@@ -124,7 +125,7 @@ impl SnapshotReader {
         }
     }
 
-    /// The header with all request IDs, which may have to be read from a database.
+    /// Returns the header with all request IDs, which might have to be read from a database.
     ///
     /// # Errors
     /// [`StoreError::State`] if the database is damaged.
@@ -135,7 +136,7 @@ impl SnapshotReader {
         }
     }
 
-    /// About how many bytes are not read yet.
+    /// Approximate number of bytes that have not been read yet.
     #[must_use]
     pub fn left_bytes(&self) -> u64 {
         match &self.0 {
@@ -144,12 +145,13 @@ impl SnapshotReader {
         }
     }
 
-    /// The next block of data, at most [`MAX_BLOCK_BYTES`]; `None` once all was read and found intact.
+    /// Returns the next block of data, at most [`MAX_BLOCK_BYTES`], or `None` once everything has been read and
+    /// verified.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`], [`StoreError::Io`]. After an error, drop the reader and discard the data that it
     /// returned.
-    #[expect(clippy::should_implement_trait, reason = "an iterator would go on after an error")]
+    #[expect(clippy::should_implement_trait, reason = "an iterator would continue after an error")]
     pub fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
         match &mut self.0 {
             Source::File(reader) => reader.next(),
@@ -157,7 +159,7 @@ impl SnapshotReader {
         }
     }
 
-    /// Reads and checks the rest of the file.
+    /// Reads and verifies the rest of the snapshot.
     pub(in crate::store) fn verify(mut self) -> Result<(), StoreError> {
         self.full_header()?;
         while self.next()?.is_some() {}
@@ -209,7 +211,7 @@ impl fmt::Debug for CheckpointReader {
     }
 }
 
-/// For `map_err`: an error while opening the snapshot at `path`.
+/// Returns a `map_err` adapter for an error from opening the snapshot at `path`.
 pub(in crate::store) fn missing_or_io(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |error| match error.kind() {
         io::ErrorKind::NotFound => StoreError::SnapshotMissing { path: path.to_owned() },

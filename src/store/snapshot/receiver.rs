@@ -24,7 +24,7 @@ pub struct SnapshotReceiver {
     draft: AtomicFile,
     identity: SnapshotIdentity,
     checker: Checker,
-    /// Received bytes that are not in the file yet: whole pieces, and the beginning of another.
+    /// Received bytes that are not in the file yet: zero or more whole pieces, followed by an incomplete one.
     arrived: Vec<u8>,
     /// How many of these bytes were checked.
     checked: usize,
@@ -33,30 +33,30 @@ pub struct SnapshotReceiver {
 }
 
 impl SnapshotReceiver {
-    /// Resumes the partial file in a folder, if it belongs to the same snapshot file. Removes other partial files.
+    /// Resumes the partial file in a directory, if it belongs to the same snapshot file. Removes other partial files.
     pub(in crate::store) fn open(
         disk: &Arc<dyn Disk>,
-        folder: &Path,
+        directory: &Path,
         target: PathBuf,
         identity: SnapshotIdentity,
     ) -> Result<Self, StoreError> {
         let name = partial_name(&identity);
-        files::remove_files(disk.as_ref(), folder, |other| partial_position(other).is_some() && other != name)?;
+        files::remove_files(disk.as_ref(), directory, |other| partial_position(other).is_some() && other != name)?;
         // Without this sync, a power cut could bring a removed file back beside the new one.
-        files::sync_dir(disk.as_ref(), folder)?;
-        let path = folder.join(name);
+        files::sync_dir(disk.as_ref(), directory)?;
+        let path = directory.join(name);
         let (checker, stored_bytes) = check_stored(disk.as_ref(), &path, &identity)?;
         let draft = AtomicFile::resume(disk, path, target, stored_bytes)?;
         Ok(Self { draft, identity, checker, arrived: Vec::new(), checked: 0, stored_bytes })
     }
 
-    /// How many bytes of the file were received already. The sender continues after them.
+    /// Number of bytes received so far. The sender resumes at this offset.
     #[must_use]
     pub fn received_bytes(&self) -> u64 {
         self.stored_bytes + self.arrived.len() as u64
     }
 
-    /// Adds bytes of the file.
+    /// Appends the next bytes of the file.
     ///
     /// # Errors
     /// [`StoreError::WrongSize`] when there are more than announced, [`StoreError::WrongContent`] when they do not
@@ -108,8 +108,8 @@ impl SnapshotReceiver {
     /// Checks that the file is complete, and makes it durable under its final name.
     ///
     /// # Errors
-    /// [`StoreError::WrongSize`] when it is shorter than announced, [`StoreError::WrongContent`] when it is not a
-    /// complete snapshot at the announced position, [`StoreError::Io`]. The file is removed then.
+    /// [`StoreError::WrongSize`] if the file is shorter than announced, [`StoreError::WrongContent`] if it is not a
+    /// complete snapshot at the announced position, [`StoreError::Io`]. On error, the file is removed.
     pub fn finish(mut self) -> Result<SnapshotFile, StoreError> {
         if let Err(error) = self.check_end() {
             self.draft.discard();
@@ -164,7 +164,8 @@ fn check_stored(disk: &dyn Disk, path: &Path, identity: &SnapshotIdentity) -> Re
             break;
         }
         if checker.is_between_blocks() {
-            (whole_bytes, mark) = (read_bytes, checker.mark());
+            whole_bytes = read_bytes;
+            mark = checker.mark();
         }
     }
     checker.rewind_to(mark);

@@ -1,9 +1,10 @@
 //! Snapshot files, `snapshot_dir/<incarnation>/<index>-<term>.snap`. Their format is in
 //! [`snapshot_format`](crate::store::snapshot::format).
 //!
-//! The state of a service is in a database beside them ([`state_database`](crate::store::state::database)), whose checkpoint takes
-//! the place of the snapshot. It can be read like one. Where a file is needed, to send it to another node or for the
-//! archive, it is written then: an *export*. Exports of a checkpoint are equal, so a transfer can go on with another one.
+//! The state of a service is in a database beside them ([`state_database`](crate::store::state::database)), whose
+//! checkpoint takes the place of the snapshot. It can be read like one. Where a file is needed, to send it to another
+//! node or for the archive, it is written then: an *export*. Exports of a checkpoint are equal, so a transfer can go on
+//! with another one.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -41,21 +42,21 @@ pub struct SnapshotFile {
     pub path: PathBuf,
 }
 
-/// The snapshots of a node's peers. A handle: clones share the folder, and any thread may use them.
+/// A handle to the snapshots of a node's peers. Clones share the directory and can be used from any thread.
 #[derive(Clone, Debug)]
 pub struct Snapshots {
     disk: Arc<dyn Disk>,
     root: Arc<Path>,
     archive: Archive,
     states: Arc<OpenStates>,
-    /// Held while a state is exported, and until the file is open.
+    /// Held from the start of an export until the exported file is open.
     exporting: Arc<Mutex<()>>,
 }
 
 impl Snapshots {
-    /// Opens the folder. The snapshots that the logs refer to must exist; each is archived if a crash prevented that.
-    /// Partially received later snapshots stay, and all other files are removed. The archive holds `archive_count`
-    /// snapshots of each peer.
+    /// Opens the directory. The snapshots that the logs refer to must exist, and are archived now if a crash prevented
+    /// that earlier. Partially received newer snapshots are kept, and all other files are removed. The archive keeps
+    /// `archive_count` snapshots per peer.
     pub(in crate::store) fn open_dir(
         disk: Arc<dyn Disk>,
         root: &Path,
@@ -67,23 +68,23 @@ impl Snapshots {
         let disk = snapshots.disk.as_ref();
         let referenced = || peers.iter().filter_map(|(incarnation, position)| Some((*incarnation, (*position)?)));
         for (incarnation, position) in referenced() {
-            // The state of a service is looked at when its peer starts, and concerns that peer alone.
+            // A service's state is checked when its peer starts, because damage affects only that peer.
             if !snapshots.is_of_service(incarnation)? {
                 snapshots.open(incarnation, position)?;
             }
         }
         let kept: BTreeMap<String, Option<LogPosition>> =
-            peers.iter().map(|(peer, position)| (folder_name(*peer), *position)).collect();
+            peers.iter().map(|(peer, position)| (dir_name(*peer), *position)).collect();
         files::remove_files(disk, root, files::is_temporary)?;
-        for folder in files::names(disk, root)?.iter().filter(|name| parse_folder_name(name).is_some()) {
-            let dir = root.join(folder);
-            match kept.get(folder) {
+        for directory in files::names(disk, root)?.iter().filter(|name| parse_dir_name(name).is_some()) {
+            let dir = root.join(directory);
+            match kept.get(directory) {
                 Some(kept) => files::remove_files(disk, &dir, |name| is_ours(name) && !is_kept(name, *kept))?,
-                None => remove_folder(disk, &dir)?,
+                None => remove_peer_dir(disk, &dir)?,
             }
         }
         for (incarnation, position) in referenced() {
-            // The node works without the copy. To export a state would take long.
+            // A missing archive copy is not fatal. Services are skipped because an export would delay startup.
             if !snapshots.is_of_service(incarnation)?
                 && let Err(error) = snapshots.archive(incarnation, position)
             {
@@ -93,18 +94,18 @@ impl Snapshots {
         Ok(snapshots)
     }
 
-    /// Whether the folder of any peer exists.
+    /// Whether any peer directory exists.
     pub(in crate::store) fn any(disk: &dyn Disk, root: &Path) -> Result<bool, StoreError> {
-        Ok(files::names(disk, root)?.iter().any(|name| parse_folder_name(name).is_some()))
+        Ok(files::names(disk, root)?.iter().any(|name| parse_dir_name(name).is_some()))
     }
 
-    /// The files that may not have been synced, of all peers, and the file that names the node. A snapshot gets its final
-    /// name only once it is synced.
+    /// Lists the files that might not have been synced, including the owner file. Complete snapshots are left out,
+    /// because they are synced before they get their final name.
     pub(in crate::store) fn unsynced_files(disk: &dyn Disk, root: &Path) -> Result<Vec<PathBuf>, StoreError> {
         let mut files = vec![root.join(OWNER_FILE_NAME)];
         let may_be_unsynced = |name: &&String| is_ours(name) && position_of(name).is_none();
-        for folder in files::names(disk, root)?.iter().filter(|name| parse_folder_name(name).is_some()) {
-            let dir = root.join(folder);
+        for directory in files::names(disk, root)?.iter().filter(|name| parse_dir_name(name).is_some()) {
+            let dir = root.join(directory);
             files.extend(files::names(disk, &dir)?.iter().filter(may_be_unsynced).map(|name| dir.join(name)));
         }
         Ok(files)
@@ -144,7 +145,7 @@ impl Snapshots {
         }
     }
 
-    /// The size of a snapshot's file, in bytes. None if there is no file.
+    /// Returns the size of a snapshot's file in bytes, or `None` if there is no file.
     ///
     /// # Errors
     /// [`StoreError::Io`].
@@ -156,8 +157,8 @@ impl Snapshots {
         SnapshotReader::open(self.disk.as_ref(), &self.path(incarnation, position), position)
     }
 
-    /// The state of a service at this position, if the peer's database has it. A snapshot of another state with the same
-    /// position has come later, and takes its place.
+    /// Returns a service's checkpoint if it is at `position`. A snapshot file with the same position but a different
+    /// hash chain arrived later and supersedes the checkpoint, so the result is `None`.
     ///
     /// # Errors
     /// [`StoreError`] if the database cannot be opened or is damaged.
@@ -166,7 +167,7 @@ impl Snapshots {
         incarnation: Incarnation,
         position: LogPosition,
     ) -> Result<Option<Arc<Checkpoint>>, StoreError> {
-        let database = match self.states.open(&self.disk, &self.folder(incarnation), incarnation) {
+        let database = match self.states.open(&self.disk, &self.dir(incarnation), incarnation) {
             Ok(None) => return Ok(None),
             database => database,
         };
@@ -175,7 +176,7 @@ impl Snapshots {
             file => Some(file?),
         };
         let checkpoint = match database.and_then(|open| open.map(|database| database.checkpoint()).transpose()) {
-            // The leader has sent the file because the database is damaged.
+            // The leader sent the file because the database is damaged.
             Err(error) if file.is_some() && error.damage().is_some() => None,
             checkpoint => checkpoint?,
         };
@@ -186,8 +187,8 @@ impl Snapshots {
         Ok(checkpoint.filter(is_current).map(Arc::new))
     }
 
-    /// Why the state of a service is not here though the log goes on from it at this position. None if it is here, or if
-    /// the peer runs no service.
+    /// Explains why a service's state is unavailable even though the log continues from it at `position`. Returns
+    /// `None` if the state is available or the peer does not run a service.
     #[must_use]
     pub fn lost_state(&self, incarnation: Incarnation, position: LogPosition) -> Option<String> {
         if !self.is_of_service(incarnation).unwrap_or_default() {
@@ -206,31 +207,31 @@ impl Snapshots {
         }
     }
 
-    /// Sets the function that is called when the state of a peer's service is found damaged. It is called once for each file,
-    /// on the thread that has found the damage, and must not use the store. Only the first function that is set counts.
+    /// Sets the callback for damage in a service's state. It is called once per file, on the thread that found the
+    /// damage, and must not use the store. Only the first callback that is set takes effect.
     pub fn on_damage(&self, listener: impl Fn(Incarnation) + Send + Sync + 'static) {
         self.states.damage_listener.set(Box::new(listener));
     }
 
-    /// What is wrong with the state of a peer's service, if it was found damaged since it was last replaced.
+    /// Describes any damage found in a service's state since it was last replaced.
     #[must_use]
     pub fn damage(&self, incarnation: Incarnation) -> Option<String> {
         self.damage_mark(incarnation).reason().map(str::to_owned)
     }
 
-    /// Records that the snapshot at `position`, which was to replace the state of a peer's service, cannot be imported. The
-    /// peer's state counts as damaged until another one replaces it.
+    /// Records that the snapshot at `position`, which was meant to replace a service's state, cannot be imported. The
+    /// peer's state counts as damaged until it is replaced.
     pub fn reject_state(&self, incarnation: Incarnation, position: LogPosition, reason: &str) {
         let path = self.path(incarnation, position);
         self.damage_mark(incarnation).set(format!("{} cannot be imported: {reason}", path.display()));
     }
 
-    /// Makes the commits of services fail that wait for room on the disk, so that the node can stop.
+    /// Aborts service commits that are waiting for disk space, so that the node can stop.
     pub fn cancel_waiting_commits(&self) {
         self.states.cancel_waiting();
     }
 
-    /// Whether a commit or a migration of a service waits for room on the disk. Does not block.
+    /// Whether a service's commit or migration is waiting for disk space. Does not block.
     #[must_use]
     pub fn is_waiting_for_space(&self, incarnation: Incarnation) -> bool {
         self.states.is_waiting_for_space(incarnation)
@@ -241,50 +242,50 @@ impl Snapshots {
     }
 
     pub(in crate::store) fn state_path(&self, incarnation: Incarnation) -> PathBuf {
-        self.folder(incarnation).join(state::database::FILE_NAME)
+        self.dir(incarnation).join(state::database::FILE_NAME)
     }
 
-    /// A new name for a file that the next start removes.
+    /// Returns a new path for a temporary file, which the next start removes.
     pub(in crate::store) fn temporary_path(&self) -> PathBuf {
         files::temporary_name(&self.root.join("backup"))
     }
 
-    /// The peers that have the database of a service.
+    /// Lists the peers that have a state database.
     pub(in crate::store) fn peers_with_state(&self) -> Result<Vec<Incarnation>, StoreError> {
         let names = files::names(self.disk.as_ref(), &self.root)?;
-        let peers = names.iter().filter_map(|name| parse_folder_name(name));
+        let peers = names.iter().filter_map(|name| parse_dir_name(name));
         Ok(peers.filter(|peer| self.has_state(*peer).unwrap_or_default()).collect())
     }
 
-    /// Starts to write the database for the state of a service.
+    /// Starts to write a new state database for a service.
     ///
     /// # Errors
     /// [`StoreError`].
     pub fn load_state(&self, incarnation: Incarnation) -> Result<StateLoader, StoreError> {
-        let folder = self.folder(incarnation);
-        files::create_dir(self.disk.as_ref(), &folder)?;
-        self.states.load(&self.disk, &folder, incarnation, None)
+        let directory = self.dir(incarnation);
+        files::create_dir(self.disk.as_ref(), &directory)?;
+        self.states.load(&self.disk, &directory, incarnation, None)
     }
 
-    /// Moves the state of a service to a smaller file if most of the present one is free, and returns the checkpoint to go
-    /// on with. `checkpoint` is the latest, and its entries take `entries_bytes`.
+    /// Moves a service's state to a smaller file if most of the current file is free space, and returns the checkpoint
+    /// to continue with. `checkpoint` must be the latest one, and `entries_bytes` the size of its entries.
     ///
     /// # Errors
-    /// [`StoreError`] if nobody knows which file is the peer's.
+    /// A [`StoreError`] if it is unknown whether the old or the new file is now the peer's database.
     pub fn shrink_state(
         &self,
         incarnation: Incarnation,
         checkpoint: Checkpoint,
         entries_bytes: u64,
     ) -> Result<Checkpoint, StoreError> {
-        let folder = self.folder(incarnation);
-        let begin = |original: &_| self.states.load(&self.disk, &folder, incarnation, Some(original));
+        let directory = self.dir(incarnation);
+        let begin = |original: &_| self.states.load(&self.disk, &directory, incarnation, Some(original));
         compaction::shrink(checkpoint, entries_bytes, begin)
     }
 
-    /// Whether the peer runs a service, whose state may be missing.
+    /// Whether the peer runs a service. This is true even if its state is missing.
     fn is_of_service(&self, incarnation: Incarnation) -> Result<bool, StoreError> {
-        let marker = self.folder(incarnation).join(state::database::MARKER_NAME);
+        let marker = self.dir(incarnation).join(state::database::MARKER_NAME);
         Ok(self.has_state(incarnation)? || files::size_bytes(self.disk.as_ref(), &marker)?.is_some())
     }
 
@@ -292,16 +293,17 @@ impl Snapshots {
         Ok(files::size_bytes(self.disk.as_ref(), &self.state_path(incarnation))?.is_some())
     }
 
-    /// How many bytes [`open_raw`](Self::open_raw) will write, if it has to export the snapshot first.
+    /// Estimates how many bytes [`open_raw`](Self::open_raw) has to write to export the snapshot. Returns 0 if the file
+    /// exists.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open).
+    /// The same errors as [`open`](Self::open).
     pub fn export_bytes(&self, incarnation: Incarnation, position: LogPosition) -> Result<u64, StoreError> {
         let reader = self.open(incarnation, position)?;
         Ok(if reader.is_file() { 0 } else { reader.left_bytes() })
     }
 
-    /// Writes the file of a snapshot that is in the database alone.
+    /// Writes a checkpoint to a snapshot file, unless the file exists.
     fn export(&self, incarnation: Incarnation, position: LogPosition) -> Result<(), StoreError> {
         let mut reader = self.open(incarnation, position)?;
         if reader.is_file() {
@@ -314,7 +316,8 @@ impl Snapshots {
         writer.finish().map(drop)
     }
 
-    /// Removes the file of a snapshot if the database has it as well. Whoever has the file open can read it to its end.
+    /// Removes a snapshot file if the state database covers it. Readers that have the file open can still read all of
+    /// it.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -323,20 +326,20 @@ impl Snapshots {
             return Ok(());
         }
         let _exporting = self.exporting.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(database) = self.states.open(&self.disk, &self.folder(incarnation), incarnation)? else {
+        let Some(database) = self.states.open(&self.disk, &self.dir(incarnation), incarnation)? else {
             return Ok(());
         };
-        // A snapshot that another node has sent is not in the database yet.
+        // A snapshot received from another node is not in the database yet.
         if database.checkpoint()?.header().meta.position.index < position.index {
             return Ok(());
         }
         let unwanted = file_name(position);
-        files::remove_large_files(self.disk.as_ref(), &self.folder(incarnation), |name| name == unwanted)
+        files::remove_large_files(self.disk.as_ref(), &self.dir(incarnation), |name| name == unwanted)
     }
 
-    /// Opens a snapshot of the peer for sending, and writes its file first if there is none. It is not checked here, since
-    /// the receiver checks it. Returns a file of this machine's file system, whatever the [`Disk`], and its identity. The
-    /// file can be read to its end even if it is removed meanwhile.
+    /// Opens a peer's snapshot file for sending, exporting it first if necessary, and returns it with its identity. The
+    /// content is not verified, because the receiver does that. The file is always opened on the real file system,
+    /// regardless of the [`Disk`](crate::store::Disk), and stays readable even if it is removed.
     ///
     /// # Errors
     /// [`StoreError::SnapshotMissing`], [`StoreError::Corrupt`], [`StoreError::State`], [`StoreError::Io`].
@@ -367,9 +370,8 @@ impl Snapshots {
         Ok((file, identity.ok_or_else(|| StoreError::corrupt(&path, "it is cut short"))?))
     }
 
-    /// Starts to receive a snapshot for the peer, or resumes an interrupted transfer: the file that
-    /// [`open_raw`](Self::open_raw) returned on another node. Reads the part that is already here. Only one snapshot
-    /// may be received for a peer at a time.
+    /// Starts or resumes receiving the file that [`open_raw`](Self::open_raw) returned on another node. Verifies the
+    /// part that was already received. A peer must receive only one snapshot at a time.
     ///
     /// # Errors
     /// [`StoreError::Io`].
@@ -378,12 +380,12 @@ impl Snapshots {
         incarnation: Incarnation,
         identity: SnapshotIdentity,
     ) -> Result<SnapshotReceiver, StoreError> {
-        let folder = self.folder(incarnation);
-        files::create_dir(self.disk.as_ref(), &folder)?;
-        SnapshotReceiver::open(&self.disk, &folder, self.path(incarnation, identity.position), identity)
+        let directory = self.dir(incarnation);
+        files::create_dir(self.disk.as_ref(), &directory)?;
+        SnapshotReceiver::open(&self.disk, &directory, self.path(incarnation, identity.position), identity)
     }
 
-    /// The free space on the folder's disk, in bytes.
+    /// The free space on the directory's disk, in bytes.
     ///
     /// # Errors
     /// [`StoreError::Io`].
@@ -395,8 +397,8 @@ impl Snapshots {
     /// limit. Call it once the write that refers to the snapshot is durable.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] when the snapshot or its copy is damaged, [`StoreError::SnapshotMissing`],
-    /// [`StoreError::Io`]. The archive is unchanged then.
+    /// [`StoreError::Corrupt`] if the snapshot or its copy is damaged, [`StoreError::SnapshotMissing`],
+    /// [`StoreError::Io`]. On error, the archive is unchanged.
     pub fn archive(&self, incarnation: Incarnation, position: LogPosition) -> Result<(), StoreError> {
         if !self.archive.is_on() {
             return Ok(());
@@ -410,9 +412,9 @@ impl Snapshots {
         if has_state { self.remove_export(incarnation, position) } else { Ok(()) }
     }
 
-    /// Removes the peer's snapshots before `keep`, and partially received ones up to it. Call it once the write that
-    /// refers to `keep` is durable. Later snapshots stay: they may have been received already, with their write still
-    /// to come. Large files are removed slowly, so that the disk can serve others.
+    /// Removes the peer's snapshots before `keep`, and partial ones up to `keep`. Call it once the write that refers to
+    /// `keep` is durable. Newer snapshots stay, because the write that refers to a received snapshot might still be
+    /// pending. Large files are removed gradually to keep the disk responsive.
     ///
     /// # Errors
     /// [`StoreError::Io`].
@@ -421,7 +423,7 @@ impl Snapshots {
             position_of(name).is_some_and(|position| position.index < keep.index)
                 || partial_position(name).is_some_and(|position| position.index <= keep.index)
         };
-        files::remove_large_files(self.disk.as_ref(), &self.folder(incarnation), goes)
+        files::remove_large_files(self.disk.as_ref(), &self.dir(incarnation), goes)
     }
 
     /// Removes one snapshot of the peer. No write may refer to it.
@@ -430,26 +432,26 @@ impl Snapshots {
     /// [`StoreError::Io`].
     pub fn remove_one(&self, incarnation: Incarnation, position: LogPosition) -> Result<(), StoreError> {
         let unwanted = file_name(position);
-        files::remove_files(self.disk.as_ref(), &self.folder(incarnation), |name| name == unwanted)
+        files::remove_files(self.disk.as_ref(), &self.dir(incarnation), |name| name == unwanted)
     }
 
-    /// Gives another peer this snapshot too, durably on return. Both share the bytes of the file, or of the database, if
-    /// the file system allows. Only one of the two may run later.
+    /// Shares a snapshot with another peer. Durable on return. The file, or the database, is hard-linked if the file
+    /// system allows it, so only one of the two peers may run afterwards.
     pub(in crate::store) fn link(
         &self,
         from: Incarnation,
         to: Incarnation,
         position: LogPosition,
     ) -> Result<(), StoreError> {
-        files::create_dir(self.disk.as_ref(), &self.folder(to))?;
+        files::create_dir(self.disk.as_ref(), &self.dir(to))?;
         for name in [&file_name(position)[..], state::database::FILE_NAME, state::database::MARKER_NAME] {
-            let (source, target) = (self.folder(from).join(name), self.folder(to).join(name));
+            let (source, target) = (self.dir(from).join(name), self.dir(to).join(name));
             if source.exists() && fs::hard_link(&source, &target).is_err() {
                 let copied = fs::copy(&source, &target).and_then(|_| File::open(&target)?.sync_all());
                 copied.map_err(StoreError::io(&target, "write"))?;
             }
         }
-        files::sync_dir(self.disk.as_ref(), &self.folder(to))
+        files::sync_dir(self.disk.as_ref(), &self.dir(to))
     }
 
     /// Removes all snapshots of the peer, including unfinished ones.
@@ -457,17 +459,17 @@ impl Snapshots {
     /// # Errors
     /// [`StoreError::Io`].
     pub fn remove(&self, incarnation: Incarnation) -> Result<(), StoreError> {
-        self.states.remove(&self.disk, &self.folder(incarnation), incarnation)?;
-        remove_folder(self.disk.as_ref(), &self.folder(incarnation))
+        self.states.remove(&self.disk, &self.dir(incarnation), incarnation)?;
+        remove_peer_dir(self.disk.as_ref(), &self.dir(incarnation))
     }
 
     fn draft(&self, incarnation: Incarnation, position: LogPosition) -> Result<AtomicFile, StoreError> {
-        files::create_dir(self.disk.as_ref(), &self.folder(incarnation))?;
+        files::create_dir(self.disk.as_ref(), &self.dir(incarnation))?;
         AtomicFile::create(&self.disk, self.path(incarnation, position))
     }
 
-    fn folder(&self, incarnation: Incarnation) -> PathBuf {
-        folder_in(&self.root, incarnation)
+    fn dir(&self, incarnation: Incarnation) -> PathBuf {
+        dir_in(&self.root, incarnation)
     }
 
     fn path(&self, incarnation: Incarnation, position: LogPosition) -> PathBuf {
@@ -505,7 +507,7 @@ impl SnapshotWriter {
     /// Completes the snapshot and makes it durable under its final name. It replaces a snapshot at the same position.
     ///
     /// # Errors
-    /// [`StoreError::Io`]. The file is removed then.
+    /// [`StoreError::Io`]. On error, the file is removed.
     pub fn finish(mut self) -> Result<SnapshotFile, StoreError> {
         if !self.block.is_empty() {
             self.write_block()?;
@@ -529,23 +531,23 @@ impl SnapshotWriter {
 
 /// The path of a peer's own snapshot.
 pub(in crate::store) fn path_in(root: &Path, incarnation: Incarnation, position: LogPosition) -> PathBuf {
-    folder_in(root, incarnation).join(file_name(position))
+    dir_in(root, incarnation).join(file_name(position))
 }
 
-/// The path of a peer's folder.
-pub(in crate::store) fn folder_in(root: &Path, incarnation: Incarnation) -> PathBuf {
-    root.join(folder_name(incarnation))
+/// The path of a peer's directory.
+pub(in crate::store) fn dir_in(root: &Path, incarnation: Incarnation) -> PathBuf {
+    root.join(dir_name(incarnation))
 }
 
-/// The name of a peer's folder.
-pub(in crate::store) fn folder_name(incarnation: Incarnation) -> String {
+/// The name of a peer's directory.
+pub(in crate::store) fn dir_name(incarnation: Incarnation) -> String {
     format!("{:016x}", incarnation.0)
 }
 
-/// The peer that a folder belongs to; `None` if the name is not that of a peer's folder.
-pub(in crate::store) fn parse_folder_name(name: &str) -> Option<Incarnation> {
+/// The peer that a directory belongs to; `None` if the name is not that of a peer's directory.
+pub(in crate::store) fn parse_dir_name(name: &str) -> Option<Incarnation> {
     let incarnation = Incarnation(u64::from_str_radix(name, 16).ok()?);
-    (folder_name(incarnation) == name).then_some(incarnation)
+    (dir_name(incarnation) == name).then_some(incarnation)
 }
 
 pub(in crate::store) fn file_name(position: LogPosition) -> String {
@@ -559,12 +561,12 @@ pub(in crate::store) fn position_of(name: &str) -> Option<LogPosition> {
     (file_name(position) == name).then_some(position)
 }
 
-/// Whether this module created a file of that name in a peer's folder.
+/// Whether the store creates files with this name in a peer's directory.
 fn is_ours(name: &str) -> bool {
     is_state(name) || position_of(name).is_some() || partial_position(name).is_some() || files::is_temporary(name)
 }
 
-/// Whether a file is the peer's current snapshot, part of a later one, or the state of a service.
+/// Whether a file is the peer's current snapshot, part of a newer one, or a service's state.
 fn is_kept(name: &str, snapshot: Option<LogPosition>) -> bool {
     let index = snapshot.map(|position| position.index);
     is_state(name)
@@ -576,12 +578,12 @@ fn is_state(name: &str) -> bool {
     name == state::database::FILE_NAME || name == state::database::MARKER_NAME
 }
 
-/// Removes the files that this module created in a peer's folder, and the folder, if it is empty then.
-fn remove_folder(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
+/// Removes the store's files from a peer's directory, and then the directory itself if it is empty.
+fn remove_peer_dir(disk: &dyn Disk, dir: &Path) -> Result<(), StoreError> {
     files::remove_files(disk, dir, is_ours)?;
     match disk.remove_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
-            tracing::warn!(path = %dir.display(), "cannot remove the folder of a removed peer: it holds other files");
+            tracing::warn!(path = %dir.display(), "cannot remove the directory of a removed peer: it holds other files");
             Ok(())
         }
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(StoreError::io(dir, "remove")(error)),

@@ -1,19 +1,19 @@
-//! Gives disk space back after large deletions from the state of a service, and after slow backups.
+//! Reclaims disk space after large deletions from a service's state, and after slow backups.
 //!
-//! redb uses the pages of deleted entries again, but the file stays as large as it was, and only a database that nobody
-//! reads can be compacted. So the entries are copied into a new file, which takes the place of the old one. That happens on
-//! the thread that commits changes. Calls continue until their changes fill the memory, and the old file stays readable.
+//! redb reuses the pages of deleted entries but does not shrink the file, and it can only compact a database that has
+//! no readers. So the entries are copied into a new file, which replaces the old one. The copy runs on the commit
+//! thread. Calls continue until their changes fill the memory budget, and the old file stays readable.
 //!
-//! A file is copied after a commit if its entries take no more than a quarter of the most that they took in it. Then the
-//! copy writes less than what was deleted.
+//! A file is copied after a commit if its entries have shrunk to a quarter of their peak size or less. The copy then
+//! writes less than was deleted.
 //!
-//! A backup or an export keeps the pages of its checkpoint from being used again, so the file grows by all that is written
-//! meanwhile. It is also copied once it has grown in that way by the size of its entries. The reader keeps the old file, which
-//! grows no further and is freed when the reader ends.
+//! A backup or an export pins the pages of its checkpoint, so the file grows by everything that is written in the
+//! meantime. A file is also copied once it has grown this way by the size of its entries. The reader keeps the old
+//! file, which stops growing and is freed when the reader finishes.
 //!
 //! The header and the rows of request IDs count as entries here.
 //!
-//! Small files stay, and so do all while the disk lacks room for the copy.
+//! Small files are never copied, and no file is copied while the disk lacks space for the copy.
 
 use std::sync::Arc;
 
@@ -24,18 +24,19 @@ use crate::store::{StateLoader, StoreError};
 /// Smaller files are not copied.
 const MIN_FILE_BYTES: u64 = 16 << 20;
 
-/// A file is copied once its entries took so many times more than they do now.
+/// A file is copied once the peak size of its entries is this many times their current size.
 const MIN_RATIO: u64 = 4;
 
-/// A file is also copied if it is so many times as long as its entries, whatever the cause. Rewriting all entries again and
-/// again makes it up to twelve times as long, with its sparse end.
+/// A file is also copied if it is this many times larger than its entries, whatever the cause. Repeatedly rewriting all
+/// entries makes it up to twelve times larger, counting its sparse tail.
 const MAX_FILE_RATIO: u64 = 16;
 
-/// Copies the latest checkpoint of a peer if most of its file is free, and returns the one to go on with. `begin` begins the
-/// copy of a database.
+/// Copies a peer's latest checkpoint if most of its file is free space, and returns the checkpoint to continue with.
+/// `begin` creates the loader for the copy.
 ///
 /// # Errors
-/// [`StoreError`] if nobody knows which file is the peer's. If the copy fails before that, the old file stays.
+/// A [`StoreError`] if it is unknown whether the old or the new file is now the peer's database. If the copy fails
+/// earlier, the old file stays in use and no error is returned.
 pub(in crate::store) fn shrink(
     checkpoint: Checkpoint,
     entries_bytes: u64,
@@ -69,7 +70,7 @@ fn is_due(checkpoint: &Checkpoint, entries_bytes: u64) -> Result<bool, StoreErro
     if !is_mostly_deleted && !was_pinned && file_bytes / MAX_FILE_RATIO < entries_bytes {
         return Ok(false);
     }
-    // The copy takes up to twice the size of the entries. The log needs room as well.
+    // The copy takes up to twice the size of the entries, and the log needs space too.
     let needed_bytes = 3 * entries_bytes + MIN_FILE_BYTES;
     Ok(file_bytes >= MIN_FILE_BYTES && checkpoint.free_bytes()? >= needed_bytes)
 }
@@ -78,7 +79,7 @@ fn copy(checkpoint: &Arc<Checkpoint>, loader: &mut StateLoader) -> Result<Checkp
     let mut reader = BaseReader::new(Arc::clone(checkpoint) as Arc<dyn Base>);
     while let Some(entries) = reader.next_entries().map_err(|reason| checkpoint.reject(&reason))? {
         entries.into_iter().try_for_each(|(key, value)| loader.insert(key, value))?;
-        // Others may wait for the processor.
+        // Other threads might be waiting for the CPU.
         std::thread::yield_now();
     }
     for row in checkpoint.request_id_rows().map_err(|reason| checkpoint.reject(&reason))? {

@@ -1,8 +1,8 @@
-//! Remembers that the state of a service is damaged, and reports it.
+//! Records and reports damage in a service's state.
 //!
-//! Damage may be found on any thread: by a call, a commit, a backup, a transfer or the scrub. The peer's machine may be idle
-//! or unloaded then, so the node is notified at once. The mark lasts until another file replaces the damaged one, also if
-//! the database is closed meanwhile.
+//! Any thread can find damage: a call, a commit, a backup, a transfer or the scrub. The peer's machine might be idle or
+//! unloaded at that point, so the node is notified immediately. The mark lasts until the damaged file is replaced, even
+//! if the database is closed in between.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -10,20 +10,20 @@ use std::sync::{Arc, OnceLock};
 use crate::store::StoreError;
 use crate::types::Incarnation;
 
-/// The function to call when a peer's state is found damaged, once the node has set one.
+/// The callback for damage in a peer's state, once the node has set one.
 #[derive(Default)]
 pub(in crate::store) struct DamageListener(OnceLock<Box<dyn Fn(Incarnation) + Send + Sync>>);
 
-/// What is wrong with one file.
+/// Records whether one file is damaged, and how.
 #[derive(Debug, Default)]
 pub(in crate::store) struct DamageMark {
     reason: OnceLock<String>,
-    /// None for a file that belongs to no running peer.
+    /// `None` if the file does not belong to a running peer.
     report_to: Option<(Arc<DamageListener>, Incarnation)>,
 }
 
 impl DamageListener {
-    /// Only the first function counts.
+    /// Sets the callback. Later calls have no effect.
     pub(in crate::store) fn set(&self, listener: Box<dyn Fn(Incarnation) + Send + Sync>) {
         let _ = self.0.set(listener);
     }
@@ -44,7 +44,7 @@ impl DamageMark {
         self.reason.get().map(String::as_str)
     }
 
-    /// Marks the file as damaged. The first reason stays, since it is the cause of the others.
+    /// Marks the file as damaged. Only the first reason is kept, because later ones follow from it.
     pub(in crate::store) fn set(&self, reason: String) {
         if self.reason.set(reason).is_ok()
             && let Some((listener, peer)) = &self.report_to

@@ -1,7 +1,7 @@
-//! The database of a service's state, `snapshot_dir/<incarnation>/state.redb`.
+//! The database that holds a service's state, `snapshot_dir/<incarnation>/state.redb`.
 //!
-//! It has the state as of one entry, a *checkpoint*, which takes the place of a snapshot file. The next checkpoint is one
-//! transaction with what has changed since, so a crash leaves one of the two. The log has the rest.
+//! It holds one checkpoint. The next checkpoint is a single transaction with the changes since then, so a crash leaves
+//! one or the other.
 //!
 //! | table | row |
 //! |---|---|
@@ -9,20 +9,20 @@
 //! | `request_ids` | a remembered write with a request ID (`state_request_ids`) |
 //! | `meta` | `version` of these tables; `checkpoint`, the [`SnapshotHeader`]; `peak_bytes`, the most that the rows took; `request_ids_bytes` |
 //!
-//! The version is 2 while `request_ids` has rows, so that a release which would overlook them refuses the file. Otherwise it is
-//! 1, and request IDs, if there are any, are in the header.
+//! The version is 2 while `request_ids` has rows, so that a release that would ignore them refuses the file. Otherwise
+//! it is 1, and any request IDs are in the header.
 //!
-//! A start must not read all of a large state, so each page is verified when it is read (`verified_storage`). A checksum in
-//! front of each value also covers its time in the cache. Commits have two phases and keep the map of free pages, since redb
-//! would otherwise read the whole file after a crash.
+//! Startup must not read a large state in full, so each page is verified when it is read (`verified_storage`). A
+//! checksum in front of each value also protects it while it is cached. Commits use two phases and persist the map of
+//! free pages, because redb would otherwise scan the whole file after a crash.
 //!
-//! An open file is shared by all who need it (`open_states`): the peer's machine, backups, and whoever sends it to another
-//! node. Each holds a [`Checkpoint`], which stays as it is. Its pages are used again once nobody holds it, and
-//! `state_space` gives them back if there are many.
+//! The peer's machine, backups and snapshot transfers share one open database (`open`). Each holds an immutable
+//! [`Checkpoint`](crate::store::Checkpoint). redb reuses a checkpoint's pages once it is dropped, and `compaction`
+//! returns them to the file system if there are many.
 //!
-//! A database that is missing or damaged stops nobody: its peer gets the state from the leader (`state_damage`).
+//! A missing or damaged database does not stop the node: the peer fetches the state from the leader (`damage`).
 //!
-//! redb cannot be used after a failed write, so a commit that finds the disk full waits for room (`space_wait`).
+//! redb cannot be used after a failed write, so a commit that finds the disk full waits for space (`space_wait`).
 
 use std::fmt;
 use std::io;
@@ -56,7 +56,7 @@ use crate::types::LogPosition;
 
 pub(in crate::store) const FILE_NAME: &str = "state.redb";
 
-/// An empty file beside it. It tells that a peer without a database has lost it.
+/// An empty marker file beside the database. A peer that has the marker but no database has lost its state.
 pub(in crate::store) const MARKER_NAME: &str = "service";
 
 pub(in crate::store) const ENTRIES_NAME: &str = "entries";
@@ -71,38 +71,39 @@ const VERSION: u32 = 2;
 
 const CHECKSUM_BYTES: usize = 4;
 
-/// The page cache of each open database, in bytes. The system's cache has more where there is memory for it. In unit tests
-/// it is so small that their reads reach the file.
+/// Size of each open database's page cache, in bytes. The OS page cache adds to it if memory allows. Unit tests use a
+/// tiny cache so that their reads reach the file.
 const CACHE_BYTES: usize = if cfg!(test) { 64 << 10 } else { 32 << 20 };
 
-/// A range returns no more entries once it has so many bytes: values may be large.
+/// A range read stops once its values total this many bytes, because values can be large.
 const MAX_PAGE_BYTES: usize = 1 << 20;
 
-/// The file is synced each time this much was written. One sync of all that a commit writes would delay those of the log.
+/// The file is synced after every this many written bytes. Syncing a whole commit in one go would delay the log's
+/// syncs.
 const SYNC_STEP_BYTES: u64 = 2 << 20;
 
-/// Up to this size, a file is not taken to have free pages.
+/// A file up to this size is assumed to have no free pages.
 const SMALL_FILE_BYTES: u64 = 32 << 20;
 
 /// An open database.
 pub(in crate::store) struct StateDatabase {
-    /// None while it is being dropped.
+    /// `None` only during `drop`.
     database: Option<Database>,
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// What is wrong with the file, once somebody has noticed it.
+    /// Records any damage found in the file.
     damage: Arc<DamageMark>,
     space_wait: Arc<SpaceWait>,
-    /// The entries of all checkpoints that somebody may still hold.
+    /// The entry tables of all checkpoints that might still be in use.
     readers: Mutex<Vec<Weak<EntryTable>>>,
-    /// How much the file has grown in commits during which somebody held an older checkpoint, in bytes.
+    /// How much the file has grown during commits while an older checkpoint was in use, in bytes.
     pinned_bytes: AtomicU64,
-    /// Tells the next one who wants to open the file when it is closed.
+    /// Wakes a thread that is waiting to reopen the file once it is closed.
     _closing: Closing,
 }
 
 impl StateDatabase {
-    /// Opens the file `present`, or creates it. Its final path is `path`.
+    /// Opens or creates the file at `present`. Its final path is `path`.
     pub(in crate::store) fn open(
         disk: &Arc<dyn Disk>,
         present: &Path,
@@ -112,8 +113,8 @@ impl StateDatabase {
         Self::open_with(disk, present, path, Arc::default(), closing)
     }
 
-    /// Creates an empty database on the same disk, which is removed when it is closed. Its writes stop waiting for space
-    /// when those of this one do, and its damage counts as this one's.
+    /// Creates an empty database on the same disk, which is removed when it is closed. It shares this database's space
+    /// wait and damage mark.
     pub(in crate::store) fn create_temporary(&self) -> Result<Self, StoreError> {
         let path = files::temporary_name(self.path.parent().unwrap_or(&self.path));
         let closing = Closing::removing(&self.disk, path.clone());
@@ -150,13 +151,13 @@ impl StateDatabase {
         }
     }
 
-    /// Has damage recorded in this mark.
+    /// Records damage in `mark` from now on.
     pub(in crate::store) fn with_mark(mut self, mark: &Arc<DamageMark>) -> Self {
         self.damage = Arc::clone(mark);
         self
     }
 
-    /// Has the writes of `work` wait while the disk is full.
+    /// Runs `work`, whose writes wait while the disk is full.
     pub(in crate::store) fn waiting_for_space<T>(&self, work: impl FnOnce() -> T) -> T {
         self.space_wait.enable();
         let result = work();
@@ -164,13 +165,13 @@ impl StateDatabase {
         result
     }
 
-    /// Controls whether its writes wait for room on the disk.
+    /// Returns the handle that controls whether writes wait for disk space.
     pub(in crate::store) fn space_wait(&self) -> Arc<SpaceWait> {
         Arc::clone(&self.space_wait)
     }
 
-    /// Opens the latest checkpoint in a file whose node is stopped, and writes nothing to it; none if there is no file. May
-    /// check every page first.
+    /// Opens the latest checkpoint in the file of a stopped node, without writing to it. Returns `None` if there is no
+    /// file. With `is_checked`, every page is verified first.
     pub(in crate::store) fn open_stopped(path: &Path, is_checked: bool) -> Result<Option<Checkpoint>, StoreError> {
         if !path.exists() {
             return Ok(None);
@@ -189,8 +190,8 @@ impl StateDatabase {
         Ok(Checkpoint { entries, request_ids, header, peak_bytes, database: Arc::clone(self) })
     }
 
-    /// Makes changes to the entries and to the request IDs. If there is a header, the result is the checkpoint with it, and
-    /// the number is the most bytes that the rows have taken in this file.
+    /// Applies changes to the entries and the request IDs in one transaction. If `header` is given, the result becomes
+    /// the checkpoint with that header. The number beside it is the peak size of the rows in this file, in bytes.
     pub(in crate::store) fn write(
         &self,
         changes: impl Iterator<Item = Result<Change, String>>,
@@ -198,7 +199,8 @@ impl StateDatabase {
         header: Option<(&SnapshotHeader, u64)>,
     ) -> Result<(), StoreError> {
         let write = || -> Result<(), redb::Error> {
-            // As in a commit, redb must not free pages afterwards.
+            // Holding a reader keeps redb from freeing pages after the commit: see
+            // `Checkpoint::commit_without_waiting`.
             let _reader = header.map(|_| self.database().begin_read()).transpose()?;
             let mut transaction = self.database().begin_write()?;
             transaction.set_durability(Durability::Immediate)?;
@@ -227,13 +229,13 @@ impl StateDatabase {
         self.note(catch_panics(&self.path, || write().map_err(StoreError::database(&self.path))))
     }
 
-    /// Remembers what is wrong with the file, if a result tells that.
+    /// Marks the file as damaged if the result shows damage.
     fn note<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         self.damage.note(result)
     }
 
     fn readers(&self) -> MutexGuard<'_, Vec<Weak<EntryTable>>> {
-        // Each change is a single step.
+        // A panic cannot leave the list half updated.
         self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -244,7 +246,8 @@ impl StateDatabase {
 
 impl Drop for StateDatabase {
     fn drop(&mut self) {
-        // Before the others are told that it is closed. What is damaged may not be closed cleanly, and nobody needs that.
+        // Close the database before waiting threads are woken. A damaged one might not close cleanly, which does not
+        // matter.
         let database = self.database.take();
         let close = || {
             drop(database);
@@ -260,7 +263,7 @@ impl fmt::Debug for StateDatabase {
     }
 }
 
-/// The state of a service at one entry. It stays as it is, also after later commits.
+/// An immutable view of a service's state as of one log entry. Later commits do not affect it.
 pub struct Checkpoint {
     // These read the database, so they are dropped first.
     pub(in crate::store) request_ids: Option<RequestIdTable>,
@@ -270,7 +273,7 @@ pub struct Checkpoint {
     database: Arc<StateDatabase>,
 }
 
-/// What the tables have.
+/// The tables and metadata of one checkpoint.
 struct CheckpointRows {
     header: SnapshotHeader,
     peak_bytes: u64,
@@ -281,7 +284,8 @@ struct CheckpointRows {
 type EntryTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 impl Checkpoint {
-    /// Its header, without the request IDs that are in rows. A snapshot needs the [full](Self::full_header) one.
+    /// The header, without the request IDs that are stored as rows. A snapshot needs
+    /// [`full_header`](Self::full_header).
     #[must_use]
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
@@ -295,24 +299,24 @@ impl Checkpoint {
         Ok(files::size_bytes(self.database.disk.as_ref(), &self.database.path)?.unwrap_or_default())
     }
 
-    /// What is wrong with the database, if anybody has met damage in it.
+    /// Describes any damage that has been found in the database.
     #[must_use]
     pub fn damage(&self) -> Option<&str> {
         self.database.damage.reason()
     }
 
-    /// Marks the database as damaged, since its entries are no whole state, and returns the error.
+    /// Marks the database as damaged because its entries do not form a valid state, and returns the error.
     pub(in crate::store) fn reject(&self, reason: &str) -> StoreError {
         self.database.damage.set(format!("{} is damaged: {reason}", self.database.path.display()));
         StoreError::State(self.damage().unwrap_or(reason).to_owned())
     }
 
-    /// How much the file has grown, in bytes, while somebody kept pages from being used again.
+    /// How much the file has grown while older checkpoints pinned its pages, in bytes.
     pub(in crate::store) fn pinned_bytes(&self) -> u64 {
         self.database.pinned_bytes.load(Ordering::Relaxed)
     }
 
-    /// The most bytes that the rows have taken since the file was made.
+    /// The peak size of the rows since the file was created, in bytes.
     pub(in crate::store) fn peak_bytes(&self) -> u64 {
         self.peak_bytes
     }
@@ -327,13 +331,14 @@ impl Checkpoint {
         self.database.disk.free_bytes(dir).map_err(StoreError::io(dir, "measure the free space of"))
     }
 
-    /// Checks that the disk has room for what a state has [set aside](State::freeze), and for the request IDs.
+    /// Checks that the disk has space for a state's [frozen](State::freeze) changes and for the request IDs.
     ///
-    /// Only their bytes count. How many pages a commit rewrites is not known before, and the worst case is a hundred times the
-    /// usual one. A file that is much larger than its entries has free pages. A commit that needs more waits for room.
+    /// Only their size counts. The number of pages that a commit rewrites is not known in advance, and the worst case
+    /// is a hundred times the usual one. A file that is much larger than its entries is assumed to have free pages. A
+    /// commit that needs more space waits for it.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`], and nothing was changed; [`StoreError::Io`].
+    /// [`StoreError::DiskFull`] or [`StoreError::Io`]. Nothing was changed.
     pub fn check_room(&self, state: &State, request_ids: &RequestIdChanges) -> Result<(), StoreError> {
         let unused_bytes = self.size_bytes()?.saturating_sub(3 * state.size_bytes() + SMALL_FILE_BYTES);
         let has_room =
@@ -341,14 +346,14 @@ impl Checkpoint {
         if has_room { Ok(()) } else { Err(StoreError::DiskFull { path: self.database.path.clone() }) }
     }
 
-    /// Makes the next checkpoint with what a state has [set aside](State::freeze). It is durable on return.
+    /// Commits a state's [frozen](State::freeze) changes as the next checkpoint, which is durable on return.
     ///
-    /// While the disk is full it waits, and all checkpoints can still be read. It gives up when the store is closed, or the
-    /// peer's state is removed or replaced.
+    /// While the disk is full, the commit waits, and all checkpoints stay readable. It gives up when the store is
+    /// closed or the peer's state is removed or replaced.
     ///
     /// # Errors
-    /// [`StoreError`], but never [`StoreError::DiskFull`]. Nobody knows then what is durable, and the database must be closed
-    /// and opened again.
+    /// Any [`StoreError`] except [`StoreError::DiskFull`]. It is then unknown what is durable, and the database must be
+    /// closed and reopened.
     pub fn commit(
         &self,
         state: &State,
@@ -360,7 +365,7 @@ impl Checkpoint {
         committed.map_err(|error| match error {
             StoreError::DiskFull { path } => {
                 let error = StoreError::Io { path, action: "write", source: io::ErrorKind::StorageFull.into() };
-                // Another state has to replace it, as after any other failure of the disk.
+                // As after any other disk failure, the state must be replaced.
                 database.damage.set(error.to_string());
                 error
             }
@@ -368,7 +373,7 @@ impl Checkpoint {
         })
     }
 
-    /// As [`commit`](Self::commit), for a database that is given up if the disk is full.
+    /// Like [`commit`](Self::commit), but fails if the disk is full. Use it for a database that can be discarded.
     ///
     /// # Errors
     /// [`StoreError`]. The database cannot be used any more.
@@ -380,8 +385,9 @@ impl Checkpoint {
     ) -> Result<Self, StoreError> {
         let peak_bytes = self.peak_bytes.max(state.size_bytes() + self.request_ids_bytes());
         let changes = state.frozen().map(|change| change.map_err(|error| error.to_string()));
-        // If a reader ended during the commit, redb would free its pages afterwards, in a commit that stays in its write
-        // buffer. Reads would then lock that buffer during the next commit, and wait with it for room on the disk.
+        // If a reader were dropped during the commit, redb would free its pages in a follow-up commit that stays in the
+        // write buffer. Reads would then lock that buffer during the next commit, and block with it if the disk is
+        // full.
         let readers: Vec<_> = self.database.readers().iter().filter_map(Weak::upgrade).collect();
         let before_bytes = self.size_bytes()?;
         self.database.write(changes, request_ids::table_changes(request_ids), Some((header, peak_bytes)))?;
@@ -445,17 +451,17 @@ impl fmt::Debug for Checkpoint {
     }
 }
 
-/// An error of a read, without the advice for other damaged files: a state is replaced by itself.
+/// Describes a read error without the usual advice for damaged files, because a state is replaced automatically.
 fn describe(error: StoreError) -> String {
     error.damage().unwrap_or_else(|| error.to_string())
 }
 
-/// Drops what the system's cache has of a file that was not closed: see [`page_cache`].
+/// Evicts a file from the OS page cache unless it was closed cleanly: see [`page_cache`].
 fn drop_stale(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {
     if page_cache::was_closed(disk, path) { Ok(()) } else { page_cache::drop_file(disk, path) }
 }
 
-/// Reads the header of the checkpoint in a file that nobody has open, and writes nothing to it.
+/// Reads the checkpoint header from a file that is not open, without writing to it.
 fn read_header(disk: &dyn Disk, path: &Path) -> Result<SnapshotHeader, StoreError> {
     drop_stale(disk, path)?;
     catch_panics(path, || {
@@ -467,18 +473,18 @@ fn read_header(disk: &dyn Disk, path: &Path) -> Result<SnapshotHeader, StoreErro
     })
 }
 
-/// Takes checkpoints for the snapshots of their peers if they are ahead of those: the node has died between the commit and
-/// the log's record of it.
+/// Adopts each checkpoint that is newer than the snapshot in its peer's log. That happens if the node crashed after the
+/// commit but before the log recorded it.
 ///
-/// If the snapshot to which the log refers is there as a file, it may have come from another node, to replace the state. So
-/// it counts, and the database does not.
+/// If the snapshot that the log refers to exists as a file, another node might have sent it to replace the state. The
+/// file then takes precedence over the database.
 pub(in crate::store) fn adopt_checkpoints(
     disk: &dyn Disk,
     snapshot_dir: &Path,
     peers: &mut [StoredPeer],
 ) -> Result<(), StoreError> {
     for StoredPeer { incarnation, restored, .. } in peers {
-        let path = snapshots::folder_in(snapshot_dir, *incarnation).join(FILE_NAME);
+        let path = snapshots::dir_in(snapshot_dir, *incarnation).join(FILE_NAME);
         let recorded = restored.snapshot.as_ref().map(|meta| meta.position);
         let recorded_file = recorded.map(|position| snapshots::path_in(snapshot_dir, *incarnation, position));
         let has_file = recorded_file.map(|path| files::size_bytes(disk, &path)).transpose()?.flatten().is_some();
@@ -493,7 +499,7 @@ pub(in crate::store) fn adopt_checkpoints(
                     restored.snapshot = Some(restored.at_present_nodes(meta));
                 }
             }
-            // It concerns this peer alone, which tells more when it starts.
+            // This affects only one peer, which reports the details when it starts.
             Err(error) => tracing::debug!(peer = %incarnation, %error, "the state of a service cannot be opened"),
         }
     }
@@ -521,14 +527,14 @@ fn read(database: &Database, path: &Path) -> Result<CheckpointRows, StoreError> 
             .ok_or_else(|| StoreError::corrupt(path, "the checksum of its header does not match"))?;
         let header = codec::decode(header).map_err(|error| StoreError::corrupt(path, error.to_string()))?;
         let peak_bytes = ReadableTable::get(&meta, META_PEAK_BYTES).map_err(StoreError::database(path))?;
-        // Only the time of the next copy depends on it.
+        // This only affects when the next compaction happens.
         let peak_bytes = peak_bytes.and_then(|row| row.value().try_into().ok()).map_or(0, u64::from_le_bytes);
         let entries = transaction.open_table(ENTRIES).map_err(StoreError::database(path))?;
         Ok(CheckpointRows { header, peak_bytes, entries, request_ids })
     })
 }
 
-/// A value behind a checksum of it and its key.
+/// Prefixes a value with a checksum of the key and the value.
 pub(in crate::store) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(CHECKSUM_BYTES + value.len());
     sealed.extend_from_slice(&extend_checksum(0, &[key, value]).to_le_bytes());
@@ -536,13 +542,13 @@ pub(in crate::store) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// The value, if the checksum matches.
+/// Returns the value if its checksum matches.
 pub(in crate::store) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     let (checksum, value) = sealed.split_at_checked(CHECKSUM_BYTES)?;
     (number(checksum) == extend_checksum(0, &[key, value])).then_some(value)
 }
 
-/// A file that is synced again and again while much is written.
+/// A file that is synced at intervals during large writes.
 #[derive(Debug)]
 struct SyncedInSteps {
     storage: Box<dyn StorageBackend>,

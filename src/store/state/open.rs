@@ -1,7 +1,7 @@
-//! The state databases that are open, by their peers.
+//! Tracks the open state database of each peer, and replaces it with a new one.
 //!
-//! redb opens a file once, so all who need it share what is open. Whoever wants to open it while the last one closes it waits
-//! for that.
+//! redb can open a file only once, so all users share the open database. A thread that opens it while the last user is
+//! closing it waits until it is closed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::store::state::database::{Checkpoint, FILE_NAME, MARKER_NAME, StateDat
 use crate::store::{SnapshotHeader, StoreError};
 use crate::types::Incarnation;
 
-/// How many bytes of a new database are written in one transaction. They are in memory until then.
+/// Number of bytes that a new database buffers in memory and then writes in one transaction.
 const LOAD_STEP_BYTES: usize = 8 << 20;
 
 /// The open databases of a node.
@@ -33,7 +33,7 @@ pub(in crate::store) struct OpenStates {
 #[derive(Debug)]
 pub(in crate::store) struct Slot(Mutex<CurrentFile>);
 
-/// The file that is a peer's state now.
+/// The file that currently holds a peer's state.
 #[derive(Debug)]
 struct CurrentFile {
     database: Weak<StateDatabase>,
@@ -42,18 +42,18 @@ struct CurrentFile {
     space_wait: Arc<SpaceWait>,
 }
 
-/// Whether the file is open.
+/// Tracks whether a file is open, so that threads can wait for it to close.
 #[derive(Debug, Default)]
 struct Gate {
     is_open: Mutex<bool>,
     closed: Condvar,
 }
 
-/// Part of an open database. Dropping it tells that the file is closed.
+/// A guard held by an open database. Dropping it signals that the file is closed.
 pub(in crate::store) struct Closing(Arc<Gate>);
 
 impl OpenStates {
-    /// The database of a peer whose folder is `dir`; none if there is no file.
+    /// Opens a peer's database, or shares the open one. Returns `None` if there is no file.
     pub(in crate::store) fn open(
         &self,
         disk: &Arc<dyn Disk>,
@@ -79,28 +79,30 @@ impl OpenStates {
         let gate = Arc::clone(&closing.0);
         let database = open.damage.note(StateDatabase::open(disk, &path, &path, closing))?;
         let database = Arc::new(database.with_mark(&open.damage));
-        (open.database, open.gate, open.space_wait) = (Arc::downgrade(&database), gate, database.space_wait());
+        open.database = Arc::downgrade(&database);
+        open.gate = gate;
+        open.space_wait = database.space_wait();
         Ok(Some(database))
     }
 
-    /// The mark of a peer's current file.
+    /// The damage mark of a peer's current file.
     pub(in crate::store) fn damage_mark(&self, peer: Incarnation) -> Arc<DamageMark> {
         Arc::clone(&self.slot(peer).lock().damage)
     }
 
-    /// Makes the commits that wait for room on the disk fail.
+    /// Aborts all commits that are waiting for disk space.
     pub(in crate::store) fn cancel_waiting(&self) {
         let slots: Vec<_> = self.lock().values().cloned().collect();
         slots.iter().for_each(|slot| slot.lock().space_wait.cancel());
     }
 
-    /// Whether a write to a peer's database waits for room on the disk. Does not block.
+    /// Whether a write to a peer's database is waiting for disk space. Does not block.
     pub(in crate::store) fn is_waiting_for_space(&self, peer: Incarnation) -> bool {
-        // The slot is locked for long only while a file is opened or replaced.
+        // The slot is only locked for long while a file is being opened or replaced.
         self.lock().get(&peer).is_some_and(|slot| slot.0.try_lock().is_ok_and(|open| open.space_wait.is_waiting()))
     }
 
-    /// Begins a new database for a peer whose folder, `dir`, exists. It may be a copy of another one.
+    /// Starts a new database for a peer, whose directory must exist. `original` is set if it will be a compacted copy.
     pub(in crate::store) fn load(
         &self,
         disk: &Arc<dyn Disk>,
@@ -110,7 +112,7 @@ impl OpenStates {
     ) -> Result<StateLoader, StoreError> {
         let marker = dir.join(MARKER_NAME);
         disk.create(&marker).map_err(StoreError::io(&marker, "create"))?;
-        // While a copy is made, a new state may arrive.
+        // A new state can arrive during a copy, so the two need different names.
         let kind = if original.is_some() { ".copy" } else { "" };
         let temporary = dir.join(format!("{FILE_NAME}{kind}{}", files::TEMPORARY_SUFFIX));
         files::remove_file(disk.as_ref(), &temporary)?;
@@ -135,7 +137,7 @@ impl OpenStates {
         })
     }
 
-    /// Removes the database of a peer whose folder is `dir`. If somebody has it open, it can be read until it is closed.
+    /// Removes a peer's database. If it is open, it stays readable until it is closed.
     pub(in crate::store) fn remove(
         &self,
         disk: &Arc<dyn Disk>,
@@ -143,7 +145,9 @@ impl OpenStates {
         peer: Incarnation,
     ) -> Result<(), StoreError> {
         let slot = self.lock().remove(&peer);
-        slot.iter().for_each(|slot| slot.lock().space_wait.cancel());
+        if let Some(slot) = &slot {
+            slot.lock().space_wait.cancel();
+        }
         let gate = slot.map(|slot| Arc::clone(&slot.lock().gate)).unwrap_or_default();
         let path = dir.join(FILE_NAME);
         if files::size_bytes(disk.as_ref(), &path)?.is_some() {
@@ -168,7 +172,7 @@ impl OpenStates {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Incarnation, Arc<Slot>>> {
-        // Each change is a single step.
+        // A panic cannot leave the map half updated.
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -191,7 +195,7 @@ impl Closing {
         Self(Arc::new(Gate { is_open: Mutex::new(true), closed: Condvar::new() }))
     }
 
-    /// For a file that is to be removed once it is closed.
+    /// Creates a guard whose file is removed once it is closed.
     pub(in crate::store) fn removing(disk: &Arc<dyn Disk>, path: PathBuf) -> Self {
         let closing = Self::new();
         remove_once_closed(disk, path, Arc::clone(&closing.0));
@@ -206,8 +210,8 @@ impl Drop for Closing {
     }
 }
 
-/// Writes a new state database. It takes the place of the peer's present one when it is [finished](Self::finish); dropping
-/// it before removes the file.
+/// Writes a new state database, which replaces the peer's current one on [`finish`](Self::finish). Dropping the loader
+/// before that removes the file.
 #[derive(Debug)]
 pub struct StateLoader {
     disk: Arc<dyn Disk>,
@@ -216,9 +220,9 @@ pub struct StateLoader {
     gate: Arc<Gate>,
     damage: Arc<DamageMark>,
     dir: PathBuf,
-    /// None once the file has its final name.
+    /// `None` once the file has its final name.
     temporary: Option<PathBuf>,
-    /// The database of which this one is a copy.
+    /// The database that is being copied, if any.
     original: Option<Weak<StateDatabase>>,
     waiting: Vec<(Key, Bytes)>,
     waiting_request_ids: Vec<(Key, Bytes)>,
@@ -241,7 +245,7 @@ impl StateLoader {
     /// Adds the [row](crate::machine::RequestIdChanges::added) of a request ID.
     ///
     /// # Errors
-    /// As [`Self::insert`].
+    /// The same errors as [`Self::insert`].
     pub fn insert_request_id(&mut self, key: Key, value: Bytes) -> Result<(), StoreError> {
         let row_bytes = key.len() + value.len();
         self.waiting_request_ids.push((key, value));
@@ -257,7 +261,7 @@ impl StateLoader {
     /// Adds the entries of a [frozen](State::freeze) state that has no base.
     ///
     /// # Errors
-    /// As [`Self::insert`].
+    /// The same errors as [`Self::insert`].
     pub fn insert_frozen(&mut self, state: &State) -> Result<(), StoreError> {
         state.frozen().try_for_each(|change| match change.map_err(|error| StoreError::State(error.to_string()))? {
             Change::Put(key, value) => self.insert(key, value),
@@ -265,25 +269,26 @@ impl StateLoader {
         })
     }
 
-    /// Makes all entries the peer's checkpoint with this header, durably.
+    /// Durably installs the inserted entries as the peer's checkpoint with this header.
     ///
     /// # Errors
-    /// [`StoreError`]. The peer has its present database or the new one then.
+    /// After a [`StoreError`], the peer has either its old database or the new one.
     pub fn finish(mut self, header: &SnapshotHeader) -> Result<Checkpoint, StoreError> {
         let checkpoint = self.complete(header)?;
         self.publish()?;
         Ok(checkpoint)
     }
 
-    /// Makes all entries a checkpoint with this header, which is durable, but not the peer's yet.
+    /// Commits the inserted entries as a checkpoint with this header. It is durable but not yet installed.
     pub(in crate::store) fn complete(&mut self, header: &SnapshotHeader) -> Result<Checkpoint, StoreError> {
         self.write(Some((header, self.total_bytes)))?;
         self.database.checkpoint()
     }
 
-    /// Makes the new database the peer's. Returns false if it is a copy and another one has taken the original's place.
+    /// Installs the new database as the peer's. Returns false if it is a copy whose original has been replaced in the
+    /// meantime.
     ///
-    /// After a crash the peer has one of the two.
+    /// A crash leaves either the old database or the new one.
     pub(in crate::store) fn publish(mut self) -> Result<bool, StoreError> {
         let slot = Arc::clone(&self.slot);
         let mut open = slot.lock();
@@ -292,7 +297,7 @@ impl StateLoader {
         }
         if let Some(temporary) = &self.temporary {
             let (path, discarded) = (self.dir.join(FILE_NAME), discarded_path(&self.dir));
-            // To free a large file takes long, so the old one keeps a name until that is done in the background.
+            // Freeing a large file is slow, so the old one keeps a link until a background thread removes it.
             let is_kept = self.disk.link(&path, &discarded).is_ok();
             files::rename(self.disk.as_ref(), temporary, &path)?;
             if is_kept {
@@ -300,7 +305,7 @@ impl StateLoader {
             }
         }
         self.temporary = None;
-        // Whoever still has the old database open reads a file that has no name any more.
+        // Remaining users of the old database now read a file that is no longer the peer's.
         open.space_wait.cancel();
         let (gate, damage) = (Arc::clone(&self.gate), Arc::clone(&self.damage));
         *open = CurrentFile {
@@ -321,14 +326,14 @@ impl StateLoader {
     }
 }
 
-/// The name of a database that is to be removed. It is beside the folders of the peers, since that of its peer, `dir`, may
-/// be about to go. The next start removes what is left there.
+/// The path for a database that awaits removal. It is outside the peer's directory `dir`, which might be removed first.
+/// The next start removes any leftovers.
 fn discarded_path(dir: &Path) -> PathBuf {
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
     dir.with_file_name(format!("{name}{}", files::TEMPORARY_SUFFIX))
 }
 
-/// Removes a database in the background once it is closed: to free a large file takes long.
+/// Removes a database once it is closed. This runs in the background because freeing a large file is slow.
 fn remove_once_closed(disk: &Arc<dyn Disk>, discarded: PathBuf, gate: Arc<Gate>) {
     let disk = Arc::clone(disk);
     let remove = move || {
@@ -337,7 +342,7 @@ fn remove_once_closed(disk: &Arc<dyn Disk>, discarded: PathBuf, gate: Arc<Gate>)
             tracing::warn!(path = %discarded.display(), %error, "cannot remove the state of a service");
         }
     };
-    // Without a thread, the next start removes the file.
+    // If the thread cannot be spawned, the next start removes the file.
     let _ = std::thread::Builder::new().name("zraft-remove".to_owned()).spawn(remove);
 }
 
@@ -367,9 +372,9 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_takes_no_place_but_that_of_its_original() {
-        let folder = tempfile::tempdir().unwrap();
-        let (disk, dir, peer) = (Arc::new(SystemDisk) as Arc<dyn Disk>, folder.path().join("peer"), Incarnation(1));
+    fn a_copy_replaces_only_its_original() {
+        let directory = tempfile::tempdir().unwrap();
+        let (disk, dir, peer) = (Arc::new(SystemDisk) as Arc<dyn Disk>, directory.path().join("peer"), Incarnation(1));
         files::create_dir(disk.as_ref(), &dir).unwrap();
         let states = OpenStates::default();
         let load = |original| states.load(&disk, &dir, peer, original).unwrap();
@@ -377,7 +382,7 @@ mod tests {
         let mut copy = load(Some(original.database()));
         let copied = copy.complete(&header(2)).unwrap();
         assert!(copy.publish().unwrap());
-        // Another state arrives while a copy is made.
+        // Another state arrives during a copy.
         let mut copy = load(Some(copied.database()));
         copy.complete(&header(3)).unwrap();
         let later = load(None).finish(&header(4)).unwrap();

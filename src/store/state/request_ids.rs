@@ -1,9 +1,11 @@
-//! The table `request_ids` in the database of a service: the remembered writes with a request ID, one row each.
+//! The `request_ids` table of a service's database: one row for each remembered write with a request ID.
 //!
-//! They may take over 100 MB, and few of them change between two checkpoints. In the header, each checkpoint would write all of
-//! them again. The machine defines the rows, and decides by its feature level whether it uses them ([`RequestIdChanges`]).
+//! The rows can exceed 100 MB, and few of them change between two checkpoints. If they were in the header, each
+//! checkpoint would rewrite all of them. The machine defines the rows, and its feature level decides whether it uses
+//! them ([`RequestIdChanges`]).
 //!
-//! Snapshot files and backups have them in their header, which [`Checkpoint::full_header`] assembles.
+//! Snapshot files and backups keep request IDs in their header, which
+//! [`Checkpoint::full_header`](crate::store::Checkpoint::full_header) assembles.
 
 use bytes::Bytes;
 use redb::{
@@ -21,7 +23,7 @@ pub(in crate::store) const REQUEST_IDS_NAME: &str = "request_ids";
 const REQUEST_IDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new(REQUEST_IDS_NAME);
 const META_SIZE_BYTES: &str = "request_ids_bytes";
 
-/// The rows of one checkpoint, which has at least one.
+/// The non-empty table of one checkpoint.
 pub(in crate::store) struct RequestIdTable {
     rows: ReadOnlyTable<&'static [u8], &'static [u8]>,
     size_bytes: u64,
@@ -33,13 +35,13 @@ impl RequestIdTable {
     }
 }
 
-/// The changes as those of a table.
+/// Converts request ID changes into table changes.
 pub(in crate::store) fn table_changes(changes: &RequestIdChanges) -> impl Iterator<Item = Change> {
     let deleted = changes.forgotten().into_iter().map(|(start, end)| Change::Delete(start, end));
     deleted.chain(changes.added().map(|(key, value)| Change::Put(key, value)))
 }
 
-/// Makes changes, and returns whether the table has rows afterwards.
+/// Applies changes, and returns whether the table has rows afterwards.
 pub(in crate::store) fn write(
     transaction: &WriteTransaction,
     changes: impl Iterator<Item = Change>,
@@ -65,13 +67,13 @@ pub(in crate::store) fn write(
     Ok(!table.is_empty()?)
 }
 
-/// Only estimates depend on it.
+/// Reads the recorded size of the rows, which is only used for estimates.
 fn size_bytes(meta: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<u64, redb::StorageError> {
     Ok(meta.get(META_SIZE_BYTES)?.and_then(|row| row.value().try_into().ok()).map_or(0, u64::from_le_bytes))
 }
 
 impl Checkpoint {
-    /// The header that a snapshot of this state has, with all request IDs. Reads all their rows.
+    /// Returns the header for a snapshot of this state, with all request IDs. Reads all of their rows.
     ///
     /// # Errors
     /// [`StoreError::State`] if the database is damaged.
@@ -85,7 +87,7 @@ impl Checkpoint {
         Ok(header)
     }
 
-    /// Completes the host part of its [header](Self::header) with the request IDs that are in rows.
+    /// Adds the request IDs that are stored as rows to the host part of the [header](Self::header).
     ///
     /// # Errors
     /// [`StoreError::State`] if the database is damaged.
@@ -96,7 +98,8 @@ impl Checkpoint {
         self.request_id_rows().and_then(|rows| host.read_request_ids(rows)).map_err(|reason| self.reject(&reason))
     }
 
-    /// The entry whose request IDs are in the rows. Zero if there are no rows: the header may have the IDs then.
+    /// The index of the entry as of which the rows hold the request IDs. Zero if there are no rows, in which case any
+    /// IDs are in the header.
     #[must_use]
     pub fn request_ids_stored_at(&self) -> Index {
         if self.request_ids.is_some() { self.header().meta.position.index } else { Index::ZERO }
@@ -107,7 +110,7 @@ impl Checkpoint {
         self.request_ids.as_ref().map_or(0, |table| table.size_bytes)
     }
 
-    /// The rows of request IDs. Stop at the first error.
+    /// Iterates over the request ID rows. The caller must stop at the first error.
     pub(in crate::store) fn request_id_rows(
         &self,
     ) -> Result<impl Iterator<Item = Result<(Key, Bytes), String>>, String> {

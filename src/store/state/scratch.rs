@@ -1,7 +1,7 @@
-//! Temporary databases for the changes of a migration, which do not fit into memory and cannot be committed before it ends.
+//! Temporary databases for migrations, whose changes do not fit in memory and cannot be committed until the end.
 //!
-//! The file has the tables of a state database. It lies beside the folders of the peers, and is removed once nobody has it
-//! open, or by the next start.
+//! The file has the same tables as a state database. It is located beside the peer directories, and is removed when it
+//! is closed or on the next start.
 
 use std::iter;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use crate::store::{SnapshotHeader, StoreError};
 /// A temporary database.
 pub(in crate::store) struct ScratchDatabase {
     database: Arc<StateDatabase>,
-    /// Each commit needs a header. Nobody reads it.
+    /// Every commit needs a header. This one is never read.
     header: SnapshotHeader,
 }
 
 impl ScratchDatabase {
-    /// Creates an empty one on the disk of a checkpoint.
+    /// Creates an empty database on the same disk as `checkpoint`.
     pub(in crate::store) fn beside(checkpoint: &Checkpoint) -> Result<Self, StoreError> {
         let header = SnapshotHeader { host: Bytes::new(), ..checkpoint.header().clone() };
         let database = checkpoint.database();
@@ -29,7 +29,7 @@ impl ScratchDatabase {
 }
 
 impl Scratch for ScratchDatabase {
-    /// Waits while the disk is full: all peers must come to the same result, so the migration cannot fail for that.
+    /// Waits while the disk is full. All peers must reach the same result, so a full disk must not fail the migration.
     fn write(&mut self, changes: &mut dyn Iterator<Item = Change>) -> Result<Arc<dyn Base>, String> {
         let written = self
             .database

@@ -1,14 +1,14 @@
-//! The scrub: reads every used page of the services' states from the disk, to find damage that no call meets.
+//! The scrub reads every used page of each service's state from the disk, to find damage that no call runs into.
 //!
-//! It walks the Merkle tree in the file ([`page_format`]) and does not open the database. So it also checks states that are
-//! unloaded, and pages that are served from a cache. It evicts nothing from a cache, and pins no pages.
+//! It walks the Merkle tree in the file ([`page_format`]) and does not open the database. So it also checks states that
+//! are unloaded, and pages that are served from a cache. It evicts nothing from a cache, and pins no pages.
 //!
-//! Commits continue meanwhile. Each step starts at the current header and resumes behind the last key that was checked. redb
-//! overwrites a page only after the header has stopped referring to it, so a mismatch is damage if the header is still the
-//! same afterwards. Otherwise the step is retried.
+//! Commits continue during a scrub. Each step starts at the current header and resumes after the last checked key. redb
+//! overwrites a page only after the header has stopped referring to it, so a mismatch is damage if the header is
+//! unchanged afterwards. Otherwise, the step is retried.
 //!
-//! The rows of the state are checked as well, for their own checksums and their order: an earlier release may have copied a
-//! damaged page, which gave it a valid checksum.
+//! The checksums and the order of the rows are verified too, because an earlier release might have copied a damaged
+//! page and thereby given it a valid page checksum.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,14 +27,14 @@ const STEP_BYTES: u64 = 256 << 10;
 /// The tables that may be large, in the order in which they are checked. Their rows have checksums.
 const ROW_TABLES: [&str; 2] = [ENTRIES_NAME, REQUEST_IDS_NAME];
 
-/// How far a state was checked: up to this key in the table with this index in [`ROW_TABLES`].
+/// How far a state has been checked: an index into [`ROW_TABLES`], and the last checked key in that table.
 type Progress = (usize, Vec<u8>);
 
 /// One pass over the states of all services on a node. The states take turns, so a large one does not delay the others.
 #[derive(Debug)]
 pub struct Scrub {
     snapshots: Snapshots,
-    /// The peers that are left, each with how far its state was checked.
+    /// The remaining peers, each with its progress.
     pending: VecDeque<(Incarnation, Option<Progress>)>,
 }
 
@@ -48,12 +48,12 @@ impl Scrub {
         Ok(Self { snapshots, pending })
     }
 
-    /// Checks the next part of a state, and returns how many bytes it has read; `None` at the end of the pass. Damage is
-    /// reported as [`Snapshots::on_damage`] describes.
+    /// Checks the next part of a state. Returns the number of bytes read, or `None` at the end of the pass. Damage is
+    /// reported as described in [`Snapshots::on_damage`].
     pub fn step(&mut self) -> Option<u64> {
         let (peer, checked) = self.pending.pop_front()?;
         let path = self.snapshots.state_path(peer);
-        // Taken before the file is opened: if another file replaces this one, its mark is not affected.
+        // Take the mark before opening the file, so that damage is never attributed to a replacement file.
         let mark = self.snapshots.damage_mark(peer);
         // The peer may have been removed.
         let Ok(file) = UncachedReader::open(&path) else { return Some(0) };
@@ -78,18 +78,18 @@ fn has_header(path: &Path, header: &Result<Header, String>) -> bool {
     UncachedReader::open(path).is_ok_and(|file| Walk { file, read_bytes: 0 }.header() == *header)
 }
 
-/// One step in one file. Its errors say what is wrong with the file.
+/// One scrub step in one file. Its errors describe the damage.
 struct Walk {
     file: UncachedReader,
     read_bytes: u64,
 }
 
-/// The keys that a page may have: after the first, up to the second.
+/// The allowed key range of a page: an exclusive lower bound and an inclusive upper bound.
 type Bounds<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 impl Walk {
-    /// Resumes behind what earlier steps have checked, and returns how far it got; `None` at the end. The first step also checks
-    /// the small tables.
+    /// Resumes after the keys that earlier steps checked. Returns the new progress, or `None` at the end. The first
+    /// step also checks the small tables.
     fn run(&mut self, header: &Header, checked: Option<&Progress>) -> Result<Option<Progress>, String> {
         let mut roots = [None; ROW_TABLES.len()];
         let mut pending = page_format::catalogs(header)?;
@@ -120,7 +120,7 @@ impl Walk {
         Ok(None)
     }
 
-    /// Checks the rows behind the key `checked`. Returns the key up to which they are checked now; `None` if all are.
+    /// Checks the rows after the key `checked`. Returns the last checked key, or `None` if all rows are checked.
     fn rows(&mut self, at: &PageRef, bounds: Bounds<'_>, checked: Option<&[u8]>) -> Result<Option<Vec<u8>>, String> {
         let bytes = self.read(at.offset, at.size_bytes)?;
         let page = verified(&bytes, at)?;

@@ -11,11 +11,11 @@ fn with_archive(dir: &TempDir, count: usize) -> Store {
     try_open(StoreOptions { snapshot_backup_count: count, ..options(dir) }).unwrap()
 }
 
-fn folder(dir: &TempDir) -> PathBuf {
+fn directory(dir: &TempDir) -> PathBuf {
     options(dir).snapshot_dir.join("archive").join(ClusterId(7).to_string()).join("00000000000000ab")
 }
 
-/// The names in a folder, ordered.
+/// The names in a directory, ordered.
 fn names(dir: &Path) -> Vec<String> {
     let mut names: Vec<_> =
         fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
@@ -37,16 +37,16 @@ fn the_newest_snapshots_of_a_peer_are_kept_as_they_were() {
         snapshots.archive(PEER, position(index)).unwrap();
         snapshots.archive(PEER, position(index)).unwrap();
         snapshots.remove_before(PEER, position(index)).unwrap();
-        assert!(fs::read(folder(&dir).join(format!("{index}-1.snap"))).unwrap() == content);
+        assert!(fs::read(directory(&dir).join(format!("{index}-1.snap"))).unwrap() == content);
     }
-    assert_eq!(names(&folder(&dir)), ["10-1.snap", "11-1.snap"]);
-    // Each peer has a folder of its own, which stays when the peer is removed.
+    assert_eq!(names(&directory(&dir)), ["10-1.snap", "11-1.snap"]);
+    // Each peer has a directory of its own, which stays when the peer is removed.
     make_snapshot(&snapshots, Incarnation(1), snapshot_meta(1, 3), 5);
     snapshots.archive(Incarnation(1), position(3)).unwrap();
     snapshots.remove(PEER).unwrap();
     snapshots.remove(Incarnation(1)).unwrap();
-    assert_eq!(names(folder(&dir).parent().unwrap()), ["0000000000000001", "00000000000000ab"]);
-    assert_eq!(names(&folder(&dir)), ["10-1.snap", "11-1.snap"]);
+    assert_eq!(names(directory(&dir).parent().unwrap()), ["0000000000000001", "00000000000000ab"]);
+    assert_eq!(names(&directory(&dir)), ["10-1.snap", "11-1.snap"]);
 }
 
 #[test]
@@ -66,13 +66,13 @@ fn opening_archives_missed_snapshots_and_removes_unfinished_copies() {
     bench.write(PEER, Write { snapshot: Some(snapshot_meta(1, 2).into()), ..append(2, 2, 1) });
     let dir = bench.closed().0;
     drop(with_archive(&dir, 3));
-    assert_eq!(names(&folder(&dir)), ["2-1.snap"]);
-    let (leftover, notes) = (folder(&dir).join("3-1.snap.0.tmp"), folder(&dir).join("notes.txt"));
+    assert_eq!(names(&directory(&dir)), ["2-1.snap"]);
+    let (leftover, notes) = (directory(&dir).join("3-1.snap.0.tmp"), directory(&dir).join("notes.txt"));
     fs::write(&leftover, b"half").unwrap();
     fs::write(notes, b"the operator's").unwrap();
     // A node without an archive leaves existing copies alone.
     drop(try_open(options(&dir)).unwrap());
-    assert_eq!(names(&folder(&dir)), ["2-1.snap", "notes.txt"]);
+    assert_eq!(names(&directory(&dir)), ["2-1.snap", "notes.txt"]);
     assert!(!leftover.exists());
 }
 
@@ -88,7 +88,7 @@ fn a_damaged_snapshot_is_not_archived() {
     fs::write(&file.path, content).unwrap();
     assert!(matches!(snapshots.archive(PEER, position(2)), Err(StoreError::Corrupt { .. })));
     assert!(matches!(snapshots.archive(PEER, position(3)), Err(StoreError::SnapshotMissing { .. })));
-    assert_eq!(names(&folder(&dir)), ["1-1.snap"]);
+    assert_eq!(names(&directory(&dir)), ["1-1.snap"]);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn the_archive_is_checked_with_the_rest() {
     assert!(checked.snapshots.iter().all(|found| found.role == SnapshotRole::Archived));
     assert!(checked.damage.is_empty());
 
-    let (one, two) = (folder(&dir).join("8-1.snap"), folder(&dir).join("9-1.snap"));
+    let (one, two) = (directory(&dir).join("8-1.snap"), directory(&dir).join("9-1.snap"));
     let mut content = fs::read(&one).unwrap();
     content[30] ^= 1;
     fs::write(&one, content).unwrap();

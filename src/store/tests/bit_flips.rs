@@ -41,7 +41,7 @@ struct UsedBytes(Vec<(Kind, Vec<(u64, usize)>)>);
 impl UsedBytes {
     /// `table` is the one with the data.
     fn of(file: &[u8], table: &str) -> Self {
-        // No checksum covers the header's flags and sizes, so they get more than their share.
+        // No checksum covers the header's flags and sizes, so they get extra flips.
         let mut parts = BTreeMap::from([(Kind::Header, vec![(0, HEADER_BYTES), (9, 1), (12, 20)])]);
         let catalogs = page_format::catalogs(file.first_chunk().unwrap()).unwrap();
         let mut pending: Vec<_> = catalogs.into_iter().map(|root| (root, false)).collect();
@@ -168,7 +168,7 @@ impl Sample {
         Self { file, entries, changes, changed }
     }
 
-    /// Reads in all ways, commits, and reads again.
+    /// Uses every kind of read, commits, and reads again.
     fn use_up(&self, checkpoint: &Arc<Checkpoint>, flip: Flip, commits_first: bool) {
         if !commits_first {
             for (key, value) in &self.entries {

@@ -90,7 +90,7 @@ fn a_closed_store_is_reported_correctly() {
     assert!(checked.log.unwrap().was_closed);
 }
 
-/// Copies a folder as a killed process would leave it.
+/// Copies a directory as a killed process would leave it.
 pub(super) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -135,7 +135,7 @@ fn readers_and_a_node_lock_each_other_out() {
 }
 
 #[test]
-fn an_empty_folder_holds_nothing() {
+fn an_empty_directory_holds_nothing() {
     let dir = TempDir::new().unwrap();
     let is_nothing = |error| matches!(error, Some(StoreError::NothingThere { dir: found }) if found == dir.path());
     assert!(is_nothing(StoreCheck::run(dir.path(), &dir.path().join("snapshots")).err()));
@@ -260,7 +260,7 @@ fn a_lost_log_and_the_snapshots_of_another_node_are_damage() {
 }
 
 #[test]
-fn files_that_the_next_start_removes_are_listed_and_are_no_damage() {
+fn files_that_the_next_start_removes_are_listed_but_not_as_damage() {
     let bench = sample();
     make_snapshot(&bench.store.snapshots(), PEER, snapshot_meta(1, 12), 10);
     let dir = bench.closed().0;

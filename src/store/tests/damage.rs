@@ -1,4 +1,4 @@
-//! Folders of other nodes, and damaged files.
+//! Directories of other nodes, and damaged files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ fn a_log_in_use_is_refused() {
 }
 
 #[test]
-fn the_folders_of_another_node_are_refused_by_name() {
+fn the_directories_of_another_node_are_refused_by_name() {
     let dir = sample();
     let node: NodeAddr = "127.0.0.1:7401".parse().unwrap();
     let refused = |options: StoreOptions| match try_open(options) {
@@ -57,7 +57,7 @@ fn a_missing_log_is_not_replaced_by_a_new_one() {
     for _ in 0..2 {
         assert!(matches!(try_open(options(&dir)), Err(StoreError::LogMissing { .. })));
     }
-    // The folder of a peer alone is enough to detect it.
+    // The directory of a peer alone is enough to detect it.
     let snapshot_dir = options(&dir).snapshot_dir;
     fs::remove_file(snapshot_dir.join("node")).unwrap();
     fs::create_dir(snapshot_dir.join("00000000000000ff")).unwrap();
@@ -109,7 +109,7 @@ fn a_missing_or_truncated_file_beside_the_log_is_damage() {
 }
 
 #[test]
-fn a_file_that_is_no_log_is_refused() {
+fn a_file_that_is_not_a_log_is_refused() {
     let dir = TempDir::new().unwrap();
     fs::create_dir(options(&dir).log_dir).unwrap();
     fs::write(log_path(&dir), vec![7; 10_000]).unwrap();
@@ -209,9 +209,9 @@ fn flipped_bits_in_the_file_never_change_what_is_restored() {
     assert!(refused > 0);
 }
 
-/// An operator needs the file, what is wrong with it, and what to do.
+/// An error must tell the operator which file is affected, what is wrong with it, and how to fix it.
 #[test]
-fn errors_name_the_file_the_reason_and_the_cure() {
+fn errors_name_the_file_the_reason_and_the_fix() {
     let dir = sample();
     let (log, options) = (log_path(&dir).display().to_string(), options(&dir));
     let sound = fs::read(log_path(&dir)).unwrap();
@@ -236,8 +236,8 @@ fn errors_name_the_file_the_reason_and_the_cure() {
 
     let theirs = StoreOptions { node: "127.0.0.1:7401".parse().unwrap(), ..options.clone() };
     let (log_dir, snapshot_dir) = (options.log_dir.display(), options.snapshot_dir.display());
-    let belongs = "belongs to node 127.0.0.1:7400, this is 127.0.0.1:7401: give each node a folder of its own, or, if the \
-         node's address has changed, see `zraft store readdress --help`";
+    let belongs = "belongs to node 127.0.0.1:7400, this is 127.0.0.1:7401: give each node a directory of its own, \
+         or, if the node's address has changed, see `zraft store readdress --help`";
     assert_eq!(refused(theirs.clone()), format!("{log_dir} {belongs}"));
     assert_eq!(
         refused(StoreOptions { log_dir: dir.path().join("new"), ..theirs }),
@@ -247,7 +247,7 @@ fn errors_name_the_file_the_reason_and_the_cure() {
     let store = try_open(options.clone()).unwrap();
     assert_eq!(
         refused(options.clone()),
-        format!("{log_dir} is in use by another node: stop that one, or give this one a folder of its own")
+        format!("{log_dir} is in use by another node: stop that one, or give this one a directory of its own")
     );
 
     let file = make_snapshot(&store.snapshots(), Incarnation(1), snapshot_meta(1, 3), 100);

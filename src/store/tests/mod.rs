@@ -49,7 +49,7 @@ impl DurableSink for TestSink {
     }
 }
 
-/// An open store in a temporary folder.
+/// An open store in a temporary directory.
 struct Bench {
     dir: TempDir,
     limits: PurgeLimits,
@@ -261,7 +261,7 @@ fn a_write_that_does_not_fit_stops_the_store_and_nothing_after_it_is_acknowledge
 }
 
 #[test]
-fn more_waiting_than_the_bound_stops_the_store() {
+fn overflowing_the_queue_stops_the_store() {
     let bench = Bench::new();
     let peer = bench.create(1);
     bench.store.write(peer, append(2, 2, MAX_QUEUED_BYTES));
@@ -303,7 +303,7 @@ fn writes_of_many_threads_complete_in_order_and_share_batches() {
             let next = next.get_mut(&peer).unwrap();
             assert_eq!(token.0, *next);
             *next += 1;
-            // Durable entries can be read at once.
+            // Durable entries can be read immediately.
             assert_eq!(bench.read(peer, token.0, token.0).unwrap().len(), 1);
         }
     }

@@ -63,10 +63,10 @@ fn a_recovered_peer_has_its_whole_log_under_a_new_id_also_after_a_kill() {
         assert_eq!(bench.read(other, 1, 3).unwrap(), log_of_other);
         bench.store.snapshots().open(NEW, LogPosition::new(Term(1), Index(4))).unwrap();
         assert_eq!(bench.store.recovered_peers().keys().collect::<Vec<_>>(), [&former]);
-        // The store goes on, and nothing of the former peer is left.
+        // The store keeps working, and nothing of the former peer is left.
         bench.write(NEW, Write { entries: vec![entry(1 << 30, 11, vec![1])], ..Write::new(WriteToken(11)) });
         let snapshots = fs::read_dir(options(&bench.dir).snapshot_dir).unwrap().count();
-        assert_eq!(snapshots, 2, "a folder, and the file that names the node");
+        assert_eq!(snapshots, 2, "a directory, and the file that names the node");
         let (dir, _) = bench.closed();
         let StoreOptions { log_dir, snapshot_dir, .. } = options(&dir);
         let check = StoreCheck::run(&log_dir, &snapshot_dir).unwrap();
@@ -75,7 +75,7 @@ fn a_recovered_peer_has_its_whole_log_under_a_new_id_also_after_a_kill() {
 }
 
 #[test]
-fn a_recovery_that_was_interrupted_leaves_all_as_it_was() {
+fn a_recovery_that_was_interrupted_changes_nothing() {
     let (bench, former, _) = with_two_peers();
     let peers = bench.reopened();
     let before = peers.peers.clone();

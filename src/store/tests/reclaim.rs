@@ -8,7 +8,8 @@ use super::*;
 const ENTRY_BYTES: usize = 100_000;
 const ENTRIES: u64 = 200;
 
-/// A peer with a short log, and before the end of it in the file a long log of another peer, which was removed.
+/// Creates a peer with a short log. Its last entries are stored after the long log of another peer, which is then
+/// removed.
 fn bench() -> (Bench, Incarnation) {
     let bench = Bench::new();
     let (stays, goes) = (bench.create(1), bench.create(2));

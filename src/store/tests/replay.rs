@@ -1,4 +1,4 @@
-//! Random writes of several peers, with restarts. The store must return what `PersistentState::replay` makes of them.
+//! Random writes by several peers, with restarts. The store must return the same state as `PersistentState::replay`.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

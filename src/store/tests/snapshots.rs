@@ -159,7 +159,7 @@ fn sent(index: u64, data_bytes: usize) -> (Vec<u8>, SnapshotIdentity) {
     (bytes, identity)
 }
 
-/// The only file in the peer's folder.
+/// The only file in the peer's directory.
 fn partial_file(bench: &Bench) -> PathBuf {
     let dir = options(&bench.dir).snapshot_dir.join("00000000000000ab");
     let mut files: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -271,14 +271,14 @@ fn opening_removes_only_files_that_no_peer_refers_to() {
     bench.write(PEER, Write { snapshot: Some(snapshot_meta(1, 2).into()), ..append(2, 2, 1) });
     let leftover = old.path.with_file_name("4-1.snap.0.tmp");
     let notes = old.path.with_file_name("notes.txt");
-    let folder = options(&bench.dir).snapshot_dir.join("backup");
+    let directory = options(&bench.dir).snapshot_dir.join("backup");
     fs::write(&leftover, b"half").unwrap();
     fs::write(&notes, b"the operator's").unwrap();
-    fs::create_dir(&folder).unwrap();
+    fs::create_dir(&directory).unwrap();
     let bench = bench.reopened();
     assert_eq!([&old, &unreferenced, &unknown_peer].map(|file| file.path.exists()), [false; 3]);
     assert!(!leftover.exists() && !unknown_peer.path.parent().unwrap().exists());
-    assert!(current.path.exists() && notes.exists() && folder.exists());
+    assert!(current.path.exists() && notes.exists() && directory.exists());
     assert_eq!(bench.peers[0].restored.snapshot, Some(snapshot_meta(1, 2)));
 }
 

@@ -191,8 +191,8 @@ fn a_write_waits_for_space_while_reads_continue() {
 }
 
 #[test]
-fn a_database_that_fails_stops_the_store_at_once_and_nothing_acknowledged_is_lost() {
-    // The fifth batch starts a checkpoint of those before.
+fn a_database_that_fails_stops_the_store_immediately_and_nothing_acknowledged_is_lost() {
+    // The fifth batch starts a flush of the earlier ones.
     let (bench, disk, peer) = bench_with(PurgeLimits { every_batches: 4, ..PurgeLimits::default() });
     bench.write(peer, append(101, 101, 10));
     bench.write(peer, append(102, 102, 10));

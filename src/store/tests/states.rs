@@ -14,14 +14,14 @@ fn key(number: u8) -> Key {
     vec![number].into()
 }
 
-/// Calls a function that may write to a state, and returns the state after it.
+/// Calls a function that can write to a state, and returns the resulting state.
 pub(super) fn change(state: State, change: impl FnOnce(&mut Transaction)) -> State {
     let mut call = Transaction::command(state, CallContext::default(), None, u64::MAX);
     change(&mut call);
     call.into_state().unwrap()
 }
 
-/// Makes a new state a peer's checkpoint at entry 1.
+/// Installs a new state as a peer's checkpoint at entry 1.
 pub(super) fn load(snapshots: &Snapshots, peer: Incarnation, state: &mut State) -> Arc<Checkpoint> {
     state.freeze();
     let mut loader = snapshots.load_state(peer).unwrap();
@@ -37,7 +37,7 @@ fn value_in(checkpoint: &Arc<Checkpoint>, number: u8) -> Option<usize> {
 }
 
 #[test]
-fn a_missing_state_stops_no_store() {
+fn the_store_opens_although_a_state_is_missing() {
     let bench = Bench::new();
     bench.create(PEER.0);
     let snapshots = bench.store.snapshots();
@@ -126,7 +126,7 @@ fn a_file_that_is_far_larger_than_its_entries_is_copied_whatever_the_cause() {
 }
 
 #[test]
-fn entries_that_are_no_whole_state_are_neither_sent_nor_copied() {
+fn entries_of_an_invalid_state_are_neither_sent_nor_copied() {
     let bench = Bench::new();
     let (snapshots, (sender, reported)) = (bench.store.snapshots(), channel());
     snapshots.on_damage(move |peer| sender.send(peer).unwrap());
@@ -164,7 +164,7 @@ fn the_scrub_finds_a_damaged_row_in_a_page_with_a_valid_checksum() {
 }
 
 #[test]
-fn the_scrub_takes_no_commit_for_damage() {
+fn the_scrub_does_not_mistake_a_commit_for_damage() {
     let bench = Bench::new();
     let snapshots = bench.store.snapshots();
     let fill = |state, byte| {

@@ -1,4 +1,4 @@
-//! TLS for a node's HTTP listener, by the node's own certificate. There a client may come without a certificate.
+//! TLS for a node's HTTP listener, using the node's own certificate. Client certificates are optional there.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ impl Credentials {
     /// The TLS configuration of the HTTP listener; `None` without a certificate.
     ///
     /// # Errors
-    /// If rustls refuses it.
+    /// Fails if rustls rejects the configuration.
     pub(crate) fn https_config(&self) -> Result<Option<Arc<ServerConfig>>, rustls::Error> {
         let verifier = ClientVerifier::optional(Arc::clone(self.trust()));
         let Some(config) = self.server_config(verifier) else { return Ok(None) };
@@ -25,7 +25,7 @@ impl Credentials {
     }
 }
 
-/// Who is at the other end; `None` without a certificate. The handshake has proven it.
+/// The identity that the client proved in the handshake, or `None` if it presented no certificate.
 pub(crate) fn identity_of(connection: &ServerConnection) -> Option<Role> {
     Role::of_certificate(connection.peer_certificates()?.first()?).ok()
 }

@@ -15,8 +15,8 @@ pub enum Role {
     Node(NodeAddr),
     /// `zraft://admin/NAME`: an administrator, who may do everything that a client may, and administer clusters.
     Admin(String),
-    /// `zraft://client/NAME`: a client, which may do what the access list of a cluster allows. For the owner of a token, NAME
-    /// may be `ISSUER#SUBJECT`, which no certificate can have.
+    /// `zraft://client/NAME`: a client, which may do what a cluster's access list allows. For the owner of a token,
+    /// NAME can be `ISSUER#SUBJECT`, which no certificate can contain.
     Client(String),
 }
 
@@ -35,7 +35,7 @@ impl Role {
         admin.or_else(|| named(CLIENT_PREFIX).map(Self::Client)).ok_or_else(malformed)
     }
 
-    /// Parses the URI of a caller whom a node has authenticated, by a certificate or by a token.
+    /// Parses the URI of a caller that a node has authenticated with a certificate or a token.
     #[cfg(feature = "server")]
     pub(crate) fn of_caller(uri: &str) -> Result<Self, IdentityError> {
         match uri.strip_prefix(CLIENT_PREFIX) {
@@ -93,13 +93,13 @@ impl fmt::Display for Role {
     }
 }
 
-/// Why a certificate names no [`Role`]. Its issuer is to blame.
+/// Why a certificate does not name a [`Role`]. The issuer must fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// Not an X.509 certificate.
     #[error("it is not an X.509 certificate: {0}")]
     NotX509(String),
-    /// No URI among its names.
+    /// The certificate has no URI among its subject alternative names.
     #[error("it has no zraft identity; issue it with `zraft cert`")]
     Missing,
     /// It has more than one URI, so its identity is ambiguous.

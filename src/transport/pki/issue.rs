@@ -18,29 +18,29 @@ use crate::types::NodeAddr;
 /// Certificates are valid from this long before their creation, because clocks differ.
 const BACKDATED: Duration = Duration::from_secs(3600);
 
-/// The longest validity: a hundred years.
+/// Maximum validity: a hundred years.
 const MAX_DAYS: u32 = 36_525;
 
 const MAX_COMMON_NAME_CHARS: usize = 64;
 
-/// The first line of a key that can be used.
+/// The first line of a supported key.
 const PKCS_8: &str = "-----BEGIN PRIVATE KEY-----";
 
 const CRL_LABEL: &str = "X509 CRL";
 
-/// Why a certificate could not be issued. The caller is to blame, except for [`IssueError::Crypto`].
+/// Why a certificate could not be issued. All variants except [`IssueError::Crypto`] are caller errors.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// Not a name for an admin or client.
+    /// The name is not valid for an admin or a client.
     #[error("'{0}' is not a name for a certificate: use 1 to 64 letters, digits, '-', '_' or '.'")]
     Name(String),
     /// Not a DNS name or an IP address.
     #[error("'{0}' is neither a DNS name nor an IP address")]
     Host(String),
-    /// Not an allowed number of days.
+    /// The number of days is out of range.
     #[error("a certificate cannot be valid for {0} days: use 1 to {MAX_DAYS}")]
     Days(u32),
-    /// Not a CA's certificate, or not its key.
+    /// The certificate is not a CA certificate, or the key does not match it.
     #[error("cannot issue with this CA: {0}")]
     Ca(String),
     /// A certificate that cannot be revoked, or an unusable revocation list.
@@ -93,7 +93,7 @@ impl CertificateAuthority {
     /// CA is being replaced: the key decides which one issues.
     ///
     /// # Errors
-    /// [`IssueError::Ca`] when they are not a CA's, or do not belong together.
+    /// [`IssueError::Ca`] if the certificate is not a CA certificate or the key does not match it.
     pub fn load(ca_pem: &str, ca_key_pem: &str) -> Result<Self, IssueError> {
         let ca = |error: &dyn std::fmt::Display| IssueError::Ca(error.to_string());
         let key = KeyPair::from_pem(ca_key_pem).map_err(|error| match ca_key_pem.contains(PKCS_8) {
@@ -125,7 +125,7 @@ impl CertificateAuthority {
         }))
     }
 
-    /// Its certificate, which all nodes and clients need, and its key, which only the CA's owner may have.
+    /// The CA's certificate, which all nodes and clients need, and its key, which only the CA's owner may have.
     #[must_use]
     pub fn pem(&self) -> &Issued {
         &self.pem
@@ -214,7 +214,7 @@ impl CertificateAuthority {
         Ok(to_pem(CRL_LABEL, &list) + &lists_of_others)
     }
 
-    /// Issues a certificate for `role` and `hosts`, valid from the first to the second moment of `validity`.
+    /// Issues a certificate for `role` and `hosts`. `validity` holds the start and the end of its validity period.
     pub(in crate::transport) fn issue(
         &self,
         role: &Role,
@@ -278,7 +278,7 @@ fn params(common_name: &str, (from, until): (SystemTime, SystemTime)) -> Certifi
     params.not_before = from.into();
     params.not_after = until.into();
     params.distinguished_name = DistinguishedName::new();
-    // Only for people who read the certificate. X.520 bounds its length.
+    // The common name is only for human readers. X.520 limits its length.
     let common_name: String = common_name.chars().take(MAX_COMMON_NAME_CHARS).collect();
     params.distinguished_name.push(DnType::CommonName, common_name);
     params

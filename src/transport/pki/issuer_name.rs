@@ -1,16 +1,17 @@
 //! Gives issued certificates and revocation lists the exact name of their CA.
 //!
-//! rcgen writes the name anew, and loses what it cannot represent, such as the second of two domain components. Nobody
-//! finds the CA of such a certificate, since names are compared byte by byte. So the name is replaced by a copy of the
-//! CA's, and the result is signed again.
+//! rcgen re-encodes the issuer's name and drops what it cannot represent, such as the second of two domain components.
+//! Verifiers compare names byte by byte, so they would not find the CA of such a certificate. This module replaces the
+//! name with an exact copy of the CA's and signs the result again.
 
 use rcgen::{KeyPair, SigningKey as _};
 
 const SEQUENCE: u8 = 0x30;
 const BIT_STRING: u8 = 0x03;
 
-/// Replaces the issuer's name in a certificate or revocation list that rcgen has made. Both are a sequence of the signed
-/// part, the algorithm and the signature (RFC 5280, sections 4.1 and 5.1), and in both the issuer's name comes first.
+/// Replaces the issuer's name in a certificate or revocation list that rcgen created. Both are a sequence of the signed
+/// part, the algorithm and the signature (RFC 5280, sections 4.1 and 5.1), and in both the issuer's name is the first
+/// name.
 pub(in crate::transport) fn replace(
     der: &[u8],
     written: &[u8],

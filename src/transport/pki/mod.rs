@@ -1,4 +1,5 @@
-//! Certificates: the identities that they name, how they are issued and verified, and the TLS configurations that use them.
+//! Certificates: the identities that they name, how they are issued and verified, and the TLS configurations that use
+//! them.
 
 #[cfg(feature = "server")]
 pub(super) mod https;

@@ -1,5 +1,5 @@
-//! Credentials: a process's certificate and key and the CAs that it trusts. They are checked once, when loaded, and the
-//! TLS configurations are made from them.
+//! Credentials: a process's certificate, its key, and the CAs that it trusts. They are validated once, on load, and the
+//! TLS configurations are built from them.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -35,19 +35,19 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// The files of a folder as `zraft cert` names them: `ca.pem`, `NAME.pem` and `NAME-key.pem`.
+    /// The files of a directory as `zraft cert` names them: `ca.pem`, `NAME.pem` and `NAME-key.pem`.
     #[must_use]
-    pub fn in_folder(folder: &Path, name: &str) -> Self {
+    pub fn in_folder(directory: &Path, name: &str) -> Self {
         Self {
-            ca: folder.join("ca.pem"),
-            cert: folder.join(format!("{name}.pem")),
-            key: folder.join(format!("{name}-key.pem")),
+            ca: directory.join("ca.pem"),
+            cert: directory.join(format!("{name}.pem")),
+            key: directory.join(format!("{name}-key.pem")),
             crl: None,
         }
     }
 }
 
-/// Why files are not usable credentials. The operator must act.
+/// Why credentials cannot be used. The operator must act.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read.
@@ -57,7 +57,7 @@ pub enum TlsError {
         what: &'static str,
         /// The path of the file.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// A file is not PEM, or is PEM of another kind.
@@ -68,7 +68,7 @@ pub enum TlsError {
         /// The reason.
         reason: String,
     },
-    /// A certificate is not usable as that of a CA.
+    /// A certificate cannot be used as a CA certificate.
     #[error("the {what} is not usable: {reason}")]
     BadCa {
         /// The name of the file.
@@ -126,12 +126,12 @@ pub enum TlsError {
     },
 }
 
-/// A certificate with its key, and the trusted CAs. Cheap to clone. Existing credentials are usable: the key fits, and
-/// at loading time the certificate was valid and named a [`Role`].
+/// A certificate with its key, and the trusted CAs. Cheap to clone. Credentials are always usable: the key matches the
+/// certificate, which named a [`Role`] and was valid when it was loaded.
 #[derive(Clone)]
 pub struct Credentials {
     trust: Arc<Trust>,
-    /// How many revocation lists there are, if a file is to have them.
+    /// The number of revocation lists, if a file is configured for them.
     revocation_lists: Option<usize>,
     own: Option<OwnCertificate>,
     source: Option<Source>,
@@ -149,9 +149,10 @@ struct Source {
 #[derive(Clone)]
 struct OwnCertificate {
     identity: Role,
-    /// Followed by intermediate certificates.
+    /// The process's own certificate, followed by any intermediates.
     chain: Arc<[CertificateDer<'static>]>,
-    /// When the first of them expires, in seconds since 1970, and how long the own one is valid in all.
+    /// When the first certificate of the chain expires, in seconds since the Unix epoch, and the total lifetime of the
+    /// process's own certificate.
     expires_s: u64,
     lifetime_s: u64,
     certified: Arc<SingleCertAndKey>,
@@ -164,7 +165,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// A PEM text, and its name for errors.
+/// PEM data, with a name for error messages.
 struct Named<'a> {
     what: String,
     pem: &'a [u8],
@@ -179,11 +180,11 @@ impl Credentials {
         Pem::read(files)?.parse(files)
     }
 
-    /// Reads and checks the files again from which these credentials were read. `None` if no file has changed. Blocks
+    /// Rereads and validates the files that these credentials came from. Returns `None` if no file has changed. Blocks
     /// on the file system.
     ///
     /// # Errors
-    /// [`TlsError`], also while the files are being replaced one after another and do not match yet.
+    /// [`TlsError`]. This also happens while the files are being replaced one by one and do not match yet.
     pub fn reload(&self) -> Result<Option<Self>, TlsError> {
         let Some(Source { files, digest }) = &self.source else { return Ok(None) };
         let pem = Pem::read(files)?;
@@ -192,22 +193,23 @@ impl Credentials {
         }
         let new = pem.parse(files)?;
         if new.revocation_lists == Some(0) && self.revocation_lists > Some(0) {
-            // It is being written, or was emptied by mistake. Either would make revoked certificates valid again.
+            // The file is being written or was emptied by mistake. Accepting it would make revoked certificates valid
+            // again.
             let what = files.crl.as_ref().map_or_else(|| CRL.to_owned(), |path| format!("{CRL} {}", path.display()));
             return Err(TlsError::BadRevocationList { what, reason: "it is empty now".to_owned() });
         }
         Ok(Some(new))
     }
 
-    /// Checks PEM texts: the trusted CA certificates, the process's own certificate, and its key.
+    /// Validates PEM data: the trusted CA certificates, the process's own certificate, and its key.
     ///
     /// # Errors
-    /// [`TlsError`] names the text and the reason.
+    /// [`TlsError`] names the input and the reason.
     pub fn from_pem(ca: &[u8], cert: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         Self::from_pem_at(ca, cert, key, SystemTime::now())
     }
 
-    /// As [`Credentials::from_pem`], with the time at which the certificate must be valid.
+    /// Like [`Credentials::from_pem`], but checks the certificate's validity at `now`.
     pub(in crate::transport) fn from_pem_at(
         ca: &[u8],
         cert: &[u8],
@@ -231,14 +233,14 @@ impl Credentials {
         Ok(Self { trust, revocation_lists: None, own: None, source: None, provider })
     }
 
-    /// When the certificate expires, or an intermediate one before it, in milliseconds since 1970.
+    /// When the certificate or one of its intermediates first expires, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
         self.own.as_ref().map(|own| own.expires_s.saturating_mul(1000))
     }
 
-    /// Why other processes with the same CAs would refuse the certificate, and what to do about it. `None` if they accept
-    /// it.
+    /// Why other processes with the same CAs would refuse the certificate, and what to do about it. `None` if they
+    /// accept it.
     #[must_use]
     pub fn objection(&self, now: SystemTime) -> Option<String> {
         let own = self.own.as_ref()?;
@@ -246,7 +248,8 @@ impl Credentials {
         self.trust.objection(&own.chain, &own.identity, UnixTime::since_unix_epoch(now))
     }
 
-    /// What an operator should do: others refuse the certificate, it expires soon, or the revocation list is empty.
+    /// Warnings for the operator: other processes would refuse the certificate, it expires soon, or the revocation list
+    /// is empty.
     #[must_use]
     pub fn warnings(&self, now: SystemTime) -> Vec<String> {
         let no_list = (self.revocation_lists == Some(0)).then(|| NO_LIST.to_owned());
@@ -326,7 +329,7 @@ impl Credentials {
         Ok(config)
     }
 
-    /// The CAs that are trusted, also to issue the certificates of connecting processes.
+    /// The trusted CAs, for verifying the certificates of connecting processes.
     pub(in crate::transport) fn trust(&self) -> &Arc<Trust> {
         &self.trust
     }
@@ -360,8 +363,8 @@ impl Credentials {
 
 const DAY_S: u64 = 24 * 3600;
 
-/// Operators are warned this long before a certificate expires, or for the last fifth of a shorter life: whoever issues
-/// for some days has a program renew certificates in time.
+/// Operators are warned this long before a certificate expires, or during the last fifth of its lifetime if that is
+/// shorter. Certificates that last only days are usually renewed automatically.
 const MAX_WARNING_S: u64 = 30 * DAY_S;
 
 const CA: &str = "CA certificate";
@@ -412,7 +415,8 @@ impl Pem {
     }
 }
 
-/// Always passed explicitly: the process-wide default belongs to the program, and may be another provider.
+/// The provider is always passed explicitly, because the process-wide default belongs to the application and might be a
+/// different one.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -420,7 +424,7 @@ fn provider() -> Arc<CryptoProvider> {
 fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
     let unreadable = |source| TlsError::Read { what, path: path.to_owned(), source: permission::explain(path, source) };
     let bytes = std::fs::read(path).map_err(unreadable)?;
-    // What is no text is refused by its parser.
+    // Binary content is passed on unchanged, and the parser rejects it.
     Ok(text_file::decode_pem(&bytes).map_or(bytes, String::into_bytes))
 }
 
@@ -431,7 +435,7 @@ fn parse_certificates(named: &Named) -> Result<Vec<CertificateDer<'static>>, Tls
         .collect::<Result<_, _>>()
         .map_err(|error| not_pem(error.to_string()))?;
     match certificates.is_empty() {
-        // Every certificate in DER is a sequence.
+        // Every DER certificate starts with a SEQUENCE tag.
         true if named.pem.first() == Some(&0x30) => {
             Err(not_pem("it is DER; convert it: openssl x509 -inform der -in OLD -out NEW".to_owned()))
         }
@@ -461,7 +465,7 @@ fn parse_revocation_lists(named: &Named) -> Result<Vec<CertificateRevocationList
     lists.map_err(|error| TlsError::NotPem { what: named.what.clone(), reason: error.to_string() })
 }
 
-/// From when to when a certificate is valid, in seconds since 1970.
+/// The start and the end of a certificate's validity period, in seconds since the Unix epoch.
 fn validity(certificate: &[u8]) -> Option<(u64, u64)> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);

@@ -1,8 +1,8 @@
-//! Which certificates are trusted: those that a trusted CA has issued and not revoked.
+//! Decides which certificates are trusted: those that a trusted CA has issued and not revoked.
 //!
-//! CAs may share a name, as all that `zraft cert ca` of version 0.1.0 made do. webpki finds the revocation list for a
-//! certificate by the issuer's name alone, and refuses the certificate if another CA signed that list. So CAs that share
-//! a name are in different groups, each with a verifier and the lists of its own CAs.
+//! CAs can share a name; all CAs created by `zraft cert ca` in version 0.1.0 do. webpki looks up a certificate's
+//! revocation list by the issuer's name alone, and refuses the certificate if another CA signed that list. CAs that
+//! share a name are therefore put in different groups, each with its own verifier and the lists of its own CAs.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::transport::error::printable;
 /// The trusted CAs, with their revocation lists.
 #[derive(Debug)]
 pub(in crate::transport) struct Trust {
-    /// At least one.
+    /// Never empty.
     groups: Vec<Group>,
     cas: Vec<CaSummary>,
     root_hints: Vec<DistinguishedName>,
@@ -37,7 +37,7 @@ struct Group {
     clients: Arc<dyn ClientCertVerifier>,
 }
 
-/// What errors need to know of a CA.
+/// The details of a CA that error messages need.
 #[derive(Debug)]
 struct CaSummary {
     subject: Vec<u8>,
@@ -55,7 +55,7 @@ pub(in crate::transport) enum UnusableTrust {
 /// Why a certificate is not trusted.
 #[derive(Debug)]
 pub(in crate::transport) struct Untrusted {
-    /// What rustls gets.
+    /// The error to return to rustls.
     pub(in crate::transport) error: Error,
     /// What is wrong, and what to do about it.
     pub(in crate::transport) reason: String,
@@ -116,12 +116,12 @@ impl Trust {
         &self.root_hints
     }
 
-    /// The algorithms by which a process may sign its handshake.
+    /// The algorithms that a process may use to sign its handshake.
     pub(in crate::transport) fn signature_algorithms(&self) -> &WebPkiSupportedAlgorithms {
         &self.signature_algorithms
     }
 
-    /// Checks the certificate of a process that dials, whether a client or a node.
+    /// Verifies the certificate of a connecting client or node.
     pub(in crate::transport) fn verify_client(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -144,7 +144,7 @@ impl Trust {
             .map_err(|error| self.untrusted(error, end_entity, intermediates))
     }
 
-    /// Asks each group until one accepts. If none does, returns the error that says most.
+    /// Tries each group until one accepts. If none does, returns the most specific error.
     fn any(&self, verify: impl Fn(&Group) -> Result<(), Error>) -> Result<(), Error> {
         let mut refusal = Error::InvalidCertificate(CertificateError::UnknownIssuer);
         for group in &self.groups {
@@ -157,8 +157,8 @@ impl Trust {
         Err(refusal)
     }
 
-    /// Why other processes with these CAs would refuse a certificate; `None` if they accept it. A node shows its own
-    /// both to those that dial it and to those that it dials, so both uses are tried.
+    /// Explains why other processes with these CAs would refuse a certificate, or returns `None` if they would accept
+    /// it. A node presents its certificate both as a server and as a client, so both uses are checked.
     pub(in crate::transport) fn objection(
         &self,
         chain: &[CertificateDer<'_>],
@@ -249,7 +249,7 @@ impl Trust {
     }
 }
 
-/// The most trusted CAs that an error names.
+/// Maximum number of trusted CAs listed in an error message.
 const MAX_NAMED_CAS: usize = 3;
 
 impl Group {
@@ -280,7 +280,7 @@ impl Group {
     }
 }
 
-/// Whether a revocation list is that of another CA with the name of one of these.
+/// Whether a revocation list belongs to a different CA that has the same name as one of `cas`.
 fn is_of_namesake(list: &CertificateRevocationListDer<'_>, cas: &[Ca]) -> bool {
     // webpki reports lists that cannot be parsed.
     let Ok((_, list)) = x509_parser::parse_x509_crl(list) else { return false };
@@ -289,8 +289,8 @@ fn is_of_namesake(list: &CertificateRevocationListDer<'_>, cas: &[Ca]) -> bool {
         .any(|ca| matches!(list.verify_signature(ca.x509.public_key()), Err(X509Error::SignatureVerificationError)))
 }
 
-/// Whether the certificate was issued by a CA that is not trusted. If that has the name of a trusted one, the signature is
-/// wrong.
+/// Whether the certificate was issued by an untrusted CA. If that CA has the name of a trusted one, the error is a bad
+/// signature.
 fn is_of_other_ca(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
 }

@@ -19,7 +19,7 @@ pub(in crate::transport) type CertificateCell = Arc<OnceLock<PresentedCertificat
 /// A certificate that was presented.
 #[derive(Debug)]
 pub(in crate::transport) struct PresentedCertificate {
-    /// The identity that it claims. Proven only without a `refusal`, or when that is [`Refusal::WrongNode`].
+    /// The claimed identity. It is proven only if `refusal` is `None` or [`Refusal::WrongNode`].
     pub(in crate::transport) identity: Result<Role, IdentityError>,
     /// Why it was refused.
     pub(in crate::transport) refusal: Option<Refusal>,
@@ -28,7 +28,7 @@ pub(in crate::transport) struct PresentedCertificate {
 /// Why a certificate was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::transport) enum Refusal {
-    /// It is valid, but belongs to another identity than the node dialed.
+    /// It is valid, but does not belong to the node that was dialed.
     #[error("this is {found}, not the node that was dialed")]
     WrongNode { found: String },
     /// It was not issued by a trusted CA, is not valid now, or names no identity.
@@ -50,7 +50,7 @@ impl Refusal {
     }
 }
 
-/// Keeps what the other side presented, and returns the answer for rustls.
+/// Records what the other side presented, and returns the result for rustls.
 fn record(
     seen: &CertificateCell,
     identity: Result<Role, IdentityError>,
@@ -64,7 +64,7 @@ fn record(
     answer
 }
 
-/// Checks the signatures of handshakes. rustls asks that of verifiers for both sides, with the same methods.
+/// Implements handshake signature verification, which rustls requires of both client and server verifiers.
 macro_rules! verify_signatures_by_trust {
     () => {
         fn verify_tls12_signature(
@@ -113,7 +113,7 @@ impl NodeVerifier {
 
     /// Whether this node may answer, given that its certificate is valid for the dialed host.
     fn is_expected(&self, node: &NodeAddr) -> bool {
-        // On its own host the port tells nodes apart.
+        // On the same host, the port distinguishes nodes.
         let is_other_name = self.protocol == Protocol::Client && node.host() != self.expected.host();
         *node == self.expected || is_other_name
     }

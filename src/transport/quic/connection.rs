@@ -107,8 +107,8 @@ impl Connection {
         self.quic.stats().udp_rx.datagrams
     }
 
-    /// Lets the other side have this many bidirectional streams open, if that is more than a node may have at first. Each takes
-    /// some memory, also while it is not open.
+    /// Sets how many bidirectional streams the other side may have open. The limit never drops below a node's initial
+    /// allowance. Each allowed stream takes some memory, even while it is not open.
     pub fn allow_bi_streams(&self, count: u32) {
         self.quic.set_max_concurrent_bi_streams(count.max(super::tuning::MAX_BIDI_STREAMS_OF_NODE).into());
     }
@@ -122,7 +122,7 @@ impl Connection {
         Ok(self.quic.open_bi().await?)
     }
 
-    /// Opens a unidirectional stream; otherwise as [`Connection::open_bi`].
+    /// Like [`Connection::open_bi`], but opens a unidirectional stream.
     ///
     /// # Errors
     /// [`ConnectionLost`].
@@ -162,18 +162,18 @@ impl Connection {
     /// Waits until the node calls [`go_away`](Self::go_away).
     ///
     /// # Errors
-    /// [`ConnectionLost`] if the connection is lost without that.
+    /// [`ConnectionLost`] if the connection is lost first.
     pub async fn told_to_go_away(&self) -> Result<(), ConnectionLost> {
         self.quic.accept_uni().await?;
         Ok(())
     }
 
-    /// Closes the connection and all its streams at once. Data that was not acknowledged yet may be lost.
+    /// Closes the connection and all its streams immediately. Unacknowledged data might be lost.
     pub fn close(&self, code: CloseCode, reason: &str) {
         self.quic.close(code.var_int(), reason.as_bytes());
     }
 
-    /// Whether the other side acknowledges new data in time. If not, it may still be alive.
+    /// Whether the other side acknowledges new data in time. A false result does not prove that it is dead.
     pub async fn answers(&self, within: Duration) -> bool {
         let asked = async {
             let mut stream = self.quic.open_uni().await.ok()?;

@@ -24,10 +24,10 @@ use crate::types::NodeAddr;
 /// The time after which the next address is tried as well (RFC 8305 section 5).
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// The time after which all addresses are tried once more if none has answered. QUIC repeats its first packet ever more
-/// rarely, so the first attempt would find a node late that was just being started, or cut off. Long enough for the
-/// first answer on a link between continents.
-const REPEAT_DELAY: Duration = Duration::from_millis(750);
+/// If no address has answered after this delay, all are tried again. QUIC retransmits its first packet with exponential
+/// backoff, so the first attempt would be slow to reach a node that was still starting or was cut off. The delay is
+/// long enough for the first response on an intercontinental link.
+const RETRY_DELAY: Duration = Duration::from_millis(750);
 
 /// One attempt to connect to a node, at any of its addresses.
 #[derive(Clone)]
@@ -44,13 +44,14 @@ struct ConnectAttempt {
     has_answered: Arc<AtomicBool>,
 }
 
-/// Connects to `node` at the address `at`. Gives up when the node has not answered at all within `silence_timeout`, or
-/// not completed the handshake within [`CONNECT_TIMEOUT`]. Looking up the name does not count.
+/// Connects to `node` at the address `at`. Gives up if the node has not responded at all within `silence_timeout`, or
+/// has not completed the handshake within [`CONNECT_TIMEOUT`]. Name resolution does not count towards either.
 pub(in crate::transport) async fn connect(
     quic: &quinn::Endpoint,
     keyring: &Arc<Keyring>,
     resolver: &Resolver,
-    (node, at): (&NodeAddr, &NodeAddr),
+    node: &NodeAddr,
+    at: &NodeAddr,
     protocol: Protocol,
     silence_timeout: Duration,
 ) -> Result<Connection, ConnectError> {
@@ -71,7 +72,7 @@ pub(in crate::transport) async fn connect(
 }
 
 impl ConnectAttempt {
-    /// Ends if the node has not answered after this time.
+    /// Completes if the node has not responded within `limit`, and never otherwise.
     async fn silence(&self, limit: Duration) {
         sleep(limit).await;
         if self.has_answered.load(Ordering::Relaxed) {
@@ -91,7 +92,7 @@ impl ConnectAttempt {
             let is_last = untried.len() == 0;
             let outcome = tokio::select! {
                 outcome = attempts.join_next() => outcome,
-                () = sleep(if is_last { REPEAT_DELAY } else { CONNECTION_ATTEMPT_DELAY }) => {
+                () = sleep(if is_last { RETRY_DELAY } else { CONNECTION_ATTEMPT_DELAY }) => {
                     if is_last && !self.has_answered.load(Ordering::Relaxed) {
                         untried = addresses.iter();
                     }
@@ -124,7 +125,7 @@ impl ConnectAttempt {
         self.keyring.watch(&quic, &self.keys);
         // The TLS handshake fails unless both sides agree on an offered protocol.
         let protocol = protocol_of(&quic).unwrap_or(self.protocol);
-        // The verifier has accepted this identity. It differs from the dialed node if that is another name of it.
+        // The verifier has accepted this identity. It differs from the dialed address if that is an alias of the node.
         let identity = seen.get().and_then(|presented| presented.identity.clone().ok());
         Ok(Connection::new(quic, identity.unwrap_or_else(|| Role::Node(self.node.clone())), protocol, None))
     }
@@ -166,7 +167,7 @@ impl ConnectAttempt {
             None => {
                 let lost = ConnectionLost::from(error);
                 match ConnectError::from_lost(&self.at, self.protocol, lost, CONNECT_TIMEOUT) {
-                    // The node says no more than a number. Mostly this side can tell what is wrong.
+                    // The node only sends an alert number, but this side can usually work out what is wrong.
                     ConnectError::RefusedByServer { node, reason } => {
                         let objection = self.keys.credentials.objection(SystemTime::now());
                         ConnectError::RefusedByServer { node, reason: objection.unwrap_or(reason) }

@@ -70,8 +70,8 @@ impl Endpoint {
         Self::server_on(tuning::bind(options.listen)?, options.credentials, options.limits)
     }
 
-    /// As [`Endpoint::server`], on a socket from [`bind`](crate::transport::bind): for callers that must know the port before they
-    /// can create a certificate.
+    /// Like [`Endpoint::server`], on a socket from [`bind`](crate::transport::bind). Use it if the port must be known
+    /// before the certificate can be issued.
     ///
     /// # Errors
     /// [`TransportError`].
@@ -79,8 +79,8 @@ impl Endpoint {
         Self::open(socket, credentials, limits, &[Protocol::Peer, Protocol::PeerV1, Protocol::Client, Protocol::Bulk])
     }
 
-    /// As [`Endpoint::server_on`], for snapshots only: connections for other protocols are refused. Snapshots have an
-    /// endpoint of their own so that encrypting and writing gigabytes never delays heartbeats.
+    /// Like [`Endpoint::server_on`], for snapshots only; connections for other protocols are refused. Snapshots have a
+    /// separate endpoint so that encrypting and writing gigabytes never delays heartbeats.
     ///
     /// # Errors
     /// [`TransportError`].
@@ -145,7 +145,7 @@ impl Endpoint {
         self.connect_at(node, node, protocol).await
     }
 
-    /// As [`Endpoint::connect`], for an endpoint of the node at another address than the advertised one.
+    /// Like [`Endpoint::connect`], but dials `at` instead of the node's advertised address.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -155,11 +155,11 @@ impl Endpoint {
         at: &NodeAddr,
         protocol: Protocol,
     ) -> Result<Connection, ConnectError> {
-        self.dial((node, at), protocol, tuning::CONNECT_TIMEOUT).await
+        self.dial(node, at, protocol, tuning::CONNECT_TIMEOUT).await
     }
 
-    /// As [`Endpoint::connect`], but gives up when the node has not answered at all within `silence_timeout`. A
-    /// handshake with it may then still take the usual time, as it does on long links.
+    /// Like [`Endpoint::connect`], but gives up if the node has not responded at all within `silence_timeout`. Once it
+    /// has responded, the handshake gets the usual timeout, which high-latency links need.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -169,17 +169,18 @@ impl Endpoint {
         protocol: Protocol,
         silence_timeout: Duration,
     ) -> Result<Connection, ConnectError> {
-        self.dial((node, node), protocol, silence_timeout).await
+        self.dial(node, node, protocol, silence_timeout).await
     }
 
     async fn dial(
         &self,
-        node_at: (&NodeAddr, &NodeAddr),
+        node: &NodeAddr,
+        at: &NodeAddr,
         protocol: Protocol,
         silence_timeout: Duration,
     ) -> Result<Connection, ConnectError> {
         let Inner { quic, keyring, resolver, .. } = &*self.inner;
-        dial::connect(quic, keyring, resolver, node_at, protocol, silence_timeout).await
+        dial::connect(quic, keyring, resolver, node, at, protocol, silence_timeout).await
     }
 
     /// The local address of the socket.
@@ -202,11 +203,11 @@ impl Endpoint {
         self.inner.keyring.keys().credentials.identity().cloned()
     }
 
-    /// Replaces the credentials by others of the same identity, for all future connections. Existing connections stay
-    /// open, except those whose other side the new credentials do not trust: these are closed. Returns their number.
+    /// Replaces the credentials for all future connections. The identity must stay the same. Existing connections stay
+    /// open unless the new credentials do not trust the other side. Returns the number of connections that were closed.
     ///
     /// # Errors
-    /// [`TransportError::OtherIdentity`], [`TransportError::Tls`]. The previous credentials stay in use then.
+    /// [`TransportError::OtherIdentity`], [`TransportError::Tls`]. On error, the previous credentials stay in use.
     pub fn renew(&self, credentials: Credentials) -> Result<usize, TransportError> {
         let closed = self.inner.keyring.renew(credentials)?;
         if let Some(acceptor) = &self.inner.acceptor {

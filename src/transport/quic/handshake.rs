@@ -46,8 +46,8 @@ struct Rejection {
 /// Why a handshake did not lead to a connection.
 enum Failure {
     Refused(Rejection),
-    /// The other side closed the connection without a complaint. Nodes and clients do that when an answer is late, so after a
-    /// pause or a partition there are many such handshakes.
+    /// The other side closed the connection without reporting an error. Nodes and clients do that when a response is
+    /// late, so this is common after a pause or a partition.
     Abandoned(String),
 }
 
@@ -70,7 +70,7 @@ impl Acceptor {
         Ok(Self { keyring, limiter, handshakes, timeout, protocols, refused, logged, epoch })
     }
 
-    /// The endpoint's default configuration. Each connection then gets one of its own.
+    /// The endpoint's default configuration. Each connection then gets its own.
     pub(in crate::transport) fn default_config(&self) -> Result<quinn::ServerConfig, TransportError> {
         config(&self.keyring.keys(), CertificateCell::default())
     }

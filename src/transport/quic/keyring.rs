@@ -39,7 +39,7 @@ pub(in crate::transport) struct Keyring {
 #[derive(Default)]
 struct WatchedConnections {
     connections: Vec<Weak<quinn::Connection>>,
-    /// When there are this many, the closed ones are removed.
+    /// Closed connections are removed when the list reaches this length.
     sweep_at: usize,
 }
 
@@ -70,8 +70,8 @@ impl Keyring {
         }
     }
 
-    /// Replaces the credentials by others of the same identity. Connections stay open, except those whose other side is
-    /// no longer trusted: these are closed. Returns their number.
+    /// Replaces the credentials. The identity must stay the same. Closes the connections whose other side is no longer
+    /// trusted, and returns their number.
     pub(in crate::transport) fn renew(&self, credentials: Credentials) -> Result<usize, TransportError> {
         let before = self.keys();
         if credentials.identity() != before.credentials.identity() {

@@ -9,13 +9,15 @@ use crate::transport::pki::identity::Role;
 /// Bounds on accepted connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections of all clients and admins together. Nodes do not count, so clients cannot shut them out.
+    /// Maximum number of connections from all clients and admins together. Nodes do not count, so clients cannot lock
+    /// them out.
     pub clients: usize,
-    /// Connections of one client or admin identity.
+    /// Maximum number of connections per client or admin identity.
     pub per_client: usize,
-    /// Connections of one node, over all protocols. Those of a killed process count until they time out.
+    /// Maximum number of connections per node, across all protocols. The connections of a killed process count until
+    /// they time out.
     pub per_node: usize,
-    /// The longest duration of a handshake, so that silent clients do not take up memory.
+    /// Handshake timeout, which keeps silent clients from holding memory.
     pub handshake: Duration,
 }
 
@@ -38,7 +40,7 @@ struct Counts {
     by_identity: BTreeMap<Role, usize>,
 }
 
-/// One connection's place in the [`ConnectionLimiter`]. Dropping it frees the place.
+/// One connection's slot in the [`ConnectionLimiter`]. Dropping it frees the slot.
 #[derive(Debug)]
 pub(in crate::transport) struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,

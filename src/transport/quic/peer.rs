@@ -26,30 +26,31 @@ use crate::transport::pki::identity::Role;
 use crate::transport::streams::frame::{FrameError, FrameReader, FrameWriter};
 use crate::types::NodeAddr;
 
-/// The largest frame between nodes, in bytes.
+/// Maximum size of a frame between nodes, in bytes.
 pub const MAX_PEER_FRAME_BYTES: usize = 16 << 20;
 
-/// The most bytes that wait for one stream of a link. As many more may be partially written.
+/// Maximum size of the frames queued for one stream of a link, in bytes. The same amount again can be in the middle of
+/// being written.
 const MAX_QUEUED_BYTES: usize = 2 * MAX_PEER_FRAME_BYTES;
 
 /// The overhead of a queued frame, beyond its bytes.
 const FRAME_OVERHEAD_BYTES: usize = 64;
 
-/// The largest greeting, in bytes.
+/// Maximum size of a greeting, in bytes.
 const MAX_GREETING_BYTES: usize = 4 << 10;
 
-/// How long an attempt to connect waits for the first answer. Shorter than the timeout of a dial, so that the state of a
-/// link is known soon. On a long link the handshake may take longer.
+/// How long a connection attempt waits for the first response. This is shorter than the dial timeout, so that a link's
+/// state is known quickly. On a high-latency link, the handshake itself can take longer.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The back-off between attempts doubles from the first to the second value. Half of it is random.
+/// The backoff between attempts doubles from the minimum to the maximum. Half of it is jitter.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// How long a connected node that dials this one has to acknowledge a packet, besides two round trips.
-const SIGN_OF_LIFE_TIMEOUT: Duration = Duration::from_secs(1);
+/// When a connected node dials this one, it must acknowledge a probe within this time plus two round trips.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The time that a sender has to open its streams.
+/// How long a sender may take to open its streams.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The first frame of each stream.
@@ -84,12 +85,12 @@ pub enum LinkState {
     Connecting,
     /// Connected.
     Connected {
-        /// Since when.
+        /// When the link connected.
         since: Instant,
     },
     /// Not connected, and retrying. Frames are dropped.
     Down {
-        /// Since when.
+        /// When the link first failed with this error.
         since: Instant,
         /// The last error.
         error: String,
@@ -114,9 +115,9 @@ impl PeerLink {
         Self::with_greeting(endpoint, node, Bytes::new(), Box::new(|| {}))
     }
 
-    /// As [`spawn`](Self::spawn), with a greeting of at most 4 KiB that is sent before any other frame. Nodes with the
-    /// first version of the protocol do not get it. `on_process_end` is called when the other node's process has ended
-    /// while the link was connected, if its host tells.
+    /// Like [`spawn`](Self::spawn), with a greeting of at most 4 KiB that is sent before any other frame. Nodes that
+    /// speak the first protocol version do not receive it. `on_process_end` is called if the remote host reports that
+    /// the node's process has exited while the link was connected.
     #[must_use]
     pub fn with_greeting(
         endpoint: Endpoint,
@@ -142,15 +143,15 @@ impl PeerLink {
         &self.shared.node
     }
 
-    /// Queues an urgent or an ordered frame and returns at once. Returns false when it dropped the frame, and counts
-    /// it: the queue is full, the node is down, or the frame is larger than [`MAX_PEER_FRAME_BYTES`]. A queued frame
-    /// may still be lost.
+    /// Queues an urgent or an ordered frame without blocking. If the queue is full, the node is down, or the frame is
+    /// larger than [`MAX_PEER_FRAME_BYTES`], counts the frame as dropped and returns false. A queued frame can still be
+    /// lost.
     pub fn send(&self, urgent: bool, frame: Bytes) -> bool {
         self.send_since(Protocol::PeerV1, urgent, frame)
     }
 
-    /// As [`send`](Self::send), for a frame that was introduced in the version `since`. It is not sent to nodes with an
-    /// older one.
+    /// Like [`send`](Self::send), for a frame that was introduced in the protocol version `since`. It is not sent to
+    /// nodes that speak an older version.
     pub fn send_since(&self, since: Protocol, urgent: bool, frame: Bytes) -> bool {
         let queue = if urgent { &self.shared.urgent } else { &self.shared.ordered };
         let queued = frame.len() <= MAX_PEER_FRAME_BYTES && queue.push(since, frame);
@@ -160,8 +161,8 @@ impl PeerLink {
         queued
     }
 
-    /// Reports that the other node has dialed this one, so it is running. If the link is not connected it redials at
-    /// once, and if it is, it checks that the connection is not one to an earlier process of that node.
+    /// Reports that the other node has dialed this one and is therefore running. A disconnected link redials
+    /// immediately. A connected link checks that its connection does not lead to an earlier process of that node.
     pub fn came(&self) {
         self.shared.dialed_by_node.notify_one();
     }
@@ -237,7 +238,7 @@ async fn run(
             }
             Err(error) => {
                 if matches!(error, OpenError::Connect(ConnectError::Timeout { .. })) {
-                    // The attempt has taken longer than any back-off, and the node may be back any moment.
+                    // The attempt already took longer than any backoff, and the node could be back at any moment.
                     wait = MIN_BACKOFF;
                 }
                 error.to_string()
@@ -316,12 +317,13 @@ impl Streams {
     }
 }
 
-/// Waits until the other node has dialed this one and does not answer on the present connection: its process is a new
-/// one. QUIC finds that out with its next packet. With much data in flight that is one it sends again, seconds later.
+/// Waits until the other node dials this one but does not respond on the current connection, which means that it has
+/// restarted. QUIC would notice on its next packet, but with much data in flight, that is a retransmission seconds
+/// later.
 async fn lost_by_restart(connection: &Connection, shared: &PeerLinkShared) -> ConnectionLost {
     loop {
         shared.dialed_by_node.notified().await;
-        if !connection.answers(SIGN_OF_LIFE_TIMEOUT + 2 * connection.rtt()).await {
+        if !connection.answers(PROBE_TIMEOUT + 2 * connection.rtt()).await {
             return ConnectionLost::Restarted;
         }
     }
@@ -517,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_are_at_least_half() {
+    fn jitter_keeps_at_least_half_of_the_backoff() {
         for _ in 0..100 {
             let wait = with_jitter(MAX_BACKOFF);
             assert!(wait >= MAX_BACKOFF / 2 && wait <= MAX_BACKOFF);

@@ -1,11 +1,12 @@
-//! Notices at once that the process at the other end of a connection has ended.
+//! Quickly detects that the process at the other end of a connection has exited.
 //!
-//! QUIC learns this only by silence, but the other host knows it: it answers datagrams to a closed port by an ICMP
-//! error, which the system reports on connected sockets alone. So while a connection is silent, small datagrams go to
-//! the same port from a socket of their own. They are no QUIC packets (RFC 9000, section 17.2: the fixed bit is not
-//! set), so a living endpoint drops them.
+//! QUIC only detects this by a timeout, but the remote host knows sooner: it answers datagrams to a closed port with an
+//! ICMP error, which the OS reports only on connected sockets. So while a connection is silent, a separate socket sends
+//! small datagrams to the same port. They are not QUIC packets (RFC 9000, section 17.2: the fixed bit is not set), so a
+//! live endpoint drops them.
 //!
-//! Anybody can send such errors, and a firewall may. So callers may be quicker because of one, and must not rely on it.
+//! Such errors can be forged, and firewalls send them too. Callers can use them to react sooner, but must not rely on
+//! them for correctness.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,16 +17,17 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::connection::Connection;
 
-/// The least and the most time between two datagrams. In between it is a share of the silence.
+/// Bounds on the interval between two probes. Within them, the interval is a fraction of the time that the connection
+/// has been silent.
 const MIN_INTERVAL: Duration = Duration::from_millis(25);
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
 const SHARE_OF_SILENCE: u32 = 8;
 
-/// A connection that has just been opened leads to a living process. If datagrams are refused in this time, errors say
-/// nothing about the process.
+/// A newly opened connection leads to a live process. If probes are refused within this time, ICMP errors say nothing
+/// about the process.
 const TRIAL: Duration = Duration::from_millis(150);
 
-/// After an error, what the process sent before its end arrives within this time.
+/// After an error, any datagrams that the process sent before it exited arrive within this time.
 const LAST_DATAGRAMS: Duration = Duration::from_millis(10);
 
 /// Watches the process at the other end of a connection.
@@ -34,23 +36,23 @@ pub struct ProcessWatch {
     connection: Connection,
     opened_at: Instant,
     socket: Option<UdpSocket>,
-    /// Errors have proved to say nothing about the process.
-    is_useless: bool,
+    /// ICMP errors have proved unreliable for this connection.
+    is_unreliable: bool,
 }
 
 impl ProcessWatch {
     /// Watches the process behind a connection that has just been opened.
     #[must_use]
     pub fn new(connection: &Connection) -> Self {
-        Self { connection: connection.clone(), opened_at: Instant::now(), socket: None, is_useless: false }
+        Self { connection: connection.clone(), opened_at: Instant::now(), socket: None, is_unreliable: false }
     }
 
-    /// Returns true once the process has ended, and false once `is_needed` does. Waits for ever where the other host
-    /// does not tell.
+    /// Returns true once the process has exited, or false once `is_needed` returns false. Waits forever if the remote
+    /// host does not report the exit.
     pub async fn has_ended(&mut self, is_needed: impl Fn() -> bool) -> bool {
         let (mut heard_at, mut received) = (Instant::now(), self.connection.received_datagrams());
         while is_needed() {
-            if self.is_useless {
+            if self.is_unreliable {
                 return std::future::pending().await;
             }
             let interval = (heard_at.elapsed() / SHARE_OF_SILENCE).clamp(MIN_INTERVAL, MAX_INTERVAL);
@@ -62,16 +64,17 @@ impl ProcessWatch {
                 if self.opened_at.elapsed() > trial && self.connection.received_datagrams() == received {
                     return true;
                 }
-                tracing::debug!(remote = %self.connection.remote(), "datagrams to a living process are refused");
-                self.is_useless = true;
+                tracing::debug!(remote = %self.connection.remote(), "datagrams to a live process are refused");
+                self.is_unreliable = true;
             } else if self.connection.received_datagrams() != received {
-                (heard_at, received) = (Instant::now(), self.connection.received_datagrams());
+                heard_at = Instant::now();
+                received = self.connection.received_datagrams();
             }
         }
         false
     }
 
-    /// Sends a datagram, and returns whether one is refused within this time.
+    /// Sends a probe, and returns whether any probe is refused within this time.
     async fn is_refused(&mut self, within: Duration) -> bool {
         let until = Instant::now() + within;
         if self.socket.is_none() {

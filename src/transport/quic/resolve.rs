@@ -1,8 +1,8 @@
-//! Finds the addresses of host names.
+//! Resolves host names.
 //!
-//! When the first name server is silent, the system waits five seconds before it asks the second one. So a lookup has a
-//! time limit of its own, and goes on after its caller has given up: the next attempt finds the result. The last addresses
-//! of each host are kept, for when name servers are slow or down.
+//! If the first name server is silent, the OS waits five seconds before it asks the second. A lookup therefore has its
+//! own timeout and keeps running after its caller has given up, so that the next attempt finds the result. The last
+//! addresses of each host are cached for when name servers are slow or down.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,18 +15,18 @@ use tokio::time::timeout;
 /// How long a dial waits for a lookup: enough for the second name server to answer.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How long it waits if it could use the last addresses instead.
+/// How long a dial waits for a lookup if it can fall back to cached addresses.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The most addresses that are used per host.
+/// Maximum number of addresses used per host.
 const MAX_ADDRESSES: usize = 8;
 
-/// The most hosts whose addresses are kept.
+/// Maximum number of hosts whose addresses are cached.
 const MAX_HOSTS: usize = 1024;
 
-type Found = Result<Vec<IpAddr>, String>;
+type LookupResult = Result<Vec<IpAddr>, String>;
 
-/// Looks up names, once for all who ask at the same time.
+/// Resolves names. Concurrent callers share one lookup.
 pub(in crate::transport) struct Resolver {
     hosts: Arc<Mutex<BTreeMap<String, Host>>>,
     lookup_timeout: Duration,
@@ -41,10 +41,10 @@ impl Default for Resolver {
 
 #[derive(Default)]
 struct Host {
-    /// What the last successful lookup has found.
+    /// The result of the last successful lookup.
     last: Vec<IpAddr>,
-    /// The lookup that goes on.
-    running: Option<watch::Receiver<Option<Found>>>,
+    /// The lookup in progress.
+    running: Option<watch::Receiver<Option<LookupResult>>>,
 }
 
 impl Resolver {
@@ -62,8 +62,12 @@ impl Resolver {
         self.resolve_with(host, lookup).await.map(with_port)
     }
 
-    /// As [`Self::resolve`], with a lookup that is carried out unless there is one already.
-    async fn resolve_with(&self, host: &str, lookup: impl Future<Output = Found> + Send + 'static) -> Found {
+    /// Like [`Self::resolve`], but runs `lookup` unless one is already in progress.
+    async fn resolve_with(
+        &self,
+        host: &str,
+        lookup: impl Future<Output = LookupResult> + Send + 'static,
+    ) -> LookupResult {
         let (last, mut running) = self.start(host, lookup);
         let limit = if last.is_empty() { self.lookup_timeout } else { self.refresh_timeout };
         let found = match timeout(limit, running.wait_for(Option::is_some)).await {
@@ -79,12 +83,12 @@ impl Resolver {
         }
     }
 
-    /// Starts a lookup unless one goes on. Returns it, and the last addresses.
+    /// Starts a lookup unless one is in progress. Returns the cached addresses and the running lookup.
     fn start(
         &self,
         host: &str,
-        lookup: impl Future<Output = Found> + Send + 'static,
-    ) -> (Vec<IpAddr>, watch::Receiver<Option<Found>>) {
+        lookup: impl Future<Output = LookupResult> + Send + 'static,
+    ) -> (Vec<IpAddr>, watch::Receiver<Option<LookupResult>>) {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         if hosts.len() >= MAX_HOSTS && !hosts.contains_key(host) {
             hosts.pop_first();
@@ -123,7 +127,7 @@ mod tests {
     const FIRST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
     const SECOND: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
-    async fn never() -> Found {
+    async fn never() -> LookupResult {
         std::future::pending().await
     }
 
@@ -133,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_lookup_goes_on_and_the_next_attempt_has_its_result() {
+    async fn a_slow_lookup_continues_and_the_next_attempt_has_its_result() {
         let resolver = resolver();
         let (answer, answered) = oneshot::channel();
         let slow = async move { Ok(vec![answered.await.unwrap()]) };

@@ -17,21 +17,21 @@ use crate::types::Digest;
 /// The timeout of a dial, from the first packet to the server's welcome.
 pub(in crate::transport) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most handshakes in progress. Each costs signatures and a few KiB.
+/// Maximum number of concurrent handshakes. Each costs signature operations and a few KiB.
 pub(in crate::transport) const MAX_HANDSHAKES: usize = 128;
 
-/// When fewer places for handshakes are free, clients must first prove their address (QUIC Retry, RFC 9000 section
-/// 8.1.2), so that forged addresses cannot take the remaining places.
+/// When fewer handshake slots are free, clients must first validate their address (QUIC Retry, RFC 9000 section 8.1.2),
+/// so that spoofed addresses cannot take the remaining slots.
 pub(in crate::transport) const VALIDATE_ADDRESS_BELOW: usize = MAX_HANDSHAKES / 2;
 
-/// The most first packets that wait for a handshake; more are refused.
+/// Maximum number of incoming connections that wait for a handshake. Further ones are refused.
 const MAX_WAITING_HANDSHAKES: usize = 256;
 
-/// The most bytes that are buffered for each of them, and for all.
+/// Maximum number of bytes buffered for each waiting connection, and for all of them together.
 const WAITING_BYTES_EACH: u64 = 16 << 10;
 const WAITING_BYTES_TOTAL: u64 = 1 << 20;
 
-/// The most accepted connections that wait for `accept`.
+/// Maximum number of established connections that wait for `accept`.
 pub(in crate::transport) const ACCEPT_BACKLOG: usize = 64;
 
 /// The size of the kernel's socket buffers. The usual 208 KiB lose packets even on loopback, which multiplies the p99
@@ -41,28 +41,28 @@ const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 const SMALL_BUFFERS: &str = "the system grants small UDP buffers only, so packets are lost under load; allow larger ones: \
      sysctl -w net.core.rmem_max=4194304 net.core.wmem_max=4194304";
 
-/// The most bidirectional streams that a side may have open. The default of 100 halves the throughput of 512 concurrent
+/// Maximum number of open bidirectional streams per side. The default of 100 halves the throughput of 512 concurrent
 /// requests.
 const MAX_BIDI_STREAMS: u32 = 1024;
 
-/// The same for a node that asks as a client does, at first: it gets more as it needs them. Each live query of the clients whose
-/// requests it passes on has a stream.
+/// Initial limit on bidirectional streams for a node that connects as a client; it is raised on demand. Each live query
+/// that the node forwards for its own clients takes a stream.
 pub(in crate::transport) const MAX_BIDI_STREAMS_OF_NODE: u32 = 8192;
 
-/// The welcome and the two streams of a peer link need three; the rest is reserve.
+/// The welcome and the two streams of a peer link need three; the rest is headroom.
 const MAX_UNI_STREAMS: u32 = 64;
 
-/// The most received and unread bytes of a stream. 1 to 4 MiB are best for large transfers.
+/// Receive window of a stream, in bytes. 1 to 4 MiB is best for large transfers.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
-/// The most received and unread bytes of a client's connection. Without this bound (the default) each client could make
-/// the node hold gigabytes.
+/// Receive window of a client's connection, in bytes. It is unbounded by default, which would let each client make the
+/// node hold gigabytes.
 const CLIENT_WINDOW_BYTES: u32 = 4 << 20;
 
-/// The same for nodes, which are few. It allows both streams of a peer link to be full.
+/// Receive window of a node's connection, in bytes. Nodes are few, and this lets both streams of a peer link fill up.
 const NODE_WINDOW_BYTES: u32 = 16 << 20;
 
-/// The most sent and unacknowledged bytes of a connection, which are kept for retransmission.
+/// Maximum number of unacknowledged bytes that a connection keeps for retransmission.
 const SEND_WINDOW_BYTES: u64 = 8 << 20;
 
 /// The time without packets after which a connection is lost. It is shorter for peer links, because heartbeats are lost
@@ -83,10 +83,10 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// below 64 KiB: segmentation offload sends up to ten at once, and stalls otherwise.
 const LOOPBACK_MTU: u16 = 6000;
 
-/// The number of packets from a node after which it gets an acknowledgement at once; otherwise that waits for QUIC's
-/// delay. It must be below the initial congestion window. A peer link sends in one direction only, so each
-/// acknowledgement is a packet of its own. With the default of two, a follower sends one before it handles the entries.
-/// Clients do not benefit, and large transfers get slower.
+/// A node acknowledges immediately after this many packets, and otherwise after QUIC's ACK delay. It must be below the
+/// initial congestion window. A peer link sends in one direction only, so each acknowledgement is a separate packet.
+/// With the default of two, a follower sends one before it handles the entries. A higher threshold does not help
+/// clients, and slows down large transfers.
 const ACK_ELICITING_THRESHOLD: u32 = 8;
 
 /// The settings of a connection that this side dials.
@@ -116,7 +116,7 @@ pub(in crate::transport) fn accepting(remote: SocketAddr) -> TransportConfig {
     transport
 }
 
-/// The most received and unread bytes of a connection for `protocol`.
+/// The receive window of a connection for `protocol`, in bytes.
 pub(in crate::transport) fn window(protocol: Protocol) -> u32 {
     match protocol {
         Protocol::Client => CLIENT_WINDOW_BYTES,
@@ -204,15 +204,15 @@ impl HmacKey for ResetKey {
     }
 }
 
-/// Binds a UDP socket with buffers fit for QUIC, and warns once if the system does not grant them; `[::]` takes IPv4 too.
-/// Port 0 lets the system choose.
+/// Binds a UDP socket with buffers large enough for QUIC, and warns once if the OS does not grant them. `[::]` also
+/// accepts IPv4. Port 0 lets the OS choose.
 ///
 /// # Errors
 /// [`TransportError::Bind`].
 pub fn bind(addr: SocketAddr) -> Result<UdpSocket, TransportError> {
     static WARNED: Once = Once::new();
     let socket = match bind_socket(addr) {
-        // A machine without IPv6.
+        // The host has no IPv6.
         Err(TransportError::Bind { source, .. })
             if addr.ip() == Ipv6Addr::UNSPECIFIED && source.kind() != std::io::ErrorKind::AddrInUse =>
         {
@@ -230,8 +230,8 @@ fn warn_of_small_buffers(socket: &Socket, addr: SocketAddr, warned: &Once) {
     }
 }
 
-/// The size of a socket's buffers, if it is too small for this address. Linux cuts what is more than its limits, without
-/// an error.
+/// Returns the size of a socket's buffers if it is too small for this address. Linux silently caps the requested size
+/// at its limits.
 fn small_buffers(socket: &Socket, addr: SocketAddr) -> Option<usize> {
     let granted = [socket.recv_buffer_size(), socket.send_buffer_size()].into_iter().flatten().min()?;
     (granted < SOCKET_BUFFER_BYTES && !addr.ip().is_loopback()).then_some(granted)

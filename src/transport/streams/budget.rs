@@ -11,7 +11,7 @@ pub struct MemoryBudget {
     left: Arc<AtomicUsize>,
 }
 
-/// Part of a budget, given back on drop.
+/// A share of a budget, released on drop.
 #[derive(Debug)]
 pub struct Charge {
     budget: MemoryBudget,

@@ -11,16 +11,16 @@ use tokio::time::timeout;
 use super::frame::{FrameError, FrameReader, FrameWriter};
 use crate::transport::quic::connection::Connection;
 
-/// Bytes that are sent or returned at a time.
+/// Number of bytes that are sent or returned at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The largest header or reply, in bytes.
+/// Maximum size of a header or a reply, in bytes.
 pub const MAX_BULK_HEADER_BYTES: usize = 144 << 10;
 
-/// Either side gives up a transfer that makes no progress for this long.
+/// Either side aborts a transfer that makes no progress for this long.
 pub(in crate::transport) const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The time that the receiver has to reply after the last byte: it may have to sync a file or compile a component.
+/// How long the receiver may take to reply after the last byte. It might have to sync a file or compile a component.
 pub(in crate::transport) const REPLY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Codes for ending a stream early: the receiver has replied and wants no more data; a side has given up.
@@ -92,7 +92,7 @@ pub async fn send_bulk(
     progress(CHUNK_TIMEOUT, writer.write(&frame)).await??;
     let mut send = writer.into_inner();
     match send_body(&mut send, source, size).await {
-        // The receiver has stopped reading. Whether it has replied shows below.
+        // The receiver has stopped reading. The code below finds out whether it replied.
         Ok(()) | Err(BulkError::Frame(FrameError::Stopped { .. })) => {}
         Err(error) => {
             drop(send.reset(CODE_GIVEN_UP.into()));
@@ -130,7 +130,7 @@ pub struct BulkRequest {
     pub header: Bytes,
     /// The data.
     pub body: BulkBody,
-    /// For the reply. It may be sent before all data is read, if the rest is not needed.
+    /// Sends the reply. It can be sent before all data is read if the rest is not needed.
     pub reply: BulkReply,
 }
 

@@ -10,11 +10,11 @@ use tokio::time::{Instant, timeout_at};
 use super::budget::{Charge, MemoryBudget};
 use crate::transport::error::ConnectionLost;
 
-/// The time in which a frame must be completed once it has begun.
+/// How long the rest of a frame may take to arrive after its first byte.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most chunks that are read from the stream at once; each is at most a packet.
-const CHUNKS_AT_ONCE: usize = 32;
+/// Maximum number of chunks read from the stream in one call. Each is at most a packet.
+const MAX_CHUNKS_PER_READ: usize = 32;
 
 /// Smaller frames are copied into a shared buffer. Larger ones are sent without a copy.
 const COALESCE_BELOW_BYTES: usize = 8 << 10;
@@ -24,7 +24,7 @@ const HEADER_BYTES: usize = 4;
 /// Why a frame could not be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// A frame exceeds the bound. The sender is to blame; when writing that is this side, and nothing was written.
+    /// A frame exceeds the size limit. This is the sender's error. If this side is the sender, nothing was written.
     #[error("a frame has {size} bytes, but at most {max} are allowed")]
     TooLarge {
         /// The announced size in bytes.
@@ -130,7 +130,9 @@ impl FrameReader {
             // The buffer may keep a large allocation alive.
             self.buffer = BytesMut::new();
         }
-        self.charge.iter_mut().for_each(Charge::clear);
+        if let Some(charge) = &mut self.charge {
+            charge.clear();
+        }
     }
 
     /// The next frame; `None` when the sender has finished the stream after a complete frame. Waits without limit for a
@@ -175,7 +177,7 @@ impl FrameReader {
     /// Waits for bytes; false at the end of the stream. Memory is allocated only for received bytes, never for
     /// announced ones.
     async fn fill(&mut self) -> Result<bool, FrameError> {
-        let mut chunks = [const { Bytes::new() }; CHUNKS_AT_ONCE];
+        let mut chunks = [const { Bytes::new() }; MAX_CHUNKS_PER_READ];
         let count = if self.buffer.is_empty() {
             self.stream.read_chunks(&mut chunks).await?
         } else {
@@ -243,8 +245,8 @@ impl FrameWriter {
         Ok(self.stream.write_chunk(bytes.freeze()).await?)
     }
 
-    /// Writes one frame that consists of two parts. The second part is not copied if it is large. Otherwise as
-    /// [`FrameWriter::write`].
+    /// Like [`FrameWriter::write`], for a frame that consists of two parts. The second part is not copied if it is
+    /// large.
     ///
     /// # Errors
     /// [`FrameError`].
@@ -261,7 +263,7 @@ impl FrameWriter {
         Ok(self.stream.write_all_chunks(&mut [bytes.freeze(), back]).await?)
     }
 
-    /// Writes several frames at once, which costs little more than one. Otherwise as [`FrameWriter::write`].
+    /// Like [`FrameWriter::write`], for several frames. This costs little more than writing one.
     ///
     /// # Errors
     /// [`FrameError`].
@@ -278,7 +280,7 @@ impl FrameWriter {
         self.queue_in_two(&[], frame)
     }
 
-    /// Queues one frame that consists of two parts, and copies both. Otherwise as [`FrameWriter::queue`].
+    /// Like [`FrameWriter::queue`], for a frame that consists of two parts. Both parts are copied.
     ///
     /// # Errors
     /// [`FrameError::TooLarge`].
@@ -288,8 +290,8 @@ impl FrameWriter {
         Ok(())
     }
 
-    /// Queues one frame that consists of two parts. The second part is not copied if it is large. Otherwise as
-    /// [`FrameWriter::queue`].
+    /// Like [`FrameWriter::queue`], for a frame that consists of two parts. The second part is not copied if it is
+    /// large.
     ///
     /// # Errors
     /// [`FrameError::TooLarge`].

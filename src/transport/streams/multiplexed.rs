@@ -1,6 +1,5 @@
-//! Many sequences of frames on one stream, distinguished by numbers. A stream per sequence would cost more than most
-//! frames are worth. A long frame is sent in fragments, alternating with other frames, so that these do not wait for
-//! it.
+//! Multiplexes many numbered sequences of frames on one stream, because a stream per sequence would cost more than most
+//! frames. A long frame is split into fragments that are interleaved with other frames, so it does not block them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -64,7 +63,7 @@ impl MultiplexedWriter {
         self.queue_long(number, [frame.clone(), Bytes::new()])
     }
 
-    /// Queues a copy of a frame. Otherwise as [`MultiplexedWriter::queue`].
+    /// Like [`MultiplexedWriter::queue`], but always copies the frame.
     ///
     /// # Errors
     /// [`FrameError::TooLarge`].
@@ -75,7 +74,7 @@ impl MultiplexedWriter {
         self.queue_long(number, [Bytes::copy_from_slice(frame), Bytes::new()])
     }
 
-    /// Queues a frame that consists of two parts. Otherwise as [`MultiplexedWriter::queue`].
+    /// Like [`MultiplexedWriter::queue`], for a frame that consists of two parts.
     ///
     /// # Errors
     /// [`FrameError::TooLarge`].
@@ -204,7 +203,7 @@ impl MultiplexedReader {
     /// The next complete frame, if it was received together with the last one. Does not wait.
     ///
     /// # Errors
-    /// As [`MultiplexedReader::next`].
+    /// The same errors as [`MultiplexedReader::next`].
     pub fn arrived(&mut self) -> Result<Option<(u64, Bytes)>, FrameError> {
         while let Some(frame) = self.frames.arrived()? {
             if let Some(whole) = self.take(frame)? {
@@ -238,7 +237,9 @@ impl MultiplexedReader {
             return Ok(None);
         }
         let whole = self.incomplete.remove(&number).unwrap_or_default();
-        self.charge.iter_mut().for_each(|charge| charge.give_back(PART_OVERHEAD_BYTES + whole.len()));
+        if let Some(charge) = &mut self.charge {
+            charge.give_back(PART_OVERHEAD_BYTES + whole.len());
+        }
         Ok(Some((number, whole.freeze())))
     }
 }

@@ -1,8 +1,8 @@
-//! A large transfer that can resume an interrupted one. The sender offers it with a header frame, the receiver answers
-//! from which byte on it wants the data, the sender sends these bytes, and the receiver replies. For connections of
-//! [`Protocol::Snapshot`](crate::transport::Protocol::Snapshot).
+//! A large transfer that can resume after an interruption. The sender offers it with a header frame, the receiver
+//! responds with the offset at which to start, the sender sends the data from there, and the receiver replies. Used on
+//! [`Protocol::Snapshot`](crate::transport::Protocol::Snapshot) connections.
 //!
-//! Each frame of the receiver begins with a byte for its kind.
+//! Each frame from the receiver starts with a byte that gives its kind.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use quinn::{RecvStream, SendStream};
@@ -20,7 +20,7 @@ const REPLY: u8 = 1;
 /// [`Download::next`] returns about this many bytes at a time.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The most pieces that are read from the stream at a time. Each is at most a packet.
+/// Maximum number of pieces read from the stream in one call. Each is at most a packet.
 const MAX_PIECES: usize = 256;
 
 /// The receiver's response to an offer.
@@ -125,7 +125,7 @@ pub async fn accept_upload((send, recv): (SendStream, RecvStream)) -> Result<Inc
 }
 
 impl IncomingUpload {
-    /// Requests the data from byte `from` on, which is `size` bytes.
+    /// Requests the `size` bytes that start at offset `from`.
     ///
     /// # Errors
     /// [`BulkError`].

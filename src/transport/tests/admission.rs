@@ -174,7 +174,7 @@ async fn an_unknown_protocol_version_is_reported_as_incompatible() {
 }
 
 #[tokio::test]
-async fn a_handshake_that_the_other_side_gives_up_is_no_refusal() {
+async fn an_abandoned_handshake_does_not_count_as_refused() {
     let (log, ca) = (Log::capture_up_to(tracing::Level::DEBUG), authority());
     let (server, addr) = node(&ca);
     let issued = ca.issue_client("ann", 1).unwrap();
@@ -216,8 +216,8 @@ async fn connections_of_one_identity_are_bounded_until_they_are_dropped() {
     within(ann.connect(&addr, Protocol::Client)).await.unwrap();
 }
 
-/// Forwards only the first packet of each of `count` clients, all at once when the last one has arrived: a late one
-/// would find a free place and be accepted. The returned sockets must stay open to receive the replies.
+/// Forwards only the first packet of each of `count` clients. They are sent together once the last has arrived, because
+/// a late one would find a free slot and be accepted. The returned sockets must stay open to receive the replies.
 async fn half_open(socket: tokio::net::UdpSocket, server: SocketAddr, count: usize) -> Vec<tokio::net::UdpSocket> {
     let mut first_packets = std::collections::BTreeMap::new();
     let mut packet = vec![0; 65536];
@@ -248,7 +248,7 @@ async fn half_open_handshakes_are_bounded_and_time_out_and_block_no_others() {
     }
     let _onward = within(half_open(proxy, socket_addr(&addr), SILENT)).await;
     within(client(&ca).connect(&addr, Protocol::Client)).await.expect("others are accepted meanwhile");
-    // Only the first clients get a place without proving their address. The others never prove theirs.
+    // Only the first clients get a slot without validating their address. The others never validate theirs.
     let places = quic::tuning::MAX_HANDSHAKES - quic::tuning::VALIDATE_ADDRESS_BELOW + 1;
     eventually("the silent handshakes time out", || server.refused() == places as u64).await;
     log.has(&["WARN", "127.0.0.1:", "did not finish the handshake in time"]).await;
@@ -296,9 +296,9 @@ fn unusable_credentials_are_refused_with_the_reason() {
 
 #[test]
 fn credentials_are_loaded_from_files_that_an_error_names() {
-    let (ca, folder) = (authority(), tempfile::tempdir().unwrap());
+    let (ca, directory) = (authority(), tempfile::tempdir().unwrap());
     let ann = ca.issue_client("ann", 1).unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let path = |name: &str| directory.path().join(name);
     let files = TlsFiles { ca: path("ca.pem"), cert: path("ann.pem"), key: path("ann.key"), crl: None };
     std::fs::write(&files.ca, &ca.pem().cert_pem).unwrap();
     std::fs::write(&files.cert, &ann.cert_pem).unwrap();

@@ -13,7 +13,7 @@ async fn path(front: UdpSocket, node: SocketAddr, delay: Duration, rebind: Arc<N
         let (via, packet) = (Arc::clone(via), packet.to_vec());
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            // A lost packet is nothing new to QUIC.
+            // QUIC tolerates a lost packet.
             drop(via.send_to(&packet, to).await);
         });
     };
@@ -22,7 +22,7 @@ async fn path(front: UdpSocket, node: SocketAddr, delay: Duration, rebind: Arc<N
     loop {
         tokio::select! {
             Ok((size, from)) = front.recv_from(&mut to_node) => {
-                // One byte is no QUIC packet: it asks whether the process lives, from a socket of its own.
+                // A single byte is not a QUIC packet but a liveness probe from a separate socket.
                 dialer = dialer.filter(|_| size == 1).or(Some(from));
                 send(&back, &to_node[..size], node);
             }

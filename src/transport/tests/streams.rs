@@ -471,7 +471,7 @@ async fn a_connection_to_a_process_that_is_gone_ends_when_its_node_dials_again()
 }
 
 #[tokio::test]
-async fn a_node_that_dials_this_one_is_redialed_at_once() {
+async fn a_node_that_dials_this_one_is_redialed_immediately() {
     let ca = authority();
     let (sender, _) = node(&ca);
     // A socket that never answers.

@@ -1,4 +1,4 @@
-//! Which certificates are trusted, and what is said of the others. Without a network.
+//! Which certificates are trusted, and the error messages for the others. These tests use no network.
 
 use std::time::SystemTime;
 
@@ -10,8 +10,8 @@ use super::*;
 use crate::transport::issue::IssueError;
 use crate::transport::pki::trust::Trust;
 
-/// A CA as companies have them: a root, whose key is elsewhere, and an intermediate that issues. Both have two domain
-/// components in their names.
+/// A typical corporate CA: a root whose key is offline, and an intermediate that issues certificates. Both have two
+/// domain components in their names.
 const ROOT: &str = include_str!("company/root.pem");
 const INTERMEDIATE: &str = include_str!("company/intermediate.pem");
 const INTERMEDIATE_KEY: &str = include_str!("company/intermediate-key.pem");
@@ -108,7 +108,7 @@ fn a_key_in_an_old_format_is_refused_with_the_command_that_converts_it() {
 }
 
 #[test]
-fn each_reason_has_its_own_words() {
+fn each_reason_has_its_own_message() {
     let ca = authority();
     let trust = trust(pem(&ca), "");
     let hours_ago = |hours: u64| SystemTime::now() - Duration::from_secs(hours * 3600);
@@ -170,7 +170,7 @@ fn operators_are_warned_before_a_certificate_expires_and_when_others_refuse_it()
     assert!(warnings(334).is_empty(), "{:?}", warnings(334));
     assert!(warnings(360)[0].contains("zraft://node/h:7400 expires in 5 days"), "{:?}", warnings(360));
     assert!(warnings(366)[0].contains("has expired"), "{:?}", warnings(366));
-    // One that is renewed each day.
+    // A certificate that is renewed daily.
     let short = credentials(&ca, &ca.issue_client("ann", 1).unwrap());
     assert!(short.warnings(SystemTime::now()).is_empty());
 
@@ -182,10 +182,10 @@ fn operators_are_warned_before_a_certificate_expires_and_when_others_refuse_it()
 }
 
 #[test]
-fn a_revocation_list_that_was_emptied_revokes_what_it_did_before() {
-    let (ca, folder) = (authority(), tempfile::tempdir().unwrap());
+fn an_emptied_revocation_list_is_not_reloaded() {
+    let (ca, directory) = (authority(), tempfile::tempdir().unwrap());
     let (ann, bob) = (ca.issue_client("ann", 1).unwrap(), ca.issue_client("bob", 1).unwrap());
-    let path = |name: &str| folder.path().join(name);
+    let path = |name: &str| directory.path().join(name);
     let files =
         TlsFiles { ca: path("ca.pem"), cert: path("ann.pem"), key: path("ann.key"), crl: Some(path("crl.pem")) };
     std::fs::write(&files.ca, pem(&ca)).unwrap();
@@ -197,7 +197,7 @@ fn a_revocation_list_that_was_emptied_revokes_what_it_did_before() {
     std::fs::write(path("crl.pem"), "").unwrap();
     let error = loaded.reload().unwrap_err().to_string();
     assert!(error.contains("crl.pem is not usable: it is empty now"), "{error}");
-    // It may have been so from the beginning.
+    // A file that is empty from the start is accepted.
     let warnings = Credentials::load(&files).unwrap().warnings(SystemTime::now());
     assert!(warnings[0].contains("holds no revocation list"), "{warnings:?}");
 }

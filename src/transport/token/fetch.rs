@@ -1,7 +1,7 @@
 //! Fetches an issuer's keys over HTTPS, from the URL of its key set or by OpenID Connect Discovery.
 //!
-//! Anyone who can change the answer can speak for all the issuer's clients. So plain HTTP is for loopback only, and nothing that
-//! came by HTTPS can lead to it. Each fetch is bounded in time, size and redirects.
+//! An attacker who can alter the response can impersonate all of the issuer's clients. Plain HTTP is therefore allowed
+//! only on loopback, and an HTTPS response can never lead to it. Each fetch is bounded in time, size and redirects.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -27,27 +27,27 @@ use super::keys::{KeySet, MAX_KEY_SET_BYTES};
 use crate::util::permission;
 use crate::util::text_file;
 
-/// How long one fetch may take, with discovery and redirects.
+/// Timeout for one fetch, including discovery and redirects.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long one of a host's addresses may take to accept the connection before the next is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Most redirects on the way to one document.
+/// Maximum number of redirects for one document.
 const MAX_REDIRECTS: usize = 3;
 
-/// Longest URL, in bytes.
+/// Maximum length of a URL, in bytes.
 const MAX_URL_BYTES: usize = 2_048;
 
-/// Follows an issuer's URL in that of its metadata (OpenID Connect Discovery, section 4).
+/// Appended to an issuer's URL to locate its metadata (OpenID Connect Discovery, section 4).
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 /// Keys that an issuer publishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RemoteKeys {
-    /// The URL of the key set, or that of the metadata which name it.
+    /// The URL of the key set, or of the metadata that points to it.
     pub(crate) url: KeyUrl,
-    /// For the URL of metadata: the issuer that they must be of.
+    /// If `url` points to metadata, the issuer that the metadata must describe.
     pub(crate) discovered_issuer: Option<String>,
     /// A PEM file with the CAs to trust instead of the system's.
     pub(crate) ca: Option<PathBuf>,
@@ -55,11 +55,11 @@ pub(crate) struct RemoteKeys {
     pub(crate) refresh: Duration,
 }
 
-/// A URL from which keys may be fetched: HTTPS, or plain HTTP on loopback. It has printable ASCII only.
+/// A URL from which keys may be fetched: HTTPS, or plain HTTP on loopback. It contains only printable ASCII.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyUrl(Uri);
 
-enum Answer {
+enum Fetched {
     Document(Vec<u8>),
     Redirect(String),
 }
@@ -68,7 +68,7 @@ impl RemoteKeys {
     /// Fetches the keys.
     ///
     /// # Errors
-    /// What went wrong, and at which URL.
+    /// A message that names the URL and the problem.
     pub(crate) async fn fetch(&self) -> Result<KeySet, String> {
         let fetching = async {
             let url = match &self.discovered_issuer {
@@ -105,14 +105,14 @@ impl RemoteKeys {
         for _ in 0..=MAX_REDIRECTS {
             let at_url = |reason| format!("{url}: {reason}");
             match self.request(&url).await.map_err(at_url)? {
-                Answer::Document(document) => return Ok((url, document)),
-                Answer::Redirect(location) => url = url.follow(&location).map_err(at_url)?,
+                Fetched::Document(document) => return Ok((url, document)),
+                Fetched::Redirect(location) => url = url.follow(&location).map_err(at_url)?,
             }
         }
         Err(format!("{url}: there are more than {MAX_REDIRECTS} redirects"))
     }
 
-    async fn request(&self, url: &KeyUrl) -> Result<Answer, String> {
+    async fn request(&self, url: &KeyUrl) -> Result<Fetched, String> {
         if !url.is_https() {
             return exchange(connect(url).await?, url).await;
         }
@@ -150,7 +150,7 @@ impl KeyUrl {
         self.0.authority().map_or("", |authority| authority.as_str())
     }
 
-    /// Resolves a reference in the answer from this URL (RFC 3986, section 5.2).
+    /// Resolves a reference from this URL's response (RFC 3986, section 5.2).
     fn follow(&self, reference: &str) -> Result<Self, String> {
         let (scheme, authority) = (self.0.scheme_str().unwrap_or_default(), self.authority());
         let has_scheme = reference.split(['/', '?', '#']).next().is_some_and(|first| first.contains(':'));
@@ -234,7 +234,7 @@ async fn connect(url: &KeyUrl) -> Result<TcpStream, String> {
 }
 
 /// Sends one request on a new connection.
-async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, url: &KeyUrl) -> Result<Answer, String> {
+async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, url: &KeyUrl) -> Result<Fetched, String> {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(describe)?;
     let query = url.0.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -248,14 +248,14 @@ async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, url: &KeyUrl) -> 
         let response = sender.send_request(request).await.map_err(describe)?;
         let location = response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
         match (response.status(), location) {
-            (StatusCode::OK, _) => read_body(response.into_body()).await.map(Answer::Document),
-            (status, Some(location)) if status.is_redirection() => Ok(Answer::Redirect(location.to_owned())),
+            (StatusCode::OK, _) => read_body(response.into_body()).await.map(Fetched::Document),
+            (status, Some(location)) if status.is_redirection() => Ok(Fetched::Redirect(location.to_owned())),
             (status, _) => Err(format!("the answer has status {status}")),
         }
     });
     tokio::select! {
         answer = &mut answer => return answer,
-        // The answer has what was read before the connection ended, or the error.
+        // The response future still yields what was read before the connection ended, or the error.
         _ = connection => {}
     }
     answer.await

@@ -1,4 +1,4 @@
-//! What a node requires of one issuer's tokens, and how they name a client.
+//! The rules for one issuer's tokens, and how a token maps to a client name.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{LEEWAY_S, RemoteKeys, TokenError, TokenOwner, TokenRules};
 use crate::access::{ISSUER_SEPARATOR, is_name, is_subject};
 
-/// The name of the issuer that [`TokenRules`] describe. Its tokens alone can name the clients of certificates.
+/// The name of the issuer that [`TokenRules`] describe. Only its tokens can name the same clients as certificates do.
 pub(crate) const DEFAULT_ISSUER: &str = "default";
 
 /// The claim that names the client, unless another one is chosen.
@@ -22,14 +22,14 @@ const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 /// An issuer of tokens. A claim is given by its name or, if that begins with `/`, by a JSON Pointer (RFC 6901).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Issuer {
-    /// A plain name, with which the names of its clients begin.
+    /// A plain name, which prefixes the names of the issuer's clients.
     pub(crate) name: String,
-    /// The claim `iss` of its tokens. Without it, this issuer gets the tokens that name no other issuer of the node.
+    /// The `iss` claim of its tokens. If `None`, this issuer handles all tokens that match no other issuer.
     pub(crate) iss: Option<String>,
     pub(crate) source: KeySource,
-    /// A token must be for one of these. If there are none, it must have no audience.
+    /// A token must name one of these audiences. If the list is empty, the token must have no audience.
     pub(crate) audiences: Vec<String>,
-    /// The claim that has the client's subject.
+    /// The claim that holds the client's subject.
     pub(crate) client_claim: String,
     /// Claims that a token must have, each with one of these values.
     pub(crate) required_claims: BTreeMap<String, Vec<Value>>,
@@ -38,7 +38,7 @@ pub(crate) struct Issuer {
 /// Where an issuer's public keys are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeySource {
-    /// In a JSON Web Key Set, or in PEM.
+    /// A file that contains a JSON Web Key Set or PEM.
     File(PathBuf),
     Remote(RemoteKeys),
 }
@@ -67,7 +67,7 @@ impl Issuer {
         self.iss.as_ref().is_some_and(|own| values(iss).iter().any(|value| value == own))
     }
 
-    /// What the library checks: the times, the issuer and the audience.
+    /// The checks that `jsonwebtoken` performs: validity period, issuer and audience.
     pub(super) fn validation(&self, algorithm: Algorithm) -> Validation {
         let mut validation = Validation::new(algorithm);
         validation.leeway = LEEWAY_S;
@@ -110,7 +110,7 @@ impl Issuer {
     }
 }
 
-/// The line of a configuration file that describes this issuer.
+/// Formats the issuer as a line of a configuration file.
 impl fmt::Display for Issuer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, iss, source, audiences, client_claim, required_claims } = self;

@@ -12,10 +12,10 @@ use crate::codec;
 use crate::types::Digest;
 use crate::util::text_file;
 
-/// Largest file or document with keys, in bytes.
+/// Maximum size of a key file or key document, in bytes.
 pub(super) const MAX_KEY_SET_BYTES: usize = 1 << 20;
 
-/// Most keys of an issuer.
+/// Maximum number of keys per issuer.
 const MAX_KEYS: usize = 100;
 
 const RSA: &str = "1.2.840.113549.1.1.1";
@@ -27,23 +27,23 @@ const ED25519: &str = "1.3.101.112";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct KeySet(pub(super) Vec<PublicKey>);
 
-/// A key that signs tokens.
+/// A public key that verifies tokens.
 #[derive(Clone, Debug)]
 pub(super) struct PublicKey {
-    /// The ID by which tokens name it.
+    /// The key ID (`kid`) that tokens refer to.
     pub(super) id: Option<String>,
-    /// The only algorithm that it may sign with.
+    /// The only algorithm that is accepted with this key.
     pub(super) algorithm: Algorithm,
     pub(super) key: DecodingKey,
-    /// Identifies the key and its ID among those of later sets.
+    /// Identifies the key and its ID across reloads.
     pub(super) fingerprint: Digest,
 }
 
 impl KeySet {
-    /// Reads the keys of a file. Keys of other kinds are left out.
+    /// Parses a key file. Unsupported keys are skipped.
     ///
     /// # Errors
-    /// What is wrong, also if it has keys of other kinds only.
+    /// A description of the problem. A file that has only unsupported keys is an error.
     pub(crate) fn from_file(bytes: &[u8]) -> Result<Self, String> {
         if bytes.len() > MAX_KEY_SET_BYTES {
             return Err(format!("it has more than {MAX_KEY_SET_BYTES} bytes"));
@@ -56,7 +56,7 @@ impl KeySet {
         Self::of_usable(keys)
     }
 
-    /// Reads the JSON Web Key Set that an issuer publishes. Keys of other kinds are left out, even if none remains.
+    /// Parses the JSON Web Key Set that an issuer publishes. Unsupported keys are skipped, even if none remain.
     pub(super) fn from_published(bytes: &[u8]) -> Result<Self, String> {
         Self::of_usable(from_jwks(&text_file::decode(bytes)?)?)
     }
@@ -101,12 +101,12 @@ impl PartialEq for PublicKey {
 
 /// Returns `None` for each key that cannot be used.
 fn from_jwks(text: &str) -> Result<Vec<Option<PublicKey>>, String> {
-    let set: Value = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
+    let set: Value = serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
     let keys = match &set["keys"] {
         Value::Array(keys) => keys.clone(),
         // A single key.
         Value::Null if set.get("kty").is_some() => vec![set],
-        _ => return Err("it is no JSON Web Key Set: the member 'keys' is missing".to_owned()),
+        _ => return Err("it is not a JSON Web Key Set: the member 'keys' is missing".to_owned()),
     };
     Ok(keys.into_iter().map(|key| from_jwk(&serde_json::from_value(key).ok()?)).collect())
 }
@@ -132,7 +132,7 @@ fn from_pem(bytes: &[u8]) -> Result<Vec<Option<PublicKey>>, String> {
     }
     let mut keys = Vec::new();
     for der in SubjectPublicKeyInfoDer::pem_slice_iter(pem.as_bytes()) {
-        let der = der.map_err(|_| "it is no complete PEM: copy the file again".to_owned())?;
+        let der = der.map_err(|_| "it is not complete PEM: copy the file again".to_owned())?;
         keys.push(from_der(&der).map(|(algorithm, key)| PublicKey::new(None, algorithm, key)));
     }
     if keys.is_empty() {

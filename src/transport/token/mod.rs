@@ -1,10 +1,10 @@
-//! Bearer tokens, for clients that come by HTTP without a certificate.
+//! Bearer tokens, for HTTP clients without a certificate.
 //!
-//! A token is a JWT (RFC 7519). Its issuer and subject make the client's name in access lists, and nothing in it makes an
-//! administrator or a node. Nodes know the public keys of those who sign tokens ([`TokenKeys`]): identity providers, or the
-//! owner of a [`SigningKey`].
+//! A token is a JWT (RFC 7519). Its issuer and subject form the client's name in access lists. A token never grants the
+//! role of an administrator or a node. Nodes hold the public keys ([`TokenKeys`]) of the signers, which are identity
+//! providers or the owner of a [`SigningKey`].
 //!
-//! `issuer` has the rules for one issuer's tokens, `keys` reads its keys, and `fetch` gets them from a URL.
+//! `issuer` holds the rules for one issuer's tokens, `keys` parses its keys, and `fetch` downloads them.
 
 mod fetch;
 mod issuer;
@@ -29,20 +29,20 @@ pub(crate) use issuer::{DEFAULT_CLIENT_CLAIM, DEFAULT_ISSUER, Issuer, KeySource}
 pub(crate) use keys::KeySet;
 pub use signing::{SigningKey, TokenClaims};
 
-/// Longest token, in bytes. It leaves 1 KiB for the other headers of a request.
+/// Maximum size of a token, in bytes. This leaves 1 KiB for a request's other headers.
 pub const MAX_TOKEN_BYTES: usize = 15 << 10;
 
-/// How far the clocks of a node and of whoever signs may be apart, in seconds.
+/// Allowed clock skew between a node and a token's signer, in seconds.
 pub(crate) const LEEWAY_S: u64 = 30;
 
-/// Whose tokens a node accepts.
+/// The rules for which tokens a node accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenRules {
     /// A file with public keys: a JSON Web Key Set, or PEM.
     pub keys: PathBuf,
-    /// Who must have issued a token, if that matters.
+    /// The required issuer, if any.
     pub issuer: Option<String>,
-    /// For whom a token must be. Without it, tokens for a certain audience are refused.
+    /// The required audience. If `None`, tokens that name an audience are refused.
     pub audience: Option<String>,
 }
 
@@ -53,12 +53,12 @@ pub struct TokenKeys {
     issuers: Vec<(Arc<Issuer>, Arc<KeySet>)>,
 }
 
-/// Who sends a token.
+/// The client that a token authenticates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenOwner {
     /// The client's name in access lists.
     pub client: String,
-    /// When the token expires, in seconds since 1970.
+    /// When the token expires, in seconds since the Unix epoch.
     pub expires_s: u64,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Verified {
     pub(crate) key: KeyRef,
 }
 
-/// Names the key that has signed a token.
+/// Identifies the key that signed a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyRef {
     /// The position in [`TokenKeys::issuers`].
@@ -90,13 +90,13 @@ pub struct TokenKeysError {
 /// Why a token is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It is no token.
-    #[error("this is no token: expected a signed JWT")]
+    /// The string is not a JWT.
+    #[error("this is not a token: expected a signed JWT")]
     Malformed,
-    /// It is signed in a way that no key of this node allows.
+    /// None of the node's keys uses the token's signature algorithm.
     #[error("the token is signed by an algorithm that none of this node's keys has; they have {0}")]
     Algorithm(String),
-    /// No key of this node has signed it.
+    /// The signature does not match any of the node's keys.
     #[error("none of this node's keys has signed the token")]
     Signature,
     /// It has expired.
@@ -105,10 +105,10 @@ pub enum TokenError {
     /// It is not valid yet.
     #[error("the token is not valid yet; is a clock wrong?")]
     Early,
-    /// It comes from somebody else.
+    /// The node does not accept the token's issuer.
     #[error("the token has another issuer than this node accepts (settings `http_token_issuer` and `http_issuers`)")]
     Issuer,
-    /// It is for somebody else.
+    /// The token is for another audience.
     #[error(
         "the token is for another audience than this node's (setting `http_token_audience`, or `audiences` in \
          `http_issuers`)"
@@ -121,7 +121,7 @@ pub enum TokenError {
     #[error("the token's subject '{subject}' cannot name a client: that takes 1 to {MAX_SUBJECT_BYTES} bytes of printable text",
         subject = .0.escape_debug())]
     Subject(String),
-    /// It has this many bytes, which is more than [`MAX_TOKEN_BYTES`].
+    /// The token is longer than [`MAX_TOKEN_BYTES`]. Holds its size in bytes.
     #[error(
         "the token is too long: it has {0} bytes, and at most {MAX_TOKEN_BYTES} are allowed; leave out claims such as groups"
     )]
@@ -154,8 +154,8 @@ impl TokenKeys {
         Ok(Self { issuers: vec![(Arc::new(Issuer::of_rules(&rules)), Arc::new(keys))], rules })
     }
 
-    /// Accepts tokens by these rules and from these issuers; `None` if there are neither. Issuers have no keys yet if these
-    /// must be fetched, or if their file cannot be used. Blocks on the file system.
+    /// Accepts tokens that match `rules` or come from the `named` issuers. Returns `None` if there are neither. An
+    /// issuer starts without keys if they must be fetched or if its key file is unusable. Blocks on the file system.
     pub(crate) fn of_issuers(rules: Option<TokenRules>, named: Vec<Issuer>) -> Option<Self> {
         let with_keys = |issuer: Issuer| {
             let keys = issuer.key_file().and_then(|path| read_keys(path).ok()).unwrap_or_default();
@@ -168,7 +168,7 @@ impl TokenKeys {
     /// Reads the key files again. `None` if no key has changed. Blocks on the file system.
     ///
     /// # Errors
-    /// [`TokenKeysError`], also while a file is being written.
+    /// [`TokenKeysError`]. This can also happen while a file is being written.
     pub fn reload(&self) -> Result<Option<Self>, TokenKeysError> {
         let (mut reloaded, mut has_changed) = (self.clone(), false);
         for (at, issuer) in self.issuers().enumerate() {
@@ -187,7 +187,7 @@ impl TokenKeys {
         })
     }
 
-    /// Whose tokens these keys are for. The rules are empty if all issuers come from the setting `http_issuers`.
+    /// The rules that these keys were loaded with. They are empty if all issuers come from the `http_issuers` setting.
     #[must_use]
     pub fn rules(&self) -> &TokenRules {
         &self.rules
@@ -205,12 +205,12 @@ impl TokenKeys {
         has_changed
     }
 
-    /// Whether this key still signs tokens.
+    /// Whether this key is still trusted.
     pub(crate) fn has(&self, key: KeyRef) -> bool {
         self.issuers[key.issuer].1.0.iter().any(|known| known.fingerprint == key.fingerprint)
     }
 
-    /// Checks a token. This takes some 100 µs, so remember the answer.
+    /// Verifies a token. This takes on the order of 100 µs, so cache the result.
     ///
     /// # Errors
     /// [`TokenError`]
@@ -218,7 +218,7 @@ impl TokenKeys {
         self.verify(token).map(|verified| verified.owner)
     }
 
-    /// As [`check`](Self::check), and also returns the key that has signed the token.
+    /// Like [`check`](Self::check), but also returns the key that signed the token.
     pub(crate) fn verify(&self, token: &str) -> Result<Verified, TokenError> {
         ring_provider::install();
         let (at, Header { alg, kid, .. }) = self.find_issuer(token)?;
@@ -245,14 +245,15 @@ impl TokenKeys {
         Err(TokenError::Signature)
     }
 
-    /// The position of the token's issuer, if the token may be signed by a key of that issuer which is not known here.
+    /// Returns the position of the token's issuer if the token might be signed by a key that this node does not know
+    /// yet.
     pub(crate) fn issuer_of_unknown_key(&self, token: &str) -> Option<usize> {
         let (at, Header { alg, kid, .. }) = self.find_issuer(token).ok()?;
         let is_known = kid.is_some() && self.issuers[at].1.0.iter().any(|key| key.id == kid);
         (ring_provider::is_supported(alg) && !is_known).then_some(at)
     }
 
-    /// Finds the only issuer whose keys and rules apply to a token, by what the token claims. Nothing is verified yet.
+    /// Selects the one issuer whose keys and rules apply to a token, based on its unverified claims.
     fn find_issuer(&self, token: &str) -> Result<(usize, Header), TokenError> {
         if token.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::TooLong(token.len()));
@@ -263,7 +264,7 @@ impl TokenKeys {
         let Some(at) = named.or_else(|| self.issuers().position(|issuer| issuer.iss.is_none())) else {
             return Err(if claims["iss"].is_null() { TokenError::Claim("iss".to_owned()) } else { TokenError::Issuer });
         };
-        // The library knows neither the algorithm `none` nor others that are no signature.
+        // The library fails to parse `none` and other algorithms that are not signatures.
         let header = jsonwebtoken::decode_header(token).map_err(|error| match error.kind() {
             ErrorKind::Json(_) if token.split('.').count() == 3 => {
                 TokenError::Algorithm(self.issuers[at].1.algorithms())
@@ -290,7 +291,7 @@ fn read_keys(path: &Path) -> Result<KeySet, TokenKeysError> {
     keys.map_err(|reason| TokenKeysError { path: path.to_owned(), reason })
 }
 
-/// Reads a key file; of one that is too large, only enough to tell.
+/// Reads a key file. Of an oversized file, it reads just enough to detect that.
 pub(crate) fn read_key_file(path: &Path) -> io::Result<Vec<u8>> {
     // Opening a pipe would wait for a writer.
     if path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {

@@ -1,4 +1,4 @@
-//! The cryptography of tokens: ring, which TLS uses anyway.
+//! A `jsonwebtoken` crypto provider backed by ring, which TLS already uses.
 
 use std::sync::Once;
 
@@ -14,15 +14,15 @@ use ring::signature::{
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: signer,
     verifier_factory: verifier,
-    // For describing keys, which nobody here does.
+    // Only needed for exporting keys as JWKs, which this crate never does.
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Makes ring the cryptography of `jsonwebtoken` in this process.
+/// Installs ring as this process's `jsonwebtoken` provider.
 pub(super) fn install() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
-        // A program with this library in it may have chosen another one, which does the same.
+        // An application that embeds this library might have installed an equivalent provider already.
         let _ = PROVIDER.install_default();
     });
 }
@@ -69,7 +69,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
             (Algorithm::ES256, DecodingKeyKind::SecretOrDer(key)) => with(&ECDSA_P256_SHA256_FIXED, key),
             (Algorithm::RS256, DecodingKeyKind::SecretOrDer(key)) => with(&RSA_PKCS1_2048_8192_SHA256, key),
             (Algorithm::RS256, DecodingKeyKind::RsaModulusExponent { n, e }) => {
-                // Some programs write the sign's zero.
+                // Some encoders add a leading zero byte for the sign.
                 let n = &n[n.iter().position(|byte| *byte != 0).unwrap_or(0)..];
                 RsaPublicKeyComponents { n, e }.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature)
             }

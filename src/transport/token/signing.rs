@@ -1,4 +1,4 @@
-//! Signs tokens, for those who have no identity provider.
+//! Signs tokens, for deployments without an identity provider.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -13,35 +13,35 @@ use super::{MAX_TOKEN_BYTES, TokenError, ring_provider};
 use crate::access::is_subject;
 use crate::transport::issue::Issued;
 
-/// What precedes the 32 bytes of an Ed25519 key in version 1 of PKCS #8 (RFC 8410, section 7). ring writes version 2, which
-/// OpenSSL 3.0 and Node.js 20 cannot read.
+/// The bytes that precede a 32-byte Ed25519 key in PKCS #8 version 1 (RFC 8410, section 7). ring writes version 2,
+/// which OpenSSL 3.0 and Node.js 20 cannot read.
 const PKCS8_V1_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// An Ed25519 key that signs tokens. Its owner can speak for every client.
+/// An Ed25519 key that signs tokens. Its owner can impersonate any client.
 pub struct SigningKey(pub(super) EncodingKey);
 
-/// What a token of [`SigningKey`] says.
+/// The claims of a token that a [`SigningKey`] signs.
 #[derive(Clone, Debug, Serialize)]
 pub struct TokenClaims {
     /// The subject, which names the client.
     #[serde(rename = "sub")]
     pub client: String,
-    /// When it was made, in seconds since 1970.
+    /// When the token was issued, in seconds since the Unix epoch.
     #[serde(rename = "iat")]
     pub issued_s: u64,
-    /// When it expires, in seconds since 1970.
+    /// When it expires, in seconds since the Unix epoch.
     #[serde(rename = "exp")]
     pub expires_s: u64,
     /// The issuer.
     #[serde(rename = "iss", skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
-    /// For whom it is.
+    /// The audience.
     #[serde(rename = "aud", skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
 }
 
 impl TokenClaims {
-    /// The claims of a token for this client that is valid from now on.
+    /// Creates the claims for a client's token that is valid for `days` from now.
     #[must_use]
     pub fn new(client: &str, days: u32) -> Self {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
@@ -51,10 +51,10 @@ impl TokenClaims {
 }
 
 impl SigningKey {
-    /// Makes a key pair. Nodes need the first part, and the issuer of tokens the second.
+    /// Generates a key pair. Nodes need the public key in `cert_pem`, and the token issuer needs `key_pem`.
     ///
     /// # Errors
-    /// The reason, if the system gives no randomness.
+    /// Fails if the OS provides no randomness.
     pub fn create() -> Result<Issued, String> {
         let mut secret = [0; 32];
         getrandom::fill(&mut secret).map_err(|error| error.to_string())?;
@@ -67,28 +67,28 @@ impl SigningKey {
     /// Reads the private key from PEM.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A message that says why the key is unusable.
     pub fn from_pem(pem: &str) -> Result<Self, String> {
         let key = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes())
-            .map_err(|_| "there is no private key (PKCS #8) in it; `zraft cert token-key` makes one")?;
+            .map_err(|_| "there is no private key (PKCS #8) in it; `zraft cert token-key` creates one")?;
         let der = key.secret_pkcs8_der();
         Ed25519KeyPair::from_pkcs8_maybe_unchecked(der)
-            .map_err(|_| "it is no Ed25519 key; `zraft cert token-key` makes one")?;
+            .map_err(|_| "it is not an Ed25519 key; `zraft cert token-key` creates one")?;
         Ok(Self(EncodingKey::from_ed_der(der)))
     }
 
     /// Signs a token.
     ///
     /// # Errors
-    /// What is wrong with the claims.
+    /// A message that says why the claims are invalid.
     pub fn sign(&self, claims: &TokenClaims) -> Result<String, String> {
         self.sign_with(claims, &[])
     }
 
-    /// Signs a token that has further claims.
+    /// Signs a token with additional claims.
     ///
     /// # Errors
-    /// What is wrong with the claims.
+    /// A message that says why the claims are invalid.
     pub fn sign_with(&self, claims: &TokenClaims, further: &[(String, Value)]) -> Result<String, String> {
         ring_provider::install();
         if !is_subject(&claims.client) {

@@ -42,7 +42,7 @@ fn part(value: &Value) -> String {
     BASE64URL_NOPAD.encode(value.to_string().as_bytes())
 }
 
-/// A token with these claims, signed by the key whatever they say.
+/// Signs a token with arbitrary claims, without validating them.
 fn signed(key: &str, claims: &Value) -> String {
     ring_provider::install();
     let key = SigningKey::from_pem(key).unwrap();
@@ -147,14 +147,14 @@ fn key_sets_may_have_keys_of_several_kinds() {
 
     let error = |file: &str| KeySet::from_file(file.as_bytes()).unwrap_err();
     assert!(error(&json!({ "keys": others }).to_string()).contains("no Ed25519, P-256 or RSA key"));
-    assert!(error("{}").contains("'keys' is missing") && error("{").contains("no JSON") && error("x").contains("PEM"));
+    assert!(error("{}").contains("'keys' is missing") && error("{").contains("not JSON") && error("x").contains("PEM"));
     let private = SigningKey::create().unwrap().key_pem;
     assert!(error(&private).contains("give it the public key"));
 }
 
 #[test]
 fn rsa_keys_check_what_others_have_signed() {
-    // Made by: openssl genrsa 2048, and `openssl dgst -sha256 -sign` of the message.
+    // Generated with `openssl genrsa 2048`, and `openssl dgst -sha256 -sign` of the message.
     let token = include_str!("tests/rs256.token").trim_end();
     let keys = keys(include_str!("tests/rs256.pem"));
     assert_eq!(keys.check(token).unwrap().client, "carol");
@@ -166,8 +166,8 @@ fn rsa_keys_check_what_others_have_signed() {
 
 #[test]
 fn a_changed_file_is_read_again() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("token.pem");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("token.pem");
     std::fs::write(&path, SigningKey::create().unwrap().cert_pem).unwrap();
     let keys = TokenKeys::load(TokenRules { keys: path.clone(), ..TokenRules::default() }).unwrap();
     assert!(keys.reload().unwrap().is_none());

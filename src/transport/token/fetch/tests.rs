@@ -86,7 +86,7 @@ async fn a_fetch_is_bounded_in_size_and_redirects() {
     assert_eq!(provider.requests(), MAX_REDIRECTS + 1);
     for (answer, reason) in [
         (format!("200 OK\r\n\r\n{}", " ".repeat(MAX_KEY_SET_BYTES + 1)), "more than"),
-        ("200 OK\r\n\r\n<html>".to_owned(), "no JSON"),
+        ("200 OK\r\n\r\n<html>".to_owned(), "not JSON"),
         ("200 OK\r\ncontent-length: 99\r\n\r\n{\"keys\": []}".to_owned(), "body"),
         ("nonsense\r\n\r\n".to_owned(), "invalid HTTP"),
     ] {

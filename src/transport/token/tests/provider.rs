@@ -59,7 +59,7 @@ impl Provider {
         let (served, tls) = (Arc::clone(&site), tls.map(|config| TlsAcceptor::from(Arc::new(config))));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                // A client that refuses the certificate or the answer just leaves.
+                // A client that rejects the certificate or the response just disconnects.
                 let _ = match &tls {
                     Some(tls) => async { answer(tls.accept(stream).await?, &served).await }.await,
                     None => answer(stream, &served).await,
@@ -73,7 +73,7 @@ impl Provider {
         self.answer(path, &format!("200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()));
     }
 
-    /// Sets all that follows the version in the answer for a path.
+    /// Sets the response for a path: everything after the HTTP version.
     pub(crate) fn answer(&self, path: &str, answer: &str) {
         self.site.lock().unwrap().answers.insert(path.to_owned(), answer.to_owned());
     }
