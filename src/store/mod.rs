@@ -7,7 +7,7 @@
 //! 2. The [`StorageEngine`] (`engine`) encodes them as one *commit batch* (`format`) and appends it to the write-ahead
 //!    log (`wal`) with one sync.
 //! 3. The writer thread reports them to the [`DurableSink`].
-//! 4. The `checkpointer` copies many batches at once from the WAL to the `database`, one row per batch. A row per entry
+//! 4. The `flusher` copies many batches at once from the WAL to the `database`, one row per batch. A row per entry
 //!    would touch a page of the tree for each peer; a row per batch keeps every commit at the right edge of one tree.
 //!
 //! Two indexes are in memory: where each entry is (`entry_locations`), and how much of each batch is still needed

@@ -214,7 +214,7 @@ pub(in crate::store) fn recover(disk: &dyn Disk, database: &Database, path: &Pat
     }
     manifest::check(disk, database, path)?;
     let newest = HighWaterMarkFile::read(disk, path)?;
-    check_end(path, recovery.next_seq(), newest.last_checkpointed)?;
+    check_end(path, recovery.next_seq(), newest.last_flushed)?;
     let wal_path = wal::path_beside(path);
     let wal = wal::read(disk, &wal_path, recovery.next_seq())?;
     for (seq, batch) in &wal {
@@ -237,7 +237,7 @@ pub(in crate::store) fn check_end(path: &Path, next_seq: u64, newest: u64) -> Re
 
 /// A flush: batches to copy from the WAL to the database, and old batches to delete.
 #[derive(Debug)]
-pub(in crate::store) struct Checkpoint {
+pub(in crate::store) struct Flush {
     /// The batches that follow those in the database, with their keys.
     pub(in crate::store) batches: Vec<(u64, Bytes)>,
     /// All batches up to this key are obsolete and are deleted. 0 deletes nothing.
@@ -246,13 +246,13 @@ pub(in crate::store) struct Checkpoint {
 
 /// Writes a flush to the database at `path`, committing after every `step_bytes` of batches. Everything is durable on
 /// return. After an error, a prefix of the batches might be durable.
-pub(in crate::store) fn apply_checkpoint(
+pub(in crate::store) fn apply_flush(
     database: &Database,
     path: &Path,
-    checkpoint: &Checkpoint,
+    flush: &Flush,
     step_bytes: u64,
 ) -> Result<BatchTable, StoreError> {
-    let mut remaining = &checkpoint.batches[..];
+    let mut remaining = &flush.batches[..];
     while !remaining.is_empty() {
         let mut size_bytes = 0;
         let in_step = remaining.iter().take_while(|(_, batch)| {
@@ -262,7 +262,7 @@ pub(in crate::store) fn apply_checkpoint(
         });
         let (step, rest) = remaining.split_at(in_step.count());
         // Purge only in the final step: the last batch holds the live entries of the purged batches.
-        let purged_through = Some(checkpoint.purged_through).filter(|_| rest.is_empty());
+        let purged_through = Some(flush.purged_through).filter(|_| rest.is_empty());
         catch_panics(path, || insert(database, step, purged_through).map_err(StoreError::database(path)))?;
         remaining = rest;
     }

@@ -11,8 +11,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::checkpointer::Checkpointer;
-use super::database::{self, Checkpoint};
+use super::database::{self, Flush};
+use super::flusher::Flusher;
 use super::format::{self, BatchBuilder, Damage, Header, Location};
 use super::high_water_mark::{HighWaterMark, HighWaterMarkFile};
 use super::offline_changes::OfflineChanges;
@@ -35,7 +35,7 @@ use crate::util::histogram::Histogram;
 /// The store without its threads; all calls block. [`Store`](crate::store::Store) runs an engine on a writer thread,
 /// and simulations call one directly.
 pub struct StorageEngine {
-    checkpointer: Checkpointer,
+    flusher: Flusher,
     wal: Wal,
     head: HighWaterMarkFile,
     space_monitor: SpaceMonitor,
@@ -46,7 +46,7 @@ pub struct StorageEngine {
     space_usage: SpaceUsage,
     purge_limits: PurgeLimits,
     /// The number of the newest batch in the database.
-    last_checkpointed: u64,
+    last_flushed: u64,
     /// Batches and bytes since a purge was last considered.
     since_purge: (u64, u64),
     /// Set while disk space is being reclaimed: batches up to this one are purged without waiting for new writes.
@@ -113,7 +113,7 @@ impl StorageEngine {
         // The amount of free space in the file is unknown, so the whole file counts as purged.
         let purged_bytes = files::size_bytes(disk.as_ref(), &path)?.unwrap_or_default();
         let head = HighWaterMarkFile::open(disk.as_ref(), &options.log_dir)?;
-        let mut checkpointer = Checkpointer::new(database, path.clone(), purge_limits);
+        let mut flusher = Flusher::new(database, path.clone(), purge_limits);
         // A killed process may have written the batches in the WAL without a sync. They must be durable before files
         // that they no longer refer to are removed. They stay in the WAL if possible: on a full disk the database has
         // no space for them.
@@ -122,16 +122,15 @@ impl StorageEngine {
             None => None,
         };
         let to_database = if resumed.is_none() { std::mem::take(&mut found) } else { Vec::new() };
-        let (table, last_checkpointed) =
-            checkpointer.apply_checkpoint(&Checkpoint { batches: to_database, purged_through: 0 })?;
+        let (table, last_flushed) = flusher.apply_flush(&Flush { batches: to_database, purged_through: 0 })?;
         let (wal, first) = match resumed {
             Some(resumed) => resumed,
             None => (Wal::open(disk.as_ref(), &options.log_dir, &space_wait, purge_limits)?, 0),
         };
-        manifest::complete(&checkpointer.database(), &path, &head, wal.size_bytes())?;
+        manifest::complete(&flusher.database(), &path, &head, wal.size_bytes())?;
         let (older, newer): (Vec<_>, Vec<_>) = found.iter().cloned().partition(|(seq, _)| *seq < first);
         let since_purge = (newer.len() as u64, newer.iter().map(|(_, batch)| batch.len() as u64).sum());
-        checkpointer.submit(Checkpoint { batches: older, purged_through: 0 })?;
+        flusher.submit(Flush { batches: older, purged_through: 0 })?;
         let mut stored = stored_peers(&peers, &changes);
         state::database::adopt_checkpoints(disk.as_ref(), &options.snapshot_dir, &mut stored)?;
         let snapshot_of = |peer: &StoredPeer| peer.restored.snapshot.as_ref().map(|meta| meta.position);
@@ -142,7 +141,7 @@ impl StorageEngine {
         let view = Arc::new(View::new(path, table, groups, found));
         let space_monitor = SpaceMonitor { disk, log_dir: options.log_dir.clone(), space_wait };
         let engine = Self {
-            checkpointer,
+            flusher,
             wal,
             head,
             space_monitor,
@@ -152,7 +151,7 @@ impl StorageEngine {
             peers,
             space_usage,
             purge_limits,
-            last_checkpointed,
+            last_flushed,
             since_purge,
             reclaimed_through: None,
             purged_bytes,
@@ -183,7 +182,7 @@ impl StorageEngine {
         let is_synced = is_synced(seq, &operations);
         let is_due = self.purge_is_due();
         if is_due {
-            self.wait_for_checkpoint()?;
+            self.wait_for_flush()?;
         }
         let purge = if is_due { self.plan_purge()? } else { None };
         if let Some(purge) = &purge {
@@ -209,7 +208,7 @@ impl StorageEngine {
         self.view.advance(seq, committed_to, &changes, &mut self.space_usage);
         self.purged_bytes += self.space_usage.purge(purged_through);
         self.remove_files(&changes);
-        let newest = HighWaterMark { batch: seq, last_checkpointed: self.last_checkpointed };
+        let newest = HighWaterMark { batch: seq, last_flushed: self.last_flushed };
         let follow_up = FollowUp {
             newest: Some(newest).filter(|_| is_in_wal && is_synced),
             purged_through: Some(purged_through).filter(|_| is_in_wal && is_due),
@@ -226,7 +225,7 @@ impl StorageEngine {
             self.head.advance(newest);
         }
         if let Some(purged_through) = purged_through {
-            self.checkpointer.submit(self.next_checkpoint(purged_through)?)?;
+            self.flusher.submit(self.next_flush(purged_through)?)?;
             self.wal.switch_half();
         }
         self.continue_reclaiming()
@@ -262,8 +261,8 @@ impl StorageEngine {
             return Ok(());
         }
         self.purged_bytes = 0;
-        self.wait_for_checkpoint()?;
-        self.checkpointer.compact(&self.view, self.last_checkpointed)
+        self.wait_for_flush()?;
+        self.flusher.compact(&self.view, self.last_flushed)
     }
 
     /// Reads durable entries, as [`Store::read`](crate::store::Store::read) does.
@@ -298,11 +297,11 @@ impl StorageEngine {
 
     /// Closes the files. Everything is already durable, so an error only leaves more work for the next open.
     pub fn close(mut self) {
-        let settled = self.checkpoint_all();
+        let settled = self.flush_all();
         self.view.close();
         self.head.close();
-        let path = self.checkpointer.path().to_owned();
-        if let Err(error) = settled.and_then(|()| self.checkpointer.close()) {
+        let path = self.flusher.path().to_owned();
+        if let Err(error) = settled.and_then(|()| self.flusher.close()) {
             tracing::warn!(path = %path.display(), %error, "cannot close the log cleanly; the next start repairs it");
         }
     }
@@ -310,7 +309,7 @@ impl StorageEngine {
     /// Starts the thread that flushes batches to the database. If a flush fails, the thread calls `failed`, and
     /// [`wait_for_flush`](Self::wait_for_flush) returns the error.
     pub(in crate::store) fn spawn_worker(&mut self, failed: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
-        self.checkpointer.spawn_worker(failed)
+        self.flusher.spawn_worker(failed)
     }
 
     /// Returns a monitor that reports the free disk space and whether writes are waiting for space.
@@ -335,39 +334,39 @@ impl StorageEngine {
             self.wal.append(seq, &bytes, is_synced)?;
             return Ok(CommittedTo::Wal(bytes));
         }
-        self.wait_for_checkpoint()?;
-        let mut checkpoint = self.next_checkpoint(purged_through)?;
-        checkpoint.batches.push((seq, bytes));
-        let (table, last_checkpointed) = self.checkpointer.apply_checkpoint(&checkpoint)?;
-        self.last_checkpointed = last_checkpointed;
-        self.head.advance(HighWaterMark { batch: seq, last_checkpointed });
+        self.wait_for_flush()?;
+        let mut flush = self.next_flush(purged_through)?;
+        flush.batches.push((seq, bytes));
+        let (table, last_flushed) = self.flusher.apply_flush(&flush)?;
+        self.last_flushed = last_flushed;
+        self.head.advance(HighWaterMark { batch: seq, last_flushed });
         self.wal.switch_half();
         Ok(CommittedTo::Database(table))
     }
 
     /// Waits for the last flush to finish, and returns its error if it failed. In that case, the batches are still in
     /// the WAL.
-    pub(in crate::store) fn wait_for_checkpoint(&mut self) -> Result<(), StoreError> {
-        if let Some((table, through)) = self.checkpointer.wait_for_checkpoint()? {
-            self.last_checkpointed = through;
-            self.view.apply_checkpoint(table, through);
+    pub(in crate::store) fn wait_for_flush(&mut self) -> Result<(), StoreError> {
+        if let Some((table, through)) = self.flusher.wait_for_flush()? {
+            self.last_flushed = through;
+            self.view.apply_flush(table, through);
         }
         Ok(())
     }
 
     /// Flushes all batches that are only in the WAL.
-    fn checkpoint_all(&mut self) -> Result<(), StoreError> {
-        self.wait_for_checkpoint()?;
-        self.checkpointer.submit(self.next_checkpoint(0)?)?;
-        self.wait_for_checkpoint()?;
-        self.head.advance(HighWaterMark { batch: self.last_checkpointed, last_checkpointed: self.last_checkpointed });
+    fn flush_all(&mut self) -> Result<(), StoreError> {
+        self.wait_for_flush()?;
+        self.flusher.submit(self.next_flush(0)?)?;
+        self.wait_for_flush()?;
+        self.head.advance(HighWaterMark { batch: self.last_flushed, last_flushed: self.last_flushed });
         Ok(())
     }
 
     /// Collects the batches that are only in the WAL. The previous flush must have finished.
-    fn next_checkpoint(&self, purged_through: u64) -> Result<Checkpoint, StoreError> {
+    fn next_flush(&self, purged_through: u64) -> Result<Flush, StoreError> {
         let batches = self.view.batches()?.into_wal().into_iter().collect();
-        Ok(Checkpoint { batches, purged_through })
+        Ok(Flush { batches, purged_through })
     }
 
     /// Adds an operation to the batch and applies it to the state of its peer.
@@ -425,7 +424,7 @@ impl StorageEngine {
         let batches = self.view.batches()?;
         let mut found_bytes = 0;
         for seq in self.space_usage.live_batches(through) {
-            found_bytes += self.collect_live(seq, batches.get(self.checkpointer.path(), seq)?.bytes(), &mut purge)?;
+            found_bytes += self.collect_live(seq, batches.get(self.flusher.path(), seq)?.bytes(), &mut purge)?;
         }
         assert_eq!(found_bytes, live_bytes, "a purge through batch {through} would lose live data");
         Ok(Some(purge))
@@ -480,7 +479,7 @@ impl StorageEngine {
     }
 
     fn damaged(&self, seq: u64, damage: Damage) -> StoreError {
-        database::damaged(self.checkpointer.path(), seq, damage)
+        database::damaged(self.flusher.path(), seq, damage)
     }
 }
 

@@ -24,7 +24,7 @@ pub(in crate::store) struct HighWaterMark {
     /// The newest batch, whether in the WAL or in the database.
     pub(in crate::store) batch: u64,
     /// The newest batch in the database.
-    pub(in crate::store) last_checkpointed: u64,
+    pub(in crate::store) last_flushed: u64,
 }
 
 /// The open high-water mark file.
@@ -78,17 +78,15 @@ impl HighWaterMarkFile {
 /// Returns `None` if the content is damaged.
 fn decode(content: &[u8]) -> Option<HighWaterMark> {
     let (batch, rest) = content.split_first_chunk()?;
-    let newest = HighWaterMark {
-        batch: u64::from_le_bytes(*batch),
-        last_checkpointed: u64::from_le_bytes(*rest.first_chunk()?),
-    };
+    let newest =
+        HighWaterMark { batch: u64::from_le_bytes(*batch), last_flushed: u64::from_le_bytes(*rest.first_chunk()?) };
     (content == encode(newest)).then_some(newest)
 }
 
 fn encode(newest: HighWaterMark) -> [u8; SIZE_BYTES as usize] {
     let mut bytes = [0; SIZE_BYTES as usize];
     bytes[..8].copy_from_slice(&newest.batch.to_le_bytes());
-    bytes[8..16].copy_from_slice(&newest.last_checkpointed.to_le_bytes());
+    bytes[8..16].copy_from_slice(&newest.last_flushed.to_le_bytes());
     let checksum = crc32fast::hash(&bytes[..16]);
     bytes[16..].copy_from_slice(&checksum.to_le_bytes());
     bytes

@@ -1,9 +1,9 @@
 //! The Raft logs of all peers of a node: a write-ahead log in front of one redb database.
 
-pub(super) mod checkpointer;
 pub(super) mod database;
 pub(super) mod engine;
 pub(super) mod entry_locations;
+pub(super) mod flusher;
 pub(super) mod format;
 pub(super) mod high_water_mark;
 pub(super) mod manifest;

@@ -1,7 +1,7 @@
 //! The readers' view of the log: the batches up to the newest durable one, and the matching index of entries.
 //!
 //! Readers hold the lock only while they copy locations and references to batches, and read the batches without it. The
-//! writer takes it after each batch, to add the batch and update the index in one step, and after each checkpoint. So a
+//! writer takes it after each batch, to add the batch and update the index in one step, and after each flush. So a
 //! location always leads to an existing batch, even while a purge moves entries, and no thread holds the lock while it
 //! waits for a disk. A plain lock is enough, since it is held for microseconds and there is one writer.
 //!
@@ -150,7 +150,7 @@ impl View {
         let mut current = self.write_lock();
         match place {
             CommittedTo::Wal(batch) => drop(current.wal.insert(seq, batch)),
-            CommittedTo::Database(table) => current.apply_checkpoint(table, seq),
+            CommittedTo::Database(table) => current.apply_flush(table, seq),
         }
         for change in changes {
             current.apply(seq, change, space_usage);
@@ -158,8 +158,8 @@ impl View {
     }
 
     /// Records that the database has all batches up to `through`.
-    pub(in crate::store) fn apply_checkpoint(&self, table: BatchTable, through: u64) {
-        self.write_lock().apply_checkpoint(table, through);
+    pub(in crate::store) fn apply_flush(&self, table: BatchTable, through: u64) {
+        self.write_lock().apply_flush(table, through);
     }
 
     /// Waits for all database readers to finish, runs `compact`, and publishes the table that it returns. New database
@@ -246,7 +246,7 @@ impl Current {
         self.table.clone().ok_or(StoreError::Closed)
     }
 
-    fn apply_checkpoint(&mut self, table: BatchTable, through: u64) {
+    fn apply_flush(&mut self, table: BatchTable, through: u64) {
         self.table = Some(Arc::new(table));
         self.wal = self.wal.split_off(&(through + 1));
     }

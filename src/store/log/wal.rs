@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_has_space_for_all_batches_until_a_checkpoint() {
+    fn a_half_has_space_for_all_batches_until_a_flush() {
         let dir = TempDir::new().unwrap();
         let mut wal = open(&dir);
         assert!(!wal.accepts(&batch(1, MAX_BATCH_BYTES + 1)));

@@ -35,7 +35,7 @@ fn serve(
         if operations.is_empty() {
             // Either a failed flush interrupted the queue, or the only work is reclaiming space. After a failure,
             // nothing more may be acknowledged, even though the WAL might still accept writes.
-            engine.wait_for_checkpoint()?;
+            engine.wait_for_flush()?;
         }
         let (completions, follow_up) = engine.make_durable(operations)?;
         if !completions.is_empty() {

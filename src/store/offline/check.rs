@@ -199,7 +199,7 @@ impl StoreCheck {
         }
         manifest::check(&SystemDisk, database, path)?;
         let newest = HighWaterMarkFile::read(&SystemDisk, path)?;
-        database::check_end(path, next, newest.last_checkpointed)?;
+        database::check_end(path, next, newest.last_flushed)?;
         let wal_path = wal::path_beside(path);
         let wal = match wal::read(&SystemDisk, &wal_path, next) {
             Ok(wal) => wal,

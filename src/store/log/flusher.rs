@@ -16,7 +16,7 @@ use std::thread::{self, JoinHandle};
 
 use redb::{Database, ReadableTable};
 
-use super::database::{self, BatchTable, Checkpoint};
+use super::database::{self, BatchTable, Flush};
 use super::space_usage::PurgeLimits;
 use super::view::View;
 use crate::store::StoreError;
@@ -26,7 +26,7 @@ use crate::store::StoreError;
 const STEPS: u64 = 4;
 
 /// The database, and the thread that writes to it.
-pub(in crate::store) struct Checkpointer {
+pub(in crate::store) struct Flusher {
     /// The writer thread locks it only while the worker is idle.
     database: Arc<Mutex<Database>>,
     path: PathBuf,
@@ -40,7 +40,7 @@ pub(in crate::store) struct Checkpointer {
 /// The most recent task, until its result is collected.
 enum Submitted {
     /// There is no worker, so the flush will run on this thread when its result is needed.
-    Checkpoint(Checkpoint),
+    Flush(Flush),
     /// The worker has the task. Holds the number of its last batch.
     Through(u64),
 }
@@ -54,7 +54,7 @@ struct Worker {
 
 /// A task for the worker.
 enum Task {
-    Apply(Checkpoint),
+    Apply(Flush),
     /// Compacts the database. The view blocks readers in the meantime.
     Compact(Arc<View>),
 }
@@ -62,13 +62,13 @@ enum Task {
 /// The writer thread's ends of the channels.
 struct Channels {
     tasks: SyncSender<Task>,
-    results: Receiver<CheckpointResult>,
+    results: Receiver<FlushResult>,
 }
 
 /// The batches in the database after a task.
-type CheckpointResult = Result<BatchTable, StoreError>;
+type FlushResult = Result<BatchTable, StoreError>;
 
-impl Checkpointer {
+impl Flusher {
     pub(in crate::store) fn new(database: Database, path: PathBuf, limits: PurgeLimits) -> Self {
         let step_bytes = limits.every_bytes / STEPS;
         Self { database: Arc::new(Mutex::new(database)), path, step_bytes, submitted: None, worker: None }
@@ -93,9 +93,7 @@ impl Checkpointer {
             // Dropping the other ends of the channels ends the loop.
             while let Ok(task) = waiting.recv() {
                 let result = match task {
-                    Task::Apply(checkpoint) => {
-                        database::apply_checkpoint(&lock(&database), &path, &checkpoint, step_bytes)
-                    }
+                    Task::Apply(flush) => database::apply_flush(&lock(&database), &path, &flush, step_bytes),
                     Task::Compact(view) => compact(&database, &path, &view),
                 };
                 let has_failed = result.is_err();
@@ -111,19 +109,19 @@ impl Checkpointer {
         let thread = thread.map_err(StoreError::io(&self.path, "start a thread for"))?;
         self.worker = Some(Worker { channels: Some(Channels { tasks, results }), thread: Some(thread) });
         match self.submitted.take() {
-            Some(Submitted::Checkpoint(checkpoint)) => self.submit(checkpoint),
+            Some(Submitted::Flush(flush)) => self.submit(flush),
             _ => Ok(()),
         }
     }
 
     /// Starts a flush. The result of the previous task must have been [collected](Self::wait_for_flush).
-    pub(in crate::store) fn submit(&mut self, checkpoint: Checkpoint) -> Result<(), StoreError> {
-        let Some((through, _)) = checkpoint.batches.last() else { return Ok(()) };
+    pub(in crate::store) fn submit(&mut self, flush: Flush) -> Result<(), StoreError> {
+        let Some((through, _)) = flush.batches.last() else { return Ok(()) };
         self.submitted = Some(match &self.worker {
-            None => Submitted::Checkpoint(checkpoint),
+            None => Submitted::Flush(flush),
             Some(worker) => {
                 let through = *through;
-                worker.submit(Task::Apply(checkpoint))?;
+                worker.submit(Task::Apply(flush))?;
                 Submitted::Through(through)
             }
         });
@@ -131,9 +129,9 @@ impl Checkpointer {
     }
 
     /// Waits until the last task is durable. Returns the batches in the database and the number of the last one.
-    pub(in crate::store) fn wait_for_checkpoint(&mut self) -> Result<Option<(BatchTable, u64)>, StoreError> {
+    pub(in crate::store) fn wait_for_flush(&mut self) -> Result<Option<(BatchTable, u64)>, StoreError> {
         match (self.submitted.take(), &self.worker) {
-            (Some(Submitted::Checkpoint(checkpoint)), _) => self.apply_checkpoint(&checkpoint).map(Some),
+            (Some(Submitted::Flush(flush)), _) => self.apply_flush(&flush).map(Some),
             (Some(Submitted::Through(through)), Some(worker)) => worker.result().map(|table| Some((table, through))),
             _ => Ok(None),
         }
@@ -153,8 +151,8 @@ impl Checkpointer {
 
     /// Runs a flush on this thread. Returns the batches in the database and the number of the last one. The result of
     /// the previous task must have been collected.
-    pub(in crate::store) fn apply_checkpoint(&self, checkpoint: &Checkpoint) -> Result<(BatchTable, u64), StoreError> {
-        let table = database::apply_checkpoint(&lock(&self.database), &self.path, checkpoint, self.step_bytes)?;
+    pub(in crate::store) fn apply_flush(&self, flush: &Flush) -> Result<(BatchTable, u64), StoreError> {
+        let table = database::apply_flush(&lock(&self.database), &self.path, flush, self.step_bytes)?;
         let last = table.last().map_err(StoreError::database(&self.path))?.map_or(0, |(seq, _)| seq.value());
         Ok((table, last))
     }
@@ -173,7 +171,7 @@ fn lock(database: &Mutex<Database>) -> MutexGuard<'_, Database> {
     database.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn compact(database: &Mutex<Database>, path: &Path, view: &View) -> CheckpointResult {
+fn compact(database: &Mutex<Database>, path: &Path, view: &View) -> FlushResult {
     let mut database = lock(database);
     view.without_readers(|| {
         database::compact(&mut database, path)?;
@@ -188,7 +186,7 @@ impl Worker {
         sent.and_then(Result::ok).ok_or(StoreError::WriterPanicked)
     }
 
-    fn result(&self) -> CheckpointResult {
+    fn result(&self) -> FlushResult {
         let result = self.channels.as_ref().map(|channels| channels.results.recv());
         result.and_then(Result::ok).unwrap_or(Err(StoreError::WriterPanicked))
     }
