@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::transport::pki::tls::TlsError;
-use crate::transport::quic::connection::CloseCode;
+use super::pki::tls::TlsError;
+use super::printable::printable;
+use super::{CloseCode, Protocol};
 use crate::types::NodeAddr;
 
 /// Why an endpoint could not be opened. The operator must act.
@@ -216,16 +217,10 @@ impl From<quinn::ConnectionError> for ConnectionLost {
     }
 }
 
-/// Truncates text from the other side and strips control characters, so that it is safe for logs and terminals.
-pub(super) fn printable(reason: &[u8]) -> String {
-    const MAX_REASON_CHARS: usize = 300;
-    String::from_utf8_lossy(reason).chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect()
-}
-
 impl ConnectError {
     /// Converts the loss of a connection while dialing `node` into a connect error.
     #[must_use]
-    pub fn from_lost(node: &NodeAddr, protocol: super::Protocol, lost: ConnectionLost, after: Duration) -> Self {
+    pub fn from_lost(node: &NodeAddr, protocol: Protocol, lost: ConnectionLost, after: Duration) -> Self {
         let node = node.clone();
         match lost {
             ConnectionLost::ClosedByPeer { code, reason } => Self::NotAdmitted { node, code, reason },

@@ -18,7 +18,7 @@ use x509_parser::error::X509Error;
 use x509_parser::x509::X509Name;
 
 use super::identity::Role;
-use crate::transport::error::printable;
+use crate::transport::printable::printable;
 
 /// The trusted CAs, with their revocation lists.
 #[derive(Debug)]

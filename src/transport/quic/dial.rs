@@ -10,15 +10,15 @@ use quinn::crypto::rustls::QuicClientConfig;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{CloseCode, Connection};
+use super::connection::Connection;
 use super::handshake::{WELCOME, protocol_of};
 use super::keyring::{Keyring, Keys};
 use super::resolve::Resolver;
 use super::tuning::{self, CONNECT_TIMEOUT};
-use crate::transport::Protocol;
 use crate::transport::error::{ConnectError, ConnectionLost};
 use crate::transport::pki::identity::Role;
 use crate::transport::pki::verify::{CertificateCell, Refusal};
+use crate::transport::{CloseCode, Protocol};
 use crate::types::NodeAddr;
 
 /// The time after which the next address is tried as well (RFC 8305 section 5).

@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, mpsc};
 
-use super::connection::{CloseCode, Connection, canonical};
+use super::connection::{Connection, canonical};
 use super::handshake::Acceptor;
 use super::keyring::Keyring;
 use super::limits::Limits;
 use super::resolve::Resolver;
-use crate::transport::Protocol;
+use super::{dial, tuning};
 use crate::transport::error::{ConnectError, TransportError};
 use crate::transport::pki::identity::Role;
 use crate::transport::pki::tls::Credentials;
-use crate::transport::quic::dial;
-use crate::transport::quic::tuning;
+use crate::transport::{CloseCode, Protocol};
 use crate::types::{Digest, NodeAddr};
 
 /// How long closing waits for the other sides to acknowledge it.

@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use quinn::crypto::rustls::{HandshakeData, QuicServerConfig};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::connection::{CloseCode, Connection, canonical};
+use super::connection::{Connection, canonical};
 use super::endpoint::Incoming;
 use super::keyring::{Keyring, Keys};
 use super::limits::{ConnectionLimiter, Limits};
 use super::tuning;
-use crate::transport::Protocol;
 use crate::transport::error::{ConnectionLost, TransportError, alert_of};
 use crate::transport::pki::identity::Role;
 use crate::transport::pki::verify::{CertificateCell, ClientVerifier};
+use crate::transport::{CloseCode, Protocol};
 use crate::util::log_rate_limit::LogRateLimit;
 
 /// The byte that a server sends on its first stream when it has accepted the client.

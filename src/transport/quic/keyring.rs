@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::connection::CloseCode;
+use crate::transport::CloseCode;
 use crate::transport::error::TransportError;
 use crate::transport::pki::tls::Credentials;
 

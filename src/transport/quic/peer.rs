@@ -17,13 +17,13 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{CloseCode, Connection};
+use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::process_watch::ProcessWatch;
-use crate::transport::Protocol;
 use crate::transport::error::{ConnectError, ConnectionLost};
 use crate::transport::pki::identity::Role;
 use crate::transport::streams::frame::{FrameError, FrameReader, FrameWriter};
+use crate::transport::{CloseCode, Protocol};
 use crate::types::NodeAddr;
 
 /// Maximum size of a frame between nodes, in bytes.
