@@ -240,6 +240,14 @@ impl StoreError {
         }
     }
 
+    /// Checks that `found`, the node that owns `dir`, is the expected one.
+    pub(super) fn check_node(dir: &Path, found: String, expected: &NodeAddr) -> Result<(), Self> {
+        if found == expected.as_str() {
+            return Ok(());
+        }
+        Err(Self::OtherNode { dir: dir.to_owned(), found, expected: expected.clone() })
+    }
+
     /// Creates the error for a damaged file.
     pub(super) fn corrupt(path: &Path, reason: impl Into<String>) -> Self {
         Self::Corrupt { path: path.to_owned(), reason: reason.into() }

@@ -1,26 +1,32 @@
-//! The durable store of a node: one redb database with the logs of all its peers, and separate files for snapshots and
-//! components.
+//! A node's durable storage: one redb database with the logs of all its peers, and separate files for snapshots, the
+//! states of services, and components. [`Store`] is the handle.
 //!
-//! [`Store`] is the handle. A write takes this path:
+//! | module | subject |
+//! |---|---|
+//! | `engine` | the write path: the queue, the writer thread and the [`StorageEngine`] |
+//! | `log` | the log's files and indexes: the write-ahead log (WAL), the database, recovery |
+//! | `snapshot` | the snapshot files of backends |
+//! | `state` | the databases of services, and their [`Checkpoint`]s |
+//! | `snapshot_dir` | [`Snapshots`], which presents both of these to Raft as snapshots |
+//! | `backup` | a whole cluster in one file: [`BackupSource`] and [`BackupReader`] |
+//! | `offline` | checking ([`StoreCheck`]) and changing ([`OfflineStore`]) the files of a stopped node |
+//! | `rollback_detection` | detecting that the files were restored from an older copy |
+//! | `disk` | file primitives for all of the above, behind the [`Disk`] trait |
 //!
-//! 1. It waits in the `queue` until the `writer` thread takes it, together with all other operations that wait.
-//! 2. The [`StorageEngine`] (`engine`) encodes them as one *commit batch* (`format`) and appends it to the write-ahead
-//!    log (`wal`) with one sync.
+//! A write takes this path:
+//!
+//! 1. It waits in a queue until the writer thread takes it, together with all other queued operations.
+//! 2. The engine encodes them as one *commit batch* and appends it to the WAL with one sync.
 //! 3. The writer thread reports them to the [`DurableSink`].
-//! 4. The `flusher` copies many batches at once from the WAL to the `database`, one row per batch. A row per entry
-//!    would touch a page of the tree for each peer; a row per batch keeps every commit at the right edge of one tree.
+//! 4. Later, a *flush* copies many batches at once from the WAL to the database.
 //!
-//! Two indexes are in memory: where each entry is (`entry_locations`), and how much of each batch is still needed
-//! (`space_usage`). `recovery` rebuilds them on open from the batches. Readers use a `view`, which changes with each
-//! commit.
+//! The writer purges old batches several at a time. In the same commit, it copies their live entries into its next
+//! batch, so a peer that rarely writes does not pin the log of busy ones. When the disk is low on space,
+//! [`Store::reclaim`] purges all old batches and compacts the file.
 //!
-//! The writer deletes old batches several at a time. It first copies the entries in them that are still needed into its
-//! next batch, in the same commit, so a peer that rarely writes does not pin the log of busy ones. When the disk is
-//! short of space, [`Store::reclaim`] deletes all old batches and compacts the file.
-//!
-//! [`Snapshots`] and [`Components`] are files that appear whole or not at all. A snapshot belongs to its peer's log
-//! once a durable write refers to it. Opening the store removes snapshots that no peer refers to, except those in the
-//! `archive` and partially received ones (`receiver`). All file access goes through [`Disk`].
+//! Snapshot files and [`Components`] are created atomically. A snapshot belongs to its peer's log once a durable write
+//! refers to it. Opening the store removes the snapshots that no peer refers to, except archived and partially received
+//! ones.
 //!
 //! ```text
 //! log_dir/log.redb                                     tables meta (version, node, manifest, offline_changes) and
@@ -32,37 +38,36 @@
 //! snapshot_dir/node                                    the address of the node that owns the directory
 //! snapshot_dir/<incarnation>/<index>-<term>.snap
 //! snapshot_dir/<incarnation>/<index>-<term>-<size>-<checksum>.part    partially received
-//! snapshot_dir/<incarnation>/state.redb                the state of a service, in place of a snapshot (`state_database`)
+//! snapshot_dir/<incarnation>/state.redb                the state of a service, in place of a snapshot
 //! snapshot_dir/<incarnation>/service                   empty: the peer runs a service
 //! snapshot_dir/archive/<cluster>/<incarnation>/<index>-<term>.snap
 //! ```
 //!
-//! Everything that is read is checked against a checksum, also each page of a database (`verified_storage`). Damage is
-//! an error that names the file, never a fresh start; so is a file that is missing beside the others (`manifest`). Only
-//! the state of a service is replaced (`state_damage`), and a [`Scrub`] looks for damage in it. After a failed sync the
-//! page cache is not trusted (`page_cache`). If a batch cannot be written the writer stops: it acknowledges nothing
-//! more, and only the next open can tell whether that batch is durable. A full disk is the exception: the writer waits
-//! for space (`space_wait`).
-//!
-//! [`BackupSource`] writes all that a peer has of its cluster to one file, and [`BackupReader`] reads it.
-//!
-//! [`StoreCheck`] and [`ReadOnlyLog`] read the files of a stopped node without writing to them (`copy_on_write`).
-//! [`OfflineStore`] changes them after a disaster.
+//! Every read is verified against a checksum, including each database page. Damage, or a file that is missing beside
+//! the others, is an error that names the file; the store never silently starts afresh. Only a service's state is
+//! replaced automatically, and a [`Scrub`] searches it for damage. If a batch cannot be written, the writer stops and
+//! acknowledges nothing more; only the next open reveals whether that batch is durable. A full disk is the exception:
+//! the writer waits for space.
 
 mod backup;
 mod components;
 mod disk;
+mod engine;
 mod error;
 mod log;
 mod offline;
+mod options;
+mod peer_dir;
 mod rollback_detection;
 mod snapshot;
+mod snapshot_dir;
+mod snapshot_header;
+mod startup;
 mod state;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
@@ -75,23 +80,28 @@ pub use components::Components;
 pub use disk::file_system::{Disk, DiskFile, SystemDisk};
 pub use disk::preallocation::Preallocated;
 pub use disk::space_wait::DiskSpace;
+pub use engine::StorageEngine;
+pub use engine::queue::{Completion, MAX_QUEUED_BYTES, Operation};
+pub use engine::writer::DurableSink;
 pub use error::StoreError;
-pub use log::engine::StorageEngine;
 pub use log::offline_changes::RecoveredPeer;
-pub use log::queue::{MAX_QUEUED_BYTES, Operation};
 pub use log::read_only::ReadOnlyLog;
+pub use log::recovery::StoredPeer;
 pub use log::space_usage::PurgeLimits;
 pub use offline::check::{CheckedLog, CheckedPeer, CheckedSnapshot, DamagedFile, SnapshotRole, StoreCheck};
 #[cfg(feature = "server")]
 pub(crate) use offline::directory_check::COMPILED_FOLDER;
 pub use offline::directory_check::check_folders;
 pub use offline::editing::{OfflineStore, PeerRecovery};
+pub use options::StoreOptions;
 pub use rollback_detection::{History, HistoryCheck, RollbackDetector, Seeds, SeenOpening, StoreId};
-pub use snapshot::format::{MAX_BLOCK_BYTES, SnapshotHeader, SnapshotIdentity};
-pub use snapshot::reader::SnapshotReader;
+pub use snapshot::format::{MAX_BLOCK_BYTES, SnapshotIdentity};
 pub use snapshot::receiver::SnapshotReceiver;
-pub use snapshot::snapshots::{SnapshotFile, SnapshotWriter, Snapshots};
-pub use state::database::Checkpoint;
+pub use snapshot::writer::{SnapshotFile, SnapshotWriter};
+pub use snapshot_dir::reader::SnapshotReader;
+pub use snapshot_dir::snapshots::Snapshots;
+pub use snapshot_header::SnapshotHeader;
+pub use state::checkpoint::Checkpoint;
 pub use state::open::StateLoader;
 pub use state::scrub::Scrub;
 
@@ -105,73 +115,13 @@ pub type Journal = StorageEngine;
 #[deprecated(note = "renamed to `ReadOnlyLog`")]
 pub type StoredLog = ReadOnlyLog;
 
-use crate::raft::{Entry, LogRead, PersistentState, Write, WriteToken};
-use crate::types::{Incarnation, NodeAddr};
+use crate::raft::{Entry, LogRead, Write};
+use crate::types::Incarnation;
 use crate::util::histogram::Histogram;
 use disk::lock::DirLocks;
 use disk::space_wait::SpaceMonitor;
-use log::queue::WriteQueue;
+use engine::queue::WriteQueue;
 use log::view::View;
-
-/// The locations and size limits of a store.
-#[derive(Clone, Debug)]
-pub struct StoreOptions {
-    /// The directory of the log and the components. It belongs to one node and is created if it is missing.
-    pub log_dir: PathBuf,
-    /// The directory of the snapshots. It belongs to one node and is created if it is missing.
-    pub snapshot_dir: PathBuf,
-    /// The node whose data this is.
-    pub node: NodeAddr,
-    /// Memory that the store uses while its write queue is empty, in bytes. Half of it is the database's page cache.
-    /// The other half is an allowance for the indexes, which grow with the log without a limit: two to six bytes per
-    /// entry and eight per batch.
-    pub cache_bytes: usize,
-    /// Maximum size of a batch, in bytes, as measured by [`Entry::size_bytes`](crate::raft::Entry::size_bytes). Further
-    /// operations go into the next batch. A single write can exceed the limit, and entries that a purge moves do not
-    /// count towards it.
-    pub max_segment_bytes: usize,
-    /// How many snapshots of each peer the archive holds; 0 disables the archive.
-    pub snapshot_backup_count: usize,
-}
-
-impl StoreOptions {
-    /// The default of [`max_segment_bytes`](Self::max_segment_bytes): just below a power of two, because the database
-    /// pads a row to one.
-    pub const DEFAULT_MAX_SEGMENT_BYTES: usize = (4 << 20) - 4096;
-}
-
-/// A peer that was found when the store was opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredPeer {
-    /// The peer's ID.
-    pub incarnation: Incarnation,
-    /// The node's description of the peer, as passed to [`Store::create_peer`](crate::store::Store::create_peer).
-    pub record: Bytes,
-    /// The persistent state from which Raft restarts.
-    pub restored: PersistentState,
-}
-
-/// Receives the store's results. It runs on the writer thread and blocks further writes, so it must return quickly. It
-/// must not call [`Store::close`](crate::store::Store::close).
-pub trait DurableSink: Send + 'static {
-    /// Reports durable operations in the order in which they were requested. Called once per batch.
-    fn durable(&mut self, completions: Vec<Completion>);
-
-    /// Reports that the store has failed and will not make anything else durable. The node must stop. This is the last
-    /// call.
-    fn failed(&mut self, error: StoreError);
-}
-
-/// An operation that has become durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Completion {
-    /// The peer was created, with its bootstrap write.
-    Created(Incarnation),
-    /// The peer was removed.
-    Removed(Incarnation),
-    /// The write with this token is durable.
-    Written(Incarnation, WriteToken),
-}
 
 /// A handle to a node's store. Clones share the store and can be used from any thread. Dropping the last clone closes
 /// it.
@@ -225,7 +175,7 @@ impl Store {
         let thread = thread::Builder::new()
             .name("store-writer".to_owned())
             .spawn(move || {
-                log::writer::run(engine, max_segment_bytes, &writer_queue, sink);
+                engine::writer::run(engine, max_segment_bytes, &writer_queue, sink);
                 drop(locks);
             })
             .map_err(StoreError::io(&options.log_dir, "start the writer thread of"))?;

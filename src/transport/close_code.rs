@@ -24,7 +24,7 @@ impl CloseCode {
     /// The other side uses an older copy of its files.
     pub const OUTDATED: Self = Self(6);
 
-    pub(in crate::transport) fn var_int(self) -> VarInt {
+    pub(super) fn var_int(self) -> VarInt {
         VarInt::from_u64(self.0).unwrap_or(VarInt::MAX)
     }
 }

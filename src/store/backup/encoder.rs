@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{BackupPart, BackupWriteError, MAGIC, MAX_PART_BYTES, PREFIX_BYTES, VERSION};
 use crate::codec;
-use crate::store::snapshot::format::extend_checksum;
+use crate::store::disk::checksum::extend_checksum;
 
 /// Parts are buffered until they total this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{BackupError, BackupHeader, BackupPart, MAGIC, MAX_PART_BYTES, PREFIX_BYTES, START_BYTES, VERSION};
 use crate::codec;
-use crate::store::snapshot::format::{extend_checksum, number};
+use crate::store::disk::checksum::{extend_checksum, number};
 use crate::types::LogPosition;
 
 /// The largest accepted term and index, as in Raft's messages: no cluster gets there, and arithmetic below it cannot

@@ -25,7 +25,7 @@ const MAX_ALIGNMENT_BYTES: usize = 64 << 10;
 
 /// A file whose writes bypass the page cache where possible.
 #[derive(Debug)]
-pub(in crate::store) struct DirectIoFile {
+pub(super) struct DirectIoFile {
     storage: FileBackend,
     /// The same file, opened for direct I/O.
     direct: Option<File>,
@@ -36,7 +36,7 @@ pub(in crate::store) struct DirectIoFile {
 
 impl DirectIoFile {
     /// `storage` is the file at `path`.
-    pub(in crate::store) fn new(storage: FileBackend, path: &Path) -> Self {
+    pub(super) fn new(storage: FileBackend, path: &Path) -> Self {
         let direct = open_direct(path, OpenOptions::new().write(true)).ok();
         Self { storage, direct, write_all_at, is_refused: AtomicBool::new(false) }
     }
@@ -100,7 +100,7 @@ impl UncachedReader {
 }
 
 /// Reads the first bytes of a file with direct I/O. Returns the number of bytes read.
-pub(in crate::store) fn read_first(path: &Path, out: &mut [u8]) -> io::Result<usize> {
+pub(super) fn read_first(path: &Path, out: &mut [u8]) -> io::Result<usize> {
     let mut file = open_direct(path, OpenOptions::new().read(true))?;
     let mut memory = vec![0; 2 * MAX_ALIGNMENT_BYTES];
     let start = memory.as_ptr().align_offset(MAX_ALIGNMENT_BYTES);
@@ -161,9 +161,9 @@ impl StorageBackend for DirectIoFile {
 
 #[cfg(test)]
 mod tests {
-    use super::super::preallocation::Preallocated;
     use super::*;
     use crate::store::disk::file_system::open_file;
+    use crate::store::disk::preallocation::Preallocated;
 
     /// A device that accepts only writes that are aligned to its own block size.
     fn write_blocks<const BYTES: usize>(file: &File, offset: u64, data: &[u8]) -> io::Result<()> {

@@ -9,7 +9,7 @@ use std::path::Path;
 use redb::StorageBackend;
 
 use super::direct_io::{BLOCK_BYTES, DirectIoFile};
-use crate::store::disk::file_system::open_file;
+use super::file_system::open_file;
 
 /// Size of each write, in bytes.
 const STEP_BYTES: usize = 1 << 20;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::file_system::{Disk, DiskFile};
 use crate::store::StoreError;
-use crate::store::disk::file_system::{Disk, DiskFile};
 
 /// The suffix of unfinished files.
 pub(in crate::store) const TEMPORARY_SUFFIX: &str = ".tmp";

@@ -10,36 +10,15 @@
 //! is synced.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use super::file_system::Disk;
 use super::page_format::MAGIC;
-use crate::store::disk::file_system::Disk;
-use crate::store::log::database;
-use crate::store::log::high_water_mark;
-use crate::store::log::wal;
-use crate::store::{Components, Snapshots, StoreError, rollback_detection};
+use crate::store::StoreError;
 
 /// The flags that say which of two headers is valid and how it was committed. Any other flag means that redb did not
 /// finish something.
 const REDB_HARMLESS_FLAGS: u8 = 0b101;
-
-/// Makes later reads of the store come from the disk: see [`page_cache`]. Complete snapshots stay cached, because each
-/// was synced before it got its name, and rereading gigabytes would take seconds. If a node has the files open, the
-/// only effect on it is slower reads for a while.
-pub(in crate::store) fn drop_stale(disk: &dyn Disk, log_dir: &Path, snapshot_dir: &Path) -> Result<(), StoreError> {
-    let database = database::path_in(log_dir);
-    // These files are small, and written until the store is closed.
-    drop_file(disk, &wal::path_beside(&database))?;
-    drop_file(disk, &high_water_mark::path_beside(&database))?;
-    rollback_detection::paths_in(log_dir).iter().try_for_each(|path| drop_file(disk, path))?;
-    if was_closed(disk, &database) {
-        return Ok(());
-    }
-    drop_file(disk, &database)?;
-    let mut files: Vec<PathBuf> = Snapshots::unsynced_files(disk, snapshot_dir)?;
-    files.extend(Components::files(disk, log_dir)?);
-    files.iter().try_for_each(|path| drop_file(disk, path))
-}
 
 /// Makes later reads of a file come from the disk. A missing file is not an error.
 pub(in crate::store) fn drop_file(disk: &dyn Disk, path: &Path) -> Result<(), StoreError> {

@@ -8,13 +8,13 @@
 use twox_hash::XxHash3_128;
 
 /// The size of the smallest page, in bytes. The others are larger by powers of two.
-pub(in crate::store) const PAGE_BYTES: u64 = 4096;
+pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// The size of the header, at the start of the first page.
-pub(in crate::store) const HEADER_BYTES: usize = 320;
+pub(crate) const HEADER_BYTES: usize = 320;
 
 /// The first bytes of a file. A byte of flags follows.
-pub(in crate::store) const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
+pub(crate) const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
 
 /// Number of pages in a region of the file. A page number uses equally many bits for the region and for the page within
 /// it.
@@ -37,7 +37,7 @@ const PLAIN_TABLE: u8 = 3;
 
 /// How the pages of a tree are laid out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::store) struct TreeLayout {
+pub(crate) struct TreeLayout {
     /// The size of each key, if it is fixed. Pages then store no key offsets.
     key_bytes: Option<u32>,
     value_bytes: Option<u32>,
@@ -47,15 +47,15 @@ pub(in crate::store) struct TreeLayout {
 
 /// A page's location, and its checksum and layout according to its parent.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct PageRef {
-    pub(in crate::store) offset: u64,
-    pub(in crate::store) size_bytes: u64,
-    pub(in crate::store) checksum: u128,
-    pub(in crate::store) layout: TreeLayout,
+pub(crate) struct PageRef {
+    pub(crate) offset: u64,
+    pub(crate) size_bytes: u64,
+    pub(crate) checksum: u128,
+    pub(crate) layout: TreeLayout,
 }
 
 /// A leaf or a branch. Its methods return `None` if an offset is out of bounds.
-pub(in crate::store) struct Page<'a> {
+pub(crate) struct Page<'a> {
     /// The bytes that are in use, which the checksum covers.
     bytes: &'a [u8],
     layout: TreeLayout,
@@ -64,7 +64,7 @@ pub(in crate::store) struct Page<'a> {
 }
 
 /// Checks the fields of a header that never change and that no checksum covers.
-pub(in crate::store) fn check_geometry(header: &[u8]) -> Result<(), String> {
+pub(crate) fn check_geometry(header: &[u8]) -> Result<(), String> {
     if !header.starts_with(&MAGIC) {
         return Err("it does not begin like a database".to_owned());
     }
@@ -76,7 +76,7 @@ pub(in crate::store) fn check_geometry(header: &[u8]) -> Result<(), String> {
 }
 
 /// Verifies a header, and returns the roots of the catalogs as of the current commit.
-pub(in crate::store) fn catalogs(header: &[u8; HEADER_BYTES]) -> Result<Vec<PageRef>, String> {
+pub(crate) fn catalogs(header: &[u8; HEADER_BYTES]) -> Result<Vec<PageRef>, String> {
     check_geometry(header)?;
     let slot = &header[SLOTS_AT + SLOT_BYTES * usize::from(header[MAGIC.len()] & 1)..][..SLOT_BYTES];
     let (fields, checksum) = slot.split_at(SLOT_BYTES - CHECKSUM_BYTES);
@@ -90,7 +90,7 @@ pub(in crate::store) fn catalogs(header: &[u8; HEADER_BYTES]) -> Result<Vec<Page
 }
 
 /// The error message for a page with a wrong checksum.
-pub(in crate::store) fn mismatch(offset: u64) -> String {
+pub(crate) fn mismatch(offset: u64) -> String {
     format!("the checksum of the page at byte {offset} does not match")
 }
 
@@ -110,7 +110,7 @@ impl PageRef {
 }
 
 impl<'a> Page<'a> {
-    pub(in crate::store) fn parse(bytes: &'a [u8], layout: TreeLayout) -> Option<Self> {
+    pub(crate) fn parse(bytes: &'a [u8], layout: TreeLayout) -> Option<Self> {
         let [kind @ (LEAF | BRANCH), _, low, high] = array_at(bytes, 0)? else { return None };
         let page = Self { bytes, layout, is_leaf: kind == LEAF, key_count: u16::from_le_bytes([low, high]).into() };
         let last = page.key_count.checked_sub(1)?;
@@ -118,12 +118,12 @@ impl<'a> Page<'a> {
         Some(Self { bytes: bytes.get(..end)?, ..page })
     }
 
-    pub(in crate::store) fn checksum(&self) -> u128 {
+    pub(crate) fn checksum(&self) -> u128 {
         XxHash3_128::oneshot(self.bytes)
     }
 
     /// The pages that this one refers to: the children of a branch, or the roots of the tables in a catalog's leaf.
-    pub(in crate::store) fn children(&self) -> Option<Vec<PageRef>> {
+    pub(crate) fn children(&self) -> Option<Vec<PageRef>> {
         if !self.is_leaf {
             let numbers_at = 8 + CHECKSUM_BYTES * (self.key_count + 1);
             let child = |index| {
@@ -136,7 +136,7 @@ impl<'a> Page<'a> {
     }
 
     /// The names and roots of the tables that this page lists, without the empty ones.
-    pub(in crate::store) fn tables(&self) -> Option<Vec<(&'a [u8], PageRef)>> {
+    pub(crate) fn tables(&self) -> Option<Vec<(&'a [u8], PageRef)>> {
         let mut tables = Vec::new();
         let count = if self.is_leaf && self.layout.is_catalog { self.key_count } else { 0 };
         for index in 0..count {
@@ -153,7 +153,7 @@ impl<'a> Page<'a> {
     }
 
     /// The keys. In a branch, no key in the child with the same index is greater, and all keys in the next child are.
-    pub(in crate::store) fn keys(&self) -> Option<Vec<&'a [u8]>> {
+    pub(crate) fn keys(&self) -> Option<Vec<&'a [u8]>> {
         (0..self.key_count).map(|index| self.key(index)).collect()
     }
 
@@ -163,7 +163,7 @@ impl<'a> Page<'a> {
     }
 
     /// A value of a leaf.
-    pub(in crate::store) fn value(&self, index: usize) -> Option<&'a [u8]> {
+    pub(crate) fn value(&self, index: usize) -> Option<&'a [u8]> {
         let start = index.checked_sub(1).map_or(self.key_end(self.key_count - 1), |before| self.value_end(before))?;
         self.bytes.get(start..self.value_end(index)?)
     }

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use redb::StorageBackend;
 
+use super::file_system::Disk;
 use super::forward::forward_locks;
 use crate::store::StoreError;
-use crate::store::disk::file_system::Disk;
 
 /// The time between two attempts of a write that found no space.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

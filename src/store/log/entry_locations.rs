@@ -114,7 +114,7 @@ impl EntryLocations {
     }
 
     /// Sets new locations of entries, which must be in the log, and calls `on_removed` with each old one.
-    pub(in crate::store) fn relocate(&mut self, moved: &[(Index, Location)], mut on_removed: impl FnMut(Location)) {
+    pub(super) fn relocate(&mut self, moved: &[(Index, Location)], mut on_removed: impl FnMut(Location)) {
         let packed_last = self.packed_last();
         let mut moved = moved.iter().peekable();
         while let Some((index, location)) = moved.next() {

@@ -20,6 +20,7 @@ use super::database::{self, BatchTable, Flush};
 use super::space_usage::PurgeLimits;
 use super::view::View;
 use crate::store::StoreError;
+use crate::store::disk::redb_file::catch_panics;
 
 /// Number of database commits over which the batches between two purge checks are spread. Each commit costs a sync and
 /// a few pages, but larger commits delay WAL syncs for longer.
@@ -162,7 +163,7 @@ impl Flusher {
         drop(self.worker);
         let Some(database) = Arc::into_inner(self.database) else { return Ok(()) };
         let database = database.into_inner().unwrap_or_else(PoisonError::into_inner);
-        database::catch_panics(&self.path, || database.close().map_err(StoreError::database(&self.path)))
+        catch_panics(&self.path, || database.close().map_err(StoreError::database(&self.path)))
     }
 }
 

@@ -30,8 +30,8 @@ const ENTRY_PREFIX_BYTES: usize = 8;
 /// Where an entry is: its batch, and its bytes within the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Location {
-    pub(in crate::store) seq: u64,
-    pub(in crate::store) offset: u32,
+    pub(super) seq: u64,
+    pub(super) offset: u32,
     pub(in crate::store) size_bytes: u32,
 }
 
@@ -233,7 +233,7 @@ pub(in crate::store) fn records(
 }
 
 /// Checks an entry's bytes and decodes it.
-pub(in crate::store) fn decode_entry(bytes: &[u8]) -> Result<Entry, String> {
+pub(super) fn decode_entry(bytes: &[u8]) -> Result<Entry, String> {
     decode_checked(bytes)
 }
 

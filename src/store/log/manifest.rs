@@ -8,12 +8,12 @@ use std::path::Path;
 
 use redb::{Database, ReadableDatabase};
 
-use super::database::{self, META};
 use super::high_water_mark::{self, HighWaterMarkFile};
+use super::wal;
 use crate::store::StoreError;
 use crate::store::disk::file_system::Disk;
 use crate::store::disk::files;
-use crate::store::log::wal;
+use crate::store::disk::redb_file::{META, catch_panics};
 
 const META_MANIFEST: &str = "manifest";
 
@@ -45,7 +45,7 @@ pub(in crate::store) fn complete(
         return Ok(());
     }
     head.make_durable()?;
-    database::catch_panics(path, || write(database, wal_bytes).map_err(StoreError::database(path)))
+    catch_panics(path, || write(database, wal_bytes).map_err(StoreError::database(path)))
 }
 
 /// Returns an error if the database is missing but other log files exist. The database is created first, so it must

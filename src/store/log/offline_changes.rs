@@ -13,10 +13,10 @@ use std::path::Path;
 use redb::{Database, ReadableDatabase};
 use serde::{Deserialize, Serialize};
 
-use super::database::META;
 use crate::codec;
 use crate::raft::LogOutline;
 use crate::store::StoreError;
+use crate::store::disk::redb_file::META;
 use crate::types::{ClusterId, Incarnation, NodeAddr, Term};
 
 pub(in crate::store) const META_OFFLINE_CHANGES: &str = "offline_changes";

@@ -7,15 +7,34 @@
 //! entry locations.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use redb::{Database, ReadableDatabase, ReadableTable};
 
+use super::database::{self, BATCHES};
 use super::entry_locations::EntryLocations;
 use super::format::{self, Damage, Header, Location, Record};
-use super::offline_changes::OfflineChanges;
+use super::high_water_mark::HighWaterMarkFile;
+use super::offline_changes::{self, OfflineChanges};
 use super::space_usage::SpaceUsage;
+use super::{manifest, wal};
 use crate::raft::{Entry, PersistentState, Write, WriteToken};
+use crate::store::StoreError;
+use crate::store::disk::file_system::Disk;
 use crate::types::{Incarnation, Index};
+
+/// A peer that was found when the store was opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredPeer {
+    /// The peer's ID.
+    pub incarnation: Incarnation,
+    /// The node's description of the peer, as passed to [`Store::create_peer`](crate::store::Store::create_peer).
+    pub record: Bytes,
+    /// The persistent state from which Raft restarts.
+    pub restored: PersistentState,
+}
 
 /// The writer's record of a peer.
 #[derive(Debug)]
@@ -51,6 +70,51 @@ struct PeerRecovery {
 /// The known parts of a log, keyed by their first index. No piece is empty.
 #[derive(Debug, Default)]
 struct Pieces(BTreeMap<Index, EntryLocations>);
+
+/// Reads and verifies every batch: first those in the database at `path`, then those that are only in the WAL.
+pub(in crate::store) fn recover(disk: &dyn Disk, database: &Database, path: &Path) -> Result<Recovered, StoreError> {
+    let transaction = database.begin_read().map_err(StoreError::database(path))?;
+    let table = transaction.open_table(BATCHES).map_err(StoreError::database(path))?;
+    let first = table.first().map_err(StoreError::database(path))?;
+    let mut recovery = Recovery::new(first.map_or(1, |(seq, _)| seq.value()));
+    for row in table.range::<u64>(..).map_err(StoreError::database(path))? {
+        let (seq, batch) = row.map_err(StoreError::database(path))?;
+        let seq = seq.value();
+        recovery.batch(seq, batch.value()).map_err(|damage| database::damaged(path, seq, damage))?;
+    }
+    manifest::check(disk, database, path)?;
+    let newest = HighWaterMarkFile::read(disk, path)?;
+    check_end(path, recovery.next_seq(), newest.last_flushed)?;
+    let wal_path = wal::path_beside(path);
+    let wal = wal::read(disk, &wal_path, recovery.next_seq())?;
+    for (seq, batch) in &wal {
+        recovery.batch(*seq, batch).map_err(|damage| database::damaged(&wal_path, *seq, damage))?;
+    }
+    check_end(&wal_path, recovery.next_seq(), newest.batch)?;
+    let changes = offline_changes::read(database, path)?;
+    recovery.finish(wal, changes).map_err(|reason| StoreError::corrupt(path, reason))
+}
+
+/// Checks that a file has not lost a batch that is known to have been durable in it.
+pub(in crate::store) fn check_end(path: &Path, next_seq: u64, newest: u64) -> Result<(), StoreError> {
+    let last = next_seq - 1;
+    if last < newest {
+        let reason = format!("it ends with batch {last}, but batch {newest} was durable");
+        return Err(StoreError::corrupt(path, reason));
+    }
+    Ok(())
+}
+
+/// Converts recovered peers into their public form.
+pub(in crate::store) fn stored_peers(peers: &BTreeMap<Incarnation, Peer>, changes: &OfflineChanges) -> Vec<StoredPeer> {
+    let moved = Arc::new(changes.moved.clone());
+    let stored = |(&incarnation, peer): (&Incarnation, &Peer)| StoredPeer {
+        incarnation,
+        record: peer.record.clone(),
+        restored: peer.restored.clone().with_moved(Arc::clone(&moved)),
+    };
+    peers.iter().map(stored).collect()
+}
 
 impl Recovery {
     /// Starts with the number of the oldest batch, or with 1 if there is none yet.

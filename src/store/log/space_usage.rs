@@ -30,7 +30,7 @@ pub(in crate::store) struct SpaceUsage {
     total: TotalUsage,
 }
 
-/// When a purge is considered, and how much it may do at once.
+/// When a purge is considered, and how much work a single purge may do.
 #[derive(Clone, Copy, Debug)]
 pub struct PurgeLimits {
     /// A purge is considered after this many batches. The WAL is flushed to the database at the same time.
@@ -76,22 +76,22 @@ impl SpaceUsage {
         self.total.size += u64::from(size);
     }
 
-    pub(in crate::store) fn add_entry(&mut self, at: Location) {
+    pub(super) fn add_entry(&mut self, at: Location) {
         self.add_live(at.seq, at.size_bytes);
     }
 
-    pub(in crate::store) fn remove_entry(&mut self, at: Location) {
+    pub(super) fn remove_entry(&mut self, at: Location) {
         self.remove_live(at.seq, at.size_bytes);
     }
 
     /// Records that batch `seq` now holds the peer's whole state.
-    pub(in crate::store) fn set_header(&mut self, peer: Incarnation, seq: u64, size: u32) {
+    pub(super) fn set_header(&mut self, peer: Incarnation, seq: u64, size: u32) {
         self.remove_header(peer);
         self.headers.insert(peer, (seq, size));
         self.add_live(seq, size);
     }
 
-    pub(in crate::store) fn remove_header(&mut self, peer: Incarnation) {
+    pub(super) fn remove_header(&mut self, peer: Incarnation) {
         if let Some((seq, size)) = self.headers.remove(&peer) {
             self.remove_live(seq, size);
         }

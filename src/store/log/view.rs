@@ -17,7 +17,6 @@ use bytes::Bytes;
 use redb::AccessGuard;
 
 use super::database::{self, BatchTable};
-use super::engine::Change;
 use super::entry_locations::EntryLocations;
 use super::format::{self, Damage, Location};
 use super::space_usage::SpaceUsage;
@@ -188,6 +187,19 @@ impl View {
     fn write_lock(&self) -> RwLockWriteGuard<'_, Current> {
         self.current.write().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// How a batch changes the index of entries once it is durable.
+#[derive(Debug)]
+pub(in crate::store) enum Change {
+    /// The batch holds the peer's whole state, in this many bytes.
+    State { incarnation: Incarnation, size_bytes: u32 },
+    /// The batch holds these moved entries.
+    Moved { incarnation: Incarnation, entries: Vec<(Index, Location)> },
+    /// A write.
+    Written { incarnation: Incarnation, discard: Option<Index>, truncate: Option<Index>, appended: Vec<Location> },
+    /// The peer was removed.
+    Removed { incarnation: Incarnation },
 }
 
 /// Where a new batch was written.

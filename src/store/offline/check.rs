@@ -9,24 +9,18 @@ use std::time::SystemTime;
 
 use redb::{Database, ReadableDatabase, ReadableTable};
 
+use super::listing::{FoundSnapshot, SnapshotListing};
 use crate::raft::PersistentState;
 use crate::store::disk::file_system::SystemDisk;
 use crate::store::disk::lock::DirLocks;
-use crate::store::disk::page_cache;
+use crate::store::disk::redb_file::{self, catch_panics};
 use crate::store::log::database::{self, BATCHES};
-use crate::store::log::engine::stored_peers;
-use crate::store::log::format;
 use crate::store::log::high_water_mark::HighWaterMarkFile;
-use crate::store::log::manifest;
-use crate::store::log::offline_changes;
-use crate::store::log::read_only;
-use crate::store::log::recovery::{Recovered, Recovery};
-use crate::store::log::wal;
-use crate::store::offline::listing::{FoundSnapshot, SnapshotListing};
-use crate::store::snapshot::snapshots;
-use crate::store::state;
-use crate::store::state::database::StateDatabase;
-use crate::store::{Components, SnapshotHeader, SnapshotReader, StoreError, StoredPeer};
+use crate::store::log::recovery::{self, Recovered, Recovery, stored_peers};
+use crate::store::log::{format, manifest, offline_changes, wal};
+use crate::store::snapshot::names;
+use crate::store::snapshot_dir::owner;
+use crate::store::{Checkpoint, Components, SnapshotHeader, SnapshotReader, StoreError, StoredPeer, startup, state};
 use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
 
 /// The check stops listing damaged batches after this many.
@@ -121,7 +115,7 @@ impl StoreCheck {
         let mut check = Self::default();
         // After a failed sync the page cache holds data that is not on the disk, and would hide the damage until the
         // next reboot.
-        check.note(log_dir, page_cache::drop_stale(&SystemDisk, log_dir, snapshot_dir));
+        check.note(log_dir, startup::drop_stale_pages(&SystemDisk, log_dir, snapshot_dir));
         check.log(log_dir, snapshot_dir)?;
         check.owner(snapshot_dir);
         check.snapshots(snapshot_dir);
@@ -148,9 +142,9 @@ impl StoreCheck {
             self.missing_log(log_dir, snapshot_dir);
             return Ok(());
         }
-        let checked = database::catch_panics(&path, || self.database(&read_only::open(&path, true)?, &path));
+        let checked = catch_panics(&path, || self.database(&redb_file::open_read_only(&path, true)?, &path));
         // The database must be closed by here: redb locks the file while it is open.
-        let was_closed = checked.and_then(|()| read_only::was_closed(&path));
+        let was_closed = checked.and_then(|()| redb_file::was_closed(&path));
         match was_closed {
             Ok(was_closed) => self.log.as_mut().expect("a log that was checked").was_closed = was_closed,
             Err(error @ StoreError::InUse { .. }) => return Err(error),
@@ -161,7 +155,7 @@ impl StoreCheck {
 
     /// A node that never ran has neither a log nor snapshots. A node with snapshots but no log has lost the log.
     fn missing_log(&mut self, log_dir: &Path, snapshot_dir: &Path) {
-        match database::has_snapshots(&SystemDisk, snapshot_dir) {
+        match owner::has_snapshots(&SystemDisk, snapshot_dir) {
             Ok(false) => {
                 let path = database::path_in(log_dir);
                 self.note(&path, manifest::refuse_lost_database(&SystemDisk, &path));
@@ -199,7 +193,7 @@ impl StoreCheck {
         }
         manifest::check(&SystemDisk, database, path)?;
         let newest = HighWaterMarkFile::read(&SystemDisk, path)?;
-        database::check_end(path, next, newest.last_flushed)?;
+        recovery::check_end(path, next, newest.last_flushed)?;
         let wal_path = wal::path_beside(path);
         let wal = match wal::read(&SystemDisk, &wal_path, next) {
             Ok(wal) => wal,
@@ -211,7 +205,7 @@ impl StoreCheck {
         for (seq, batch) in &wal {
             self.batch(&wal_path, *seq, batch, &mut recovery);
         }
-        self.note(&wal_path, database::check_end(&wal_path, next + wal.len() as u64, newest.batch));
+        self.note(&wal_path, recovery::check_end(&wal_path, next + wal.len() as u64, newest.batch));
         let Some(recovery) = recovery else { return Ok(()) };
         let changes = offline_changes::read(database, path)?;
         let recovered = recovery.finish(wal, changes).map_err(|reason| StoreError::corrupt(path, reason))?;
@@ -235,7 +229,7 @@ impl StoreCheck {
     /// The snapshot directory must belong to the same node as the log.
     fn owner(&mut self, snapshot_dir: &Path) {
         let Some(node) = self.log.as_ref().map(|log| log.node.clone()) else { return };
-        let checked = database::check_owner(&SystemDisk, snapshot_dir, &node);
+        let checked = owner::check_owner(&SystemDisk, snapshot_dir, &node);
         self.note(snapshot_dir, checked);
     }
 
@@ -261,7 +255,7 @@ impl StoreCheck {
             .peers
             .iter()
             .filter_map(|peer| Some((peer.stored.incarnation, peer.stored.restored.snapshot.as_ref()?.position)))
-            .map(|(incarnation, position)| snapshots::path_in(snapshot_dir, incarnation, position))
+            .map(|(incarnation, position)| names::path_in(snapshot_dir, incarnation, position))
             .filter(|path| !path.exists() && !path.with_file_name(state::database::FILE_NAME).exists())
             .collect();
         for path in missing {
@@ -272,7 +266,7 @@ impl StoreCheck {
     /// Reads and verifies a service's whole state. After a crash, it can be newer than the log's record of it.
     fn state(&self, incarnation: Incarnation, path: &Path) -> Result<CheckedSnapshot, StoreError> {
         let metadata = fs::metadata(path).map_err(StoreError::io(path, "measure"))?;
-        let checkpoint = StateDatabase::open_stopped(path, true)?;
+        let checkpoint = Checkpoint::open_stopped(path, true)?;
         let checkpoint = Arc::new(checkpoint.ok_or_else(|| StoreError::SnapshotMissing { path: path.to_owned() })?);
         let header = checkpoint.header().clone();
         SnapshotReader::of_checkpoint(checkpoint).verify()?;

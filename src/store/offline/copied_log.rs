@@ -12,19 +12,19 @@ use crate::types::{Incarnation, Index};
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A copy to be written.
-pub(in crate::store) struct CopiedLog {
-    pub(in crate::store) former: Incarnation,
-    pub(in crate::store) new: Incarnation,
-    pub(in crate::store) record: Bytes,
+pub(super) struct CopiedLog {
+    pub(super) former: Incarnation,
+    pub(super) new: Incarnation,
+    pub(super) record: Bytes,
     /// The state of the former peer.
-    pub(in crate::store) restored: PersistentState,
+    pub(super) restored: PersistentState,
     /// The write that follows the copied entries.
-    pub(in crate::store) last: Write,
+    pub(super) last: Write,
 }
 
 impl CopiedLog {
     /// Writes the batches that remove the former peer and create the new one, from number `next_seq` on.
-    pub(in crate::store) fn write(
+    pub(super) fn write(
         &self,
         view: &View,
         next_seq: &mut u64,

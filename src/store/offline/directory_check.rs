@@ -8,13 +8,10 @@ use rustix::fs::{Access, access};
 
 use crate::store::disk::file_system::SystemDisk;
 use crate::store::disk::files;
-use crate::store::log::database::{self, has_snapshots};
-use crate::store::log::high_water_mark;
-use crate::store::log::manifest;
-use crate::store::log::wal;
+use crate::store::log::{database, high_water_mark, manifest, wal};
 use crate::store::snapshot::archive;
-use crate::store::snapshot::snapshots;
-use crate::store::{ReadOnlyLog, StoreError, components, rollback_detection};
+use crate::store::snapshot_dir::owner::{self, has_snapshots};
+use crate::store::{ReadOnlyLog, StoreError, components, peer_dir, rollback_detection};
 use crate::types::NodeAddr;
 
 /// The directory in `log_dir` where a node caches the machine code of components.
@@ -26,7 +23,7 @@ const OWN_NAMES: [&str; 10] = [
     archive::DIR_NAME,
     components::DIR_NAME,
     database::FILE_NAME,
-    database::OWNER_FILE_NAME,
+    owner::OWNER_FILE_NAME,
     high_water_mark::FILE_NAME,
     rollback_detection::ALONE_FILE,
     rollback_detection::OWN_FILE,
@@ -43,7 +40,7 @@ const OWN_NAMES: [&str; 10] = [
 pub fn check_folders(log_dir: &Path, snapshot_dir: &Path, node: &NodeAddr) -> Result<bool, StoreError> {
     check_access(log_dir)?;
     check_access(snapshot_dir)?;
-    database::check_owner(&SystemDisk, snapshot_dir, node)?;
+    owner::check_owner(&SystemDisk, snapshot_dir, node)?;
     match ReadOnlyLog::open(log_dir) {
         Ok(log) => log.check_node(log_dir, node).map(|()| false),
         Err(StoreError::InUse { .. }) => Ok(true),
@@ -80,7 +77,7 @@ fn check_access(dir: &Path) -> Result<(), StoreError> {
 
 /// Whether a node uses a file with this name. It ignores others, such as `lost+found` at the root of a volume.
 fn is_own(name: &str) -> bool {
-    OWN_NAMES.contains(&name) || files::is_temporary(name) || snapshots::parse_dir_name(name).is_some()
+    OWN_NAMES.contains(&name) || files::is_temporary(name) || peer_dir::parse_name(name).is_some()
 }
 
 fn may_use(dir: &Path, rights: Access) -> io::Result<()> {
@@ -143,7 +140,7 @@ mod tests {
             let name = entry.unwrap().file_name();
             assert!(is_own(name.to_str().unwrap()), "{name:?} would not be checked");
         }
-        fs::remove_file(snapshot_dir.join(database::OWNER_FILE_NAME)).unwrap();
+        fs::remove_file(snapshot_dir.join(owner::OWNER_FILE_NAME)).unwrap();
         assert!(matches!(check(&other), Err(StoreError::OtherNode { .. })), "the log names its node, too");
         fs::remove_file(database::path_in(&log_dir)).unwrap();
         assert!(matches!(check(&node), Err(StoreError::Corrupt { .. })));

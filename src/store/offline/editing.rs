@@ -15,13 +15,13 @@ use crate::raft::{LogOutline, Write};
 use crate::store::disk::file_system::{Disk, SystemDisk};
 use crate::store::disk::files;
 use crate::store::disk::lock::DirLocks;
-use crate::store::disk::page_cache;
-use crate::store::log::database::{self, BATCHES, META, META_NODE, OWNER_FILE_NAME};
-use crate::store::log::engine::stored_peers;
+use crate::store::disk::redb_file::{META, catch_panics};
+use crate::store::log::database::{self, BATCHES, META_NODE};
 use crate::store::log::offline_changes::{META_OFFLINE_CHANGES, OfflineChanges, RecoveredPeer};
-use crate::store::log::recovery::Recovered;
+use crate::store::log::recovery::{self, Recovered, stored_peers};
 use crate::store::log::view::View;
-use crate::store::{Snapshots, StoreError, StoredPeer, rollback_detection};
+use crate::store::snapshot_dir::owner::{self, OWNER_FILE_NAME};
+use crate::store::{Snapshots, StoreError, StoredPeer, rollback_detection, startup};
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
 
 /// Memory for the page cache of the database, in bytes.
@@ -76,14 +76,14 @@ impl OfflineStore {
         }
         let locks = DirLocks::exclusive(&[log_dir, snapshot_dir])?;
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        page_cache::drop_stale(disk.as_ref(), log_dir, snapshot_dir)?;
-        let (database, node, recovered) = database::catch_panics(&path, || {
+        startup::drop_stale_pages(disk.as_ref(), log_dir, snapshot_dir)?;
+        let (database, node, recovered) = catch_panics(&path, || {
             let database = database::open_file(&disk, CACHE_BYTES, &Arc::default(), &path)?;
             let node = database::read_node(&database, &path)?;
-            let recovered = database::recover(disk.as_ref(), &database, &path)?;
+            let recovered = recovery::recover(disk.as_ref(), &database, &path)?;
             Ok((database, node, recovered))
         })?;
-        database::check_owner(disk.as_ref(), snapshot_dir, &node)?;
+        owner::check_owner(disk.as_ref(), snapshot_dir, &node)?;
         let Recovered { peers, groups, space_usage, wal, changes } = recovered;
         let view = View::new(path.clone(), database::latest(&database, &path)?, groups, wal.clone());
         Ok(Self {
@@ -130,13 +130,13 @@ impl OfflineStore {
         // If the transaction never commits, the next start rewrites this file.
         files::remove_file(disk.as_ref(), &self.snapshot_dir.join(OWNER_FILE_NAME))?;
         files::sync_dir(disk.as_ref(), &self.snapshot_dir)?;
-        database::catch_panics(&self.path, || {
+        catch_panics(&self.path, || {
             self.change(|meta, _| {
                 let inserted = meta.insert(META_NODE, node.as_str().as_bytes());
                 inserted.map(drop).map_err(StoreError::database(&self.path))
             })
         })?;
-        database::write_owner(&disk, &self.snapshot_dir, &node)
+        owner::write_owner(&disk, &self.snapshot_dir, &node)
     }
 
     /// Makes each of these peers the only member of its cluster, keeping its whole log.
@@ -166,7 +166,7 @@ impl OfflineStore {
                 last,
             });
         }
-        database::catch_panics(&self.path, || {
+        catch_panics(&self.path, || {
             self.change(|_, batches| {
                 let mut next_seq = self.next_seq;
                 copies.iter().try_for_each(|copy| {

@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 
 use crate::store::disk::file_system::Disk;
 use crate::store::disk::files;
-use crate::store::snapshot::archive;
-use crate::store::snapshot::snapshots;
-use crate::store::state;
-use crate::store::{SnapshotHeader, SnapshotReader, StoreError};
+use crate::store::snapshot::reader::FileReader;
+use crate::store::snapshot::{archive, names};
+use crate::store::{SnapshotHeader, StoreError, peer_dir, state};
 use crate::types::{ClusterId, Incarnation, LogPosition};
 
 /// The files in a snapshot directory.
@@ -34,7 +33,7 @@ impl SnapshotListing {
         for name in files::names(disk, snapshot_dir)? {
             if files::is_temporary(&name) {
                 found.leftovers.push(snapshot_dir.join(name));
-            } else if let Some(incarnation) = snapshots::parse_dir_name(&name) {
+            } else if let Some(incarnation) = peer_dir::parse_name(&name) {
                 found.add_dir(disk, &snapshot_dir.join(name), incarnation, None)?;
             }
         }
@@ -62,7 +61,7 @@ impl SnapshotListing {
                 self.leftovers.push(path);
             } else if name == state::database::FILE_NAME {
                 self.states.push((incarnation, path));
-            } else if let Some(position) = snapshots::position_of(&name) {
+            } else if let Some(position) = names::position_of(&name) {
                 self.snapshots.push(FoundSnapshot { incarnation, position, path, archived });
             }
         }
@@ -73,7 +72,7 @@ impl SnapshotListing {
 impl FoundSnapshot {
     /// Reads and checks all of the file.
     pub(super) fn verify(&self, disk: &dyn Disk) -> Result<SnapshotHeader, StoreError> {
-        let reader = SnapshotReader::open(disk, &self.path, self.position)?;
+        let reader = FileReader::open(disk, &self.path, self.position)?;
         let header = reader.header().clone();
         reader.verify()?;
         match self.archived {

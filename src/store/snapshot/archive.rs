@@ -8,11 +8,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::format::MAX_BLOCK_BYTES;
+use super::names::{file_name, position_of};
+use super::reader::FileReader;
 use crate::store::disk::file_system::Disk;
 use crate::store::disk::files::{self, AtomicFile};
-use crate::store::snapshot::format::MAX_BLOCK_BYTES;
-use crate::store::snapshot::snapshots;
-use crate::store::{SnapshotReader, StoreError};
+use crate::store::{StoreError, peer_dir};
 use crate::types::{ClusterId, Incarnation, LogPosition};
 
 pub(in crate::store) const DIR_NAME: &str = "archive";
@@ -57,10 +58,10 @@ impl Archive {
         if self.count == 0 {
             return Ok(());
         }
-        let reader = SnapshotReader::open(self.disk.as_ref(), snapshot, position)?;
+        let reader = FileReader::open(self.disk.as_ref(), snapshot, position)?;
         let cluster = self.root.join(reader.header().cluster.to_string());
-        let dir = cluster.join(snapshots::dir_name(incarnation));
-        let name = snapshots::file_name(position);
+        let dir = cluster.join(peer_dir::name(incarnation));
+        let name = file_name(position);
         files::create_dir(self.disk.as_ref(), &dir)?;
         if !files::names(self.disk.as_ref(), &dir)?.contains(&name) {
             self.copy(snapshot, position, dir.join(name))?;
@@ -79,18 +80,18 @@ impl Archive {
                 length => draft.write(&buffer[..length])?,
             }
         }
-        SnapshotReader::new(draft.reopen()?, draft.target(), position)?.verify()?;
+        FileReader::new(draft.reopen()?, draft.target(), position)?.verify()?;
         draft.publish().map(drop)
     }
 
     fn prune(&self, dir: &Path) -> Result<(), StoreError> {
         let names = files::names(self.disk.as_ref(), dir)?;
-        let mut positions: Vec<_> = names.iter().filter_map(|name| snapshots::position_of(name)).collect();
+        let mut positions: Vec<_> = names.iter().filter_map(|name| position_of(name)).collect();
         positions.sort_unstable_by_key(|position| (position.index, position.term));
         let surplus = positions.len().saturating_sub(self.count);
         positions[..surplus]
             .iter()
-            .try_for_each(|position| files::remove_file(self.disk.as_ref(), &dir.join(snapshots::file_name(*position))))
+            .try_for_each(|position| files::remove_file(self.disk.as_ref(), &dir.join(file_name(*position))))
     }
 }
 
@@ -102,7 +103,7 @@ pub(in crate::store) fn peer_dirs(disk: &dyn Disk, snapshot_dir: &Path) -> Resul
         let Some(cluster) = parse_cluster(&cluster_name) else { continue };
         let dir = root.join(&cluster_name);
         for name in files::names(disk, &dir)? {
-            if let Some(incarnation) = snapshots::parse_dir_name(&name) {
+            if let Some(incarnation) = peer_dir::parse_name(&name) {
                 directories.push(PeerDir { cluster, incarnation, dir: dir.join(name) });
             }
         }

@@ -11,13 +11,12 @@
 
 use std::path::Path;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
-use crate::raft::SnapshotMeta;
-use crate::store::StoreError;
-use crate::types::{ClusterId, Digest, HashChain, LogPosition};
+use crate::store::disk::checksum::{extend_checksum, number};
+use crate::store::{SnapshotHeader, StoreError};
+use crate::types::LogPosition;
 
 pub(in crate::store) const MAGIC: [u8; 8] = *b"zraftsnp";
 const VERSION: u32 = 2;
@@ -27,22 +26,7 @@ pub const MAX_BLOCK_BYTES: usize = 256 << 10;
 
 const START_BYTES: usize = 20;
 const PREFIX_BYTES: usize = 8;
-pub(in crate::store) const END_BYTES: usize = PREFIX_BYTES + Totals::SIZE_BYTES;
-
-/// Describes the contents of a snapshot file or of a service's checkpoint.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SnapshotHeader {
-    /// The cluster that the snapshot belongs to.
-    pub cluster: ClusterId,
-    /// What Raft needs to continue from it: index, term and membership.
-    pub meta: SnapshotMeta,
-    /// The digest of the component whose state the snapshot holds.
-    pub backend: Digest,
-    /// The hash chain at its index.
-    pub chain: HashChain,
-    /// The rest of the state machine's header. The store does not interpret it.
-    pub host: Bytes,
-}
+pub(super) const END_BYTES: usize = PREFIX_BYTES + Totals::SIZE_BYTES;
 
 /// Identifies a snapshot file. Two nodes' snapshots of one entry hold the same state, but may differ in their bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +93,7 @@ impl SnapshotEncoder {
 
 /// Checks a file piece by piece, from its beginning.
 #[derive(Debug)]
-pub(in crate::store) struct Checker {
+pub(super) struct Checker {
     /// The expected position of the snapshot, or `None` to accept any.
     position: Option<LogPosition>,
     next: Piece,
@@ -121,7 +105,7 @@ pub(in crate::store) struct Checker {
 
 /// A position between two blocks, up to which the file was checked.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct Mark {
+pub(super) struct Mark {
     next: Piece,
     checksum: u32,
     totals: Totals,
@@ -140,13 +124,13 @@ enum Piece {
 
 /// Why a file is not the expected snapshot.
 #[derive(Debug)]
-pub(in crate::store) enum FormatError {
+pub(super) enum FormatError {
     Damaged(String),
     UnknownVersion(u32),
 }
 
 impl FormatError {
-    pub(in crate::store) fn at(self, path: &Path) -> StoreError {
+    pub(super) fn at(self, path: &Path) -> StoreError {
         match self {
             Self::Damaged(reason) => StoreError::corrupt(path, reason),
             Self::UnknownVersion(found) => {
@@ -158,17 +142,17 @@ impl FormatError {
 
 impl Checker {
     /// A checker for the snapshot at `position`.
-    pub(in crate::store) fn new(position: LogPosition) -> Self {
+    pub(super) fn new(position: LogPosition) -> Self {
         Self { position: Some(position), ..Self::of_any() }
     }
 
     /// A checker for a snapshot at any position.
-    pub(in crate::store) fn of_any() -> Self {
+    pub(super) fn of_any() -> Self {
         Self { position: None, next: Piece::Start, checksum: 0, totals: Totals::default(), header: None }
     }
 
     /// The size of the next piece in bytes; 0 after the end of the file.
-    pub(in crate::store) fn next_piece_bytes(&self) -> usize {
+    pub(super) fn next_piece_bytes(&self) -> usize {
         match self.next {
             Piece::Start => START_BYTES,
             Piece::Header { length, .. } | Piece::Data { length, .. } => length,
@@ -179,43 +163,43 @@ impl Checker {
     }
 
     /// Whether the next piece is a block's data.
-    pub(in crate::store) fn next_is_data(&self) -> bool {
+    pub(super) fn next_is_data(&self) -> bool {
         matches!(self.next, Piece::Data { .. })
     }
 
     /// Whether the last piece ended the header, a block or the file.
-    pub(in crate::store) fn is_between_blocks(&self) -> bool {
+    pub(super) fn is_between_blocks(&self) -> bool {
         matches!(self.next, Piece::Prefix | Piece::Nothing)
     }
 
-    pub(in crate::store) fn mark(&self) -> Mark {
+    pub(super) fn mark(&self) -> Mark {
         Mark { next: self.next, checksum: self.checksum, totals: self.totals }
     }
 
     /// Rewinds to an earlier mark.
-    pub(in crate::store) fn rewind_to(&mut self, mark: Mark) {
+    pub(super) fn rewind_to(&mut self, mark: Mark) {
         self.next = mark.next;
         self.checksum = mark.checksum;
         self.totals = mark.totals;
     }
 
     /// Whether the file is complete.
-    pub(in crate::store) fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         matches!(self.next, Piece::Nothing)
     }
 
     /// The checksum of all pieces so far.
-    pub(in crate::store) fn checksum(&self) -> u32 {
+    pub(super) fn checksum(&self) -> u32 {
         self.checksum
     }
 
     /// The header, once it was checked.
-    pub(in crate::store) fn header(&self) -> Option<&SnapshotHeader> {
+    pub(super) fn header(&self) -> Option<&SnapshotHeader> {
         self.header.as_ref()
     }
 
     /// Checks the next piece, which must have [`next_piece_bytes`](Self::next_piece_bytes) bytes.
-    pub(in crate::store) fn take(&mut self, piece: &[u8]) -> Result<(), FormatError> {
+    pub(super) fn take(&mut self, piece: &[u8]) -> Result<(), FormatError> {
         debug_assert_eq!(piece.len(), self.next_piece_bytes(), "a piece has the requested size");
         self.next = match self.next {
             Piece::Start => self.take_start(piece)?,
@@ -297,17 +281,6 @@ impl Totals {
         bytes[8..].copy_from_slice(&self.bytes.to_le_bytes());
         bytes
     }
-}
-
-/// Extends a CRC-32 by `parts`.
-pub(in crate::store) fn extend_checksum(checksum: u32, parts: &[&[u8]]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
-    parts.iter().for_each(|part| hasher.update(part));
-    hasher.finalize()
-}
-
-pub(in crate::store) fn number(bytes: &[u8]) -> u32 {
-    u32::from_le_bytes(bytes.try_into().expect("numbers are read from 4 bytes"))
 }
 
 fn damaged(reason: &str) -> FormatError {

@@ -8,11 +8,12 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::format::{Checker, FormatError, SnapshotIdentity};
+use super::writer::SnapshotFile;
+use crate::store::StoreError;
 use crate::store::disk::file_system::Disk;
 use crate::store::disk::files::{self, AtomicFile};
 use crate::store::disk::page_cache;
-use crate::store::snapshot::format::{Checker, FormatError, SnapshotIdentity};
-use crate::store::{SnapshotFile, StoreError};
 use crate::types::{Index, LogPosition, Term};
 
 const SUFFIX: &str = ".part";

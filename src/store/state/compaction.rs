@@ -17,9 +17,11 @@
 
 use std::sync::Arc;
 
+use super::checkpoint::Checkpoint;
+use super::open::{OpenStates, StateLoader};
 use crate::service::{Base, BaseReader};
-use crate::store::state::database::{Checkpoint, StateDatabase};
-use crate::store::{StateLoader, StoreError};
+use crate::store::StoreError;
+use crate::types::Incarnation;
 
 /// Smaller files are not copied.
 const MIN_FILE_BYTES: u64 = 16 << 20;
@@ -32,15 +34,15 @@ const MIN_RATIO: u64 = 4;
 const MAX_FILE_RATIO: u64 = 16;
 
 /// Copies a peer's latest checkpoint if most of its file is free space, and returns the checkpoint to continue with.
-/// `begin` creates the loader for the copy.
 ///
 /// # Errors
 /// A [`StoreError`] if it is unknown whether the old or the new file is now the peer's database. If the copy fails
 /// earlier, the old file stays in use and no error is returned.
 pub(in crate::store) fn shrink(
+    states: &OpenStates,
+    peer: Incarnation,
     checkpoint: Checkpoint,
     entries_bytes: u64,
-    begin: impl FnOnce(&Arc<StateDatabase>) -> Result<StateLoader, StoreError>,
 ) -> Result<Checkpoint, StoreError> {
     let checkpoint = Arc::new(checkpoint);
     let copied = || {
@@ -48,7 +50,7 @@ pub(in crate::store) fn shrink(
         {
             return Ok(None);
         }
-        let mut loader = begin(checkpoint.database())?;
+        let mut loader = states.load(peer, Some(checkpoint.database()))?;
         copy(&checkpoint, &mut loader).map(|copy| Some((copy, loader)))
     };
     match copied() {

@@ -5,33 +5,38 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 
+use super::checkpoint::Checkpoint;
+use super::closing::{Closing, Gate, remove_once_closed};
+use super::damage::{DamageListener, DamageMark};
+use super::database::{FILE_NAME, MARKER_NAME, StateDatabase};
 use crate::machine::Key;
 use crate::service::{Change, State};
 use crate::store::disk::file_system::Disk;
 use crate::store::disk::files;
 use crate::store::disk::space_wait::SpaceWait;
-use crate::store::state::damage::{DamageListener, DamageMark};
-use crate::store::state::database::{Checkpoint, FILE_NAME, MARKER_NAME, StateDatabase};
-use crate::store::{SnapshotHeader, StoreError};
+use crate::store::{SnapshotHeader, StoreError, peer_dir};
 use crate::types::Incarnation;
 
 /// Number of bytes that a new database buffers in memory and then writes in one transaction.
 const LOAD_STEP_BYTES: usize = 8 << 20;
 
-/// The open databases of a node.
-#[derive(Debug, Default)]
+/// The state databases of a node.
+#[derive(Debug)]
 pub(in crate::store) struct OpenStates {
+    disk: Arc<dyn Disk>,
+    /// The snapshot directory.
+    root: Arc<Path>,
     slots: Mutex<BTreeMap<Incarnation, Arc<Slot>>>,
     pub(in crate::store) damage_listener: Arc<DamageListener>,
 }
 
 /// The database of one peer.
 #[derive(Debug)]
-pub(in crate::store) struct Slot(Mutex<CurrentFile>);
+pub(super) struct Slot(Mutex<CurrentFile>);
 
 /// The file that currently holds a peer's state.
 #[derive(Debug)]
@@ -42,25 +47,36 @@ struct CurrentFile {
     space_wait: Arc<SpaceWait>,
 }
 
-/// Tracks whether a file is open, so that threads can wait for it to close.
-#[derive(Debug, Default)]
-struct Gate {
-    is_open: Mutex<bool>,
-    closed: Condvar,
-}
-
-/// A guard held by an open database. Dropping it signals that the file is closed.
-pub(in crate::store) struct Closing(Arc<Gate>);
-
 impl OpenStates {
+    pub(in crate::store) fn new(disk: Arc<dyn Disk>, root: &Path) -> Self {
+        Self { disk, root: root.into(), slots: Mutex::default(), damage_listener: Arc::default() }
+    }
+
+    /// The path of a peer's database.
+    pub(in crate::store) fn path(&self, peer: Incarnation) -> PathBuf {
+        self.dir(peer).join(FILE_NAME)
+    }
+
+    /// Whether a peer has a database.
+    pub(in crate::store) fn exists(&self, peer: Incarnation) -> Result<bool, StoreError> {
+        Ok(files::size_bytes(self.disk.as_ref(), &self.path(peer))?.is_some())
+    }
+
+    /// Whether a peer runs a service. This is true even if its database is missing.
+    pub(in crate::store) fn is_service(&self, peer: Incarnation) -> Result<bool, StoreError> {
+        let marker = self.dir(peer).join(MARKER_NAME);
+        Ok(self.exists(peer)? || files::size_bytes(self.disk.as_ref(), &marker)?.is_some())
+    }
+
+    /// Lists the peers that have a database.
+    pub(super) fn peers(&self) -> Result<Vec<Incarnation>, StoreError> {
+        let peers = peer_dir::list(self.disk.as_ref(), &self.root)?;
+        Ok(peers.into_iter().filter(|peer| self.exists(*peer).unwrap_or_default()).collect())
+    }
+
     /// Opens a peer's database, or shares the open one. Returns `None` if there is no file.
-    pub(in crate::store) fn open(
-        &self,
-        disk: &Arc<dyn Disk>,
-        dir: &Path,
-        peer: Incarnation,
-    ) -> Result<Option<Arc<StateDatabase>>, StoreError> {
-        let (path, slot) = (dir.join(FILE_NAME), self.slot(peer));
+    pub(in crate::store) fn open(&self, peer: Incarnation) -> Result<Option<Arc<StateDatabase>>, StoreError> {
+        let (disk, path, slot) = (&self.disk, self.path(peer), self.slot(peer));
         let mut open = slot.lock();
         if let Some(reason) = open.damage.reason() {
             return Err(StoreError::State(reason.to_owned()));
@@ -76,7 +92,7 @@ impl OpenStates {
             Some(_) => {}
         }
         let closing = Closing::new();
-        let gate = Arc::clone(&closing.0);
+        let gate = closing.gate();
         let database = open.damage.note(StateDatabase::open(disk, &path, &path, closing))?;
         let database = Arc::new(database.with_mark(&open.damage));
         open.database = Arc::downgrade(&database);
@@ -105,11 +121,10 @@ impl OpenStates {
     /// Starts a new database for a peer, whose directory must exist. `original` is set if it will be a compacted copy.
     pub(in crate::store) fn load(
         &self,
-        disk: &Arc<dyn Disk>,
-        dir: &Path,
         peer: Incarnation,
         original: Option<&Arc<StateDatabase>>,
     ) -> Result<StateLoader, StoreError> {
+        let (disk, dir) = (&self.disk, self.dir(peer));
         let marker = dir.join(MARKER_NAME);
         disk.create(&marker).map_err(StoreError::io(&marker, "create"))?;
         // A new state can arrive during a copy, so the two need different names.
@@ -117,7 +132,7 @@ impl OpenStates {
         let temporary = dir.join(format!("{FILE_NAME}{kind}{}", files::TEMPORARY_SUFFIX));
         files::remove_file(disk.as_ref(), &temporary)?;
         let closing = Closing::new();
-        let gate = Arc::clone(&closing.0);
+        let gate = closing.gate();
         let damage = DamageMark::new(&self.damage_listener, peer);
         let database =
             Arc::new(StateDatabase::open(disk, &temporary, &dir.join(FILE_NAME), closing)?.with_mark(&damage));
@@ -127,7 +142,7 @@ impl OpenStates {
             database,
             gate,
             damage,
-            dir: dir.to_owned(),
+            dir,
             temporary: Some(temporary),
             original: original.map(Arc::downgrade),
             waiting: Vec::new(),
@@ -138,12 +153,8 @@ impl OpenStates {
     }
 
     /// Removes a peer's database. If it is open, it stays readable until it is closed.
-    pub(in crate::store) fn remove(
-        &self,
-        disk: &Arc<dyn Disk>,
-        dir: &Path,
-        peer: Incarnation,
-    ) -> Result<(), StoreError> {
+    pub(in crate::store) fn remove(&self, peer: Incarnation) -> Result<(), StoreError> {
+        let (disk, dir) = (&self.disk, self.dir(peer));
         let slot = self.lock().remove(&peer);
         if let Some(slot) = &slot {
             slot.lock().space_wait.cancel();
@@ -151,11 +162,15 @@ impl OpenStates {
         let gate = slot.map(|slot| Arc::clone(&slot.lock().gate)).unwrap_or_default();
         let path = dir.join(FILE_NAME);
         if files::size_bytes(disk.as_ref(), &path)?.is_some() {
-            let discarded = discarded_path(dir);
+            let discarded = discarded_path(&dir);
             files::rename(disk.as_ref(), &path, &discarded)?;
             remove_once_closed(disk, discarded, gate);
         }
         Ok(())
+    }
+
+    fn dir(&self, peer: Incarnation) -> PathBuf {
+        peer_dir::path_in(&self.root, peer)
     }
 
     fn slot(&self, peer: Incarnation) -> Arc<Slot> {
@@ -180,33 +195,6 @@ impl OpenStates {
 impl Slot {
     fn lock(&self) -> MutexGuard<'_, CurrentFile> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Gate {
-    fn wait_until_closed(&self) {
-        let is_open = self.is_open.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.closed.wait_while(is_open, |is_open| *is_open));
-    }
-}
-
-impl Closing {
-    pub(in crate::store) fn new() -> Self {
-        Self(Arc::new(Gate { is_open: Mutex::new(true), closed: Condvar::new() }))
-    }
-
-    /// Creates a guard whose file is removed once it is closed.
-    pub(in crate::store) fn removing(disk: &Arc<dyn Disk>, path: PathBuf) -> Self {
-        let closing = Self::new();
-        remove_once_closed(disk, path, Arc::clone(&closing.0));
-        closing
-    }
-}
-
-impl Drop for Closing {
-    fn drop(&mut self) {
-        *self.0.is_open.lock().unwrap_or_else(PoisonError::into_inner) = false;
-        self.0.closed.notify_all();
     }
 }
 
@@ -282,7 +270,7 @@ impl StateLoader {
     /// Commits the inserted entries as a checkpoint with this header. It is durable but not yet installed.
     pub(in crate::store) fn complete(&mut self, header: &SnapshotHeader) -> Result<Checkpoint, StoreError> {
         self.write(Some((header, self.total_bytes)))?;
-        self.database.checkpoint()
+        Checkpoint::latest(&self.database)
     }
 
     /// Installs the new database as the peer's. Returns false if it is a copy whose original has been replaced in the
@@ -333,19 +321,6 @@ fn discarded_path(dir: &Path) -> PathBuf {
     dir.with_file_name(format!("{name}{}", files::TEMPORARY_SUFFIX))
 }
 
-/// Removes a database once it is closed. This runs in the background because freeing a large file is slow.
-fn remove_once_closed(disk: &Arc<dyn Disk>, discarded: PathBuf, gate: Arc<Gate>) {
-    let disk = Arc::clone(disk);
-    let remove = move || {
-        gate.wait_until_closed();
-        if let Err(error) = disk.remove_in_chunks(&discarded) {
-            tracing::warn!(path = %discarded.display(), %error, "cannot remove the state of a service");
-        }
-    };
-    // If the thread cannot be spawned, the next start removes the file.
-    let _ = std::thread::Builder::new().name("zraft-remove".to_owned()).spawn(remove);
-}
-
 impl Drop for StateLoader {
     fn drop(&mut self) {
         // If this fails, the next open of the store removes the file.
@@ -374,10 +349,10 @@ mod tests {
     #[test]
     fn a_copy_replaces_only_its_original() {
         let directory = tempfile::tempdir().unwrap();
-        let (disk, dir, peer) = (Arc::new(SystemDisk) as Arc<dyn Disk>, directory.path().join("peer"), Incarnation(1));
-        files::create_dir(disk.as_ref(), &dir).unwrap();
-        let states = OpenStates::default();
-        let load = |original| states.load(&disk, &dir, peer, original).unwrap();
+        let peer = Incarnation(1);
+        let states = OpenStates::new(Arc::new(SystemDisk), directory.path());
+        files::create_dir(&SystemDisk, &states.dir(peer)).unwrap();
+        let load = |original| states.load(peer, original).unwrap();
         let original = load(None).finish(&header(1)).unwrap();
         let mut copy = load(Some(original.database()));
         let copied = copy.complete(&header(2)).unwrap();
@@ -387,7 +362,7 @@ mod tests {
         copy.complete(&header(3)).unwrap();
         let later = load(None).finish(&header(4)).unwrap();
         assert!(!copy.publish().unwrap());
-        let open = states.open(&disk, &dir, peer).unwrap().unwrap();
-        assert_eq!(open.checkpoint().unwrap().header(), later.header());
+        let open = states.open(peer).unwrap().unwrap();
+        assert_eq!(Checkpoint::latest(&open).unwrap().header(), later.header());
     }
 }

@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::checkpoint::Checkpoint;
+use super::database::StateDatabase;
 use crate::service::{Base, Change, Scratch};
-use crate::store::state::database::{Checkpoint, StateDatabase};
 use crate::store::{SnapshotHeader, StoreError};
 
 /// A temporary database.
-pub(in crate::store) struct ScratchDatabase {
+pub(super) struct ScratchDatabase {
     database: Arc<StateDatabase>,
     /// Every commit needs a header. This one is never read.
     header: SnapshotHeader,
@@ -21,7 +22,7 @@ pub(in crate::store) struct ScratchDatabase {
 
 impl ScratchDatabase {
     /// Creates an empty database on the same disk as `checkpoint`.
-    pub(in crate::store) fn beside(checkpoint: &Checkpoint) -> Result<Self, StoreError> {
+    pub(super) fn beside(checkpoint: &Checkpoint) -> Result<Self, StoreError> {
         let header = SnapshotHeader { host: Bytes::new(), ..checkpoint.header().clone() };
         let database = checkpoint.database();
         Ok(Self { database: Arc::new(database.waiting_for_space(|| database.create_temporary())?), header })
@@ -34,7 +35,7 @@ impl Scratch for ScratchDatabase {
         let written = self
             .database
             .waiting_for_space(|| self.database.write(changes.map(Ok), iter::empty(), Some((&self.header, 0))));
-        match written.and_then(|()| self.database.checkpoint()) {
+        match written.and_then(|()| Checkpoint::latest(&self.database)) {
             Ok(entries) => Ok(Arc::new(entries)),
             Err(error) => Err(error.to_string()),
         }

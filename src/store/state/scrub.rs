@@ -13,11 +13,14 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
+use super::database::ENTRIES_NAME;
+use super::open::OpenStates;
+use super::request_ids::REQUEST_IDS_NAME;
+use super::sealed::unseal;
 use crate::store::disk::direct_io::UncachedReader;
 use crate::store::disk::page_format::{self, HEADER_BYTES, Page, PageRef};
-use crate::store::state::database::{ENTRIES_NAME, unseal};
-use crate::store::state::request_ids::REQUEST_IDS_NAME;
 use crate::store::{Snapshots, StoreError};
 use crate::types::Incarnation;
 
@@ -33,7 +36,7 @@ type Progress = (usize, Vec<u8>);
 /// One pass over the states of all services on a node. The states take turns, so a large one does not delay the others.
 #[derive(Debug)]
 pub struct Scrub {
-    snapshots: Snapshots,
+    states: Arc<OpenStates>,
     /// The remaining peers, each with its progress.
     pending: VecDeque<(Incarnation, Option<Progress>)>,
 }
@@ -44,17 +47,18 @@ impl Scrub {
     /// # Errors
     /// [`StoreError::Io`] if the peers cannot be listed.
     pub fn begin(snapshots: Snapshots) -> Result<Self, StoreError> {
-        let pending = snapshots.peers_with_state()?.into_iter().map(|peer| (peer, None)).collect();
-        Ok(Self { snapshots, pending })
+        let states = snapshots.states;
+        let pending = states.peers()?.into_iter().map(|peer| (peer, None)).collect();
+        Ok(Self { states, pending })
     }
 
     /// Checks the next part of a state. Returns the number of bytes read, or `None` at the end of the pass. Damage is
     /// reported as described in [`Snapshots::on_damage`].
     pub fn step(&mut self) -> Option<u64> {
         let (peer, checked) = self.pending.pop_front()?;
-        let path = self.snapshots.state_path(peer);
+        let path = self.states.path(peer);
         // Take the mark before opening the file, so that damage is never attributed to a replacement file.
-        let mark = self.snapshots.damage_mark(peer);
+        let mark = self.states.damage_mark(peer);
         // The peer may have been removed.
         let Ok(file) = UncachedReader::open(&path) else { return Some(0) };
         let mut walk = Walk { file, read_bytes: 0 };

@@ -155,7 +155,7 @@ impl Sample {
             Arc::new(first.commit(&state, &header(snapshot_meta(1, 2)), &RequestIdChanges::default()).unwrap());
         let entries = read_snapshot(&second).unwrap();
         drop((first, second, state));
-        let file = fs::read(snapshots.state_path(peer)).unwrap();
+        let file = fs::read(snapshots.states.path(peer)).unwrap();
 
         let second = snapshots.checkpoint(peer, snapshot_meta(1, 2).position).unwrap().unwrap();
         let state = State::of_base(Arc::clone(&second) as Arc<dyn Base>).unwrap();
@@ -190,7 +190,7 @@ fn a_flipped_bit_in_a_state_is_an_error_and_never_an_answer() {
     let mut counts: BTreeMap<_, u64> = BTreeMap::new();
     for seed in 0..flip_count() {
         let (flip, peer) = (used.choose(seed), Incarnation(seed));
-        let path = snapshots.state_path(peer);
+        let path = snapshots.states.path(peer);
         fs::create_dir(path.parent().unwrap()).unwrap();
         fs::write(&path, &sample.file).unwrap();
         let way = ["closed", "open", "open and committed", "scrubbed"][seed as usize % 4];

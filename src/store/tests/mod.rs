@@ -14,6 +14,7 @@ mod space;
 mod states;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::machine::RequestIdChanges;
-use crate::raft::{Configuration, HardState, LogReadPurpose, Payload, SnapshotMeta};
-use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, Term};
+use crate::raft::{Configuration, HardState, LogReadPurpose, Payload, PersistentState, SnapshotMeta, WriteToken};
+use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, NodeAddr, Term};
 
 /// The longest time that a test waits for an event.
 const MAX_WAIT: Duration = Duration::from_secs(30);

@@ -153,7 +153,7 @@ fn the_scrub_finds_a_damaged_row_in_a_page_with_a_valid_checksum() {
     let bench = Bench::new();
     let snapshots = bench.store.snapshots();
     drop(load(&snapshots, PEER, &mut State::default()));
-    let database = redb::Database::open(snapshots.state_path(PEER)).unwrap();
+    let database = redb::Database::open(snapshots.states.path(PEER)).unwrap();
     let transaction = database.begin_write().unwrap();
     let table = redb::TableDefinition::<&[u8], &[u8]>::new("entries");
     transaction.open_table(table).unwrap().insert(&b"key"[..], &b"no checksum"[..]).unwrap();

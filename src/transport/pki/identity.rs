@@ -45,7 +45,7 @@ impl Role {
     }
 
     /// The role that a certificate (DER) names. Does not check whether the certificate is valid.
-    pub(in crate::transport) fn of_certificate(der: &[u8]) -> Result<Self, IdentityError> {
+    pub(super) fn of_certificate(der: &[u8]) -> Result<Self, IdentityError> {
         let (_, certificate) =
             x509_parser::parse_x509_certificate(der).map_err(|error| IdentityError::NotX509(error.to_string()))?;
         let names =

@@ -33,7 +33,7 @@ pub(in crate::transport) fn replace(
 }
 
 /// Writes DER as PEM (RFC 7468).
-pub(in crate::transport) fn to_pem(label: &str, der: &[u8]) -> String {
+pub(super) fn to_pem(label: &str, der: &[u8]) -> String {
     const CHARS_PER_LINE: usize = 64;
     let text = data_encoding::BASE64.encode(der);
     let mut pem = format!("-----BEGIN {label}-----\n");

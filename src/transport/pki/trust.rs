@@ -112,12 +112,12 @@ impl Trust {
     }
 
     /// The names of the trusted CAs, as servers send them.
-    pub(in crate::transport) fn root_hints(&self) -> &[DistinguishedName] {
+    pub(super) fn root_hints(&self) -> &[DistinguishedName] {
         &self.root_hints
     }
 
     /// The algorithms that a process may use to sign its handshake.
-    pub(in crate::transport) fn signature_algorithms(&self) -> &WebPkiSupportedAlgorithms {
+    pub(super) fn signature_algorithms(&self) -> &WebPkiSupportedAlgorithms {
         &self.signature_algorithms
     }
 
@@ -133,7 +133,7 @@ impl Trust {
     }
 
     /// Checks the certificate of a node that was dialed by this name.
-    pub(in crate::transport) fn verify_server(
+    pub(super) fn verify_server(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],

@@ -94,7 +94,7 @@ macro_rules! verify_signatures_by_trust {
 /// Accepts only the node that was dialed: a trusted CA has issued its certificate, which is valid for the dialed host
 /// and names that node. Clients may also dial it by another name that is in the certificate, at any port.
 #[derive(Debug)]
-pub(in crate::transport) struct NodeVerifier {
+pub(super) struct NodeVerifier {
     trust: Arc<Trust>,
     expected: NodeAddr,
     protocol: Protocol,
@@ -102,12 +102,7 @@ pub(in crate::transport) struct NodeVerifier {
 }
 
 impl NodeVerifier {
-    pub(in crate::transport) fn new(
-        trust: Arc<Trust>,
-        expected: NodeAddr,
-        protocol: Protocol,
-        seen: CertificateCell,
-    ) -> Self {
+    pub(super) fn new(trust: Arc<Trust>, expected: NodeAddr, protocol: Protocol, seen: CertificateCell) -> Self {
         Self { trust, expected, protocol, seen }
     }
 
@@ -175,7 +170,7 @@ impl ClientVerifier {
 
     /// Also accepts clients without a certificate.
     #[cfg(feature = "server")]
-    pub(in crate::transport) fn optional(trust: Arc<Trust>) -> Self {
+    pub(super) fn optional(trust: Arc<Trust>) -> Self {
         Self { trust, seen: CertificateCell::default(), is_optional: true }
     }
 }

@@ -26,7 +26,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub(in crate::transport) fn new(
+    pub(super) fn new(
         quic: Arc<quinn::Connection>,
         identity: Role,
         protocol: Protocol,
@@ -158,6 +158,6 @@ impl fmt::Debug for Connection {
 }
 
 /// A dual-stack socket reports IPv4 addresses in IPv6 form. Logs and errors show the plain form.
-pub(in crate::transport) fn canonical(addr: SocketAddr) -> SocketAddr {
+pub(super) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

@@ -46,7 +46,7 @@ struct ConnectAttempt {
 
 /// Connects to `node` at the address `at`. Gives up if the node has not responded at all within `silence_timeout`, or
 /// has not completed the handshake within [`CONNECT_TIMEOUT`]. Name resolution does not count towards either.
-pub(in crate::transport) async fn connect(
+pub(super) async fn connect(
     quic: &quinn::Endpoint,
     keyring: &Arc<Keyring>,
     resolver: &Resolver,

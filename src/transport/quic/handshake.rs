@@ -24,7 +24,7 @@ use crate::util::log_rate_limit::LogRateLimit;
 pub(in crate::transport) const WELCOME: u8 = 1;
 
 /// Accepts or refuses connections, and counts refusals.
-pub(in crate::transport) struct Acceptor {
+pub(super) struct Acceptor {
     keyring: Arc<Keyring>,
     limiter: Arc<ConnectionLimiter>,
     handshakes: Arc<Semaphore>,
@@ -52,7 +52,7 @@ enum Failure {
 }
 
 impl Acceptor {
-    pub(in crate::transport) fn new(
+    pub(super) fn new(
         keyring: Arc<Keyring>,
         limits: Limits,
         protocols: &'static [Protocol],
@@ -71,16 +71,16 @@ impl Acceptor {
     }
 
     /// The endpoint's default configuration. Each connection then gets its own.
-    pub(in crate::transport) fn default_config(&self) -> Result<quinn::ServerConfig, TransportError> {
+    pub(super) fn default_config(&self) -> Result<quinn::ServerConfig, TransportError> {
         config(&self.keyring.keys(), CertificateCell::default())
     }
 
-    pub(in crate::transport) fn refused(&self) -> u64 {
+    pub(super) fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
     /// Performs the handshakes of all incoming connections until the endpoint is closed.
-    pub(in crate::transport) async fn serve(self: Arc<Self>, quic: quinn::Endpoint, accepted: mpsc::Sender<Incoming>) {
+    pub(super) async fn serve(self: Arc<Self>, quic: quinn::Endpoint, accepted: mpsc::Sender<Incoming>) {
         while let Some(incoming) = quic.accept().await {
             let scarce = self.handshakes.available_permits() < tuning::VALIDATE_ADDRESS_BELOW;
             if scarce && !incoming.remote_address_validated() && incoming.may_retry() {
@@ -192,7 +192,7 @@ fn proven_role(seen: &CertificateCell) -> Option<Role> {
 }
 
 /// The protocol that both sides have agreed on.
-pub(in crate::transport) fn protocol_of(quic: &quinn::Connection) -> Option<Protocol> {
+pub(super) fn protocol_of(quic: &quinn::Connection) -> Option<Protocol> {
     let data = quic.handshake_data()?.downcast::<HandshakeData>().ok()?;
     Protocol::from_alpn(data.protocol.as_deref()?)
 }

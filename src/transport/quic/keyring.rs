@@ -9,8 +9,8 @@ use crate::transport::error::TransportError;
 use crate::transport::pki::tls::Credentials;
 
 /// Credentials, shared by the handshakes that began with them.
-pub(in crate::transport) struct Keys {
-    pub(in crate::transport) credentials: Credentials,
+pub(super) struct Keys {
+    pub(super) credentials: Credentials,
 }
 
 impl Keys {
@@ -30,7 +30,7 @@ impl Keys {
 }
 
 /// The current credentials, and the connections to check when they change.
-pub(in crate::transport) struct Keyring {
+pub(super) struct Keyring {
     keys: RwLock<Arc<Keys>>,
     connections: Mutex<WatchedConnections>,
 }
@@ -46,17 +46,17 @@ struct WatchedConnections {
 impl Keyring {
     const MIN_SWEEP: usize = 64;
 
-    pub(in crate::transport) fn new(credentials: Credentials) -> Self {
+    pub(super) fn new(credentials: Credentials) -> Self {
         Self { keys: RwLock::new(Keys::new(credentials)), connections: Mutex::default() }
     }
 
-    pub(in crate::transport) fn keys(&self) -> Arc<Keys> {
+    pub(super) fn keys(&self) -> Arc<Keys> {
         Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Registers a connection, to check it again when the credentials are renewed. If they were renewed during its
     /// handshake it is checked now.
-    pub(in crate::transport) fn watch(&self, quic: &Arc<quinn::Connection>, accepted_with: &Arc<Keys>) {
+    pub(super) fn watch(&self, quic: &Arc<quinn::Connection>, accepted_with: &Arc<Keys>) {
         let mut watched = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
         if watched.connections.len() >= watched.sweep_at {
             watched.connections.retain(|connection| connection.strong_count() > 0);
@@ -72,7 +72,7 @@ impl Keyring {
 
     /// Replaces the credentials. The identity must stay the same. Closes the connections whose other side is no longer
     /// trusted, and returns their number.
-    pub(in crate::transport) fn renew(&self, credentials: Credentials) -> Result<usize, TransportError> {
+    pub(super) fn renew(&self, credentials: Credentials) -> Result<usize, TransportError> {
         let before = self.keys();
         if credentials.identity() != before.credentials.identity() {
             let name = |credentials: &Credentials| {

@@ -29,7 +29,7 @@ impl Default for Limits {
 
 /// Counts the accepted connections that are still in use.
 #[derive(Debug)]
-pub(in crate::transport) struct ConnectionLimiter {
+pub(super) struct ConnectionLimiter {
     limits: Limits,
     counts: Mutex<Counts>,
 }
@@ -42,18 +42,18 @@ struct Counts {
 
 /// One connection's slot in the [`ConnectionLimiter`]. Dropping it frees the slot.
 #[derive(Debug)]
-pub(in crate::transport) struct ConnectionPermit {
+pub(super) struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
     role: Role,
 }
 
 impl ConnectionLimiter {
-    pub(in crate::transport) fn new(limits: Limits) -> Arc<Self> {
+    pub(super) fn new(limits: Limits) -> Arc<Self> {
         Arc::new(Self { limits, counts: Mutex::default() })
     }
 
     /// Admits one more connection of `role`, or returns the limit that forbids it.
-    pub(in crate::transport) fn admit(self: &Arc<Self>, role: &Role) -> Result<ConnectionPermit, String> {
+    pub(super) fn admit(self: &Arc<Self>, role: &Role) -> Result<ConnectionPermit, String> {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let held = counts.by_identity.get(role).copied().unwrap_or(0);
         let allowed = if role.is_node() { self.limits.per_node } else { self.limits.per_client };

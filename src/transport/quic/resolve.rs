@@ -27,7 +27,7 @@ const MAX_HOSTS: usize = 1024;
 type LookupResult = Result<Vec<IpAddr>, String>;
 
 /// Resolves names. Concurrent callers share one lookup.
-pub(in crate::transport) struct Resolver {
+pub(super) struct Resolver {
     hosts: Arc<Mutex<BTreeMap<String, Host>>>,
     lookup_timeout: Duration,
     refresh_timeout: Duration,
@@ -49,7 +49,7 @@ struct Host {
 
 impl Resolver {
     /// Returns the addresses of a host, or why there are none.
-    pub(in crate::transport) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    pub(super) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
         let with_port = |found: Vec<IpAddr>| found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect();
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(with_port(vec![address]));

@@ -32,7 +32,7 @@ const WAITING_BYTES_EACH: u64 = 16 << 10;
 const WAITING_BYTES_TOTAL: u64 = 1 << 20;
 
 /// Maximum number of established connections that wait for `accept`.
-pub(in crate::transport) const ACCEPT_BACKLOG: usize = 64;
+pub(super) const ACCEPT_BACKLOG: usize = 64;
 
 /// The size of the kernel's socket buffers. The usual 208 KiB lose packets even on loopback, which multiplies the p99
 /// latency.
@@ -47,7 +47,7 @@ const MAX_BIDI_STREAMS: u32 = 1024;
 
 /// Initial limit on bidirectional streams for a node that connects as a client; it is raised on demand. Each live query
 /// that the node forwards for its own clients takes a stream.
-pub(in crate::transport) const MAX_BIDI_STREAMS_OF_NODE: u32 = 8192;
+pub(super) const MAX_BIDI_STREAMS_OF_NODE: u32 = 8192;
 
 /// The welcome and the two streams of a peer link need three; the rest is headroom.
 const MAX_UNI_STREAMS: u32 = 64;
@@ -117,7 +117,7 @@ pub(in crate::transport) fn accepting(remote: SocketAddr) -> TransportConfig {
 }
 
 /// The receive window of a connection for `protocol`, in bytes.
-pub(in crate::transport) fn window(protocol: Protocol) -> u32 {
+pub(super) fn window(protocol: Protocol) -> u32 {
     match protocol {
         Protocol::Client => CLIENT_WINDOW_BYTES,
         Protocol::Peer | Protocol::PeerV1 | Protocol::Bulk | Protocol::Snapshot => NODE_WINDOW_BYTES,
@@ -147,7 +147,7 @@ fn common(remote: SocketAddr, idle: Duration) -> TransportConfig {
 
 /// Bounds the memory that unauthenticated clients can make an endpoint use. Migration stays allowed: a NAT between two
 /// processes may give their connections new ports at any time.
-pub(in crate::transport) fn bound_server(config: &mut quinn::ServerConfig) {
+pub(super) fn bound_server(config: &mut quinn::ServerConfig) {
     config
         .max_incoming(MAX_WAITING_HANDSHAKES)
         .incoming_buffer_size(WAITING_BYTES_EACH)
@@ -255,7 +255,7 @@ fn bind_socket(addr: SocketAddr) -> Result<Socket, TransportError> {
 }
 
 /// Binds a socket for dialing only, for IPv4 and, where available, IPv6.
-pub(in crate::transport) fn bind_any() -> Result<UdpSocket, TransportError> {
+pub(super) fn bind_any() -> Result<UdpSocket, TransportError> {
     let any = bind_socket((Ipv6Addr::UNSPECIFIED, 0).into());
     Ok(any.or_else(|_| bind_socket((Ipv4Addr::UNSPECIFIED, 0).into()))?.into())
 }

@@ -18,14 +18,14 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub const MAX_BULK_HEADER_BYTES: usize = 144 << 10;
 
 /// Either side aborts a transfer that makes no progress for this long.
-pub(in crate::transport) const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the receiver may take to reply after the last byte. It might have to sync a file or compile a component.
-pub(in crate::transport) const REPLY_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Codes for ending a stream early: the receiver has replied and wants no more data; a side has given up.
-pub(in crate::transport) const CODE_ANSWERED: u32 = 0;
-pub(in crate::transport) const CODE_GIVEN_UP: u32 = 1;
+pub(super) const CODE_ANSWERED: u32 = 0;
+pub(super) const CODE_GIVEN_UP: u32 = 1;
 
 /// Why a transfer failed. The receiver did not get everything, or its reply is unknown.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +69,7 @@ pub enum BulkError {
     NoReply,
 }
 
-pub(in crate::transport) async fn progress<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, BulkError> {
+pub(super) async fn progress<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, BulkError> {
     timeout(limit, work).await.map_err(|_| BulkError::Stalled { after: limit })
 }
 

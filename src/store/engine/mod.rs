@@ -5,32 +5,35 @@
 //! Database transactions commit in one phase, because two phases would sync twice. redb detects a torn commit by its
 //! checksums and rolls back to the previous one, and the WAL still holds everything after that.
 
+pub(super) mod queue;
+pub(super) mod writer;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::database::{self, Flush};
-use super::flusher::Flusher;
-use super::format::{self, BatchBuilder, Damage, Header, Location};
-use super::high_water_mark::{HighWaterMark, HighWaterMarkFile};
-use super::offline_changes::OfflineChanges;
-use super::queue::Operation;
-use super::recovery::{Peer, Recovered};
-use super::space_usage::{PurgeLimits, SpaceUsage};
-use super::view::{CommittedTo, View};
-use super::wal::Wal;
+use super::disk::file_system::Disk;
+use super::disk::files;
+use super::disk::redb_file::catch_panics;
+use super::disk::space_wait::{SpaceMonitor, SpaceWait};
+use super::log::database::{self, Flush};
+use super::log::flusher::Flusher;
+use super::log::format::{self, BatchBuilder, Damage, Header};
+use super::log::high_water_mark::{HighWaterMark, HighWaterMarkFile};
+use super::log::manifest;
+use super::log::recovery::{self, Peer, Recovered, stored_peers};
+use super::log::space_usage::{PurgeLimits, SpaceUsage};
+use super::log::view::{Change, CommittedTo, View};
+use super::log::wal::Wal;
+use super::snapshot_dir::services::adopt_checkpoints;
+use super::{Components, RecoveredPeer, Snapshots, StoreError, StoreOptions, StoredPeer, startup};
 use crate::raft::{Entry, LogRead, PersistentState, Write};
-use crate::store::disk::file_system::Disk;
-use crate::store::disk::files;
-use crate::store::disk::space_wait::{SpaceMonitor, SpaceWait};
-use crate::store::log::manifest;
-use crate::store::state;
-use crate::store::{Completion, Components, RecoveredPeer, Snapshots, StoreError, StoreOptions, StoredPeer};
 use crate::types::{Incarnation, Index};
 use crate::util::fault_injection::{self, Bug};
 use crate::util::histogram::Histogram;
+use queue::{Completion, Operation};
 
 /// The store without its threads; all calls block. [`Store`](crate::store::Store) runs an engine on a writer thread,
 /// and simulations call one directly.
@@ -57,19 +60,6 @@ pub struct StorageEngine {
     sync_latencies: Arc<Histogram>,
 }
 
-/// How a batch changes the index of entries once it is durable.
-#[derive(Debug)]
-pub(in crate::store) enum Change {
-    /// The batch holds the peer's whole state, in this many bytes.
-    State { incarnation: Incarnation, size_bytes: u32 },
-    /// The batch holds these moved entries.
-    Moved { incarnation: Incarnation, entries: Vec<(Index, Location)> },
-    /// A write.
-    Written { incarnation: Incarnation, discard: Option<Index>, truncate: Option<Index>, appended: Vec<Location> },
-    /// The peer was removed.
-    Removed { incarnation: Incarnation },
-}
-
 /// A batch that is being built.
 struct CommitBatch {
     builder: BatchBuilder,
@@ -79,7 +69,7 @@ struct CommitBatch {
 
 /// Work that remains once a batch is durable and its completions have been reported.
 #[must_use]
-pub(in crate::store) struct FollowUp {
+pub(super) struct FollowUp {
     /// The newest batch, to record in the high-water mark file.
     newest: Option<HighWaterMark>,
     /// Set if a flush is due. Batches up to this one are purged.
@@ -105,9 +95,9 @@ impl StorageEngine {
         let space_wait = Arc::new(SpaceWait::default());
         let path = database::path_in(&options.log_dir);
         let (database, Recovered { peers, groups, space_usage, wal: mut found, changes }) =
-            database::catch_panics(&path, || {
-                let database = database::open(&disk, options, &space_wait, &path)?;
-                let recovered = database::recover(disk.as_ref(), &database, &path)?;
+            catch_panics(&path, || {
+                let database = startup::open_database(&disk, options, &space_wait, &path)?;
+                let recovered = recovery::recover(disk.as_ref(), &database, &path)?;
                 Ok((database, recovered))
             })?;
         // The amount of free space in the file is unknown, so the whole file counts as purged.
@@ -132,7 +122,7 @@ impl StorageEngine {
         let since_purge = (newer.len() as u64, newer.iter().map(|(_, batch)| batch.len() as u64).sum());
         flusher.submit(Flush { batches: older, purged_through: 0 })?;
         let mut stored = stored_peers(&peers, &changes);
-        state::database::adopt_checkpoints(disk.as_ref(), &options.snapshot_dir, &mut stored)?;
+        adopt_checkpoints(disk.as_ref(), &options.snapshot_dir, &mut stored)?;
         let snapshot_of = |peer: &StoredPeer| peer.restored.snapshot.as_ref().map(|meta| meta.position);
         let referring: Vec<_> = stored.iter().map(|peer| (peer.incarnation, snapshot_of(peer))).collect();
         let snapshots =
@@ -173,7 +163,7 @@ impl StorageEngine {
 
     /// The part of [`commit`](Self::commit) that callers wait for. [`follow_up`](Self::follow_up) must run before the
     /// next operations.
-    pub(in crate::store) fn make_durable(
+    pub(super) fn make_durable(
         &mut self,
         operations: Vec<Operation>,
     ) -> Result<(Vec<Completion>, FollowUp), StoreError> {
@@ -217,10 +207,7 @@ impl StorageEngine {
     }
 
     /// Does the work that remains after [`make_durable`](Self::make_durable).
-    pub(in crate::store) fn follow_up(
-        &mut self,
-        FollowUp { newest, purged_through }: FollowUp,
-    ) -> Result<(), StoreError> {
+    pub(super) fn follow_up(&mut self, FollowUp { newest, purged_through }: FollowUp) -> Result<(), StoreError> {
         if let Some(newest) = newest {
             self.head.advance(newest);
         }
@@ -244,7 +231,7 @@ impl StorageEngine {
     }
 
     /// Whether disk space is being reclaimed. If so, a commit has work to do even without operations.
-    pub(in crate::store) fn is_reclaiming(&self) -> bool {
+    pub(super) fn is_reclaiming(&self) -> bool {
         self.reclaimed_through.is_some()
     }
 
@@ -286,12 +273,12 @@ impl StorageEngine {
     }
 
     /// Peers of this node that were recovered as single-member clusters.
-    pub(in crate::store) fn recovered_peers(&self) -> &BTreeMap<Incarnation, RecoveredPeer> {
+    pub(super) fn recovered_peers(&self) -> &BTreeMap<Incarnation, RecoveredPeer> {
         &self.recovered_peers
     }
 
     /// How long it took to write and sync each commit batch.
-    pub(in crate::store) fn sync_latencies(&self) -> Arc<Histogram> {
+    pub(super) fn sync_latencies(&self) -> Arc<Histogram> {
         Arc::clone(&self.sync_latencies)
     }
 
@@ -308,16 +295,16 @@ impl StorageEngine {
 
     /// Starts the thread that flushes batches to the database. If a flush fails, the thread calls `failed`, and
     /// [`wait_for_flush`](Self::wait_for_flush) returns the error.
-    pub(in crate::store) fn spawn_worker(&mut self, failed: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
+    pub(super) fn spawn_worker(&mut self, failed: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
         self.flusher.spawn_worker(failed)
     }
 
     /// Returns a monitor that reports the free disk space and whether writes are waiting for space.
-    pub(in crate::store) fn space_monitor(&self) -> SpaceMonitor {
+    pub(super) fn space_monitor(&self) -> SpaceMonitor {
         self.space_monitor.clone()
     }
 
-    pub(in crate::store) fn view(&self) -> Arc<View> {
+    pub(super) fn view(&self) -> Arc<View> {
         Arc::clone(&self.view)
     }
 
@@ -346,7 +333,7 @@ impl StorageEngine {
 
     /// Waits for the last flush to finish, and returns its error if it failed. In that case, the batches are still in
     /// the WAL.
-    pub(in crate::store) fn wait_for_flush(&mut self) -> Result<(), StoreError> {
+    pub(super) fn wait_for_flush(&mut self) -> Result<(), StoreError> {
         if let Some((table, through)) = self.flusher.wait_for_flush()? {
             self.last_flushed = through;
             self.view.apply_flush(table, through);
@@ -494,17 +481,6 @@ fn is_synced(seq: u64, operations: &[Operation]) -> bool {
     };
     let skips_sync = fault_injection::is_injected(Bug::AckBeforeFsync) && operations.iter().all(holds_only_raft_state);
     !skips_sync || seq.is_multiple_of(FAULTY_SYNC_EVERY)
-}
-
-/// Converts recovered peers into their public form.
-pub(in crate::store) fn stored_peers(peers: &BTreeMap<Incarnation, Peer>, changes: &OfflineChanges) -> Vec<StoredPeer> {
-    let moved = Arc::new(changes.moved.clone());
-    let stored = |(&incarnation, peer): (&Incarnation, &Peer)| StoredPeer {
-        incarnation,
-        record: peer.record.clone(),
-        restored: peer.restored.clone().with_moved(Arc::clone(&moved)),
-    };
-    peers.iter().map(stored).collect()
 }
 
 impl CommitBatch {

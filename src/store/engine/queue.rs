@@ -5,7 +5,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-use crate::raft::{Entry, Write};
+use crate::raft::{Entry, Write, WriteToken};
 use crate::store::StoreError;
 use crate::types::Incarnation;
 
@@ -34,6 +34,17 @@ pub enum Operation {
     Write(Incarnation, Write),
     /// Reclaims disk space, as [`Store::reclaim`](crate::store::Store::reclaim) does.
     Reclaim,
+}
+
+/// An operation that has become durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Completion {
+    /// The peer was created, with its bootstrap write.
+    Created(Incarnation),
+    /// The peer was removed.
+    Removed(Incarnation),
+    /// The write with this token is durable.
+    Written(Incarnation, WriteToken),
 }
 
 impl Operation {
@@ -135,7 +146,7 @@ impl WriteQueue {
     }
 
     /// Closes the queue and drops the operations in it.
-    pub(in crate::store) fn abandon(&self) {
+    pub(super) fn abandon(&self) {
         *self.lock() = QueueState { status: QueueStatus::Closed, ..QueueState::default() };
     }
 
@@ -185,7 +196,6 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::raft::WriteToken;
 
     fn tokens(operations: Option<Vec<Operation>>) -> Option<Vec<u64>> {
         let token = |operation| match operation {

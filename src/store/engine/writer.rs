@@ -2,9 +2,20 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::engine::StorageEngine;
-use super::queue::WriteQueue;
-use crate::store::{DurableSink, StoreError};
+use super::StorageEngine;
+use super::queue::{Completion, WriteQueue};
+use crate::store::StoreError;
+
+/// Receives the store's results. It runs on the writer thread and blocks further writes, so it must return quickly. It
+/// must not call [`Store::close`](crate::store::Store::close).
+pub trait DurableSink: Send + 'static {
+    /// Reports durable operations in the order in which they were requested. Called once per batch.
+    fn durable(&mut self, completions: Vec<Completion>);
+
+    /// Reports that the store has failed and will not make anything else durable. The node must stop. This is the last
+    /// call.
+    fn failed(&mut self, error: StoreError);
+}
 
 /// Runs until the queue is closed and empty, or until an error.
 pub(in crate::store) fn run(
