@@ -66,7 +66,7 @@ fn module_of(file: &Path) -> String {
 }
 
 fn is_test(file: &Path) -> bool {
-    file.components().any(|part| part.as_os_str().to_str().unwrap().starts_with("tests"))
+    file.strip_prefix(root()).unwrap().iter().any(|part| part.to_str().unwrap().starts_with("tests"))
 }
 
 /// The modules that a file names by `crate::module`.
