@@ -1,9 +1,9 @@
 //! Compiles components, in this process or in a child process with limits.
 //!
-//! The author of a component decides how much time and memory it takes to compile, so a node has a child process do it
-//! (`child`): with low priority, on one thread, and with a limited address space. The node kills the child at its
-//! deadline and when the node stops. If the node dies, the child's standard input ends, and the child exits. The child
-//! has access to the component and nothing else: it returns the result through a pipe, and the node writes the files.
+//! An uploaded component can take any amount of time and memory to compile, so a node compiles it in a child process
+//! (`child`): at low priority, on one thread, and with a limited address space. The node kills the child at its
+//! deadline or at shutdown. If the node dies, the child's standard input closes and the child exits. The child is given
+//! only the component: it returns the result through a pipe, and the node writes the files.
 
 mod child;
 
@@ -27,16 +27,16 @@ pub use child::compile_for_parent;
 /// The hidden subcommand of zraft that starts the child process.
 pub const COMPILE_COMMAND: &str = "compile-component";
 
-/// The flag of that subcommand for the most address space, in bytes.
+/// The flag of that subcommand that limits the address space, in bytes.
 pub const MEMORY_FLAG: &str = "--memory-bytes";
 
-/// The largest compiled form, in bytes. It is at most four times as large as the component for real ones.
+/// Maximum size of a compiled component, in bytes. Real components grow by at most a factor of four.
 const MAX_COMPILED_BYTES: usize = 8 * MAX_COMPONENT_BYTES;
 
-/// Most bytes that are read of a child's standard error.
+/// Maximum number of bytes to read from a child's standard error.
 const MAX_STDERR_BYTES: u64 = 4 << 10;
 
-/// What Rust prints before it aborts, when memory or the stack is exhausted.
+/// The messages that Rust prints before it aborts because it ran out of memory or stack.
 const NO_MEMORY: &str = "memory allocation of";
 const NO_STACK: &str = "has overflowed its stack";
 
@@ -52,12 +52,12 @@ pub enum Compiler {
 }
 
 impl Compiler {
-    /// Child processes of the running program, which must be zraft.
+    /// Compiles in child processes of the running program, which must be zraft.
     ///
     /// # Errors
-    /// The error of the operating system, if the path of the program cannot be determined.
+    /// Fails if the path of the program cannot be determined.
     pub fn this_program() -> io::Result<Self> {
-        // This is the file that was started, even if another version has replaced it since, whose engine may differ.
+        // This link refers to the running executable even if an upgrade has since installed one with another engine.
         let started = Path::new("/proc/self/exe");
         Ok(Self::Child(if started.exists() { started.to_owned() } else { std::env::current_exe()? }))
     }
@@ -66,20 +66,20 @@ impl Compiler {
 /// Limits of the child process that compiles a component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompileLimits {
-    /// Most address space, in bytes, including the program's own.
+    /// Maximum address space, in bytes, including the program itself.
     pub memory_bytes: u64,
-    /// Longest time, in milliseconds.
+    /// Maximum time, in milliseconds.
     pub deadline_ms: u64,
 }
 
 impl CompileLimits {
-    /// Least address space with which the program starts.
+    /// The minimum address space that the program needs to start.
     pub const MIN_MEMORY_BYTES: u64 = 256 << 20;
-    /// Longest deadline: a request to take in a component times out after five minutes.
+    /// The maximum deadline. A request that uploads a component times out after five minutes.
     pub const MAX_DEADLINE_MS: u64 = 240_000;
 
-    /// The factor by which the limits are raised for a component that was accepted before. To refuse it would stop a
-    /// replica, and the time that compiling takes depends on the load of the machine.
+    /// The factor by which the limits grow for a component that was accepted before. Rejecting it would stop a replica,
+    /// and compile time depends on the load of the host.
     const FACTOR_IF_ACCEPTED: u64 = 4;
 
     pub(super) fn if_accepted(self) -> Self {
@@ -128,11 +128,11 @@ impl CompileService {
         Self { compiler, children: Mutex::default() }
     }
 
-    /// Compiles a component. A core module is made a component first.
+    /// Compiles a component. A core module is first converted to a component.
     ///
     /// # Errors
-    /// [`ComponentError`] when the component cannot be compiled, or not within `limits`; when the child process cannot
-    /// be started; or when the service was stopped.
+    /// Fails if the component cannot be compiled within `limits`, the child process cannot be started, or
+    /// [`Self::stop`] was called.
     pub(super) fn compile(
         &self,
         engine: &Engine,
@@ -145,11 +145,11 @@ impl CompileService {
         }
     }
 
-    /// Kills all child processes, and starts no more.
+    /// Kills all child processes and refuses to start new ones.
     pub(super) fn stop(&self) {
         let mut children = self.lock();
         children.is_stopping = true;
-        // The calls that wait for them notice.
+        // The calls that wait for these children see them exit.
         children.running.values_mut().for_each(kill);
     }
 
@@ -170,15 +170,17 @@ impl CompileService {
                 }
                 Err(error) => Err(ComponentError::Host(format!("cannot start a thread for the compiler: {error}"))),
             };
-            // The pipes close with the child, so the thread that reads them ends.
-            self.lock().running.get_mut(&id).into_iter().for_each(kill);
+            // Killing the child closes its pipes, which ends the reader thread.
+            if let Some(child) = self.lock().running.get_mut(&id) {
+                kill(child);
+            }
             output
         });
         let (child, is_stopping) = {
             let mut children = self.lock();
             (children.running.remove(&id), children.is_stopping)
         };
-        let status = child.expect("only its own call takes it out").wait();
+        let status = child.expect("only this call removes the child").wait();
         if is_stopping {
             return Err(ComponentError::Stopping);
         }
@@ -194,7 +196,7 @@ impl CompileService {
             .arg0("zraft")
             .args([COMPILE_COMMAND, MEMORY_FLAG, &limits.memory_bytes.to_string()])
             .env_clear()
-            // Keeps its allocator from reserving address space that it does not need.
+            // Stops the child's allocator from reserving address space that it does not need.
             .env("MIMALLOC_ARENA_RESERVE", "0")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -222,14 +224,14 @@ impl CompileService {
 
 /// Kills a child, if it is still running.
 fn kill(child: &mut Child) {
-    // This fails only for a child that was waited for, and those were removed.
+    // This fails only for a child that has been reaped, and those are no longer in the map.
     let _ = child.kill();
 }
 
-/// Sends the component to a child and reads its output. The child's standard input stays open until then, because the
-/// child exits when it ends.
+/// Sends the component to a child and reads its output. Standard input stays open until then, because the child exits
+/// when it closes.
 fn communicate(mut pipes: Pipes, bytes: &[u8]) -> io::Result<ChildOutput> {
-    // If the child does not read everything, it has exited, and its exit status tells why.
+    // A write fails only if the child has exited, and its exit status gives the reason.
     let length = (bytes.len() as u64).to_le_bytes();
     let _ = pipes.stdin.write_all(&length).and_then(|()| pipes.stdin.write_all(bytes));
     let mut output = ChildOutput { answer: Vec::new(), stderr: String::new() };
@@ -257,7 +259,7 @@ fn interpret_exit(
         if stderr.contains(NO_MEMORY) {
             return Err(ComponentError::CompileMemory(limits.memory_bytes));
         }
-        // The component's types are read recursively.
+        // The parser of a component's types is recursive.
         if stderr.contains(NO_STACK) {
             return Err(ComponentError::Malformed("its types are nested too deeply".to_owned()));
         }

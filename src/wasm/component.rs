@@ -20,14 +20,14 @@ use super::world::World;
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 
-/// Largest component, in bytes. Those of Python and JavaScript include their interpreter, about 20 MB.
+/// Maximum size of a component, in bytes. Python and JavaScript components include an interpreter of about 20 MB.
 pub const MAX_COMPONENT_BYTES: usize = 64 << 20;
 
 /// The interface that a backend exports.
 pub const MACHINE: &str = "zraft:backend/machine@0.1.0";
 
-/// Whether a name is that of an interface of the contract, in this version or a compatible one. `interface` is the name
-/// without a version. Versions 0.1.x only add items, so components that were built for an earlier or later one run.
+/// Whether `name` refers to `interface`, which is given without a version, in a compatible version. Versions 0.1.x only
+/// add items, so components built for an earlier or later one still run.
 pub(super) fn is_of_contract(name: &str, interface: &str) -> bool {
     let patch = name.strip_prefix(interface).and_then(|version| version.strip_prefix("@0.1."));
     patch.is_some_and(|patch| !patch.is_empty() && patch.bytes().all(|byte| byte.is_ascii_digit()))
@@ -44,7 +44,7 @@ const RESOURCES: &[&str] = &["snapshot-reader", "snapshot-writer"];
 
 pub(super) type TypeCheck = fn(&ComponentFunc, &types::Component) -> wasmtime::Result<()>;
 
-/// The functions of [`MACHINE`], each with a check of its type. Without the check, a wrong type would only show when a
+/// The functions of [`MACHINE`], each with a type check. Without the check, a wrong type would go unnoticed until a
 /// replica starts.
 const FUNCTIONS: &[(&str, TypeCheck)] = &[
     ("version", check_type::<(), (String,)>),
@@ -67,30 +67,30 @@ where
     function.typecheck::<Params, Return>(&component.instance_type())
 }
 
-/// Why bytes are not a usable backend. The author of the component is to blame, unless the variant says otherwise.
+/// Why a file is not a usable component. The component is at fault unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ComponentError {
-    /// It is larger than [`MAX_COMPONENT_BYTES`].
+    /// The file is larger than [`MAX_COMPONENT_BYTES`].
     #[error("it has {0} bytes, and a backend has at most {MAX_COMPONENT_BYTES}: build it for release and strip it")]
     TooLarge(usize),
-    /// It is not WebAssembly.
+    /// The file is not WebAssembly.
     #[error("it is not WebAssembly: give the .wasm file that the build made")]
     NotWasm,
-    /// It is a core module that cannot be made a component: the reason.
+    /// The file is a core module that cannot be converted to a component, for the given reason.
     #[error("it is a core module, and no component can be made of it: {0}")]
     CoreModule(String),
-    /// It is WebAssembly text instead of a binary.
+    /// The file is in the WebAssembly text format instead of the binary format.
     #[error("it is WebAssembly text: assemble it first, for example with 'wasm-tools parse'")]
     Text,
-    /// The engine refuses it: it is damaged, or uses a feature that is disabled because it is not deterministic.
+    /// The engine rejects the file: it is damaged, or uses a feature that is disabled because it is not deterministic.
     #[error("the engine refuses it: {}{}", .0, Async(.0))]
     Malformed(String),
-    /// It has more of something than an instance may have.
+    /// The component has more memories or tables than an instance may have.
     #[error("it has {count} {what}, and a backend has at most {most}")]
     TooMany {
-        /// The kind of items.
+        /// The kind of item.
         what: Cow<'static, str>,
-        /// How many it has.
+        /// How many the component has.
         count: u32,
         /// The limit.
         most: usize,
@@ -100,10 +100,10 @@ pub enum ComponentError {
     MissingExports {
         /// The missing exports.
         missing: Vec<String>,
-        /// Its actual exports, if the whole interface is missing.
+        /// The component's actual exports, if the whole interface is missing.
         found: Vec<String>,
     },
-    /// It imports something that zraft does not provide.
+    /// The component imports something that zraft does not provide.
     #[error("it imports {}, which zraft does not provide{}", CommaSeparated(.0), OtherWasi(.0))]
     UnknownImports(Vec<String>),
     /// An import or export has the right name and the wrong type.
@@ -115,33 +115,32 @@ pub enum ComponentError {
          'compile_memory_bytes'"
     )]
     CompileMemory(u64),
-    /// The compiler needs more time than the node allows, in milliseconds. That may also happen on a busy node.
+    /// The compiler needs more time than the node allows, in milliseconds. A busy node can also cause this.
     #[error(
         "compiling it takes more than {0} ms: make it smaller, try when the node is less busy, or have its operator \
          raise 'compile_deadline_ms'"
     )]
     CompileTime(u64),
-    /// Its compiled form is larger than a node accepts, in bytes.
+    /// The compiled code exceeds the node's limit, which is given in bytes.
     #[error("its compiled form has more than {0} bytes: make it smaller")]
     CompiledSize(usize),
-    /// The child process that compiled it ended unexpectedly, as described here. The cause is on the node, or a defect
-    /// of zraft.
+    /// The compiler's process ended unexpectedly. The cause is a problem on the node or a bug in zraft.
     #[error("the process on this node that compiled it {0}; try again")]
     Compiler(String),
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopping,
-    /// The node could not compile it, for a reason that has nothing to do with the component.
+    /// The node could not compile the component, for a reason unrelated to the component.
     #[error("this node could not compile it: {0}")]
     Host(String),
-    /// It is a service, and these functions cannot be called from outside, each with the reason.
+    /// Clients could not call these functions of a service. Each entry includes the reason.
     #[error(
         "these functions of the service cannot be called from outside: {}; they must have names of their own, and take \
          and return plain values at once",
         CommaSeparated(.0)
     )]
     NotCallable(Vec<String>),
-    /// It is a service, and only a backend of the first contract will do here.
+    /// The component is a service, but a backend is required.
     #[error("it is a service, and this needs a backend that exports {MACHINE}")]
     IsService,
 }
@@ -154,7 +153,7 @@ impl fmt::Display for CommaSeparated<'_> {
     }
 }
 
-/// What to do about imports of another version of WASI, which current compilers choose by themselves.
+/// Formats a hint if an import belongs to another version of WASI, which recent compilers choose by default.
 struct OtherWasi<'a>(&'a [String]);
 
 impl fmt::Display for OtherWasi<'_> {
@@ -166,7 +165,7 @@ impl fmt::Display for OtherWasi<'_> {
     }
 }
 
-/// The same for functions that the engine refuses because they are asynchronous, as those of WASI 0.3 are.
+/// Formats a hint if the engine rejected a function for being asynchronous, as those of WASI 0.3 are.
 struct Async<'a>(&'a str);
 
 impl fmt::Display for Async<'_> {
@@ -182,7 +181,7 @@ impl fmt::Display for Async<'_> {
 const BUILD_FOR_WASI_0_2: &str =
     "; build it for WASI 0.2, without async functions (target wasm32-wasip2, or an option of your toolchain)";
 
-/// The other way to write a component: without the interface of backends, as a service.
+/// Formats a reminder that a component without the backend interface could be a service instead.
 struct OrFunctions<'a>(&'a [String]);
 
 impl fmt::Display for OrFunctions<'_> {
@@ -204,15 +203,15 @@ impl fmt::Display for ExportedInstead<'_> {
 pub enum Kind {
     /// A component.
     Component,
-    /// A core module. It is made a component before it is compiled.
+    /// A core module. It is converted to a component before it is compiled.
     CoreModule,
 }
 
 impl Kind {
-    /// Determines the kind by the first bytes.
+    /// Determines the kind from the file's header.
     ///
     /// # Errors
-    /// [`ComponentError`] if such a file is never a backend.
+    /// Fails if the file is too large or is not a WebAssembly binary.
     pub fn of(bytes: &[u8]) -> Result<Self, ComponentError> {
         if bytes.len() > MAX_COMPONENT_BYTES {
             return Err(ComponentError::TooLarge(bytes.len()));
@@ -228,7 +227,7 @@ impl Kind {
     }
 }
 
-/// A compiled component that fits the contract. Cheap to clone.
+/// A compiled backend that conforms to `wit/zraft.wit`. Cheap to clone.
 #[derive(Clone)]
 pub struct WasmBackend {
     digest: Digest,
@@ -266,15 +265,15 @@ impl WasmBackend {
         self.digest
     }
 
-    /// Whether each call gets one command only, because the component imports clocks or random numbers. They change
-    /// with each entry, and would show how commands are split into batches, which differs between replicas.
+    /// Whether each call receives only one command, because the component imports clocks or random numbers. Their
+    /// values change with each entry, so they would reveal how commands are batched, which differs between replicas.
     #[must_use]
     pub fn is_one_by_one(&self) -> bool {
         self.one_by_one
     }
 
-    /// A factory of instances for one cluster. `budgets` limits their calls. The cluster's ID seeds their random
-    /// numbers.
+    /// Returns a factory of instances for one cluster. `budgets` limits their calls, and the cluster's ID seeds their
+    /// random numbers.
     #[must_use]
     pub fn factory(&self, cluster: ClusterId, budgets: Budgets) -> WasmFactory {
         WasmFactory::new(self.pre.clone(), self.watchdog.clone(), self.one_by_one, cluster, budgets)
@@ -289,7 +288,7 @@ impl fmt::Debug for WasmBackend {
 }
 
 pub(super) fn check_parts(component: &Component) -> Result<(), ComponentError> {
-    // Only a component that imports modules has no such information, and that import is refused later.
+    // This is unknown only for a component that imports modules, and that import is rejected later.
     let Some(parts) = component.resources_required() else { return Ok(()) };
     for (what, count, most) in
         [("memories", parts.num_memories, MAX_MEMORIES), ("tables", parts.num_tables, MAX_TABLES)]
@@ -308,7 +307,7 @@ pub(super) fn export_names(engine: &Engine, component: &Component) -> Vec<String
 
 fn check_exports(engine: &Engine, component: &Component) -> Result<(), ComponentError> {
     let ty = component.component_type();
-    // The generated bindings find a compatible version as well.
+    // The generated bindings also accept a compatible version.
     let machine = ty.exports(engine).filter(|(name, _)| is_machine(name)).max_by_key(|(name, _)| *name == MACHINE);
     let Some(ComponentItem::ComponentInstance(machine)) = machine.map(|(_, export)| export.ty) else {
         let found = export_names(engine, component);

@@ -1,6 +1,6 @@
 //! Rust types for `wit/zraft.wit`.
 
-// The contract documents the generated code, which is not ours to lint.
+// The WIT file documents the generated code, which does not follow this crate's lints.
 #![allow(missing_docs, unreachable_pub, clippy::all)]
 
 wasmtime::component::bindgen!({

@@ -1,9 +1,8 @@
-//! Makes components of core modules, which compilers of C and Rust build for `wasm32-wasi` and
+//! Converts core modules to components. C and Rust compilers produce core modules for `wasm32-wasi` and
 //! `wasm32-unknown-unknown`.
 //!
-//! Each node does this when it compiles the module. The original bytes are what is stored, sent to other nodes and
-//! identified by the digest. The encoder belongs to the engine's version, so nodes with the same engine make the same
-//! component.
+//! Each node converts the module when it compiles it. Nodes store, transfer and hash the original bytes. The encoder's
+//! version is tied to the engine's, so nodes with the same engine produce the same component.
 //!
 //! Binding generators describe a module's exports in a custom section. A module without one must export the functions
 //! of the contract under their names. Imports of WASI preview 1 become imports of WASI 0.2, which zraft provides.
@@ -22,19 +21,18 @@ use super::engine::new_engine;
 /// The prefix of the names of custom sections that describe a module's exports.
 const METADATA: &str = "component-type";
 
-/// Most bytes of such sections; the contract takes little more than a thousand. Their reader limits how deeply types
-/// nest, and this limits how many there are.
+/// Maximum total size of these sections, in bytes. The contract needs little more than a thousand. The parser limits
+/// how deeply types nest, and this limits their number.
 const MAX_METADATA_BYTES: usize = 64 << 10;
 
-/// The stack on which they are read, in bytes. The deepest nesting that fits, 21,800 instance types, takes 88 MiB. Only
-/// the part that is used takes memory.
+/// Stack size for parsing these sections, in bytes. The deepest nesting that fits, 21,800 instance types, takes 88 MiB.
+/// Only the part that is used takes memory.
 const STACK_BYTES: usize = 128 << 20;
 
-/// Makes a component of a core module. A component is returned unchanged.
+/// Converts a core module to a component. A component is returned unchanged.
 ///
 /// # Errors
-/// [`ComponentError`] when the bytes are neither, or when the module cannot be made a component. This does not check
-/// whether the result fits the contract.
+/// Fails if the bytes are neither, or if the module cannot be converted. The result is not checked against a contract.
 pub fn to_component(bytes: Vec<u8>) -> Result<Vec<u8>, ComponentError> {
     match Kind::of(&bytes)? {
         Kind::Component => Ok(bytes),
@@ -45,11 +43,11 @@ pub fn to_component(bytes: Vec<u8>) -> Result<Vec<u8>, ComponentError> {
     }
 }
 
-/// Makes a component of a core module.
+/// Converts a core module to a component.
 ///
 /// # Errors
-/// [`ComponentError::Malformed`] when this engine would not run the module, [`ComponentError::CoreModule`] when it
-/// cannot be made a component, [`ComponentError::Host`] when this node has no resources to try.
+/// [`ComponentError::Malformed`] if this engine would not run the module, [`ComponentError::CoreModule`] if it cannot
+/// be converted, and [`ComponentError::Host`] if this node lacks the resources to try.
 pub(super) fn componentize(engine: &Engine, module: &[u8]) -> Result<Vec<u8>, ComponentError> {
     // The encoder expects a valid module.
     Module::validate(engine, module).map_err(|error| ComponentError::Malformed(format!("{error:#}")))?;
@@ -58,8 +56,8 @@ pub(super) fn componentize(engine: &Engine, module: &[u8]) -> Result<Vec<u8>, Co
     encoded.ok_or_else(|| refused("its metadata is invalid"))?.map_err(|error| refused(&error))
 }
 
-/// Runs a reader of types on a thread of its own. That has a large enough stack for types that are nested deeply, and
-/// contains a panic that malicious types cause: then there is no result.
+/// Runs a type parser on a thread whose stack is large enough for deeply nested types. Returns `None` if the parser
+/// panics, which malicious types can cause.
 pub(super) fn on_large_stack<R: Send>(read: impl FnOnce() -> R + Send) -> Result<Option<R>, ComponentError> {
     thread::scope(|scope| {
         let reading = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, read);

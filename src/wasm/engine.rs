@@ -1,4 +1,4 @@
-//! The deterministic engine and the cache of compiled components.
+//! Loads components: compiles them, caches the compiled code, and checks them against their contract.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -27,15 +27,15 @@ use crate::types::Digest;
 /// The engine and its version. They determine the fuel that a call takes, and how deep a guest can recurse.
 pub const ENGINE: &str = "wasmtime 48.0.8";
 
-/// The native stack of a guest, in bytes. Exceeding it is a
+/// The size of a guest's native stack, in bytes. Exceeding it is a
 /// [`StackOverflow`](crate::machine::GuestFault::StackOverflow).
 ///
-/// How much of it a call takes depends on the processor's architecture: the difference is up to a quarter. So it is
-/// larger than what compiled languages reach: they also have a stack of about 1 MiB in linear memory, which ends at the
-/// same depth everywhere. Only functions that keep nothing there can recurse until this one ends.
+/// Stack usage differs by up to a quarter between CPU architectures. The limit is therefore higher than compiled
+/// languages normally reach: they also keep a stack of about 1 MiB in linear memory, which overflows first, and at the
+/// same depth everywhere. Only functions that store nothing there can exhaust the native stack.
 pub const GUEST_STACK_BYTES: usize = 16 << 20;
 
-/// Smallest stack of a thread that calls guests, in bytes: the guest's, and room for the host's frames.
+/// Minimum stack size of a thread that calls guests, in bytes: the guest's stack plus room for the host's frames.
 pub const GUEST_THREAD_STACK_BYTES: usize = GUEST_STACK_BYTES + (4 << 20);
 
 /// The size of the checksum at the start of a cached file.
@@ -44,10 +44,10 @@ const CHECKSUM_BYTES: usize = size_of::<Digest>();
 /// Why the engine could not be started. The cause is on this node.
 #[derive(Debug, thiserror::Error)]
 pub enum WasmError {
-    /// The engine does not support this machine or operating system.
+    /// The engine does not support this hardware or operating system.
     #[error("the WebAssembly engine does not start on this machine: {0}")]
     Engine(String),
-    /// The process must not execute compiled code.
+    /// The process is not allowed to execute compiled code.
     #[error(
         "this process must not execute the code that it compiles: {0}; allow executable memory \
          (systemd: MemoryDenyWriteExecute=no)"
@@ -61,25 +61,25 @@ pub enum WasmError {
     AddressSpace {
         /// The current limit.
         limit: String,
-        /// The necessary address space, in KiB.
+        /// The required address space, in KiB.
         least_kib: u64,
-        /// The error of the operating system.
+        /// The operating system's error.
         reason: String,
     },
-    /// The cache folder cannot be used.
+    /// The cache directory cannot be used.
     #[error("cannot use {path} for compiled components: {source}")]
     Cache {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// The WebAssembly engine of a node, which all its backends share.
+/// The WebAssembly engine of a node, shared by all its components.
 pub struct Wasm {
     engine: Engine,
-    /// Runs services. It is started for the first one, and missing if there is no room for it.
+    /// Runs services. Created when the first service is loaded; `None` if there is not enough address space.
     pool: OnceLock<Option<Pool>>,
     compiling: CompileService,
     limits: CompileLimits,
@@ -89,12 +89,12 @@ pub struct Wasm {
 }
 
 impl Wasm {
-    /// Starts the engine. `compiler` compiles components, within `limits` if it is a child process. The folder `cache`
-    /// holds the compiled ones, and is created if necessary. Only this node may have write access to it, because its
-    /// files are executed as machine code.
+    /// Starts the engine. `limits` applies if `compiler` is a child process. Compiled components are kept in the
+    /// directory `cache`, which is created if necessary. Only this node may have write access to it, because its files
+    /// are executed as machine code.
     ///
     /// # Errors
-    /// [`WasmError`] if this node cannot run the engine or use the folder.
+    /// Fails if this node cannot run the engine or use the directory.
     pub fn new(cache: &Path, compiler: Compiler, limits: CompileLimits) -> Result<Self, WasmError> {
         let failed = |source| WasmError::Cache { path: cache.to_owned(), source };
         create_private(cache).map_err(failed)?;
@@ -106,7 +106,7 @@ impl Wasm {
         Ok(Self { engine, pool, compiling, limits, cache: cache.to_owned(), watchdog, _ticker: ticker })
     }
 
-    /// Checks whether components can run here, `instances` of them at a time.
+    /// Checks that this process can run `instances` component instances at a time.
     ///
     /// # Errors
     /// [`WasmError::Code`] and [`WasmError::AddressSpace`] say what to change.
@@ -117,12 +117,12 @@ impl Wasm {
     /// Starts an engine that compiles in this process, for trusted components.
     ///
     /// # Errors
-    /// As [`Self::new`].
+    /// See [`Self::new`].
     pub fn in_process(cache: &Path) -> Result<Self, WasmError> {
         Self::new(cache, Compiler::InProcess, CompileLimits::default())
     }
 
-    /// Compiles a component that must be a backend of the first contract, as [`Self::compile_component`] does.
+    /// Like [`Self::compile_component`], but the component must be a backend.
     ///
     /// # Errors
     /// [`ComponentError`] says what is wrong with the component, or with this node.
@@ -130,28 +130,28 @@ impl Wasm {
         self.compile_component(bytes)?.into_backend()
     }
 
-    /// Compiles a component, or loads it from the cache, and checks it against its contract. A core module is made a
-    /// component first, but keeps its digest.
+    /// Compiles a component, or loads it from the cache, and checks it against its contract. A core module is first
+    /// converted to a component, but keeps its digest.
     ///
-    /// Compiling takes from 50 ms for a small component to seconds for one that includes a language's runtime, and much
-    /// memory.
+    /// Compiling takes from 50 ms for a small component to seconds for one that includes a language runtime, and can
+    /// use a lot of memory.
     ///
     /// # Errors
-    /// As [`Self::compile`].
+    /// See [`Self::compile`].
     pub fn compile_component(&self, bytes: &[u8]) -> Result<WasmComponent, ComponentError> {
         self.compile_within(bytes, self.limits)
     }
 
-    /// Compiles a component that was accepted before, within four times the limits. Its compiled form may be missing
-    /// from the cache because the engine's version has changed, or because the file was lost.
+    /// Compiles a component that was accepted before, with four times the usual limits. Its compiled code can be
+    /// missing from the cache because the engine's version has changed or the file was lost.
     ///
     /// # Errors
-    /// As [`Self::compile`].
+    /// See [`Self::compile`].
     pub fn compile_again(&self, bytes: &[u8]) -> Result<WasmComponent, ComponentError> {
         self.compile_within(bytes, self.limits.if_accepted())
     }
 
-    /// Kills the processes that compile, and starts no more.
+    /// Kills all compiler processes and refuses to start new ones.
     pub fn stop(&self) {
         self.compiling.stop();
     }
@@ -166,7 +166,7 @@ impl Wasm {
                 let compiled = self.compiling.compile(&self.engine, bytes, limits)?;
                 let component = load_compiled(&self.engine, &compiled);
                 let component = component.map_err(|error| ComponentError::Host(format!("{error:#}")))?;
-                // Without the cache everything works, but starts more slowly.
+                // The cache only speeds up later starts.
                 if let Err(error) = write_checked(&path, &compiled) {
                     tracing::warn!(path = %path.display(), %error, "cannot cache a compiled component");
                 }
@@ -188,17 +188,17 @@ impl Wasm {
         component: Component,
         compiled: &[u8],
     ) -> Result<WasmService, ComponentError> {
-        let described = (digest, Arc::new(interface_of(bytes)?));
+        let interface = Arc::new(interface_of(bytes)?);
         if let Some(Pool { engine, slots }) = self.pool.get_or_init(Pool::new) {
             match load_compiled(engine, compiled) {
                 Ok(component) => {
                     let slots = Some(Arc::clone(slots));
-                    return WasmService::new(engine, &component, described, slots, self.watchdog.clone());
+                    return WasmService::new(engine, &component, digest, interface, slots, self.watchdog.clone());
                 }
                 Err(error) => tracing::info!(%digest, "a service starts slower, outside of the pool: {error:#}"),
             }
         }
-        WasmService::new(&self.engine, &component, described, None, self.watchdog.clone())
+        WasmService::new(&self.engine, &component, digest, interface, None, self.watchdog.clone())
     }
 
     /// Whether the cache has the component.
@@ -207,14 +207,14 @@ impl Wasm {
         self.cached_path(digest).exists()
     }
 
-    /// Deletes all files in the cache except the compiled forms of the components in `keep`.
+    /// Deletes all files in the cache except the compiled code of the components in `keep`.
     ///
     /// # Errors
-    /// The error of the operating system for the first file that could not be deleted.
+    /// Returns the error for the first file that could not be deleted.
     pub fn forget_all_but(&self, keep: &BTreeSet<Digest>) -> io::Result<()> {
         let kept: BTreeSet<PathBuf> = keep.iter().map(|digest| self.cached_path(*digest)).collect();
         let entries = match fs::read_dir(&self.cache) {
-            // The folder was deleted. The next component creates it again.
+            // The directory was deleted. It is recreated when the next component is cached.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
@@ -227,7 +227,7 @@ impl Wasm {
         Ok(())
     }
 
-    /// The component, and its compiled form.
+    /// Loads a component from the cache, and also returns its compiled code.
     fn cached(&self, path: &Path) -> Option<(Component, Bytes)> {
         let bytes = Bytes::from(fs::read(path).ok()?);
         let checksum = bytes.get(..CHECKSUM_BYTES)?;
@@ -259,36 +259,36 @@ impl std::fmt::Debug for Wasm {
     }
 }
 
-/// The engine of a node.
+/// Creates the engine that a node uses.
 pub(super) fn new_engine() -> Result<Engine, WasmError> {
     Engine::new(&config()).map_err(|error| WasmError::Engine(format!("{error:#}")))
 }
 
-/// An engine that generates the same code, on the calling thread only.
+/// Creates an engine that generates the same code, but compiles on the calling thread only.
 pub(super) fn single_threaded_engine() -> Result<Engine, WasmError> {
     Engine::new(config().parallel_compilation(false)).map_err(|error| WasmError::Engine(format!("{error:#}")))
 }
 
-/// Disables or fixes everything that could make a run differ between nodes.
+/// Returns the engine's settings. They disable or pin down everything that could differ between nodes.
 pub(super) fn config() -> Config {
     let mut config = Config::new();
     config
-        // Budgets are counted in fuel, which is the same on every machine.
+        // Budgets are measured in fuel, which does not depend on the hardware.
         .consume_fuel(true)
-        // The bits of a NaN depend on the processor, so all become the same.
+        // The bit pattern of a NaN otherwise depends on the CPU.
         .cranelift_nan_canonicalization(true)
-        // Relaxed SIMD may differ between processors. It is disabled, and would be deterministic otherwise.
+        // Relaxed SIMD can differ between CPUs. It is disabled, and would be deterministic if it were enabled.
         .relaxed_simd_deterministic(true)
         .wasm_relaxed_simd(false)
-        // Threads run in no deterministic order.
+        // Thread scheduling is not deterministic.
         .shared_memory(false)
         // Budgets and snapshots are designed for 32-bit memories, and 64-bit ones are slower.
         .wasm_memory64(false)
-        // Guests run one call at a time. Support for concurrency would make each call 50 % more expensive.
+        // Guests run one call at a time. Concurrency support would make each call 50% more expensive.
         .concurrency_support(false)
-        // Nodes with the same version and architecture end a recursion at the same depth.
+        // Nodes with the same version and architecture overflow the stack at the same depth.
         .max_wasm_stack(GUEST_STACK_BYTES)
-        // It is unused, but must be larger than the stack above.
+        // Unused, but wasmtime requires it to exceed the stack size above.
         .async_stack_size(GUEST_STACK_BYTES + (1 << 20))
         // A memory never moves, and its guard pages replace bounds checks.
         .memory_reservation(4 << 30)
@@ -302,27 +302,27 @@ pub(super) fn config() -> Config {
     config
 }
 
-/// Creates a folder to which no other user has access, also if it exists already: its files are executed.
-fn create_private(folder: &Path) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
-    let metadata = fs::metadata(folder)?;
+/// Creates a directory if necessary and denies other users access to it, because its files are executed.
+fn create_private(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    let metadata = fs::metadata(dir)?;
     if metadata.permissions().mode() & 0o777 == 0o700 {
         return Ok(());
     }
-    fs::set_permissions(folder, Permissions::from_mode(0o700)).or_else(|error| {
-        // Some file systems have no permissions, and a folder that an operator has prepared may have another owner.
-        tracing::warn!(path = %folder.display(), %error, "cannot deny other users access to the compiled components");
+    fs::set_permissions(dir, Permissions::from_mode(0o700)).or_else(|error| {
+        // Some file systems have no permissions, and a directory that an operator prepared can have another owner.
+        tracing::warn!(path = %dir.display(), %error, "cannot deny other users access to the compiled components");
         Ok(())
     })
 }
 
-/// Writes a file that either is complete or does not exist.
+/// Atomically writes compiled code, preceded by its checksum.
 fn write_checked(path: &Path, compiled: &[u8]) -> io::Result<()> {
-    // Other threads and processes may write the same component.
+    // Other threads and processes might write the same component.
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let temporary = path.with_extension(format!("{}-{number}.tmp", std::process::id()));
-    // The folder may have been deleted since the node started.
+    // The directory might have been deleted since the node started.
     path.parent().map_or(Ok(()), create_private)?;
     let written = File::create(&temporary).and_then(|mut file| {
         file.write_all(&Digest::of(compiled).0)?;
@@ -339,9 +339,9 @@ fn write_checked(path: &Path, compiled: &[u8]) -> io::Result<()> {
 #[allow(unsafe_code)]
 fn load_compiled(engine: &Engine, compiled: &[u8]) -> wasmtime::Result<Component> {
     // SAFETY: the bytes must come from an engine's compiler. Either they were compiled just now, in this process or by
-    // a child process that runs the program that the operator has configured; or they come from the node's own folder,
-    // to which only the node writes, and match the checksum from when they were written. They are in memory that nobody
-    // else changes.
+    // a child process that runs the program that the operator has configured; or they come from the node's own
+    // directory, to which only the node writes, and match the checksum from when they were written. They are in memory
+    // that nothing else modifies.
     unsafe { Component::deserialize(engine, compiled) }
 }
 

@@ -10,31 +10,32 @@ use crate::machine::Moment;
 use crate::service::Transaction;
 use crate::types::{ClusterId, Digest};
 
-/// Longest line of a guest's output, in bytes. The rest of the line is dropped.
+/// Maximum length of a line of guest output, in bytes. Longer lines are truncated.
 const MAX_LINE_BYTES: usize = 1024;
 
-/// Most lines of output that one call can log. Later ones are dropped.
+/// Maximum number of lines that one call can log. Later lines are dropped.
 const MAX_LINES_PER_CALL: usize = 100;
 
-/// How many of the last lines on standard error are added to a fault: a panic's location and message.
+/// How many trailing lines of standard error are added to a fault. They hold a panic's location and message.
 const MAX_STDERR_TAIL_LINES: usize = 4;
 
-/// How the messages of Go's panics and fatal errors begin. A long trace follows them.
+/// The prefixes of Go's panic and fatal error messages. A long stack trace follows them.
 const GO_MESSAGES: [&str; 2] = ["panic: ", "fatal error: "];
 
-/// The first value of the monotonic clock. Go's runtime fails if it is zero.
+/// The initial value of the monotonic clock. Go's runtime fails if it is zero.
 const MONOTONIC_START_NS: u64 = 1_000_000_000;
 
-/// How much the monotonic clock advances each time it is read, so that a program that waits by reading it ends.
+/// How far the monotonic clock advances on each read, so that a busy-wait loop terminates.
 const MONOTONIC_STEP_NS: u64 = 1_000;
 
-/// How much it advances from one index to the next, besides the time of the entries, which may be the same.
+/// How far the monotonic clock advances per log index, in addition to the entries' timestamps, which can be equal.
 const INDEX_STEP_NS: u64 = 1_000;
 
-/// Up to here the clock advances by a nanosecond each time it is read, so that the next call begins later.
+/// Within this time from the start of a call, each read advances the clock by only a nanosecond, so that it stays below
+/// the start of the next call.
 const FINE_READS_NS: u64 = 400;
 
-/// A query and a snapshot begin this much after the entry whose state they read.
+/// Queries and snapshots start this long after the entry whose state they read.
 const READ_START_NS: u64 = 500;
 
 /// The data of an instance's store.
@@ -42,21 +43,21 @@ const READ_START_NS: u64 = 500;
 pub(super) struct HostState {
     pub(super) limits: InstanceLimits,
     pub(super) timers: Timers,
-    /// What a call of a service reads and writes. None in instances of backends.
+    /// The transaction of a service's call. `None` for a backend.
     pub(super) transaction: Option<Transaction>,
-    /// Whether calls of WASI cost fuel. They do in services, and in backends from [`FeatureLevel::WASI_FUEL`] on. A
-    /// backend is not told the level before it has started or was restored, so until then they are free.
+    /// Whether WASI calls cost fuel. They do in services, and in backends from [`FeatureLevel::WASI_FUEL`] on. A
+    /// backend learns the level only after it has started or been restored, so until then they are free.
     pub(super) charges_for_wasi: bool,
-    /// Makes the random numbers of a call differ from those of others at the same entry.
+    /// Gives calls at the same entry different random numbers.
     random_salt: Vec<u8>,
     cluster: ClusterId,
     watched: WatchedInstance,
-    /// Whether the monotonic clock follows the time of entries. Otherwise it begins anew with each call, as it does in
-    /// clusters below [`FeatureLevel::CLOCKS`], and while an instance starts or is restored: replicas do that at
+    /// Whether the monotonic clock follows the entries' timestamps. Otherwise it restarts with each call. That is the
+    /// case below [`FeatureLevel::CLOCKS`], and while an instance starts or is restored, because replicas do that at
     /// different entries.
     follows_entries: bool,
-    /// The cluster's memory budget, in bytes. `None` in clusters below [`FeatureLevel::MEMORY_BUDGET`], where replicas
-    /// on nodes of earlier versions could not tell it.
+    /// The cluster's memory budget, in bytes. `None` below [`FeatureLevel::MEMORY_BUDGET`], because older nodes do not
+    /// pass it to the guest.
     memory_budget_bytes: Option<u64>,
     call: Call,
     stdout: LineBuffer,
@@ -80,7 +81,7 @@ impl Call {
         Self { at, started_ns, monotonic_ns: started_ns, random: None, logged_lines, stderr_tail }
     }
 
-    /// Keeps the last lines on standard error, or those from a message of Go on.
+    /// Keeps the last lines of standard error, or the first lines of a Go panic.
     fn keep(&mut self, line: String) {
         let is_message = |line: &String| GO_MESSAGES.iter().any(|start| line.starts_with(start));
         let tail = &mut self.stderr_tail;
@@ -115,7 +116,7 @@ impl HostState {
         }
     }
 
-    /// The data of an instance that runs one call of a service.
+    /// Creates the state for an instance that runs one call of a service.
     pub(super) fn for_call(
         cluster: ClusterId,
         limits: InstanceLimits,
@@ -134,8 +135,8 @@ impl HostState {
         self.memory_budget_bytes = (level >= FeatureLevel::MEMORY_BUDGET).then_some(memory_budget_bytes);
     }
 
-    /// The arguments of the program. From them a backend can tell when its state is too large, which must not depend on
-    /// the instance's own use of memory.
+    /// The program's arguments. They let a backend decide when its state is too large, a decision that must not depend
+    /// on the instance's own memory usage.
     pub(super) fn arguments(&self) -> Vec<String> {
         self.memory_budget_bytes.iter().map(|bytes| format!("--memory-bytes={bytes}")).collect()
     }
@@ -195,23 +196,23 @@ impl HostState {
         now
     }
 
-    /// A pollable that is ready when the monotonic clock reaches this time.
+    /// Returns a pollable that becomes ready when the monotonic clock reaches `at_ns`.
     pub(super) fn timer_at(&mut self, at_ns: u64) -> u32 {
         if self.follows_entries { self.timers.add(at_ns) } else { Timers::READY }
     }
 
-    /// A pollable that is ready when this time has passed.
+    /// Returns a pollable that becomes ready after `after_ns`.
     pub(super) fn timer_after(&mut self, after_ns: u64) -> u32 {
         self.timer_at(self.call.monotonic_ns.saturating_add(after_ns))
     }
 
-    /// Whether a pollable is ready. Time passes meanwhile, for programs that ask until it is.
+    /// Whether a pollable is ready. Each check advances the clock, so that a polling loop terminates.
     pub(super) fn is_ready(&mut self, pollable: u32) -> bool {
         pollable == Timers::READY || self.timers.at_ns(pollable) <= self.monotonic_ns()
     }
 
-    /// Returns the positions of the pollables that are ready. If none is, moves the monotonic clock on to the time of
-    /// the first: no replica really waits.
+    /// Returns the indices of the pollables that are ready. If none is, advances the monotonic clock to the earliest
+    /// deadline instead of sleeping.
     pub(super) fn wait(&mut self, pollables: &[u32]) -> Vec<u32> {
         let times = || pollables.iter().map(|pollable| self.timers.at_ns(*pollable));
         let now = self.call.monotonic_ns.max(times().min().unwrap_or(0));
@@ -237,7 +238,7 @@ impl HostState {
     }
 
     fn random(&mut self) -> &mut ChaCha12Rng {
-        // Each call of the component hashes the seed once.
+        // The seed is hashed at most once per call.
         let random = self.call.random.take().unwrap_or_else(|| {
             ChaCha12Rng::from_seed(self.seed(b"zraft random", self.call.at.index, &self.random_salt))
         });
@@ -249,18 +250,19 @@ impl HostState {
     }
 }
 
-/// The start of the monotonic clock in a call. It follows from the entry alone, and grows from entry to entry.
+/// The value of the monotonic clock at the start of a call. It depends only on the entry, and increases with each
+/// entry.
 fn start_ns(at: Moment, is_read: bool) -> u64 {
     let time_ns = at.time_ms.saturating_mul(1_000_000).saturating_add(at.index.saturating_mul(INDEX_STEP_NS));
     time_ns.saturating_add(MONOTONIC_START_NS).saturating_add(if is_read { READ_START_NS } else { 0 })
 }
 
-/// The times for which a guest waits. The limit on its handles bounds their number.
+/// The deadlines of a guest's pollables. The limit on handles bounds their number.
 #[derive(Debug, Default)]
 pub(super) struct Timers(Vec<Option<u64>>);
 
 impl Timers {
-    /// The pollable that is always ready. The others are the positions of their times, from 1.
+    /// The pollable that is always ready. Any other pollable is the index of its deadline plus one.
     pub(super) const READY: u32 = 0;
 
     fn add(&mut self, at_ns: u64) -> u32 {
@@ -272,7 +274,7 @@ impl Timers {
         free as u32 + 1
     }
 
-    /// The guest has dropped a pollable.
+    /// Frees the slot of a pollable that the guest has dropped.
     pub(super) fn remove(&mut self, pollable: u32) {
         if let Some(timer) = pollable.checked_sub(1).and_then(|position| self.0.get_mut(position as usize)) {
             *timer = None;
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_put_together_and_bounded() {
+    fn lines_are_assembled_and_bounded() {
         let mut lines = LineBuffer::default();
         assert!(lines.feed(b"one").is_empty());
         assert_eq!(lines.feed(b" two\r\nthree\n\xff"), ["one two", "three"]);
@@ -360,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_and_randomness_begin_anew_with_each_call() {
+    fn clocks_and_randomness_restart_with_each_call() {
         let mut guest = guest();
         let mut read = |index| {
             guest.begin("apply", Moment { index, time_ms: 0 });
@@ -372,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_monotonic_clock_grows_from_entry_to_entry_and_follows_from_them_alone() {
+    fn the_monotonic_clock_increases_with_each_entry_and_depends_only_on_it() {
         let mut guest = guest();
         guest.set_level(FeatureLevel::CLOCKS, 0);
         let mut read = |name, index, time_ms| {
@@ -387,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_moves_the_monotonic_clock_on() {
+    fn waiting_advances_the_monotonic_clock() {
         let mut guest = guest();
         let pollable = guest.timer_after(1_000_000);
         assert!(guest.is_ready(pollable) && guest.monotonic_ns() == MONOTONIC_START_NS, "as in earlier versions");
@@ -401,12 +403,12 @@ mod tests {
         assert!((1_000_000_000..1_001_000_000).contains(&(guest.monotonic_ns() - start)));
         assert_eq!(guest.wait(&[hour, Timers::READY]), [1], "there is no need to wait");
         guest.timers.remove(second);
-        assert_eq!(guest.timer_at(0), second, "the place is used again");
+        assert_eq!(guest.timer_at(0), second, "the slot is reused");
         assert!(guest.wait(&[]).is_empty());
     }
 
     #[test]
-    fn the_memory_budget_is_told_once_all_replicas_can_tell_it() {
+    fn the_memory_budget_is_passed_once_all_replicas_support_it() {
         let mut guest = guest();
         guest.set_level(FeatureLevel::UPGRADES, 7);
         assert_eq!(guest.arguments(), Vec::<String>::new());

@@ -16,23 +16,23 @@ const TYPES: &str = "zraft:backend/types";
 /// An import of a component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
-    /// Its name: an interface such as `wasi:cli/exit@0.2.6`, or an item outside of interfaces.
+    /// Its name: an interface such as `wasi:cli/exit@0.2.6`, or a top-level item.
     pub name: String,
     /// What zraft provides for it.
     pub given: ImportSupport,
-    /// Whether its results change with each entry, as those of clocks and random numbers do. A component that imports
-    /// such an interface gets one command for each call.
+    /// Whether its results change with each entry, as clocks and random numbers do. A backend that imports such an
+    /// interface receives one command per call.
     pub varies_by_entry: bool,
 }
 
-/// How far zraft supports an import.
+/// How well zraft supports an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImportSupport {
-    /// It is supported.
+    /// The import is fully supported.
     All,
-    /// It can be imported, but a call to it ends the instance.
+    /// The import links, but calling it traps.
     Traps,
-    /// It is not supported, so the component is refused. The list has the missing items; it is empty if all are
+    /// The import is not supported, so the component is rejected. Lists the missing items, or is empty if all are
     /// missing.
     Not(Vec<String>),
 }
@@ -48,7 +48,7 @@ impl Import {
     }
 }
 
-/// Links everything that zraft provides for a component of this contract. Also returns all its imports, sorted by name.
+/// Links everything that zraft provides for a component of this world. Also returns the imports, sorted by name.
 pub(super) fn link(
     engine: &Engine,
     component: &Component,
@@ -64,11 +64,11 @@ pub(super) fn link(
             }
             _ => Vec::new(),
         };
-        let given =
-            give(&mut linker, world, name, &items).map_err(|error| ComponentError::Host(format!("{error:#}")))?;
-        // Components that use files import the types of clocks too. Types alone reveal nothing.
+        let given = link_import(&mut linker, world, name, &items)
+            .map_err(|error| ComponentError::Host(format!("{error:#}")))?;
+        // Components that use files also import the clock types. Types alone reveal nothing.
         let has_functions = items.iter().any(|(_, ty)| matches!(ty, ComponentItem::ComponentFunc(_)));
-        // Each call of a service has its own instance, and sees no other.
+        // Each call of a service has its own instance, so it cannot observe batching.
         let varies_by_entry = world == World::Backend && has_functions && wasi::varies_by_entry(name);
         imports.push(Import { name: name.to_owned(), given, varies_by_entry });
     }
@@ -76,7 +76,7 @@ pub(super) fn link(
     Ok((linker, imports))
 }
 
-fn give(
+fn link_import(
     linker: &mut Linker<HostState>,
     world: World,
     name: &str,

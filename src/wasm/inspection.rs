@@ -1,4 +1,4 @@
-//! Inspects a file that is to become a backend, for `zraft backend inspect`.
+//! Inspects a component file, for `zraft component inspect`.
 
 use std::sync::Arc;
 use std::thread;
@@ -31,32 +31,32 @@ const PAGE_BYTES: u64 = 64 << 10;
 pub struct Inspection {
     /// The kind of the file, if it is WebAssembly.
     pub kind: Option<Kind>,
-    /// Its digest, which identifies the backend.
+    /// Its digest, which identifies the component.
     pub digest: Digest,
     /// Its size, in bytes.
     pub size_bytes: u64,
     /// The compiled component; `None` if it could not be compiled.
     pub compiled: Option<Compiled>,
-    /// Why a node would refuse it.
+    /// Why a node would reject it.
     pub refusal: Option<ComponentError>,
-    /// The functions of a service. `None` for backends of the first contract.
+    /// The functions of a service. `None` for a backend.
     pub interface: Option<Arc<Interface>>,
-    /// The first calls of an instance; `None` if a node would refuse the file.
+    /// The first calls of an instance; `None` if a node would reject the file.
     pub first_calls: Option<FirstCalls>,
 }
 
-/// A component, whether or not it fits the contract.
+/// A compiled component, whether or not it conforms to a contract.
 #[derive(Debug)]
 pub struct Compiled {
-    /// Its size, in bytes. For a core module, this is the size of the component that was made of it.
+    /// Its size, in bytes. For a core module, this is the size after conversion to a component.
     pub size_bytes: u64,
-    /// How long it took to compile on this machine, with all its processors.
+    /// How long it took to compile on this host, using all CPUs.
     pub compile_time: Duration,
     /// All its imports, sorted by name.
     pub imports: Vec<Import>,
     /// The names of all its exports.
     pub exports: Vec<String>,
-    /// Its initial memories and tables. Unknown for a component that imports modules, which a node refuses.
+    /// Its initial memories and tables. Unknown for a component that imports modules, which a node rejects.
     pub parts: Option<InitialResources>,
 }
 
@@ -86,12 +86,12 @@ pub struct FirstCalls {
     pub failure: Option<StartError>,
 }
 
-/// The resources that a call has used.
+/// The resources that a call used.
 #[derive(Clone, Copy, Debug)]
 pub struct CallUse {
     /// The name of the call. `start` stands for the code that runs before any function of the contract.
     pub call: &'static str,
-    /// The fuel that it has used.
+    /// The fuel that it used.
     pub fuel: u64,
     /// The fuel that it was given.
     pub fuel_budget: u64,
@@ -100,10 +100,10 @@ pub struct CallUse {
 }
 
 impl Inspection {
-    /// Inspects a file: compiles it, creates a backend with `config`, and makes its first calls within `budgets`.
+    /// Inspects a file: compiles it, creates an instance with `config`, and runs its first calls within `budgets`.
     ///
     /// # Errors
-    /// [`WasmError`] if this machine cannot run the engine. Problems of the file are in [`Self::refusal`].
+    /// Fails if this host cannot run the engine. Problems with the file are reported in [`Self::refusal`].
     pub fn of(bytes: &[u8], config: &[u8], budgets: Budgets) -> Result<Self, WasmError> {
         let engine = new_engine()?;
         let mut inspection = Self {
@@ -164,15 +164,16 @@ impl Inspection {
                 WasmBackend::new(engine, component, self.digest, Watchdog::default()).map(WasmComponent::Backend)
             }
             World::Service => {
-                let described = (self.digest, Arc::new(interface_of(bytes)?));
-                WasmService::new(engine, &component, described, None, Watchdog::default()).map(WasmComponent::Service)
+                let interface = Arc::new(interface_of(bytes)?);
+                WasmService::new(engine, &component, self.digest, interface, None, Watchdog::default())
+                    .map(WasmComponent::Service)
             }
         }
     }
 }
 
 impl FirstCalls {
-    /// Makes calls on a thread with a stack for them.
+    /// Runs `calls` on a thread whose stack is large enough for guests.
     fn of(calls: impl FnOnce(&mut Self) -> Result<(), StartError> + Send) -> Result<Self, WasmError> {
         thread::scope(|scope| {
             let run = || {
@@ -188,11 +189,11 @@ impl FirstCalls {
 
     fn run(&mut self, factory: &WasmFactory, config: &[u8]) -> Result<(), StartError> {
         let mut instance = factory.start(Moment::default(), Budget::Configured)?;
-        self.note("start", &instance);
+        self.record("start", &instance);
         instance.init(Moment::default(), config)?;
-        self.note("init", &instance);
+        self.record("init", &instance);
         self.version = Some(instance.version()?);
-        self.note("version", &instance);
+        self.record("version", &instance);
         let mut snapshot_bytes = 0;
         let written = instance.snapshot(Moment::default(), CHUNK_BYTES, &mut |chunk| {
             snapshot_bytes += chunk.len() as u64;
@@ -205,7 +206,7 @@ impl FirstCalls {
         })
     }
 
-    fn note(&mut self, call: &'static str, instance: &Instance) {
+    fn record(&mut self, call: &'static str, instance: &Instance) {
         let (fuel, fuel_budget) = instance.last_fuel();
         self.calls.push(CallUse { call, fuel, fuel_budget, memory_bytes: instance.memory_bytes() });
     }

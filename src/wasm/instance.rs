@@ -1,4 +1,4 @@
-//! A running instance of a component: the calls into it, and how their failures are classified.
+//! A running instance of a backend, and the factory that creates it.
 
 use std::sync::Arc;
 
@@ -22,48 +22,48 @@ use crate::machine::{
 use crate::settings::Budgets;
 use crate::types::ClusterId;
 
-/// Most bytes of commands in one call into a guest, unless a single command is larger. They are copied into the guest's
-/// memory, whose budget must have room for them besides the state.
+/// Maximum total size of the commands in one call into a guest, in bytes, unless a single command is larger. They are
+/// copied into the guest's memory, so its budget must have room for them in addition to the state.
 pub const MAX_BATCH_BYTES: usize = 1 << 20;
 
-/// Most commands in one call into a guest. A batch of more than a few hundred is no faster.
+/// Maximum number of commands in one call into a guest. Batches of more than a few hundred are no faster.
 pub const MAX_BATCH_COMMANDS: usize = 1024;
 
-/// Most bytes that a guest may return for one command, query or chunk.
+/// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
-/// Most bytes that a guest may return from one call.
+/// Maximum size of what a guest returns from one call, in bytes.
 const MAX_RETURN_BYTES_PER_CALL: usize = 256 << 20;
 
-/// Longest message of a fault, in bytes. It is written to the log and sent to a client.
+/// Maximum length of a fault message, in bytes. The message is written to the log and sent to a client.
 const MAX_FAULT_MESSAGE_BYTES: usize = 1024;
 
-/// The size of the pieces by which the fuel for reading or writing a whole state is calculated.
+/// A call that reads or writes the whole state gets the fuel of one chunk for each piece of this size.
 const STATE_PIECE_BYTES: u64 = 256 << 10;
 
-/// A snapshot may be this many times as large as the linear memory in use. A longer one is considered endless, and
+/// Maximum ratio of a snapshot's size to the linear memory in use. A larger snapshot is assumed to be endless, and
 /// would fill the disk.
 const MAX_SNAPSHOT_PER_MEMORY: u64 = 16;
 
-/// The memory that a command takes in a guest besides its data.
+/// The memory that a command takes in a guest, in addition to its data.
 const COMMAND_OVERHEAD_BYTES: usize = 64;
 
-/// The factors for fuel and memory within the relaxed budget, which applies to entries that another replica has
+/// The fuel and memory multipliers of the relaxed budget, which is used for entries that another replica has already
 /// applied.
 const RELAXED_FUEL: u64 = 10;
 const RELAXED_MEMORY: u64 = 4;
 
-/// The factor for the memory of a leader's instance that repeats entries. It leaves other replicas a margin up to
+/// The memory multiplier for a leader that applies entries again. It leaves other replicas a margin up to
 /// [`RELAXED_MEMORY`].
 const REPEATED_MEMORY: u64 = 2;
 
-/// How much more memory a restored instance may get than its state took, so that it can run commands that delete data.
+/// The headroom that a restored instance gets beyond its state, so that it can run commands that delete data.
 const ROOM_AFTER_RESTORE_BYTES: u64 = 2 * MAX_BATCH_BYTES as u64;
 
-/// A restored instance may exceed its budget for that, by this share at most: a quarter.
+/// This headroom can exceed the budget by at most `1 / EXCESS_SHARE` of the budget.
 const EXCESS_SHARE: u64 = 4;
 
-/// Makes instances of a component for one cluster.
+/// Creates instances of a backend for one cluster.
 #[derive(Clone)]
 pub struct WasmFactory {
     pre: BackendPre<HostState>,
@@ -86,18 +86,18 @@ impl WasmFactory {
         Self { pre, watchdog, one_by_one, cluster, budgets, meter: None, timers: None }
     }
 
-    /// Has the instances act at certain times, if the component can.
+    /// Enables timers, if the component exports them.
     pub(super) fn with_timers(self, timers: Option<TimerExports>) -> Self {
         Self { timers, ..self }
     }
 
-    /// Has a meter record the calls of the instances.
+    /// Records the calls of all instances in `meter`.
     #[must_use]
     pub fn metered(self, meter: Arc<Meter>) -> Self {
         Self { meter: Some(meter), ..self }
     }
 
-    /// An instance that has only run its start functions.
+    /// Creates an instance and runs only its start functions.
     pub(super) fn start(&self, at: Moment, budget: Budget) -> Result<Instance, Fault> {
         let limits = InstanceLimits::new(memory_bytes(&self.budgets, budget));
         let mut store = Store::new(self.pre.engine(), HostState::new(self.cluster, limits, self.watchdog.watch()));
@@ -121,7 +121,7 @@ impl WasmFactory {
                     deadline_ms: None,
                 })
             }
-            // If there was neither a trap nor a denied growth, the engine or the system has failed.
+            // Any error other than a trap or a denied growth is a failure of the engine or the system.
             Err(error) => Err(fault(&mut store, &error, Fault::Host)),
         }
     }
@@ -154,7 +154,7 @@ impl BackendFactory for WasmFactory {
         origin: &Origin,
         chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
     ) -> Result<Box<dyn Backend>, StartError> {
-        // Another replica had this state, perhaps within the relaxed budget.
+        // Another replica held this state, possibly under the relaxed budget.
         let mut instance = self.start(at, Budget::Relaxed)?;
         let fuel = fuel(self.budgets.chunk_fuel, Budget::Relaxed);
         let writer = instance.begin_restore(at, origin)?.map_err(StartError::Refused)?;
@@ -166,7 +166,7 @@ impl BackendFactory for WasmFactory {
             })?;
             accepted.map_err(StartError::Refused)?;
         }
-        // The last call may decode the whole state.
+        // The last call might decode the whole state.
         let fuel = whole_state_fuel(fuel, total_bytes);
         let finished = instance
             .call("restore", at, fuel, 1, |machine, store| machine.snapshot_writer().call_finish(store, writer))?;
@@ -177,24 +177,25 @@ impl BackendFactory for WasmFactory {
     }
 }
 
-/// An instance of a component.
+/// An instance of a backend.
 pub(super) struct Instance {
     store: Store<HostState>,
     exports: Exports,
     budgets: Budgets,
-    /// The budget of commands and ends of sessions.
+    /// The budget for commands and session expiry.
     budget: Budget,
     /// The memory that the instance had when its state was restored.
     restored_bytes: Option<u64>,
-    /// Whether the guest can see the current entry other than in the command. Then a batch holds one command.
+    /// Whether the guest can observe the current entry through clocks or random numbers. If so, batches hold one
+    /// command.
     one_by_one: bool,
     /// The fuel that the last call was given.
     fuel_given: u64,
     meter: Option<Arc<Meter>>,
     is_dead: bool,
-    /// None if the component has no timers.
+    /// `None` if the component has no timers.
     timers: Option<Timers>,
-    /// When something is due next, as of the last call that may have changed it.
+    /// The component's next deadline, as of the last call that could have changed it.
     deadline_ms: Option<u64>,
 }
 
@@ -207,7 +208,7 @@ impl Instance {
         Ok(self.update_deadline(at)?)
     }
 
-    /// Asks the component when something is due next.
+    /// Asks the component for its next deadline.
     fn update_deadline(&mut self, at: Moment) -> Result<(), Fault> {
         let Some(timers) = self.timers else { return Ok(()) };
         let fuel = fuel(self.budgets.apply_fuel, self.budget);
@@ -215,7 +216,7 @@ impl Instance {
         Ok(())
     }
 
-    /// The fuel that the last call has used, and the fuel that it was given.
+    /// Returns the fuel that the last call used, and the fuel that it was given.
     pub(super) fn last_fuel(&self) -> (u64, u64) {
         let left = self.store.get_fuel().expect("the engine counts fuel");
         (self.fuel_given.saturating_sub(left), self.fuel_given)
@@ -226,15 +227,15 @@ impl Instance {
         self.store.data().limits.memory_bytes()
     }
 
-    /// Most linear memory for commands, in bytes.
+    /// The limit on linear memory while commands run, in bytes.
     fn max_memory_bytes(&self, budget: Budget) -> u64 {
         let budget_bytes = memory_bytes(&self.budgets, budget);
         let with_room = self.restored_bytes.map_or(0, |restored| restored + ROOM_AFTER_RESTORE_BYTES);
         budget_bytes.max(with_room.min(budget_bytes + budget_bytes / EXCESS_SHARE))
     }
 
-    /// Calls the guest. `answers` is the number of commands, queries or chunks that the call answers. It determines how
-    /// much the call may return.
+    /// Calls the guest. `answers` is the number of commands, queries or chunks that the call answers, which determines
+    /// how much data it may return.
     fn call<R>(
         &mut self,
         name: &'static str,
@@ -251,7 +252,7 @@ impl Instance {
         self.fuel_given = fuel;
         let result = run(self.exports.zraft_backend_machine(), &mut self.store);
         if let Some(meter) = &self.meter {
-            meter.note(Usage::of(name, self.last_fuel().0, self.memory_bytes()));
+            meter.record(Usage::of(name, self.last_fuel().0, self.memory_bytes()));
         }
         match result {
             Ok(value) => {
@@ -260,13 +261,14 @@ impl Instance {
             }
             Err(error) => {
                 self.is_dead = true;
-                // The returned value was invalid: bad pointers, text that is not UTF-8, or too much data.
+                // Any other error means that the return value was invalid: a bad pointer, invalid UTF-8, or too much
+                // data.
                 Err(fault(&mut self.store, &error, broken))
             }
         }
     }
 
-    /// The call returned values that break the contract.
+    /// Kills the instance because it returned values that violate the contract.
     fn fail_broken_contract(&mut self, message: String) -> Fault {
         self.is_dead = true;
         broken(message)
@@ -366,12 +368,12 @@ impl Backend for Instance {
         let chunk_fuel = fuel(self.budgets.chunk_fuel, budget);
         let whole_fuel = whole_state_fuel(chunk_fuel, self.memory_bytes());
         let reader = self.call("snapshot", at, whole_fuel, 1, |machine, store| machine.call_snapshot(store))?;
-        Ok(Box::new(Reading { instance: self, at, chunk_fuel, reader, total_bytes: 0 }))
+        Ok(Box::new(InstanceReader { instance: self, at, chunk_fuel, reader, total_bytes: 0 }))
     }
 }
 
 /// A reader of an instance's state.
-struct Reading<'a> {
+struct InstanceReader<'a> {
     instance: &'a mut Instance,
     at: Moment,
     chunk_fuel: u64,
@@ -379,9 +381,9 @@ struct Reading<'a> {
     total_bytes: u64,
 }
 
-impl StateReader for Reading<'_> {
-    /// Checks each chunk against the contract. With empty chunks reading might never end, and long ones would exceed
-    /// the bound.
+impl StateReader for InstanceReader<'_> {
+    /// Checks each chunk against the contract. Empty chunks could continue forever, and long ones would exceed
+    /// `max_bytes`.
     fn next_chunk(&mut self, max_bytes: u32) -> Result<Option<Bytes>, Fault> {
         let memory_bytes = self.instance.memory_bytes();
         let (fuel, reader) = (whole_state_fuel(self.chunk_fuel, memory_bytes), self.reader);
@@ -408,7 +410,7 @@ impl StateReader for Reading<'_> {
     }
 }
 
-/// The fuel of a call, from the configured value.
+/// Scales the configured fuel of a call by the budget.
 fn fuel(configured: u64, budget: Budget) -> u64 {
     match budget {
         Budget::Configured | Budget::Repeated => configured,
@@ -417,7 +419,7 @@ fn fuel(configured: u64, budget: Budget) -> u64 {
     }
 }
 
-/// Most linear memory, in bytes.
+/// The limit on linear memory under a budget, in bytes.
 fn memory_bytes(budgets: &Budgets, budget: Budget) -> u64 {
     match budget {
         Budget::Configured => budgets.memory_bytes,
@@ -442,7 +444,7 @@ fn batch_len(commands: &[BackendCommand]) -> usize {
     commands.iter().take(MAX_BATCH_COMMANDS).take_while(fits).count().max(1)
 }
 
-/// The fuel of a call that may process the whole state.
+/// The fuel for a call that might process the whole state.
 fn whole_state_fuel(chunk_fuel: u64, state_bytes: u64) -> u64 {
     chunk_fuel.saturating_mul(1 + state_bytes / STATE_PIECE_BYTES)
 }
@@ -494,7 +496,7 @@ pub(super) fn broken(message: String) -> Fault {
     Fault::Guest { kind: GuestFault::BrokenContract, message: shorten(message) }
 }
 
-/// A panic's message on standard error says more than the trap that follows it.
+/// Appends the guest's standard error, because a panic message says more than the trap that follows it.
 fn explain(what: String, stderr_tail: &[String]) -> String {
     if stderr_tail.is_empty() { what } else { format!("{what}: {}", stderr_tail.join(" ")) }
 }

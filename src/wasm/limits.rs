@@ -1,43 +1,43 @@
-//! Limits on the memory, tables and handles of an instance.
+//! Limits on the size of a component, and on the memory, tables and handles of an instance.
 
 use wasmtime::ResourceLimiter;
 
-/// Most elements of all tables of an instance together, which take 8 MiB. Compiled programs need a few thousand.
+/// Maximum number of elements in all tables of an instance, which take 8 MiB. Compiled programs need a few thousand.
 pub(super) const MAX_TABLE_ELEMENTS: u64 = 1 << 20;
 
-/// Most linear memories of an instance. Each takes 4 GiB of address space.
+/// Maximum number of linear memories in an instance. Each takes 4 GiB of address space.
 pub const MAX_MEMORIES: usize = 8;
 
-/// Most tables of an instance.
+/// Maximum number of tables in an instance.
 pub const MAX_TABLES: usize = 64;
 
-/// Most core instances of a component's instance. Python's need about twenty.
+/// Maximum number of core instances in a component instance. Python needs about twenty.
 const MAX_CORE_INSTANCES: usize = 256;
 
-/// Most handles to resources that an instance may hold.
+/// Maximum number of resource handles that an instance can hold.
 pub(super) const MAX_HANDLES: usize = 1000;
 
-/// Who denied the growth of a memory or a table.
+/// Why a memory or a table could not grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GrowthDenied {
-    /// The budget: the guest asked for too much.
+    /// The guest asked for more than its budget.
     Budget,
-    /// The component itself: the guest asked for more than its memory or table was declared with.
+    /// The guest asked for more than the declared maximum of its memory or table.
     Component,
-    /// The operating system: this node has too little memory.
+    /// The operating system is out of memory.
     Host,
 }
 
 /// Counts the resources of an instance and denies growth beyond its budget.
 ///
-/// A denied growth ends the call. WebAssembly would report it to the guest instead, but then the guest could react in a
-/// way that depends on its allocator's history, which differs between replicas.
+/// A denied growth ends the call. WebAssembly would normally report it to the guest, but the guest's reaction could
+/// depend on its allocator's history, which differs between replicas.
 #[derive(Debug)]
 pub(super) struct InstanceLimits {
     memory_budget_bytes: u64,
     memory_bytes: u64,
     table_elements: u64,
-    /// Takes the place of a table's declared maximum if it is lower.
+    /// Caps the declared maximum of each table.
     table_maximum: usize,
     denial: Option<GrowthDenied>,
 }
@@ -52,7 +52,7 @@ impl InstanceLimits {
         Self { table_maximum, ..self }
     }
 
-    /// Sets the limit of linear memory, in bytes. Memory that the instance has already stays.
+    /// Sets the limit on linear memory, in bytes. The instance keeps the memory that it already has.
     pub(super) fn set_memory_budget(&mut self, bytes: u64) {
         self.memory_budget_bytes = bytes;
     }
@@ -62,7 +62,7 @@ impl InstanceLimits {
         self.memory_bytes
     }
 
-    /// Who denied growth, if that ended the call.
+    /// Why growth was denied, if that ended the call.
     pub(super) fn denial(&self) -> Option<GrowthDenied> {
         self.denial
     }

@@ -1,23 +1,23 @@
-//! Records the resources that calls use, so that authors can choose budgets and operators see who computes much.
+//! Records the resources that calls use, so that authors can choose budgets and operators can find expensive clusters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Records the highest use of each resource, and the fuel of all calls.
+/// Records the peak usage of each resource, and the total fuel of all calls.
 #[derive(Debug, Default)]
 pub struct Meter {
-    most: Mutex<Usage>,
+    peak: Mutex<Usage>,
     total_fuel: AtomicU64,
 }
 
-/// The highest use of a call, in the units of [`Budgets`](crate::settings::Budgets).
+/// The peak usage of a call, in the units of [`Budgets`](crate::settings::Budgets).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Fuel of a batch of commands, of the end of a session, or of timers.
+    /// Fuel for a batch of commands, a session expiry, or timers.
     pub apply_fuel: u64,
-    /// Fuel of a query.
+    /// Fuel for a query.
     pub query_fuel: u64,
-    /// Fuel of a call that starts an instance, or reads or writes a part of a snapshot.
+    /// Fuel for a call that starts an instance, or reads or writes a chunk of a snapshot.
     pub chunk_fuel: u64,
     /// Linear memory of an instance, in bytes.
     pub memory_bytes: u64,
@@ -35,7 +35,7 @@ impl Usage {
         }
     }
 
-    /// The use of one call.
+    /// The usage of one call.
     pub(super) fn of(call: &str, fuel: u64, memory_bytes: u64) -> Self {
         let usage = Self { memory_bytes, ..Self::default() };
         match call {
@@ -47,9 +47,9 @@ impl Usage {
 }
 
 impl Meter {
-    /// Returns the highest use since the last call of this function.
+    /// Returns the peak usage, and resets it.
     pub fn take(&self) -> Usage {
-        std::mem::take(&mut self.most.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.peak.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the fuel that all calls have used so far.
@@ -57,10 +57,10 @@ impl Meter {
         self.total_fuel.load(Ordering::Relaxed)
     }
 
-    pub(super) fn note(&self, usage: Usage) {
-        // Of one call, all but one are zero.
+    pub(super) fn record(&self, usage: Usage) {
+        // For a single call, only one of these is nonzero.
         self.total_fuel.fetch_add(usage.apply_fuel + usage.query_fuel + usage.chunk_fuel, Ordering::Relaxed);
-        let mut most = self.most.lock().unwrap_or_else(PoisonError::into_inner);
-        *most = most.max(usage);
+        let mut peak = self.peak.lock().unwrap_or_else(PoisonError::into_inner);
+        *peak = peak.max(usage);
     }
 }

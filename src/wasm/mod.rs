@@ -1,17 +1,18 @@
-//! Runs WebAssembly components as [`Backend`](crate::machine::Backend)s, and the functions of
-//! [services](crate::service). Only this module knows wasmtime.
+//! Runs WebAssembly components: [backends](crate::machine::Backend) and [services](crate::service). No other module
+//! depends on wasmtime.
 //!
-//! - [`Wasm`] is the engine, one for each node. It compiles components deterministically and caches the result on disk.
-//! - [`Compiler`] says which process compiles: for a node, a child process with limits.
-//! - [`WasmBackend`] is a compiled component that fits the contract `wit/zraft.wit`.
-//! - [`WasmFactory`] makes instances of it for one cluster, within that cluster's budgets.
-//! - [`WasmService`] is a compiled component that fits the contract `wit/service.wit`.
+//! - [`Wasm`] is a node's engine. It compiles components deterministically and caches the result on disk.
+//! - [`Compiler`] selects the process that compiles. A node uses a child process with limits.
+//! - [`WasmComponent`] is a compiled component of either kind.
+//! - [`WasmBackend`] is a compiled component that conforms to `wit/zraft.wit`.
+//! - [`WasmFactory`] creates instances of a backend for one cluster, within that cluster's budgets.
+//! - [`WasmService`] is a compiled component that conforms to `wit/service.wit`.
 //!
-//! Besides its contract, a component sees a small WASI 0.2 (`wasi`). Its clocks and random numbers follow from the
-//! cluster and the entry being applied, so they are the same on every replica.
+//! In addition to its contract, a component can import a subset of WASI 0.2 (`wasi`). Clocks and random numbers are
+//! derived from the cluster and the entry being applied, so they are the same on every replica.
 //!
-//! Threads that call guests need a stack of at least [`GUEST_THREAD_STACK_BYTES`]. On a smaller one, a guest that
-//! recurses deeply overflows the thread's stack before its own limit, which ends the process.
+//! Threads that call guests need a stack of at least [`GUEST_THREAD_STACK_BYTES`]. On a smaller one, deep recursion
+//! overflows the thread's stack before it reaches the guest's limit, which aborts the process.
 
 mod compiler;
 mod component;

@@ -1,8 +1,8 @@
-//! Checks at the start of a node whether the engine can run on this machine.
+//! Checks at startup that the engine can run on this host.
 //!
 //! Each linear memory reserves 4 GiB of address space, and compiled code must be executable. Limits on both are common
-//! (`ulimit -v`, systemd's `MemoryDenyWriteExecute`), and would otherwise only show when the first component starts or
-//! the first query arrives.
+//! (`ulimit -v`, systemd's `MemoryDenyWriteExecute`), and would otherwise go unnoticed until the first component starts
+//! or the first query arrives.
 
 use rustix::process::{Resource, getrlimit};
 use wasmtime::{Engine, Instance, Module, Store};
@@ -16,10 +16,10 @@ const MODULE: &[u8] =
 /// The address space of an instance: its memory and the guard pages.
 const INSTANCE_BYTES: u64 = (4 << 30) + (64 << 20);
 
-/// The least address space of a node besides instances: its threads, its database and compiled code.
+/// The address space that a node needs apart from instances: for its threads, its database and compiled code.
 const NODE_BYTES: u64 = 2 << 30;
 
-/// Creates this many instances at a time, and executes code in each.
+/// Keeps `instances` instances alive at once, and executes code in each.
 pub(super) fn run(engine: &Engine, instances: u32) -> Result<(), WasmError> {
     let module = Module::new(engine, MODULE).map_err(|error| WasmError::Code(format!("{error:#}")))?;
     let mut running = Vec::new();

@@ -1,6 +1,6 @@
-//! The optional interface `timers` of a backend, by which something happens at certain times.
+//! The optional `timers` interface, which lets a backend schedule work.
 //!
-//! It is found by name. The generated bindings know the world `backend` alone, which stays as it is.
+//! It is looked up by name, because the generated bindings cover only the `backend` world, which must not change.
 
 use wasmtime::Store;
 use wasmtime::component::types::ComponentItem;
@@ -10,13 +10,13 @@ use super::component::{ComponentError, TypeCheck, check_type};
 use super::host_state::HostState;
 use crate::machine::Moment;
 
-/// The interface.
+/// The name of the interface.
 const TIMERS: &str = "zraft:backend/timers@0.1.0";
 
 type Next = TypedFunc<(), (Option<u64>,)>;
 type Due = TypedFunc<(u64, u64), (Vec<Vec<u8>>,)>;
 
-/// The functions of the interface in a component that has it.
+/// The locations of the interface's functions in a component.
 #[derive(Clone, Copy)]
 pub(super) struct TimerExports {
     next: ComponentExportIndex,
@@ -43,7 +43,7 @@ impl TimerExports {
         Ok(Some(Self { next, due }))
     }
 
-    /// The functions of an instance of the component.
+    /// Looks up the functions in an instance of the component.
     pub(super) fn load(&self, store: &mut Store<HostState>, instance: &Instance) -> wasmtime::Result<Timers> {
         let next = instance.get_typed_func(&mut *store, self.next)?;
         Ok(Timers { next, due: instance.get_typed_func(&mut *store, self.due)? })
@@ -58,12 +58,12 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// When something is due next.
+    /// Returns the next deadline.
     pub(super) fn next(self, store: &mut Store<HostState>) -> wasmtime::Result<Option<u64>> {
         self.next.call(store, ()).map(|(next_ms,)| next_ms)
     }
 
-    /// Does what is due, and returns the changed keys.
+    /// Runs the work that is due, and returns the changed keys.
     pub(super) fn due(self, store: &mut Store<HostState>, at: Moment) -> wasmtime::Result<Vec<Vec<u8>>> {
         self.due.call(store, (at.index, at.time_ms)).map(|(keys,)| keys)
     }

@@ -1,10 +1,10 @@
-//! A small, deterministic WASI 0.2: what a component sees follows from the cluster and the call.
+//! A deterministic subset of WASI 0.2. Everything that a component observes is derived from the cluster and the call.
 //!
 //! Clocks, random numbers, output, arguments and an empty environment work. Files and sockets can be imported, because
 //! the runtimes of some languages do so, but their functions trap. Other interfaces are not supported.
 //!
-//! Each call costs fuel, or a loop of them would be as good as free. The costs are the same on every replica, so a change
-//! of them needs a new feature level. Below [`FeatureLevel::WASI_FUEL`] calls are free.
+//! Each call costs fuel; otherwise a loop of calls would be nearly free. The costs must be the same on every replica,
+//! so changing them requires a new feature level. Below [`FeatureLevel::WASI_FUEL`], calls are free.
 //!
 //! [`FeatureLevel::WASI_FUEL`]: crate::feature_level::FeatureLevel::WASI_FUEL
 
@@ -14,12 +14,12 @@ use wasmtime::{AsContextMut, StoreContextMut, Trap};
 
 use super::host_state::{HostState, Timers};
 
-/// A call that a backend must not make. It ends the instance.
+/// A call that a component must not make. It kills the instance.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Forbidden(pub(super) String);
 
-/// How far an interface is supported.
+/// How well an interface is supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Support {
     /// Its functions work.
@@ -63,7 +63,7 @@ const TRAPPING: &[&str] = &[
     "wasi:sockets/udp-create-socket",
 ];
 
-/// How far an interface is supported, by its full name such as `wasi:cli/exit@0.2.6`; `None` if it is not.
+/// Looks up an interface by its full name, such as `wasi:cli/exit@0.2.6`. `None` if it is not supported.
 pub(super) fn support(interface: &str) -> Option<Support> {
     let (name, version) = interface.split_once('@')?;
     // Later versions 0.2.x only add items.
@@ -117,8 +117,8 @@ fn trap(linker: &mut LinkerInstance<'_, HostState>, interface: &str, item: &str)
     linker.func_new(item, move |_, _, _, _| Err(Forbidden(message.clone()).into()))
 }
 
-/// The resources of the supported interfaces. They have no state, so a representation only tells the two output streams
-/// apart.
+/// Declares the resource types of the supported interfaces. A resource's representation only identifies an output
+/// stream or a pollable.
 macro_rules! resources {
     ($($type:ident = $name:literal,)*) => {
         $(enum $type {})*
@@ -172,19 +172,19 @@ struct Datetime {
     nanoseconds: u32,
 }
 
-/// Most bytes of one write, and of one request for random bytes.
+/// Maximum size of one write, and of one request for random bytes.
 const MAX_CHUNK_BYTES: u64 = 64 << 10;
 
 /// Fuel for a call, which takes about 0.1 µs.
 const CALL_FUEL: u64 = 100;
 
-/// Fuel for what takes longer: a seed is hashed, and a timer gets the first free place.
+/// Fuel for slower calls, which hash a seed or search for a free timer slot.
 const SLOW_CALL_FUEL: u64 = 1_000;
 
 /// Fuel for each random byte.
 const RANDOM_BYTE_FUEL: u64 = 1;
 
-/// Fuel for each byte of output. Each may be a line of its own.
+/// Fuel for each byte of output. In the worst case, each byte is a log line.
 const OUTPUT_BYTE_FUEL: u64 = 10;
 
 /// The resolution of both clocks.
@@ -193,7 +193,7 @@ const MILLISECOND_NS: u32 = 1_000_000;
 type Context<'a> = StoreContextMut<'a, HostState>;
 type Written = (Result<(), StreamError>,);
 
-/// Takes fuel from the call. Ends it if it has less.
+/// Deducts fuel from the current call, and traps if there is not enough.
 pub(super) fn charge(context: &mut Context<'_>, fuel: u64) -> wasmtime::Result<()> {
     let mut store = context.as_context_mut();
     let left = store.get_fuel()?.checked_sub(fuel);
@@ -201,12 +201,12 @@ pub(super) fn charge(context: &mut Context<'_>, fuel: u64) -> wasmtime::Result<(
     if left.is_some() { Ok(()) } else { Err(Trap::OutOfFuel.into()) }
 }
 
-/// The same for WASI.
+/// Deducts fuel for a WASI call, unless such calls are free.
 fn charge_wasi(context: &mut Context<'_>, fuel: u64) -> wasmtime::Result<()> {
     if context.data().charges_for_wasi { charge(context, fuel) } else { Ok(()) }
 }
 
-/// Links a function, each call of which costs [`CALL_FUEL`].
+/// Links a function that costs [`CALL_FUEL`] per call.
 fn link<Params, Return>(
     linker: &mut LinkerInstance<'_, HostState>,
     item: &str,
@@ -243,10 +243,10 @@ fn define_environment(linker: &mut LinkerInstance<'_, HostState>, item: &str) ->
         "get-stdout" => link(linker, item, |_, (): ()| Ok((Resource::<OutputStream>::new_own(STDOUT),)))?,
         "get-stderr" => link(linker, item, |_, (): ()| Ok((Resource::<OutputStream>::new_own(STDERR),)))?,
         "get-terminal-stdin" => link(linker, item, |_, (): ()| Ok((None::<Resource<TerminalInput>>,)))?,
-        // C programs keep lines in a buffer unless they are for a terminal. They would come into the log with a later
-        // entry's index, or never.
+        // C programs fully buffer their output unless it goes to a terminal. Lines would then be logged with the index
+        // of a later entry, or never.
         "get-terminal-stdout" => link(linker, item, |_, (): ()| Ok((Some(Resource::<TerminalOutput>::new_own(0)),)))?,
-        // Nobody buffers this one, and to a terminal some programs write colors.
+        // Standard error is unbuffered anyway, and some programs would write color codes to a terminal.
         "get-terminal-stderr" => link(linker, item, |_, (): ()| Ok((None::<Resource<TerminalOutput>>,)))?,
         "exit" => link(linker, item, |_, (status,): (Result<(), ()>,)| -> wasmtime::Result<()> {
             let outcome = if status.is_ok() { "success" } else { "failure" };
@@ -310,7 +310,7 @@ fn define_output(linker: &mut LinkerInstance<'_, HostState>, item: &str) -> wasm
     Ok(true)
 }
 
-/// A pollable that is always ready. Those of clocks are ready once the monotonic clock has reached their time.
+/// Returns a pollable that is always ready. Only the pollables of clocks have a deadline.
 fn ready() -> Resource<Pollable> {
     Resource::new_own(Timers::READY)
 }
@@ -342,8 +342,10 @@ fn define_poll(linker: &mut LinkerInstance<'_, HostState>, item: &str) -> wasmti
 fn define_clock(linker: &mut LinkerInstance<'_, HostState>, interface: &str, item: &str) -> wasmtime::Result<bool> {
     match (interface, item) {
         ("wasi:clocks/wall-clock", "now") => link(linker, item, |mut context: Context<'_>, (): ()| {
-            // The answer to a query of a service depends on the time from here on.
-            context.data_mut().transaction.iter_mut().for_each(|call| _ = call.now_ms());
+            // Marks the answer to a service's query as dependent on the time.
+            if let Some(transaction) = &mut context.data_mut().transaction {
+                _ = transaction.now_ms();
+            }
             let time_ms = context.data().time_ms();
             let nanoseconds = (time_ms % 1000) as u32 * MILLISECOND_NS;
             Ok((Datetime { seconds: time_ms / 1000, nanoseconds },))

@@ -1,7 +1,7 @@
-//! Logs calls into guests that take long. It does not end them: fuel limits each call.
+//! Logs slow calls into guests. It does not interrupt them, because fuel limits each call.
 //!
-//! The engine's epochs could do the same, but guests would check a counter in each iteration of a loop, which slows
-//! down small commands by 10 to 25 %.
+//! Wasmtime's epochs could do this too, but guests would then check a counter in each loop iteration, which slows small
+//! commands down by 10 to 25%.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -44,7 +44,8 @@ impl Watchdog {
     pub(super) fn watch(&self) -> WatchedInstance {
         let watched = WatchedInstance::default();
         let mut calls = lock(&self.calls);
-        // Each call of a service comes here, and must not take longer on a node with thousands of instances.
+        // Every call of a service creates an instance, so the cleanup is amortized to stay cheap with thousands of
+        // them.
         if calls.len() == calls.capacity() {
             calls.retain(|call| call.strong_count() > 0);
             let alive = calls.len();
@@ -54,7 +55,7 @@ impl Watchdog {
         watched
     }
 
-    /// Reports long calls. The node calls this at each interval.
+    /// Logs slow calls. Must be called once per [`TICK`].
     pub(super) fn tick(&self) {
         for RunningCall { cluster, name, at, ticks } in self.long_calls() {
             let seconds = ticks * TICK.as_secs();
@@ -67,9 +68,9 @@ impl Watchdog {
         let calls: Vec<_> = lock(&self.calls).iter().filter_map(Weak::upgrade).collect();
         let mut long = Vec::new();
         for call in calls {
-            if let Some(under_way) = &mut *lock(&call) {
-                under_way.ticks += 1;
-                long.extend(under_way.ticks.is_multiple_of(LONG_CALL_TICKS).then(|| under_way.clone()));
+            if let Some(running) = &mut *lock(&call) {
+                running.ticks += 1;
+                long.extend(running.ticks.is_multiple_of(LONG_CALL_TICKS).then(|| running.clone()));
             }
         }
         long

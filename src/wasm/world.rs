@@ -1,4 +1,4 @@
-//! Which contract a component follows: that of backends, `wit/zraft.wit`, or that of services, `wit/service.wit`.
+//! The names of the two contracts, `wit/zraft.wit` and `wit/service.wit`, and which of them a component targets.
 
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ use crate::service::ServiceFactory;
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 
-/// A compiled component that fits one of the contracts. Cheap to clone.
+/// A compiled component that conforms to one of the contracts. Cheap to clone.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "there is one for each component, not for each call")]
 pub enum WasmComponent {
-    /// It is a state machine.
+    /// A state machine that keeps its own state.
     Backend(WasmBackend),
-    /// It is a service: functions over a store of the host.
+    /// A set of functions over a store that the host keeps.
     Service(WasmService),
 }
 
@@ -34,7 +34,7 @@ impl WasmComponent {
         }
     }
 
-    /// Returns the factory for the instances of one cluster, within its budgets. The meter records what they use.
+    /// Returns the factory for the instances of one cluster, within its budgets. `meter` records what they use.
     #[must_use]
     pub fn factory(&self, cluster: ClusterId, budgets: Budgets, meter: Arc<Meter>) -> Factory {
         match self {
@@ -45,10 +45,10 @@ impl WasmComponent {
         }
     }
 
-    /// The component as a backend of the first contract.
+    /// Returns the backend.
     ///
     /// # Errors
-    /// [`ComponentError`] if it is a service.
+    /// [`ComponentError::IsService`] if the component is a service.
     pub fn into_backend(self) -> Result<WasmBackend, ComponentError> {
         match self {
             Self::Backend(backend) => Ok(backend),
@@ -57,7 +57,7 @@ impl WasmComponent {
     }
 }
 
-/// The contracts.
+/// The contract of a backend or of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum World {
     Backend,
@@ -65,8 +65,8 @@ pub(super) enum World {
 }
 
 impl World {
-    /// The contract that a component means to follow. One that follows neither counts as a backend, and is refused as
-    /// such.
+    /// The contract that a component targets. A component that targets neither is treated as a backend, and rejected as
+    /// one.
     pub(super) fn of(engine: &Engine, component: &Component) -> Self {
         let ty = component.component_type();
         if ty.exports(engine).any(|(name, _)| is_machine(name)) {
@@ -82,7 +82,7 @@ impl World {
 
 const SERVICE_PACKAGE: &str = "zraft:service/";
 
-/// Whether an export is the author's own, and not of a contract or of WASI.
+/// Whether an export is defined by the author rather than by a contract or by WASI.
 pub(super) fn is_own(export: &str) -> bool {
     !["wasi:", "zraft:backend/", SERVICE_PACKAGE].iter().any(|package| export.starts_with(package))
 }

@@ -1,4 +1,4 @@
-//! The child process: it limits itself, reads one component, compiles it and writes the result.
+//! The compiler's child process. It sets its own limits, reads one component, compiles it and writes the result.
 //!
 //! The input is the component's length in 8 bytes, little-endian, and the component. The output is one byte,
 //! [`COMPILED`] or [`REFUSED`], and the corresponding data. The exit code is 0 in both cases.
@@ -15,14 +15,14 @@ use crate::wasm::component::{ComponentError, Kind, MAX_COMPONENT_BYTES};
 use crate::wasm::core_module::componentize;
 use crate::wasm::engine::single_threaded_engine;
 
-/// The child's nice value relative to the node's. If both need a processor, the child gets a quarter of it. With much
-/// less, a busy node would never finish compiling.
-const NICER: i32 = 5;
+/// The child's nice value relative to the node's. When both compete for a CPU, the child gets a quarter of it. With
+/// much less, a busy node would never finish compiling.
+const NICE_INCREMENT: i32 = 5;
 
 /// The stack on which a component is compiled, in bytes.
 const STACK_BYTES: usize = GUEST_THREAD_STACK_BYTES;
 
-/// Precedes the compiled form.
+/// Precedes the compiled code.
 const COMPILED: u8 = 0;
 /// Precedes an encoded [`ComponentError`].
 const REFUSED: u8 = 1;
@@ -32,8 +32,7 @@ const REFUSED: u8 = 1;
 /// and the process exits with code 1.
 ///
 /// # Errors
-/// The error of the operating system, if the limits cannot be set, the component cannot be read or the result cannot be
-/// written.
+/// Fails if the limits cannot be set, the component cannot be read or the result cannot be written.
 pub fn compile_for_parent(memory_bytes: u64) -> io::Result<()> {
     restrict(memory_bytes)?;
     let component = read_component(&mut io::stdin().lock())?;
@@ -69,12 +68,12 @@ fn restrict(memory_bytes: u64) -> io::Result<()> {
         (Resource::Core, 0),
         (Resource::Fsize, 0),
     ];
-    for (resource, most) in limits {
-        // A limit that the operator has set is not raised.
-        let most = getrlimit(resource).maximum.map_or(most, |allowed| allowed.min(most));
-        setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) })?;
+    for (resource, limit) in limits {
+        // Never raise a limit that the operator has set.
+        let limit = getrlimit(resource).maximum.map_or(limit, |allowed| allowed.min(limit));
+        setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) })?;
     }
-    nice(NICER)?;
+    nice(NICE_INCREMENT)?;
     Ok(())
 }
 
@@ -87,7 +86,7 @@ fn read_component(input: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(component)
 }
 
-/// Compiles a component. A core module is made a component first.
+/// Compiles a component. A core module is first converted to a component.
 pub(super) fn compile(engine: &Engine, bytes: &[u8]) -> Result<Vec<u8>, ComponentError> {
     let converted = match Kind::of(bytes)? {
         Kind::Component => None,

@@ -1,4 +1,4 @@
-//! Calls of a service's functions, and what becomes of their failures.
+//! Calls a service's functions, and classifies their failures.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ use crate::wasm::instance::{broken, fault, prepare};
 use crate::wasm::limits::{InstanceLimits, MAX_HANDLES};
 use crate::wasm::meter::{Meter, Usage};
 
-/// Most linear memory of a call, in bytes. What the arguments and results take counts.
+/// Maximum linear memory of a call, in bytes, including its arguments and results.
 pub const CALL_MEMORY_BYTES: u64 = 256 << 20;
 
-/// What `migration.migrate` returns.
+/// The return type of `migration.migrate`.
 pub(super) type MigrationResult = Result<Option<Vec<u8>>, String>;
 
-/// The functions of a service, as one cluster calls them.
+/// The functions of a service, bound to one cluster and its budgets.
 pub(super) struct ServiceFunctions {
     service: WasmService,
     cluster: ClusterId,
@@ -44,7 +44,7 @@ impl ServiceFunctions {
         &self.service.0.exports
     }
 
-    /// The name of a call for meters and logs, and its fuel.
+    /// Returns the name of a call for meters and logs, and its fuel budget.
     fn kind(&self, invocation: &Invocation<'_>, is_read_only: bool) -> (&'static str, u64) {
         let Budgets { apply_fuel, query_fuel, chunk_fuel, .. } = self.budgets;
         match invocation {
@@ -63,7 +63,7 @@ impl ServiceFunctions {
         transfer_bytes: usize,
     ) -> Result<Completed, Fault> {
         let service = &self.service.0;
-        // Declared first, so that it is returned only after the instance has gone.
+        // Declared first, so that the slot is released after the instance is dropped.
         let _slot = service.slots.as_ref().map(|slots| slots.take());
         let (at, level) = (transaction.context().at, transaction.context().level);
         let (name, fuel) = self.kind(&invocation, transaction.is_read_only());
@@ -74,7 +74,7 @@ impl ServiceFunctions {
         prepare(&mut store, name, at, fuel, transfer_bytes);
         let called = self.call(&mut store, invocation);
         let left = store.get_fuel().expect("the engine counts fuel");
-        self.meter.note(Usage::of(name, fuel.saturating_sub(left), store.data().limits.memory_bytes()));
+        self.meter.record(Usage::of(name, fuel.saturating_sub(left), store.data().limits.memory_bytes()));
         let result = match called {
             Ok(returned) => {
                 store.data_mut().end();
@@ -93,7 +93,7 @@ impl ServiceFunctions {
             Invocation::Call { function, arguments } => {
                 let ty = self.interface().functions.get(function).ok_or_else(missing)?;
                 let index = self.exports().functions.get(function).ok_or_else(missing)?;
-                Ok(Returned::Value(call_function(store, &instance, (index, ty), arguments)?))
+                Ok(Returned::Value(call_function(store, &instance, index, ty, arguments)?))
             }
             Invocation::Timer { name, data } => {
                 let index = &self.exports().events.as_ref().ok_or_else(missing)?.timer;
@@ -120,7 +120,7 @@ impl ServiceFunctions {
 }
 
 impl WasmService {
-    /// Starts an instance and calls nothing, to see what that takes.
+    /// Starts an instance without calling it, to measure the cost of starting.
     pub(in crate::wasm) fn try_start(&self, fuel: u64) -> Result<CallUse, Fault> {
         let service = &self.0;
         let _slot = service.slots.as_ref().map(|slots| slots.take());
@@ -171,8 +171,8 @@ impl Functions for ServiceFunctions {
         Some(self.service.functions(self.cluster, budgets, Arc::clone(&self.meter)))
     }
 
-    /// The budget is always the configured one. Running out of it is an answer, so it must not depend on who applies the
-    /// entry, and when.
+    /// Always uses the configured budget. Exceeding it is a replicated outcome, so it must not depend on which replica
+    /// applies the entry, or when.
     fn run(&self, invocation: Invocation<'_>, transaction: Transaction, _budget: Budget) -> Result<Completed, Fault> {
         if transaction.context().level < FeatureLevel::SERVICE_LIMITS {
             return self.run_within(invocation, transaction, transfer::USUAL_BYTES);
@@ -180,13 +180,13 @@ impl Functions for ServiceFunctions {
         if !transaction.is_read_only() {
             return self.run_within(invocation, transaction, transfer::MAX_BYTES);
         }
-        // All workers answer queries at once. One with a large result runs a second time, while no other such query does.
-        // It has written nothing, and reads the same again.
+        // All workers answer queries concurrently, so a query with a large result is retried under a lock that admits
+        // one such query at a time. A query writes nothing, so the retry reads the same data.
         let first = self.run_within(invocation.clone(), transaction, transfer::USUAL_BYTES)?;
         if !first.result.as_ref().is_err_and(|reason| *reason == transfer::too_large()) {
             return Ok(first);
         }
-        let _only = transfer::lock_large_query();
+        let _exclusive = transfer::lock_large_query();
         self.run_within(invocation, first.transaction, transfer::MAX_BYTES)
     }
 }
@@ -194,7 +194,8 @@ impl Functions for ServiceFunctions {
 fn call_function(
     store: &mut Store<HostState>,
     instance: &Instance,
-    (index, ty): (&ComponentExportIndex, &Function),
+    index: &ComponentExportIndex,
+    ty: &Function,
     arguments: Vec<Value>,
 ) -> Result<Option<Value>, Failure> {
     let wrong_type = || Failure::Refused("the arguments are not those of the function".to_owned());
@@ -205,14 +206,14 @@ fn call_function(
     let arguments: Vec<Val> = arguments.collect::<Option<_>>().ok_or_else(wrong_type)?;
     let missing = || Failure::Refused("the component does not export this function".to_owned());
     let function = instance.get_func(&mut *store, index).ok_or_else(missing)?;
-    // The engine replaces it.
+    // A placeholder that the engine overwrites.
     let mut results = vec![Val::Bool(false); usize::from(ty.result.is_some())];
     function.call(store, &arguments, &mut results)?;
     match (results.pop(), &ty.result) {
         (Some(value), Some(ty)) => {
             let wrong_type = || Failure::Refused("it returned a value of another type".to_owned());
             let value = from_engine(value, ty).ok_or_else(wrong_type)?;
-            // Within the memory of earlier levels, no result has that many.
+            // The transfer limit of earlier levels is too low for a result to reach this count.
             if transfer::has_too_many_values(&value) {
                 return Err(Failure::Refused(transfer::too_large()));
             }
@@ -222,7 +223,7 @@ fn call_function(
     }
 }
 
-/// What tells the calls of one entry apart: without it, two timers would draw the same random numbers.
+/// Distinguishes the calls of one entry. Without it, two timers would draw the same random numbers.
 fn random_salt(invocation: &Invocation<'_>) -> Vec<u8> {
     match invocation {
         Invocation::Call { .. } => Vec::new(),
@@ -234,13 +235,13 @@ fn random_salt(invocation: &Invocation<'_>) -> Vec<u8> {
     }
 }
 
-/// Why a call has returned nothing.
+/// Why a call returned no result.
 enum Failure {
     /// The instance did not start.
     Start(wasmtime::Error),
-    /// The function did not return, or not what its type says.
+    /// The function trapped, or returned an invalid value.
     Call(wasmtime::Error),
-    /// The function, or the host, refuses the call for this reason.
+    /// The function or the host refused the call, for this reason.
     Refused(String),
 }
 
@@ -251,10 +252,10 @@ impl From<wasmtime::Error> for Failure {
 }
 
 impl Failure {
-    /// The reason as the client is told. It is the same on every replica.
+    /// Returns the reason to report to the client. It is the same on every replica.
     ///
     /// # Errors
-    /// [`Fault`] if other replicas may come to another result.
+    /// Returns a [`Fault`] if other replicas might get a different result.
     fn into_refusal(self, store: &mut Store<HostState>, level: FeatureLevel) -> Result<String, Fault> {
         let (error, is_started) = match self {
             Self::Refused(reason) => {
@@ -268,7 +269,7 @@ impl Failure {
             Self::Start(error) => (error, false),
             Self::Call(error) => (error, true),
         };
-        // Without the engine's context, which tells where in the code it happened.
+        // Omit the engine's context, which says where in the code the error occurred.
         let cause = error.root_cause().to_string();
         if error.is::<OutOfMemory>() {
             return Err(Fault::Host(cause));
@@ -281,7 +282,7 @@ impl Failure {
             Some(error @ StoreError::Host(_)) => return Err(Fault::Host(error.to_string())),
             None => {}
         }
-        // If an instance did not start, and there was neither a trap nor a denied growth, the system has failed.
+        // If an instance failed to start without a trap or a denied growth, the system is at fault.
         let otherwise = |_| if is_started { broken(cause) } else { Fault::Host(cause) };
         match fault(store, &error, otherwise) {
             Fault::Guest { kind, message } if kind != GuestFault::StackOverflow => {

@@ -1,7 +1,7 @@
-//! The author's docs of a service's functions.
+//! The doc comments of a service's functions.
 //!
-//! Toolchains drop the comments of WIT files when they make a component. So `zraft backend build` adds those of the
-//! functions again, in a custom section with a JSON object: the docs by the function's name.
+//! Toolchains drop WIT comments when they build a component. `zraft component build` therefore adds them back in a
+//! custom section, as a JSON object that maps function names to docs.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,11 +15,11 @@ use crate::interface::Interface;
 /// The name of the section.
 const SECTION: &str = "zraft-docs";
 
-/// Largest section, in bytes.
+/// Maximum size of the section, in bytes.
 const MAX_BYTES: usize = 256 << 10;
 
-/// Adds the docs of a service's functions, which are in a folder of WIT files. The component stays as it is if it is no
-/// service, or if there are none.
+/// Adds the docs of a service's functions from a directory of WIT files. Returns the component unchanged if it is not a
+/// service, or if there are no docs.
 #[must_use]
 pub fn with_docs(mut component: Vec<u8>, wit: &Path) -> Vec<u8> {
     let Ok(interface) = interface_of(&component) else { return component };
@@ -46,7 +46,7 @@ pub fn with_docs(mut component: Vec<u8>, wit: &Path) -> Vec<u8> {
     component
 }
 
-/// A number as WebAssembly writes it (LEB128).
+/// Appends a number in WebAssembly's encoding, LEB128.
 fn push_length(bytes: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
@@ -55,7 +55,7 @@ fn push_length(bytes: &mut Vec<u8>, mut number: usize) {
     bytes.push(number as u8);
 }
 
-/// Gives the functions the docs that are in the component. Docs are a courtesy, so what cannot be read is ignored.
+/// Copies the docs from a component into its interface. Docs are optional, so an unreadable section is ignored.
 pub(super) fn apply(component: &[u8], interface: &mut Interface) {
     let mut depth = 0usize;
     for payload in Parser::new(0).parse_all(component).map_while(Result::ok) {

@@ -1,7 +1,7 @@
-//! What a service imports: the store and the context of the call, `wit/service.wit`.
+//! The imports of a service: the store and the context of the call, as defined in `wit/service.wit`.
 //!
-//! Each call costs fuel, by the call and by the byte, or a loop of scans would be as good as free. The costs are the same
-//! on every replica, so a change of them needs a new feature level.
+//! Imports cost fuel per call and per byte; otherwise a loop of scans would be nearly free. The costs must be the same
+//! on every replica, so changing them requires a new feature level.
 
 use bytes::Bytes;
 use wasmtime::StoreContextMut;
@@ -16,7 +16,7 @@ use crate::wasm::wasi::{Forbidden, charge};
 const STORE: &str = "zraft:service/store";
 const CONTEXT: &str = "zraft:service/context";
 
-/// Fuel for a call of the store. It takes 2 to 4 µs, in which a component executes some thousand instructions.
+/// Fuel for a store call. It takes 2 to 4 µs, in which a component executes a few thousand instructions.
 const STORE_CALL_FUEL: u64 = 4_000;
 
 /// Fuel for each key of a page, which takes about 1 µs.
@@ -25,20 +25,20 @@ const ENTRY_FUEL: u64 = 1_000;
 /// Fuel for each byte that is read. It is copied twice.
 const READ_BYTE_FUEL: u64 = 1;
 
-/// Fuel for each byte that is written. It is also hashed, kept in memory and written to the disk.
+/// Fuel for each byte that is written. It is also hashed, kept in memory and written to disk.
 const WRITTEN_BYTE_FUEL: u64 = 10;
 
-/// Fuel for a question to the context.
+/// Fuel for a call that reads the context.
 const CONTEXT_CALL_FUEL: u64 = 100;
 
 type Context<'a> = StoreContextMut<'a, HostState>;
 
-/// Whether an import is one of these interfaces, in a version that is compatible.
+/// Whether an import is a compatible version of one of these interfaces.
 pub(in crate::wasm) fn is_provided(interface: &str) -> bool {
     is_of_contract(interface, STORE) || is_of_contract(interface, CONTEXT)
 }
 
-/// Links a function of such an interface. Returns false if there is no such function.
+/// Links a function of one of these interfaces. Returns false if there is no such function.
 pub(in crate::wasm) fn define(
     linker: &mut LinkerInstance<'_, HostState>,
     interface: &str,
@@ -143,7 +143,7 @@ fn transaction<'a>(context: &'a mut Context<'_>) -> Result<&'a mut Transaction, 
     transaction.ok_or_else(|| Forbidden("it used the store or the context outside of a call".to_owned()))
 }
 
-/// Runs an operation of the store, and charges for the work that only the store knows of.
+/// Runs a store operation, and charges the fuel that the store reports for its internal work.
 fn operate<T>(
     context: &mut Context<'_>,
     operation: impl FnOnce(&mut Transaction) -> Result<T, StoreError>,
@@ -217,7 +217,7 @@ impl From<KeyRange> for WitRange {
     }
 }
 
-/// `store.order`. The engine makes them of the guest's numbers.
+/// `store.order`. Only the engine constructs the variants, from the guest's discriminants.
 #[allow(dead_code)]
 #[derive(Clone, Copy, ComponentType, Lift)]
 #[component(enum)]

@@ -1,4 +1,4 @@
-//! Reads the functions of a component, with the names that their author has given to the types.
+//! Reads the signatures of a service's functions, keeping the type names that the author chose.
 
 use std::collections::btree_map::Entry;
 
@@ -11,14 +11,14 @@ use crate::wasm::component::{ComponentError, Kind};
 use crate::wasm::core_module::{on_large_stack, to_component};
 use crate::wasm::world::is_own;
 
-/// Most types in an interface, each counted where it is used. Real ones have some hundred; but types that contain each
-/// other can have more than any memory.
+/// Maximum number of types in an interface, counting every use. Real interfaces have a few hundred, but nested types
+/// can expand exponentially.
 const MAX_TYPES: usize = 10_000;
 
-/// Reads the functions of a service that can be called from outside, with their types and their author's docs.
+/// Reads the functions of a service that clients can call, with their types and docs.
 ///
 /// # Errors
-/// [`ComponentError`] if it has none, or names those that cannot be called.
+/// Fails if the component has no such functions, or has some that cannot be called. The error names them.
 pub fn interface_of(bytes: &[u8]) -> Result<Interface, ComponentError> {
     if Kind::of(bytes)? == Kind::CoreModule {
         return interface_of(&to_component(bytes.to_vec())?);
@@ -55,7 +55,7 @@ fn read(bytes: &[u8]) -> Result<Interface, ComponentError> {
         return Err(ComponentError::MissingExports { missing: vec!["a function to call".to_owned()], found: names });
     }
     if interface.package.is_empty() {
-        // What tools call a component whose functions are in no package.
+        // The name that tools give a component whose functions are not in a package.
         interface.package = "root:component".to_owned();
     }
     Ok(interface)
@@ -70,7 +70,7 @@ struct InterfaceReader<'a> {
 }
 
 impl InterfaceReader<'_> {
-    /// The interface has the name of the first package.
+    /// Names the interface after the first package.
     fn name_package(&mut self, package: Option<wit_parser::PackageId>) {
         if let (Some(package), true) = (package, self.interface.package.is_empty()) {
             let name = &self.resolve.packages[package].name;
@@ -110,7 +110,7 @@ impl InterfaceReader<'_> {
         })
     }
 
-    /// `depth` is how many types may be nested here.
+    /// Converts a type. `depth` is the remaining nesting depth.
     fn ty(&mut self, ty: &wit_parser::Type, depth: usize) -> Result<Type, String> {
         if depth == 0 {
             return Err(format!("its types are nested deeper than {MAX_TYPE_DEPTH}"));
@@ -141,7 +141,7 @@ impl InterfaceReader<'_> {
     fn defined_type(&mut self, id: TypeId, depth: usize) -> Result<Type, String> {
         let definition = &self.resolve.types[id];
         if let TypeDefKind::Type(ty) = &definition.kind {
-            // Another name for that type.
+            // A type alias.
             return self.ty(ty, depth);
         }
         let depth = depth - 1;

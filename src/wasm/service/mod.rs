@@ -1,16 +1,16 @@
 //! Runs the functions of [services](crate::service), each call in a fresh instance.
 //!
-//! What a call does then follows from the state and its arguments alone, and so do its fuel and its memory. Therefore the
-//! budget is the same on every replica, and a call that exceeds it, or traps, is an answer like any other. Only an
-//! overflow of the native stack depends on the processor: that is a fault, about which the replicas agree.
+//! The result of a call, its fuel and its memory therefore depend only on the state and the arguments. Every replica
+//! uses the same budget, and a call that exceeds it or traps has an ordinary outcome. Only an overflow of the native
+//! stack depends on the CPU. That is a fault, on which the replicas must reach agreement.
 //!
 //! - [`WasmService`] is a compiled service.
-//! - `interface`: the types of its functions, read from the component.
-//! - `calls`: the calls, and what becomes of their failures.
-//! - `host`: the store and the context, which the component imports.
-//! - `values`: converts arguments and results for the engine.
-//! - `transfer`: the memory that large results take.
-//! - `pool`: an engine whose instances start fast.
+//! - `interface` reads the types of its functions from the component, and `docs` their doc comments.
+//! - `calls` calls them and classifies their failures.
+//! - `host` provides the imports: the store and the context.
+//! - `values` converts arguments and results for the engine.
+//! - `transfer` bounds the memory that large results take.
+//! - `pool` is an engine whose instances start quickly.
 
 mod calls;
 mod docs;
@@ -48,7 +48,7 @@ pub use calls::CALL_MEMORY_BYTES;
 pub use docs::with_docs;
 pub use interface::interface_of;
 
-/// The interfaces that a service may export besides its own, without their version.
+/// The interfaces that a service can export in addition to its own, without their version.
 const EVENTS: &str = "zraft:service/events";
 const MIGRATION: &str = "zraft:service/migration";
 
@@ -61,16 +61,16 @@ struct Service {
     interface: Arc<Interface>,
     pre: InstancePre<HostState>,
     exports: Exports,
-    /// The places for instances, if they come from a pool.
+    /// The instance slots, if instances come from a pool.
     slots: Option<Arc<Slots>>,
     /// See [`pool::earlier_table_maximum`].
     earlier_table_maximum: Option<usize>,
     watchdog: Watchdog,
 }
 
-/// Where the functions are in the component.
+/// The locations of the functions in the component.
 struct Exports {
-    /// Those that can be called from outside, by name.
+    /// The functions that clients can call, by name.
     functions: BTreeMap<String, ComponentExportIndex>,
     events: Option<Events>,
     migrate: Option<ComponentExportIndex>,
@@ -82,11 +82,12 @@ struct Events {
 }
 
 impl WasmService {
-    /// `interface` is that of the component.
+    /// `interface` must have been read from `component`.
     pub(super) fn new(
         engine: &Engine,
         component: &Component,
-        (digest, interface): (Digest, Arc<Interface>),
+        digest: Digest,
+        interface: Arc<Interface>,
         slots: Option<Arc<Slots>>,
         watchdog: Watchdog,
     ) -> Result<Self, ComponentError> {
@@ -109,14 +110,14 @@ impl WasmService {
         self.0.digest
     }
 
-    /// The functions that can be called from outside.
+    /// The functions that clients can call.
     #[must_use]
     pub fn interface(&self) -> &Arc<Interface> {
         &self.0.interface
     }
 
-    /// The functions as one cluster calls them: within its budgets for fuel, and with random numbers that its ID seeds.
-    /// The meter records what the calls use.
+    /// Binds the functions to one cluster: its budgets limit their fuel, and its ID seeds their random numbers. `meter`
+    /// records what the calls use.
     #[must_use]
     pub fn functions(&self, cluster: ClusterId, budgets: Budgets, meter: Arc<Meter>) -> Arc<dyn Functions> {
         Arc::new(ServiceFunctions::new(self.clone(), cluster, budgets, meter))
@@ -172,7 +173,7 @@ struct ExportedInterface<'a> {
 }
 
 impl ExportedInterface<'_> {
-    /// A function of the interface, which must have this type.
+    /// Finds a function of the interface and checks its type.
     fn function<Params, Return>(&self, function: &str) -> Result<ComponentExportIndex, ComponentError>
     where
         Params: ComponentNamedList + Lower,

@@ -1,7 +1,6 @@
-//! An engine whose instances start fast: their memories come from a pool and are reset instead of mapped anew.
+//! An engine whose instances start quickly, because their memories come from a pool and are reset instead of remapped.
 //!
-//! Backends keep an engine of their own, because their instances live
-//! long. Both engines run the same compiled code.
+//! Backends use a separate engine, because their instances are long-lived. Both engines run the same compiled code.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -15,50 +14,51 @@ use crate::feature_level::FeatureLevel;
 use crate::wasm::engine::config;
 use crate::wasm::limits::MAX_TABLE_ELEMENTS;
 
-/// Fewest and most instances at a time. Each takes 4 GiB of address space, and up to [`RESIDENT_BYTES`] of memory also
-/// while it is not in use.
+/// Minimum and maximum number of slots. Each takes 4 GiB of address space, and up to [`RESIDENT_BYTES`] of memory even
+/// while it is unused.
 const SLOTS: std::ops::RangeInclusive<u32> = 8..=64;
 
-/// After each call, wasmtime overwrites this many bytes at the start of a slot's memory, used or not, and returns the rest
-/// to the system. A program in Rust begins with 1 MiB of stack that it hardly touches, and clearing that takes longer than
-/// the few page faults of a typical call.
+/// After each call, wasmtime overwrites this many bytes at the start of a slot's memory, used or not, and returns the
+/// rest to the system. A Rust program's memory starts with 1 MiB of stack that it barely touches, and clearing that
+/// takes longer than the few page faults of a typical call.
 const RESIDENT_BYTES: usize = 64 << 10;
 
-/// The same for each table of an instance. Up to one page, the engine cleans a table without a system call.
+/// The number of bytes that stay resident for each table. Up to one page, wasmtime clears a table without a system
+/// call.
 const RESIDENT_TABLE_BYTES: usize = 4 << 10;
 
-/// Most core instances and tables in an instance from the pool. Compiled languages need a tenth of that. Components that
-/// exceed it, or have several memories, get fresh mappings.
+/// Maximum number of core instances and tables in a pooled instance. Compiled languages need a tenth of that.
+/// Components that exceed it, or have several memories, get fresh mappings.
 const MAX_CORE_INSTANCES: u32 = 64;
 const MAX_TABLES: u32 = 8;
 
-/// The room for a table, which takes only address space until it is used. wasmtime reports it as the table's maximum, so it
-/// is above the limit of instances: a call then fails at the same size, and with the same message, as outside of the pool.
+/// The capacity of a table slot, which takes only address space until it is used. Wasmtime reports it as the table's
+/// maximum, so it must exceed the instance's limit. A call then fails at the same size, and with the same message, as
+/// outside the pool.
 const TABLE_SLOT_ELEMENTS: usize = MAX_TABLE_ELEMENTS as usize + 1;
 
-/// The room for a table in versions before [`FeatureLevel::SERVICE_LIMITS`].
+/// The capacity of a table slot in versions before [`FeatureLevel::SERVICE_LIMITS`].
 const EARLIER_TABLE_SLOT_ELEMENTS: usize = 32_768;
 
-/// Most bytes that the engine may need to describe an instance. It allocates what it needs.
-const MAX_DESCRIPTION_BYTES: usize = 16 << 20;
+/// Maximum size of the engine's metadata for an instance, in bytes. The engine allocates only what it needs.
+const MAX_METADATA_BYTES: usize = 16 << 20;
 
-/// The engine and the places for its instances.
+/// The pooling engine and its instance slots.
 pub(in crate::wasm) struct Pool {
     pub(in crate::wasm) engine: Engine,
     pub(in crate::wasm) slots: Arc<Slots>,
 }
 
 impl Pool {
-    /// None if the address space of this process is limited: the pool would take it from backends. Instances then get
-    /// fresh mappings, which is slower.
+    /// Returns `None` if this process has a limited address space, because the pool would leave too little for
+    /// backends. Instances then get fresh mappings, which is slower.
     pub(in crate::wasm) fn new() -> Option<Self> {
         if getrlimit(Resource::As).current.is_some() {
             tracing::info!("services start slower here, because the address space of this process is limited");
             return None;
         }
-        let processors =
-            thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX));
-        let slots = processors.saturating_mul(2).clamp(*SLOTS.start(), *SLOTS.end());
+        let cpus = thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX));
+        let slots = cpus.saturating_mul(2).clamp(*SLOTS.start(), *SLOTS.end());
         match Engine::new(config().allocation_strategy(InstanceAllocationStrategy::Pooling(pooling(slots)))) {
             Ok(engine) => Some(Self { engine, slots: Arc::new(Slots::new(slots)) }),
             Err(error) => {
@@ -71,11 +71,11 @@ impl Pool {
     }
 }
 
-/// How far the tables of a component from the pool can grow below [`FeatureLevel::SERVICE_LIMITS`]. None if earlier versions
-/// ran it outside of the pool, because a table is larger from the start.
+/// How far the tables of a pooled component can grow below [`FeatureLevel::SERVICE_LIMITS`]. `None` if earlier versions
+/// ran it outside the pool because a table starts out larger.
 ///
-/// Nodes with and without a pool had different limits then. Each keeps its own for those entries, since any common limit
-/// would change what some node has already applied.
+/// At those levels, nodes with and without a pool had different limits. Each node keeps its own for such entries, since
+/// any common limit would change what some node has already applied.
 pub(super) fn earlier_table_maximum(component: &Component) -> Option<usize> {
     let largest = component.resources_required()?.max_initial_table_size.unwrap_or(0);
     (largest <= EARLIER_TABLE_SLOT_ELEMENTS as u64).then_some(EARLIER_TABLE_SLOT_ELEMENTS)
@@ -85,10 +85,10 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
     let mut pooling = PoolingAllocationConfig::new();
     pooling
         .total_component_instances(slots)
-        .max_component_instance_size(MAX_DESCRIPTION_BYTES)
+        .max_component_instance_size(MAX_METADATA_BYTES)
         .max_core_instances_per_component(MAX_CORE_INSTANCES)
         .total_core_instances(slots * MAX_CORE_INSTANCES)
-        .max_core_instance_size(MAX_DESCRIPTION_BYTES)
+        .max_core_instance_size(MAX_METADATA_BYTES)
         .max_memories_per_component(1)
         .total_memories(slots)
         .linear_memory_keep_resident(RESIDENT_BYTES)
@@ -99,13 +99,13 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
         .table_keep_resident(RESIDENT_TABLE_BYTES)
         // Guests run on the stacks of the threads that call them.
         .total_stacks(0)
-        // With this, wasmtime resets only the pages that are in memory. A page that was swapped out would keep its bytes
-        // for the next instance, which may belong to another cluster.
+        // If enabled, wasmtime resets only resident pages. A page that was swapped out would keep its contents for the
+        // next instance, which might belong to another cluster.
         .pagemap_scan(Enabled::No);
     pooling
 }
 
-/// The free places for instances. Who finds none waits: every call ends, since its fuel is limited.
+/// Counts the free instance slots. Callers block until one is free. Fuel bounds the wait.
 #[derive(Debug)]
 pub(in crate::wasm) struct Slots {
     counts: Mutex<SlotCounts>,
@@ -115,11 +115,11 @@ pub(in crate::wasm) struct Slots {
 #[derive(Debug)]
 struct SlotCounts {
     free: u32,
-    /// Threads that wait for a place. To wake nobody would take a system call too.
+    /// The number of threads that wait for a slot. Notifying costs a system call even if there are none.
     waiting: u32,
 }
 
-/// A place for an instance. It must outlive the instance.
+/// A reserved slot. It must outlive the instance.
 pub(super) struct Slot<'a>(&'a Slots);
 
 impl Slots {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_waits_gets_the_place_that_is_returned() {
+    fn a_waiting_thread_gets_the_released_slot() {
         let slots = Arc::new(Slots::new(1));
         let only = slots.take();
         let ((taken, was_taken), shared) = (mpsc::channel(), Arc::clone(&slots));
@@ -174,7 +174,7 @@ mod tests {
             taken.send(())
         });
         while slots.lock().waiting == 0 {
-            assert!(!other.is_finished(), "there is no second place");
+            assert!(!other.is_finished(), "there is no second slot");
             thread::yield_now();
         }
         drop(only);

@@ -1,7 +1,8 @@
-//! Bounds the memory of the host that a call's result takes.
+//! Bounds the host memory that a call's result takes.
 //!
-//! For functions whose types are known only at run time, wasmtime builds a [`Val`] of 40 bytes for each value, also for each
-//! byte of a `list<u8>`. So a result of 16 MiB takes 640 MiB for a moment. It has no safe way to lift such a list directly.
+//! For functions whose types are known only at run time, wasmtime builds a 40-byte [`Val`] for each value, including
+//! each byte of a `list<u8>`. A result of 16 MiB therefore briefly takes 640 MiB. Wasmtime has no safe way to lift such
+//! a list directly.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -10,20 +11,20 @@ use wasmtime::component::Val;
 use crate::interface::{MAX_VALUES, Value};
 use crate::protocol::MAX_REPLY_BYTES;
 
-/// The memory for a result or for the arguments of an import that nearly all calls need at most: 3 MiB of `list<u8>`. Below
-/// feature level 6 it is the limit.
+/// Enough memory for the result, or the arguments of an import, in nearly all calls: 3 MiB of `list<u8>`. Below feature
+/// level 6, this is the limit.
 pub(super) const USUAL_BYTES: usize = 128 << 20;
 
-/// The memory for the largest result. It also exceeds a call's linear memory, so an import can take any list from there.
+/// Enough memory for the largest result. It also exceeds a call's linear memory, so an import can receive any list.
 pub(super) const MAX_BYTES: usize = (MAX_REPLY_BYTES + MAX_VALUES) * size_of::<Val>();
 
-/// Blocks until no other query of this process may take more than [`USUAL_BYTES`]. Fuel bounds the wait for each.
+/// Blocks until no other query in this process is allowed more than [`USUAL_BYTES`]. Fuel bounds each holder's time.
 pub(super) fn lock_large_query() -> MutexGuard<'static, ()> {
     static LARGE_QUERY: Mutex<()> = Mutex::new(());
     LARGE_QUERY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether a call has failed because it needs more memory than it was given. wasmtime does not export the error's type.
+/// Whether a call failed by exceeding its transfer limit. Wasmtime does not export the error's type.
 pub(super) fn is_exhausted(error: &wasmtime::Error) -> bool {
     error.root_cause().to_string().ends_with("fuel allocated for hostcalls has been exhausted")
 }
@@ -33,7 +34,7 @@ pub(super) fn has_too_many_values(result: &Value) -> bool {
     count_values(result) > MAX_VALUES
 }
 
-/// Why a call is refused whose result is too large.
+/// The refusal for a call whose result is too large.
 pub(super) fn too_large() -> String {
     format!("the result exceeds {} MiB or {MAX_VALUES} values: return it in parts", MAX_REPLY_BYTES >> 20)
 }

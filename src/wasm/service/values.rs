@@ -1,10 +1,10 @@
-//! Converts values for the engine, which names the fields and cases of each value, and back.
+//! Converts values to and from the engine's representation, which identifies fields and cases by name.
 
 use wasmtime::component::Val;
 
 use crate::interface::{Type, Value};
 
-/// The value as the engine wants it. None if it does not have this type.
+/// Converts a value for the engine. `None` if it does not have type `ty`.
 pub(super) fn to_engine(value: Value, ty: &Type) -> Option<Val> {
     Some(match (ty, value) {
         (Type::Bool, Value::Bool(value)) => Val::Bool(value),
@@ -55,7 +55,7 @@ pub(super) fn to_engine(value: Value, ty: &Type) -> Option<Val> {
     })
 }
 
-/// The value that the engine has returned. None if it does not have this type.
+/// Converts a value that the engine returned. `None` if it does not have type `ty`.
 pub(super) fn from_engine(value: Val, ty: &Type) -> Option<Value> {
     Some(match (ty, value) {
         (Type::Bool, Val::Bool(value)) => Value::Bool(value),
@@ -108,7 +108,7 @@ pub(super) fn from_engine(value: Val, ty: &Type) -> Option<Value> {
     })
 }
 
-/// What a case holds, if its type says so.
+/// Converts the payload of a case, which must be present exactly if the case has a payload type.
 fn payload_to_engine(value: Option<Box<Value>>, ty: Option<&Type>) -> Option<Option<Box<Val>>> {
     match (value, ty) {
         (Some(value), Some(ty)) => Some(Some(Box::new(to_engine(*value, ty)?))),

@@ -1,5 +1,5 @@
-//! Checks that every component in `guests/dist` fits the contract. `ZRAFT_COMPONENTS` names another folder to check,
-//! such as the output of `guests/build --check`.
+//! Checks that every component in `guests/dist` conforms to its contract. `ZRAFT_COMPONENTS` names another directory to
+//! check, such as the output of `guests/build --check`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,11 +9,11 @@ use crate::wasm::WasmComponent;
 
 #[test]
 fn every_component_starts_writes_its_state_and_reads_it_back() {
-    let folder = std::env::var_os("ZRAFT_COMPONENTS")
+    let dir = std::env::var_os("ZRAFT_COMPONENTS")
         .map_or_else(|| PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/guests/dist")), PathBuf::from);
-    let files = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
     let components: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|ext| ext == "wasm")).collect();
-    assert!(!components.is_empty(), "no components in {}", folder.display());
+    assert!(!components.is_empty(), "no components in {}", dir.display());
     for path in components {
         let (name, bytes) = (path.display().to_string(), fs::read(&path).unwrap());
         match WASM.1.compile_component(&bytes).unwrap_or_else(|error| panic!("{name}: {error}")) {

@@ -1,4 +1,4 @@
-//! Files that are not backends are refused with a precise reason.
+//! Tests that files that are not backends are rejected with a precise reason.
 
 use super::*;
 use crate::wasm::{ComponentError, MAX_COMPONENT_BYTES};

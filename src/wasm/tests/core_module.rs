@@ -1,4 +1,4 @@
-//! A core module works like the component that is made of it, and a malicious one does no harm.
+//! Tests that a core module behaves like the component converted from it, and that a malicious one does no harm.
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ fn a_core_module_and_its_component_differ_only_in_the_digest() {
     assert_eq!(fuel(&of_module.1), fuel(&of_component.1));
 }
 
-/// The C library keeps lines in a buffer unless this type is that of a terminal.
+/// The C library fully buffers its output unless the file type is that of a terminal.
 #[test]
 fn standard_output_is_a_terminal_so_that_lines_are_logged_at_their_entry() {
     const CHARACTER_DEVICE: u8 = 2;
@@ -141,10 +141,10 @@ fn invalid_metadata_is_refused() {
     assert!(reason.contains("66560 bytes"), "{reason}");
 }
 
-/// The reader of types is recursive.
+/// The type parser is recursive.
 #[test]
 fn deeply_nested_lists_do_not_overflow_the_stack() {
-    // Once as types without names, of which more fit, and once as a world that is valid except for its depth.
+    // Once as unnamed types, of which more fit, and once as a world that is valid except for its depth.
     let lists: String = (1..10_000).map(|number| format!("(type (list {}))", number - 1)).collect();
     let nameless = wat::parse_str(format!(
         r#"(component (type (component (type (component

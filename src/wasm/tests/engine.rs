@@ -1,12 +1,12 @@
-//! The cache of compiled components.
+//! Tests of the cache of compiled components.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-fn files(folder: &TempDir) -> Vec<std::path::PathBuf> {
-    fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path()).collect()
+fn files(dir: &TempDir) -> Vec<std::path::PathBuf> {
+    fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
 fn assert_runs(backend: &WasmBackend) {
@@ -17,20 +17,20 @@ fn assert_runs(backend: &WasmBackend) {
 #[test]
 fn a_compiled_component_is_cached_and_a_damaged_one_is_compiled_again() {
     let cache = tempfile::tempdir().unwrap();
-    let folder = cache.path().join("compiled");
-    let wasm = Wasm::in_process(&folder).unwrap();
+    let dir = cache.path().join("compiled");
+    let wasm = Wasm::in_process(&dir).unwrap();
     let compiled = wasm.compile(KV).unwrap();
     assert_runs(&compiled);
     assert!(wasm.has_compiled(compiled.digest()));
-    let [file] = &fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>()[..] else {
+    let [file] = &fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>()[..] else {
         panic!("one file in the cache")
     };
     assert!(file.file_name().unwrap().to_str().unwrap().starts_with(&compiled.digest().to_string()));
     let bytes = fs::read(file).unwrap();
 
-    // Another engine with the same folder uses the file, and does not write it again.
+    // Another engine with the same directory uses the file, and does not rewrite it.
     let modified = fs::metadata(file).unwrap().modified().unwrap();
-    assert_runs(&Wasm::in_process(&folder).unwrap().compile(KV).unwrap());
+    assert_runs(&Wasm::in_process(&dir).unwrap().compile(KV).unwrap());
     assert_eq!(fs::metadata(file).unwrap().modified().unwrap(), modified);
 
     for damage in [&bytes[..bytes.len() - 1], &[][..]] {
@@ -44,15 +44,15 @@ fn a_compiled_component_is_cached_and_a_damaged_one_is_compiled_again() {
 #[test]
 fn other_users_have_no_access_to_compiled_components() {
     let cache = tempfile::tempdir().unwrap();
-    let folder = cache.path().join("compiled");
-    fs::create_dir(&folder).unwrap();
-    fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
-    drop(Wasm::in_process(&folder).unwrap());
-    assert_eq!(fs::metadata(&folder).unwrap().permissions().mode() & 0o777, 0o700);
+    let dir = cache.path().join("compiled");
+    fs::create_dir(&dir).unwrap();
+    fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
+    drop(Wasm::in_process(&dir).unwrap());
+    assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
 }
 
 #[test]
-fn an_unusable_cache_folder_is_named() {
+fn an_unusable_cache_directory_is_named() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let error = Wasm::in_process(file.path()).unwrap_err().to_string();
     assert!(error.contains(file.path().to_str().unwrap()), "{error}");

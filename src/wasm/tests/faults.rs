@@ -91,7 +91,7 @@ fn other_calls_fault_like_apply() {
 
 #[test]
 fn the_commands_of_a_batch_share_their_fuel() {
-    // Together the commands use more fuel than one command may, so each one adds its own.
+    // Together the commands use more fuel than one command's budget, so this shows that their budgets add up.
     let frugal = Budgets { apply_fuel: 300_000, ..SMALL };
     let mut backend = KV_BACKEND.factory(CLUSTER, frugal).init(at(0), b"").unwrap();
     let batch: Vec<BackendCommand> = (1..500).map(|index| command(index, "garbage")).collect();

@@ -1,8 +1,8 @@
 //! Hostile components. Whatever they do must harm neither the node nor other clusters.
 //! `docs/operating/security.md` describes what must happen. `tests/server/hostile.rs` runs such components on real nodes.
 //!
-//! An empty snapshot is accepted, since a component may have an empty state; if that is wrong the hash chain shows it,
-//! because it does not depend on snapshots.
+//! An empty snapshot is accepted, since a component can have an empty state. If the snapshot is wrong, the hash chain
+//! reveals it, because the chain does not depend on snapshots.
 
 use super::*;
 use crate::machine::{
@@ -95,7 +95,7 @@ fn many_functions_are_accepted_and_deep_types_are_refused() {
     assert!(refused.is_err(), "at least its import is not supported");
 }
 
-/// The function is as large as the engine accepts. It must compile or be refused, and nothing else.
+/// The function is as large as the engine accepts. It must either compile or be rejected cleanly.
 #[test]
 fn a_huge_function_is_compiled_or_refused() {
     let body = "(block (br_if 0 (i32.const 1)) (drop (i32.add (i32.const 1) (i32.const 2))))".repeat(20_000);
@@ -105,15 +105,15 @@ fn a_huge_function_is_compiled_or_refused() {
     }
 }
 
-/// A compiled function that keeps its 16 bytes in linear memory, where languages have a stack of 1 MiB, ends there: at
-/// the same depth on every processor.
+/// A function that keeps 16 bytes per frame in linear memory, where languages have a stack of 1 MiB, overflows that
+/// stack first, at the same depth on every CPU.
 #[test]
 fn the_native_stack_lasts_longer_than_the_one_in_linear_memory() {
     const DEEPEST: u32 = (1 << 20) / 16;
     let each = |text: &str| -> String { (0..8).map(|number| text.replace('#', &format!("$v{number}"))).collect() };
     let parameters = each("(param # i64)");
     let arguments = each("(i64.add (local.get #) (i64.const 1))");
-    // They are needed behind the call, so each frame keeps them.
+    // The values are used after the call, so each frame keeps them.
     let uses = each("(global.set $sum (i64.add (global.get $sum) (local.get #)))");
     let zeroes = each("(i64.const 0)");
     let functions = format!(
@@ -183,7 +183,7 @@ fn growth_beyond_a_maximum_of_the_component_does_not_blame_the_budget() {
 
 /// Returned values are validated.
 #[test]
-fn invalid_pointers_and_texts_break_the_contract() {
+fn invalid_pointers_and_strings_break_the_contract() {
     let query = |body: &str| {
         let backend = minimal("(;query;)", body).unwrap();
         fault_of(start(&backend, "").unwrap().query(at(1), b"x"))
@@ -205,7 +205,7 @@ fn invalid_pointers_and_texts_break_the_contract() {
         let (kind, message) = query(&body);
         assert_eq!(kind, GuestFault::BrokenContract, "{what}: {message}");
     }
-    // The guest also returns pointers to where its arguments are written, first for the start of an instance.
+    // The guest also returns the pointers at which its arguments are written, starting with those of `init`.
     let end = "(local.get $at))\n      (func (export \"version\")";
     let beyond = minimal(end, &end.replace("(local.get $at)", "(i32.const 0x7fffff00)")).unwrap();
     assert_eq!(start_fault(&beyond, "").0, GuestFault::BrokenContract);
@@ -270,7 +270,7 @@ fn each_kind_of_failed_snapshot_is_reported() {
     refused("refuses", snapshot(&mut *broken("refuses"), 100));
 }
 
-/// A log from its first entry.
+/// A log that starts at its first entry.
 struct Log(Vec<Entry>);
 
 impl Log {
@@ -311,8 +311,8 @@ fn a_command_that_traps_halfway_leaves_no_changes() {
     let died = died.expect("the tenth command is bad");
     assert_eq!((applied.len() as u64, died.on), (BAD - 1, Index(BAD)));
 
-    // The command had added itself to the state before it trapped. Without it the next command is the tenth, and fails
-    // too.
+    // The command added itself to the state before it trapped. Once that is undone, the next command is the tenth, and
+    // fails too.
     let skip = |index, fault| (Index(index), Ruling::Skip(fault));
     let rest = log.0[BAD as usize - 1..].to_vec();
     let rulings = Rulings { rulings: vec![skip(BAD, died.fault)], ..Rulings::default() };

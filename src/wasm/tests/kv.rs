@@ -1,4 +1,4 @@
-//! The key-value backend, called as a replica calls it.
+//! Tests of the key-value backend, called the way a replica calls it.
 
 use super::*;
 use crate::codec::{decode, encode};
@@ -45,7 +45,7 @@ fn commands_get_outcomes_in_order_and_queries_see_them() {
 }
 
 #[test]
-fn an_expired_session_takes_its_entries_along() {
+fn expiring_a_session_deletes_its_entries() {
     let mut kv = kv();
     kv.apply(&[BackendCommand { session: Some(3), ..put(4, "mine", "1") }, put(5, "other", "1")]).unwrap();
     assert_eq!(get(&mut *kv, "mine").unwrap().3, Some(3));

@@ -71,7 +71,7 @@ fn restore(backend: &WasmBackend, version: &str, chunks: Vec<Bytes>) -> Result<B
     backend.factory(CLUSTER, SMALL).restore(at(0), &origin, &mut || Ok(chunks.next()))
 }
 
-/// Guests need larger stacks than the threads of tests have.
+/// Guests need a larger stack than test threads have.
 fn on_guest_thread<R: Send + 'static>(run: impl FnOnce() -> R + Send + 'static) -> R {
     std::thread::Builder::new().stack_size(GUEST_THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap()
 }

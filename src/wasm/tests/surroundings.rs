@@ -1,4 +1,4 @@
-//! What a component sees through WASI: the current entry, and nothing of this machine.
+//! Tests that WASI shows a component the current entry, and nothing about the host.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
-//! The optional interface `timers`.
+//! Tests of the optional `timers` interface.
 
 use super::*;
 use crate::wasm::ComponentError;
 
-/// Something is due a minute after the epoch, once. It changes the key "m".
+/// A timer that fires once, a minute after the epoch, and changes the key "m".
 const FUNCTIONS: &str = r#"
     (global $deadline (mut i64) (i64.const 60000))
     (func (export "next-timer") (result i32)

@@ -1,4 +1,4 @@
-//! The package `wit/backend-with-wasi`, for toolchains that must be told what a component imports.
+//! Tests of the package `wit/backend-with-wasi`, for toolchains that need a component's imports declared.
 
 use wit_component::{StringEncoding, embed_component_metadata};
 use wit_parser::abi::{AbiVariant, WasmType};
@@ -11,13 +11,13 @@ const CORE: &str = include_str!("../../../tests/components/core.wat");
 
 fn world(name: &str) -> (Resolve, WorldId) {
     let mut resolve = Resolve::new();
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/wit/backend-with-wasi");
-    let (package, _) = resolve.push_dir(folder).unwrap();
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/wit/backend-with-wasi");
+    let (package, _) = resolve.push_dir(dir).unwrap();
     let world = resolve.select_world(&[package], Some(name)).unwrap();
     (resolve, world)
 }
 
-/// The interfaces of WASI in a world's imports.
+/// Returns the WASI interfaces that a world imports.
 fn wasi_interfaces(resolve: &Resolve, world: WorldId) -> Vec<(String, InterfaceId)> {
     let items = resolve.worlds[world].imports.values();
     let interfaces = items.filter_map(|item| match item {
@@ -66,7 +66,7 @@ fn a_backend_that_imports_all_of_wasi_runs() {
     embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
 
     let inspection = Inspection::of(&module, b"", SMALL).unwrap();
-    // The adapter of preview 1 raises the versions.
+    // The preview 1 adapter raises the versions.
     let without_version = |name: &str| name.split('@').next().unwrap_or_default().to_owned();
     let seen: Vec<_> =
         inspection.compiled.unwrap().imports.iter().map(|import| without_version(&import.name)).collect();

@@ -1,4 +1,4 @@
-//! Calls of functions, over the state that a replica keeps.
+//! Tests of function calls against a replica's state.
 
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ fn everything(number: u32) -> Value {
 }
 
 #[test]
-fn values_of_all_types_come_through() {
+fn values_of_all_types_round_trip() {
     on_guest_thread(|| {
         let mut backend = start(&SERVICE, &Arc::default());
         for number in 0..3 {
@@ -158,14 +158,15 @@ fn a_stack_overflow_is_a_fault_about_which_replicas_must_agree() {
     });
 }
 
-/// Both engines run the same code, and what a call takes does not depend on where its memory comes from.
+/// Both engines run the same code, and the cost of a call does not depend on where its memory comes from.
 #[test]
 fn fuel_is_the_same_with_and_without_the_pool_and_in_every_call() {
     on_guest_thread(|| {
         let engine = new_engine().unwrap();
         let component = wasmtime::component::Component::new(&engine, &COMPONENT[..]).unwrap();
-        let described = (Digest::of(&COMPONENT), Arc::new(interface_of(&COMPONENT).unwrap()));
-        let fresh = WasmService::new(&engine, &component, described, None, Watchdog::default()).unwrap();
+        let digest = Digest::of(&COMPONENT);
+        let interface = Arc::new(interface_of(&COMPONENT).unwrap());
+        let fresh = WasmService::new(&engine, &component, digest, interface, None, Watchdog::default()).unwrap();
         let used = [&fresh, &*SERVICE, &*SERVICE].map(|service| {
             let meter = Arc::default();
             let mut backend = start(service, &meter);
@@ -206,11 +207,13 @@ fn calls_of_wasi_cost_fuel() {
 }
 
 #[test]
-fn more_threads_than_the_pool_has_places_wait() {
+fn threads_wait_when_the_pool_has_no_free_slot() {
     let Some(pool) = Pool::new() else { return };
     let component = wasmtime::component::Component::new(&pool.engine, &COMPONENT[..]).unwrap();
-    let described = (Digest::of(&COMPONENT), Arc::new(interface_of(&COMPONENT).unwrap()));
-    let service = WasmService::new(&pool.engine, &component, described, Some(pool.slots), Watchdog::default()).unwrap();
+    let digest = Digest::of(&COMPONENT);
+    let interface = Arc::new(interface_of(&COMPONENT).unwrap());
+    let service =
+        WasmService::new(&pool.engine, &component, digest, interface, Some(pool.slots), Watchdog::default()).unwrap();
     let threads: Vec<_> = (0..40)
         .map(|_| {
             let service = service.clone();

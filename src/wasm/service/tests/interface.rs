@@ -1,4 +1,4 @@
-//! The types of a component's functions, and what cannot be called.
+//! Tests of reading function types, and of rejecting functions that cannot be called.
 
 use super::*;
 use crate::interface::{Interface, MAX_TYPE_DEPTH, Type};
@@ -33,17 +33,16 @@ fn functions_have_the_types_and_names_of_their_author() {
 
 #[test]
 fn docs_survive_the_toolchain_in_a_section_of_their_own() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::create_dir_all(folder.path().join("deps/service")).unwrap();
-    std::fs::write(folder.path().join("deps/service/service.wit"), include_str!("../../../../wit/service.wit"))
-        .unwrap();
-    std::fs::write(folder.path().join("test.wit"), WIT).unwrap();
-    let component = with_docs(COMPONENT.clone(), folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(dir.path().join("deps/service")).unwrap();
+    std::fs::write(dir.path().join("deps/service/service.wit"), include_str!("../../../../wit/service.wit")).unwrap();
+    std::fs::write(dir.path().join("test.wit"), WIT).unwrap();
+    let component = with_docs(COMPONENT.clone(), dir.path());
     let interface = interface_of(&component).unwrap();
     assert_eq!(interface.functions["echo"].docs.as_deref(), Some("Returns its argument."));
     assert_eq!(interface.functions["put"].docs, None);
     service(&component).unwrap();
-    assert_eq!(with_docs(COMPONENT.clone(), &folder.path().join("deps")), *COMPONENT, "other files");
+    assert_eq!(with_docs(COMPONENT.clone(), &dir.path().join("deps")), *COMPONENT, "other files");
 }
 
 fn refused(functions: &str, code: &str) -> String {
@@ -74,7 +73,7 @@ fn types_are_bounded_in_depth_and_number() {
         |depth: usize| (1..depth).map(|level| format!("type t{level} = list<t{}>;", level - 1)).collect::<String>();
     let message = refused(&format!("type t0 = u8; {} f: func(x: t{MAX_TYPE_DEPTH});", lists(MAX_TYPE_DEPTH + 1)), code);
     assert!(message.contains("f (its types are nested deeper than"), "{message}");
-    // Each has twice as many as the one before.
+    // Each type is twice as large as the previous one.
     let pairs: String = (1..=10).map(|level| format!("type t{level} = list<tuple<t{0}, t{0}>>;", level - 1)).collect();
     let wide = "x0: t10, x1: t10, x2: t10, x3: t10, x4: t10, x5: t10";
     let message = refused(
@@ -85,7 +84,7 @@ fn types_are_bounded_in_depth_and_number() {
 }
 
 #[test]
-fn an_inspection_shows_the_functions_and_what_a_start_takes() {
+fn an_inspection_shows_the_functions_and_the_cost_of_a_start() {
     let inspection = Inspection::of(&COMPONENT, b"", Default::default()).unwrap();
     assert_eq!(inspection.refusal, None);
     let interface: &Interface = inspection.interface.as_ref().unwrap();
@@ -96,7 +95,7 @@ fn an_inspection_shows_the_functions_and_what_a_start_takes() {
 }
 
 #[test]
-fn a_service_is_no_backend_of_the_first_contract() {
+fn a_service_is_rejected_where_a_backend_is_required() {
     assert_eq!(WASM.1.compile(&COMPONENT).unwrap_err(), ComponentError::IsService);
     let without_functions = wat::parse_str("(component)").unwrap();
     let message = WASM.1.compile(&without_functions).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! The limits of a call are the stated ones on every node, and entries of earlier levels keep theirs.
+//! Tests that every node enforces the documented limits of a call, and that entries of earlier levels keep theirs.
 
 use std::sync::Arc;
 
@@ -46,17 +46,18 @@ const CODE: &str = r#"(module
 const EARLIER: FeatureLevel = FeatureLevel::SERVICES;
 const PRESENT: FeatureLevel = FeatureLevel::SERVICE_LIMITS;
 
-/// The service with a table of these limits, outside of the pool and in it. None if this machine has no pool.
+/// Loads the service with these table limits, once outside the pool and once in it. `None` if this host has no pool.
 fn in_both_engines(table: &str) -> Option<[WasmService; 2]> {
     let (bytes, pool) = (component(WIT, &CODE.replace("TABLE", table)), Pool::new()?);
     Some([(new_engine().unwrap(), None), (pool.engine, Some(pool.slots))].map(|(engine, slots)| {
         let component = wasmtime::component::Component::new(&engine, &bytes).unwrap();
-        let described = (Digest::of(&bytes), Arc::new(interface_of(&bytes).unwrap()));
-        WasmService::new(&engine, &component, described, slots, Watchdog::default()).unwrap()
+        let digest = Digest::of(&bytes);
+        let interface = Arc::new(interface_of(&bytes).unwrap());
+        WasmService::new(&engine, &component, digest, interface, slots, Watchdog::default()).unwrap()
     }))
 }
 
-/// A new cluster of this level, and the data of a call with one number.
+/// Returns a new service at this level, and an encoded call with one numeric argument.
 fn prepare(service: &WasmService, level: FeatureLevel, function: &str, number: u32) -> (Service, bytes::Bytes) {
     let budgets = Budgets::default();
     let factory = ServiceFactory::new(service.functions(ClusterId(7), budgets, Arc::default()), budgets.memory_bytes);
@@ -67,7 +68,7 @@ fn prepare(service: &WasmService, level: FeatureLevel, function: &str, number: u
     (backend, Call { window: 1, function: function.to_owned(), digest, arguments }.encode())
 }
 
-/// The size of a command's reply, or why it was refused.
+/// Returns the size of a command's reply, or why it was refused.
 fn command(service: &WasmService, level: FeatureLevel, function: &str, number: u32) -> Result<usize, String> {
     let (mut backend, data) = prepare(service, level, function, number);
     let (at, caller) = (Moment { index: 1, time_ms: 1 }, Some(Box::new(Caller::default())));
@@ -75,7 +76,7 @@ fn command(service: &WasmService, level: FeatureLevel, function: &str, number: u
     outcome.reply.map(|reply| reply.len())
 }
 
-/// The same for a query.
+/// Returns the size of a query's reply, or why it was refused.
 fn query(service: &WasmService, level: FeatureLevel, function: &str, number: u32) -> Result<usize, String> {
     let (backend, data) = prepare(service, level, function, number);
     backend.query(Moment::default(), &data).unwrap().reply.map(|reply| reply.len())
@@ -111,7 +112,7 @@ fn entries_of_earlier_levels_grow_tables_as_they_did_on_that_node() {
 }
 
 #[test]
-fn a_result_can_have_the_size_of_a_reply_and_a_larger_one_is_told_the_limit() {
+fn a_result_can_have_the_size_of_a_reply_and_the_error_for_a_larger_one_names_the_limit() {
     on_guest_thread(|| {
         let service = service(&component(WIT, &CODE.replace("TABLE", "0"))).unwrap();
         // Two cases and a length.

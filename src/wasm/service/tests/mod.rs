@@ -24,7 +24,7 @@ static WASM: LazyLock<(TempDir, Wasm)> = LazyLock::new(|| {
 static COMPONENT: LazyLock<Vec<u8>> = LazyLock::new(|| component(WIT, CODE));
 static SERVICE: LazyLock<WasmService> = LazyLock::new(|| service(&COMPONENT).unwrap());
 
-/// The component of a core module that implements the only world of this WIT package.
+/// Builds a component from a core module that implements the only world of this WIT package.
 fn component(wit: &str, code: &str) -> Vec<u8> {
     let mut resolve = Resolve::new();
     resolve.push_source("service.wit", include_str!("../../../../wit/service.wit")).unwrap();
@@ -42,7 +42,7 @@ fn service(component: &[u8]) -> Result<WasmService, ComponentError> {
     }
 }
 
-/// Guests need larger stacks than the threads of tests have.
+/// Guests need a larger stack than test threads have.
 fn on_guest_thread<R: Send + 'static>(run: impl FnOnce() -> R + Send + 'static) -> R {
     let thread = std::thread::Builder::new().stack_size(crate::wasm::GUEST_THREAD_STACK_BYTES);
     thread.spawn(run).unwrap().join().unwrap()
