@@ -1,4 +1,4 @@
-//! What a peer's machine knows of the state that a backup is to hold.
+//! Describes the state of a peer's machine for a backup.
 
 use crate::machine::{Machine, Ruling, Runner};
 use crate::node::workers::rebuild::RebuildSource;
@@ -7,19 +7,19 @@ use crate::types::{Digest, HashChain, Index, LogPosition};
 
 /// The state of a machine, as the snapshot and the log that lead to it.
 pub(in crate::node) struct BackupState {
-    /// The snapshot from which the machine would be rebuilt. It can be read though a newer one replaces it.
+    /// The snapshot from which the machine would be rebuilt. It stays readable even if a newer one replaces it.
     pub(in crate::node) snapshot: Option<SnapshotReader>,
     /// The last entry applied.
     pub(in crate::node) position: LogPosition,
     pub(in crate::node) chain: HashChain,
     pub(in crate::node) component: Digest,
     pub(in crate::node) session_count: usize,
-    /// The rulings on entries behind the snapshot.
+    /// The rulings on entries after the snapshot.
     pub(in crate::node) rulings: Vec<(Index, Ruling)>,
 }
 
 impl BackupState {
-    /// The present state. None if there is no machine.
+    /// Returns the current state, or `None` if there is no machine.
     pub(super) fn of(runner: &Runner, source: &RebuildSource) -> Option<Result<Self, StoreError>> {
         let machine = runner.machine()?;
         let open = |position| match source.checkpoint.clone() {
@@ -27,10 +27,10 @@ impl BackupState {
             None => source.store.snapshots().open(source.incarnation, position),
         };
         let snapshot = source.snapshot.as_ref().map(|meta| open(meta.position)).transpose();
-        Some(snapshot.map(|snapshot| Self::behind(snapshot, machine, runner)))
+        Some(snapshot.map(|snapshot| Self::new(snapshot, machine, runner)))
     }
 
-    fn behind(snapshot: Option<SnapshotReader>, machine: &Machine, runner: &Runner) -> Self {
+    fn new(snapshot: Option<SnapshotReader>, machine: &Machine, runner: &Runner) -> Self {
         Self {
             snapshot,
             position: machine.applied(),

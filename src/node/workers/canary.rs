@@ -1,8 +1,8 @@
-//! Runs canaries. A canary is a machine with another component: it gets the state of a peer's main machine, and then
-//! each entry that the main machine applies, and compares the outcomes.
+//! Runs canaries. A canary is a machine with a different component. It starts from the state of a peer's main machine,
+//! applies each entry that the main machine applies, and compares the outcomes.
 //!
-//! It has a thread of its own, at the lowest priority. The peer's worker thread hands over what was applied and never
-//! waits: a canary that falls too far behind ends.
+//! A canary has its own thread, at the lowest priority. The peer's worker passes entries on without ever blocking, so a
+//! canary that falls too far behind ends.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -23,43 +23,42 @@ use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Digest, Index};
 use crate::wasm;
 
-/// Most bytes of entries and replies that a canary may be behind the main machine. Many come while it restores a large
-/// state.
+/// Maximum size of a canary's backlog of entries and replies, in bytes. It grows while a large state is restored.
 const MAX_BEHIND_BYTES: usize = 256 << 20;
 
 /// How often a canary checks that the client still waits for its report.
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Most bytes of a reply that a difference shows.
+/// Maximum number of bytes of a reply that a difference shows.
 const MAX_SHOWN_BYTES: usize = 200;
 
-/// Most keys that a difference shows.
+/// Maximum number of keys that a difference shows.
 const MAX_SHOWN_KEYS: usize = 5;
 
-/// A canary to be started.
+/// A request to start a canary.
 pub(in crate::node) struct CanaryOrder {
     pub(in crate::node) component: Digest,
     pub(in crate::node) migration: Option<Bytes>,
     pub(in crate::node) max_commands: u64,
     pub(in crate::node) max_time: Duration,
-    /// Where the report goes. The canary ends early if the receiver is dropped.
+    /// Receives the report. The canary ends early if the receiver is dropped.
     pub(in crate::node) reply: oneshot::Sender<CanaryReport>,
-    /// Limits the canaries of a node.
+    /// Limits the number of canaries on a node.
     pub(in crate::node) slot: OwnedSemaphorePermit,
 }
 
-/// The worker thread's end of a canary. If it is dropped, the canary ends.
+/// The worker's handle to a canary. Dropping it ends the canary.
 pub(super) struct CanaryFeed {
     sender: Sender<AppliedBatch>,
     shared: Arc<CanaryQueue>,
 }
 
-/// What both ends of a feed share.
+/// The state that a feed shares with its canary.
 #[derive(Default)]
 struct CanaryQueue {
     /// Bytes that the canary has yet to compare.
     behind_bytes: AtomicUsize,
-    /// Why no more entries come.
+    /// Why the feed has ended.
     end: OnceLock<CanaryEnd>,
 }
 
@@ -82,7 +81,7 @@ struct Canary {
 }
 
 impl CanaryFeed {
-    /// Starts a canary, which begins with the state at `target`. None if this node cannot start a thread for it.
+    /// Starts a canary from the state at `target`. Returns `None` if its thread cannot be spawned.
     pub(super) fn begin(target: ReplayTarget, source: &RebuildSource, order: CanaryOrder) -> Option<Self> {
         let (sender, batches) = channel();
         let shared = Arc::<CanaryQueue>::default();
@@ -103,7 +102,7 @@ impl CanaryFeed {
         }
     }
 
-    /// Passes on the first entries of a run, which the main machine has applied. Returns false if the canary has ended.
+    /// Forwards the prefix of a run that the main machine has applied. Returns false if the canary has ended.
     pub(super) fn applied(&self, run: &Run, applied: &[Applied]) -> bool {
         let Some(last) = applied.last() else { return true };
         let entries = run.entries[..applied.len()].to_vec();
@@ -119,7 +118,7 @@ impl CanaryFeed {
         self.sender.send(AppliedBatch { entries, rulings, applied: applied.to_vec(), size_bytes }).is_ok()
     }
 
-    /// Tells the canary why no more entries come. Only the first reason counts.
+    /// Records why the feed has ended. Only the first reason is kept.
     pub(super) fn end(&self, end: CanaryEnd) {
         let _ = self.shared.end.set(end);
     }
@@ -132,9 +131,9 @@ impl Canary {
         tracing::info!(peer = %self.source.incarnation, component = %self.order.component, commands, differing, ?end,
             "a canary has ended");
         let CanaryOrder { reply, slot, .. } = self.order;
-        // The slot must be free before the report arrives: the client may start the next canary at once.
+        // Free the slot before sending the report, because the client might start the next canary immediately.
         drop((slot, self.source));
-        // An error means that the client has gone.
+        // The client might have disconnected.
         let _ = reply.send(self.report);
     }
 
@@ -170,7 +169,7 @@ impl Canary {
         CanaryEnd::Done
     }
 
-    /// Makes a machine with the peer's state, and upgrades it to the other component.
+    /// Builds a machine with the peer's state, and upgrades it to the canary's component.
     fn start_machine(&mut self) -> Result<Machine, CanaryEnd> {
         let result = self.target.replay(&mut self.source).map_err(|error: RunError<RebuildError>| error.to_string());
         let machine = result.map_err(CanaryEnd::Interrupted)?;
@@ -190,9 +189,9 @@ impl Canary {
         }
     }
 
-    /// Applies entries one by one, so that it is known on which entry the component dies, and compares the outcomes.
+    /// Applies entries and compares their outcomes. They run one by one, so that a fault identifies its entry.
     fn compare(&mut self, machine: &mut Machine, batch: AppliedBatch) -> Result<(), CanaryEnd> {
-        // The canary has the configured budgets, as a leader has.
+        // Like a leader, the canary uses the configured budgets.
         let rulings = Rulings { budget: Budget::Configured, rulings: batch.rulings };
         for (entry, present) in batch.entries.iter().zip(&batch.applied) {
             if matches!(entry.payload, Payload::Upgrade(_)) {

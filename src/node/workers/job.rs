@@ -1,4 +1,4 @@
-//! The jobs of a peer's machine, and what it reports.
+//! The jobs that a peer's host runs, and the events that it reports.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,32 +24,32 @@ use crate::types::{Digest, HashChain, Index, SessionId};
 
 /// A job for a [`MachineHost`](crate::node::workers::host::MachineHost).
 pub(in crate::node) enum MachineJob {
-    /// Makes the machine from the peer's snapshot, or a new one. The first job of every host.
+    /// Restores the machine from the peer's snapshot, or creates a new one. This is the first job of every host.
     Start(Option<SnapshotMeta>),
     /// A job of the replica.
     Replica(Job),
     /// Drops the machine until the next job that needs it.
     Unload,
-    /// Tries again to make a machine whose component, or whose room on the disk, was missing.
+    /// Retries a start that failed because the component was missing or the disk was full.
     RetryStart,
-    /// Another thread has found the state of the service damaged.
+    /// Another thread has found damage in the service's state.
     CheckDamage,
-    /// The end of a snapshot task. The replica learns of the snapshot only when the host can rebuild its machines from
-    /// it, since the replica then deletes the log before it.
+    /// A snapshot task has finished. The replica learns of the snapshot only once the host can rebuild its machines
+    /// from it, because the replica then compacts the log.
     SnapshotDone(SnapshotResult),
-    /// The end of a service's commit, of which the same holds.
+    /// A service's commit has finished. It passes through the host for the same reason as [`Self::SnapshotDone`].
     Committed(CommitResult),
-    /// The event loop has started to build the [first query machine](crate::node::workers::backend::build::FirstQueryMachine).
+    /// The event loop has started to build the [first query machine](super::backend::build::FirstQueryMachine).
     FirstQueryMachineOrdered,
     /// Another thread has built a machine.
     Built(Built),
-    /// Runs another component beside the machine. It replaces a canary that is running.
+    /// Runs another component alongside the machine, replacing any running canary.
     Canary(CanaryOrder),
-    /// Returns the present state, for a backup. Drops the sender if there is no machine.
+    /// Returns the current state, for a backup. Drops the sender if there is no machine.
     Backup(oneshot::Sender<Result<BackupState, StoreError>>),
     /// Another thread is done with a query machine.
     Returned(Box<Returned>),
-    /// Concerns live queries only.
+    /// A job for live queries.
     Live(LiveJob),
 }
 
@@ -71,7 +71,7 @@ pub(super) struct ReadResult {
     pub(super) job: Option<MachineJob>,
 }
 
-/// Shows a query on another thread whether its state was replaced meanwhile. That state may have been wrong.
+/// Lets a query on another thread detect that its state, which might have been wrong, has since been replaced.
 #[derive(Clone, Default)]
 pub(super) struct StateMark(Arc<AtomicBool>);
 
@@ -94,7 +94,7 @@ pub(in crate::node) enum MachineEvent {
     Applied(Vec<Applied>),
     /// The backend died on an entry.
     ApplyFailure(ApplyFailure),
-    /// A batch has ended early, before this entry.
+    /// A batch ended early, before this entry.
     ApplyPaused(Index),
     /// The machine was restored from this snapshot.
     Restored {
@@ -107,39 +107,39 @@ pub(in crate::node) enum MachineEvent {
         component: Digest,
         settings: Box<ClusterSettings>,
     },
-    /// The machine of a peer without a snapshot was made, or a machine was rebuilt after [`Self::Rebuilding`].
+    /// The machine started without a snapshot, or was rebuilt after [`Self::Rebuilding`].
     Started,
-    /// The machine has died, and to rebuild it takes long.
+    /// The machine has died, and is being rebuilt in the background.
     Rebuilding,
     /// Queries were answered.
     Answered(Vec<QueryAnswer>),
-    /// The machine was not at the entry that these queries are for.
+    /// The machine did not have the state that these queries need. The replica issues them again.
     Declined(Vec<Query>),
-    /// The answer to this query depends on the time, and that of the machine is old.
+    /// The answer to this query depends on the time, and the machine's time is stale.
     Outdated(Query),
     /// A snapshot is durable. Its size is in bytes.
     SnapshotTaken(SnapshotMeta, u64),
-    /// A snapshot could not be taken. The machine goes on.
+    /// A snapshot failed. The machine keeps running.
     SnapshotFailed(String),
-    /// The machine of a service was not at the entry of a snapshot, or the state was replaced while the snapshot was made.
+    /// A service's machine was not at the snapshot's entry, or the state was replaced while the snapshot was taken.
     SnapshotDeclined,
-    /// The machine cannot be made without this component. Its jobs wait.
+    /// The machine cannot start without this component. Its jobs wait.
     MissingComponent(MissingComponent),
-    /// The disk has no room for what the machine needs to start, for this reason. Its jobs wait.
+    /// The machine cannot start because the disk is full, as the message explains. Its jobs wait.
     LacksSpace(String),
-    /// The time has changed at which the backend next has something to do, in milliseconds since the Unix epoch; none if
-    /// nothing depends on time. It follows the report of what has changed it.
+    /// The component's next deadline has changed. It is in milliseconds since the Unix epoch, or `None` if nothing is
+    /// scheduled. This event precedes the other events of the job that changed it.
     Deadline(Option<u64>),
-    /// The time has changed at which live queries that have read the clock are to run again.
+    /// The time at which live queries that read the clock must run again has changed.
     LiveDeadline(Option<u64>),
     /// The machine runs a service.
     RunsService,
-    /// So much has changed that a snapshot is due.
+    /// Enough changes have accumulated that a snapshot is due.
     SnapshotWanted,
-    /// The changes of a service take so much memory that entries must wait for a commit, or do so no longer.
+    /// Whether a service's uncommitted changes take so much memory that entries must wait for a commit.
     ChangesFull(bool),
-    /// The state of a service is missing or damaged here, for this reason. The machine's jobs wait for a snapshot.
+    /// The service's state is missing or damaged on this node, for this reason. Jobs wait for a snapshot.
     StateLost(String),
-    /// The machine has failed for good, and the peer must stop.
+    /// The machine has failed permanently, and the peer must stop.
     Stopped(String),
 }

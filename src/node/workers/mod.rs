@@ -1,12 +1,12 @@
 //! The threads that run the components of all peers, and the work that they do.
 //!
-//! Each peer has a [`MachineHost`](host::MachineHost) in the [`pool`]. The host runs one [`job`] at a time, in the order in
-//! which the replica issues them, so queries and snapshots see the state that the replica intends. Slow work becomes a
-//! [`task`] for another thread, and its result comes back as a job.
+//! Each peer has a [`MachineHost`](host::MachineHost) in the [`pool`]. The host runs one [`job`] at a time, in the
+//! order in which the replica issues them, so queries and snapshots see the state that the replica intends. Slow work
+//! becomes a [`task`] for another thread, and its result comes back as a job.
 //!
-//! A host has a [`common`] part, and a part for its kind of component: [`backend`] or [`service`]. Either kind of machine
-//! can be rebuilt from its latest snapshot and the log ([`rebuild`]), which is also the basis of a [`canary`] and of a
-//! [`backup`].
+//! A host has a [`common`] part, and a part for its kind of component: [`backend`] or [`service`]. Either kind of
+//! machine can be rebuilt from its latest snapshot and the log ([`rebuild`]), which is also the basis of a [`canary`]
+//! and of a [`backup`].
 //!
 //! Workers report through the event loop's queue and may block on it. The event loop never blocks on a worker.
 //!

@@ -1,4 +1,4 @@
-//! What the machines of a peer are made from: its component, its latest snapshot, and the log behind that.
+//! The inputs from which a peer's machines are built: its component, its latest snapshot, and the log after it.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use crate::store::{Checkpoint, SnapshotHeader, Store, StoreError};
 use crate::types::{Digest, Incarnation, Index, LogPosition};
 use crate::wasm::Meter;
 
-/// Bytes of the log that are read at a time.
+/// How many bytes of the log are read at a time.
 const READ_BYTES: usize = 4 << 20;
 
-/// The same in the background, where the thread yields after each read.
+/// How many bytes a background thread reads at a time. It yields after each read.
 const BACKGROUND_READ_BYTES: usize = 16 << 10;
 
-/// Why a machine could not be made.
+/// Why a machine could not be built.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::node) enum RebuildError {
     #[error(transparent)]
@@ -47,12 +47,12 @@ pub(super) struct RebuildSource {
     pub(super) store: Store,
     /// Records what all instances of the peer's component use.
     pub(super) meter: Arc<Meter>,
-    /// The latest snapshot that is durable.
+    /// The latest durable snapshot.
     pub(super) snapshot: Option<SnapshotMeta>,
-    /// The same in the database of a service, or the empty state in it. None until the machine is made.
+    /// For a service, the checkpoint of that snapshot, or of the initial state. `None` while the database is closed.
     pub(super) checkpoint: Option<Arc<Checkpoint>>,
-    /// Whether the thread yields between its steps. A thread that wakes up meanwhile would otherwise wait for the end
-    /// of this one's time slice, however low its priority is.
+    /// Whether the thread yields between steps. Otherwise a thread that wakes up would wait for the end of this one's
+    /// time slice, however low this one's priority is.
     pub(super) is_background: bool,
 }
 
@@ -67,7 +67,7 @@ impl Rebuild for RebuildSource {
             return self.open_snapshot(meta);
         }
         let mut machine = Machine::start(self.genesis.clone(), &self.load_component(&self.genesis)?)?;
-        // The database is that of the main machine.
+        // Only the main machine creates a database.
         if !self.is_background {
             self.checkpoint = service_state::create(&self.store.snapshots(), self.incarnation, &mut machine)?;
         }
@@ -88,7 +88,7 @@ impl Rebuild for RebuildSource {
 
 impl ComponentSource for RebuildSource {
     fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
-        // The replica hands out an upgrade only once its component is here, so this is a fault of the node.
+        // The replica issues an upgrade only once its component is stored here, so a failure is the node's fault.
         self.load_component(&self.genesis.running(component, budgets))
             .map_err(|error| Fault::Host(format!("cannot load component {component}: {error}")))
     }
@@ -100,7 +100,7 @@ impl RebuildSource {
         Self { incarnation, genesis, backends, store, meter, snapshot: None, checkpoint: None, is_background: false }
     }
 
-    /// A copy for a thread of low priority.
+    /// Returns a copy for a low-priority thread.
     pub(super) fn in_background(&self) -> Self {
         Self { is_background: true, ..self.clone() }
     }
@@ -133,7 +133,7 @@ impl RebuildSource {
         }
     }
 
-    /// Returns the size in bytes of the snapshot from which the machine was made.
+    /// Returns the size in bytes of the snapshot from which the machine was restored.
     pub(super) fn snapshot_size(&self, meta: &SnapshotMeta) -> Result<u64, RebuildError> {
         if let Some(checkpoint) = &self.checkpoint {
             return Ok(checkpoint.size_bytes()?);

@@ -8,7 +8,8 @@ use crate::raft::SnapshotMeta;
 pub(in crate::node::workers) enum BuildTask {
     /// The main machine, which has died. If one of several entries killed it, they are applied one by one.
     Main { runner: Runner, suspects: Option<Run>, source: RebuildSource },
-    /// A query machine with the state at `target`. `machine` is the result of an earlier task, and only has to catch up.
+    /// A query machine with the state at `target`. `machine` is the result of an earlier task, and only has to catch
+    /// up.
     Query { number: u64, machine: Option<Box<Machine>>, target: ReplayTarget, source: RebuildSource },
 }
 

@@ -1,11 +1,10 @@
-//! Captures small states: reads them out of the main machine, for a snapshot or for the query machine.
+//! Captures small states: reads them directly from the main machine, for a snapshot or a query machine.
 //!
-//! A snapshot that is made from the log costs each entry a second read and a second application: a sixth of the time of
-//! busy processors. Reading a small state takes less time than commands wait for other reasons. So most snapshots of
-//! small states are captured. One in 64, the first one or two after the node's start and those after any failure are
-//! made from the previous snapshot and the log. Such a snapshot starts from a captured one and must arrive at the same
-//! hash chain, which proves that captures are complete. Only reading the state delays commands: the snapshot is written
-//! and verified in the background.
+//! Building a snapshot from the log reads and applies every entry a second time, which costs a sixth of a busy node's
+//! CPU time. Reading a small state delays commands less than they usually wait anyway, so most snapshots of small
+//! states are captured, then written and verified in the background. One in 64, the first one or two after startup, and
+//! those after any failure are still built from the previous snapshot and the log. Such a snapshot starts from a
+//! captured one and must reach the same hash chain, which proves that captures are complete.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,23 +18,21 @@ use crate::node::workers::rebuild::{HostError, RebuildSource, snapshot_header};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::store::SnapshotHeader;
 
-/// If reading a state took more processor time than this, it is not captured again. A state that is usually read in a
-/// few milliseconds can take four times as long on a processor whose caches others use as well. Such a processor has
-/// the least time to spare for a snapshot from the log, which takes it half a second. Between two snapshots there are
-/// seconds of entries, so few writes are delayed.
+/// A state that took more CPU time than this to read is not captured again. The limit is generous: contended caches can
+/// make a read of a few milliseconds four times slower, and a busy CPU can least afford the half second that a snapshot
+/// from the log takes. Snapshots are seconds apart, so few writes are delayed.
 pub(in crate::node::workers) const MAX_READ_TIME: Duration = Duration::from_millis(40);
 
-/// Most bytes of a captured state, which is in memory until it is written.
+/// Maximum size of a captured state, in bytes. It stays in memory until it is written.
 pub(in crate::node::workers) const MAX_CAPTURED_BYTES: usize = 4 << 20;
 
-/// Snapshots that may be captured between two that are made from the log. With 15, the latter took 3% of the processor
-/// time of a busy cluster.
+/// Maximum number of captured snapshots between two that are built from the log.
 pub(in crate::node::workers) const MAX_IN_A_ROW: u32 = 63;
 
-/// Captured states of a node that are not written yet.
+/// Maximum number of captured states on a node that wait to be written.
 pub(in crate::node::workers) const MAX_CAPTURED: usize = 8;
 
-/// Limits the captured states of a node. Cheap to clone.
+/// Limits the number of captured states on a node. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::node) struct CaptureBudget(Arc<Semaphore>);
 
@@ -49,9 +46,9 @@ pub(in crate::node::workers) struct CapturedState {
 /// Captures the state of one peer, when that is allowed and fast.
 pub(in crate::node::workers) struct Capturer {
     budget: CaptureBudget,
-    /// The processor time that reading the state took last. None while captures are not allowed.
+    /// The CPU time of the last read of the state. `None` while captures are not allowed.
     read_time: Option<Duration>,
-    /// Snapshots captured since the last one that was made from the log.
+    /// The number of snapshots captured since the last one that was built from the log.
     in_a_row: u32,
 }
 
@@ -66,12 +63,12 @@ impl Capturer {
         Self { budget, read_time: None, in_a_row: 0 }
     }
 
-    /// Allows captures: a snapshot was made from an earlier one and the log, and reading its state took this long.
+    /// Allows captures, after a snapshot was built from an earlier one and the log. Reading its state took `read_time`.
     pub(in crate::node::workers) fn allow(&mut self, read_time: Duration) {
         (self.read_time, self.in_a_row) = (Some(read_time), 0);
     }
 
-    /// Forbids captures until another snapshot was made from the log.
+    /// Forbids captures until another snapshot has been built from the log.
     pub(in crate::node::workers) fn forbid(&mut self) {
         self.read_time = None;
     }
@@ -81,10 +78,10 @@ impl Capturer {
         self.read_time.is_some_and(|read_time| read_time <= MAX_READ_TIME)
     }
 
-    /// Captures the state for a snapshot. None if that is not allowed or not fast.
+    /// Captures the state for a snapshot. Returns `None` if captures are not allowed or too slow.
     ///
     /// # Errors
-    /// [`Fault`]: the machine is dead.
+    /// Fails if the machine died.
     pub(in crate::node::workers) fn capture(
         &mut self,
         machine: &mut Machine,
@@ -98,10 +95,10 @@ impl Capturer {
         captured
     }
 
-    /// Copies a machine by way of a captured state. None if that is not allowed or not fast.
+    /// Copies a machine by capturing its state. Returns `None` if captures are not allowed or too slow.
     ///
     /// # Errors
-    /// [`HostError`]: there is no machine any more.
+    /// Fails if the main machine died and could not be rebuilt.
     pub(in crate::node::workers) fn copy(
         &mut self,
         runner: &mut Runner,
@@ -115,7 +112,7 @@ impl Capturer {
             Ok(None) => Ok(None),
             Ok(Some(CapturedState { header, chunks, .. })) => {
                 let mut chunks = chunks.into_iter();
-                // If the state cannot be restored, the caller makes the copy from the log, which shows the cause.
+                // If this fails, the caller builds the copy from the log, which reports the cause.
                 let machine = source.restore(header, &mut || Ok(chunks.next())).ok();
                 Ok(machine.map(|machine| runner.with_copy(machine)))
             }
@@ -142,7 +139,7 @@ impl Capturer {
     }
 }
 
-/// Reads a state into memory. None if it is too large.
+/// Reads a state into memory. Returns `None` if it is too large.
 fn read_state(
     machine: &mut Machine,
     meta: &SnapshotMeta,

@@ -1,7 +1,7 @@
 //! Applies entries to a backend's main machine, and takes its snapshots.
 //!
-//! If a machine with a large state dies, another thread rebuilds it while the peer's jobs wait. Queries do not wait: the
-//! query machine answers them from the last state of the main machine, which is the newest that any client knows.
+//! If a machine with a large state dies, another thread rebuilds it while the peer's jobs wait. Queries do not wait:
+//! the query machine answers them from the last state of the main machine, which is the newest that any client knows.
 
 use crate::machine::{Attempt, Budget, Machine, Run, RunOutcome, Runner};
 use crate::node::config::Isolation;

@@ -2,8 +2,8 @@
 //! command.
 //!
 //! A query machine is created in one of two ways. If queries wait and the state is small, the host copies it on its own
-//! thread. Otherwise another thread builds it from the snapshot and the log while the main machine continues: for a large
-//! state, and for spares. A leader with a large state builds one before the first query.
+//! thread. Otherwise another thread builds it from the snapshot and the log while the main machine continues: for a
+//! large state, and for spares. A leader with a large state builds one before the first query.
 
 use crate::machine::{Machine, RunError, Runner};
 use crate::node::workers::backend::build::{BuildTask, FirstQueryMachine};

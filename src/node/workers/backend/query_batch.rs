@@ -1,7 +1,7 @@
-//! Queries of a backend that one query machine answers, or two side by side.
+//! A batch of a backend's queries, answered by one query machine or by two in parallel.
 //!
-//! Each machine takes the next query that is left, and the first that finds none reports all answers so far. So of two machines,
-//! one may be in a long query without delaying any other.
+//! Each machine takes the next remaining query, and the first to find none reports all answers so far. With two
+//! machines, one slow query therefore delays no other.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,38 +14,38 @@ use crate::node::workers::rebuild::RebuildSource;
 use crate::replica::{Query, QueryAnswer, SessionStreamId};
 use crate::types::{HashChain, Index};
 
-/// Queries for one state. Clones share them.
+/// Queries for one state. Clones share the queue.
 #[derive(Clone)]
 pub(in crate::node::workers) struct QueryBatch(Arc<Mutex<Progress>>);
 
 #[derive(Default)]
 struct Progress {
     left: VecDeque<Query>,
-    /// Not reported yet.
+    /// Answers that have not been reported yet.
     answered: Vec<(Query, QueryAnswer)>,
 }
 
 /// A machine with the batch that it works on.
 pub(in crate::node::workers) struct BatchTask {
-    /// The number by which its owner knows the machine.
+    /// Identifies the machine to its host.
     pub(in crate::node::workers) number: u64,
     pub(in crate::node::workers) machine: QueryMachine,
     pub(in crate::node::workers) batch: QueryBatch,
-    /// The state that it must reach first.
+    /// The state that the machine must reach before it answers.
     pub(in crate::node::workers) at: (Index, HashChain),
     pub(in crate::node::workers) source: RebuildSource,
     pub(in crate::node::workers) state: StateMark,
 }
 
-/// What comes back from a [`BatchTask`].
+/// The result of a [`BatchTask`].
 pub(in crate::node) struct Returned {
     pub(in crate::node::workers) number: u64,
     pub(in crate::node::workers) machine: QueryMachine,
     /// The queries that were left when the machine died.
     pub(in crate::node::workers) unanswered: VecDeque<Query>,
-    /// The stream of each query of a session that the task has reported or left unanswered.
+    /// The stream of each session query that the task has reported or left unanswered.
     pub(in crate::node::workers) streams: Vec<SessionStreamId>,
-    /// One of its queries has taken at least this much processor time.
+    /// A lower bound on the CPU time of the slowest query.
     pub(in crate::node::workers) longest: Duration,
 }
 
@@ -59,25 +59,25 @@ impl QueryBatch {
         self.lock().left.is_empty()
     }
 
-    /// Has a machine answer queries until none is left or it dies. Returns the processor time of the longest, at least.
+    /// Answers queries until none is left or the machine dies. Returns a lower bound on the CPU time of the slowest.
     fn answer_with(&self, machine: &mut QueryMachine) -> Duration {
         let (begun, cpu_before) = (Instant::now(), cpu_time());
         let (mut last, mut longest) = (begun, Duration::ZERO);
-        let mut next = machine.is_made().then(|| self.lock().left.pop_front()).flatten();
+        let mut next = machine.exists().then(|| self.lock().left.pop_front()).flatten();
         while let Some(query) = next {
             let answer = machine.answer(&query);
             let now = Instant::now();
             longest = longest.max(now - std::mem::replace(&mut last, now));
             let mut progress = self.lock();
             progress.answered.push((query, answer));
-            next = progress.left.pop_front_if(|_| machine.is_made());
+            next = progress.left.pop_front_if(|_| machine.exists());
         }
-        // By the clock, a query is also long if its thread had to wait. The processor time of each would cost a system call.
+        // Wall time includes preemption, and reading the CPU time for each query would cost a system call.
         cpu_time().saturating_sub(cpu_before).saturating_sub(last - begun - longest)
     }
 
     fn lock(&self) -> MutexGuard<'_, Progress> {
-        // Each change is a single step.
+        // Each change is a single step, so a panic leaves the state intact.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -90,7 +90,7 @@ impl BatchTask {
         let Progress { left: unanswered, answered } = std::mem::take(&mut *batch.lock());
         let (queries, answers): (Vec<_>, Vec<_>) = answered.into_iter().unzip();
         let streams = queries.iter().chain(&unanswered).filter_map(Query::stream).collect();
-        // As for a query from a view.
+        // Answers from a replaced state might be wrong, so the replica issues those queries again.
         let event = (!answers.is_empty()).then(|| {
             if state.is_replaced() { MachineEvent::Declined(queries) } else { MachineEvent::Answered(answers) }
         });

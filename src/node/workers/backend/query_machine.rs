@@ -1,15 +1,14 @@
-//! The query machine: a component instance of its own for queries.
+//! The query machine: a separate instance of a backend that answers queries.
 //!
-//! A query must not harm the machine that applies the log, but it may trap, use all its fuel, or change state that it
-//! should only read. So queries have a second machine. The first query makes it, and it applies the same entries, many
-//! at a time. Its hash chain must then be that of the main machine: if it differs, or the component has died, the query
-//! machine is made again.
+//! A query can trap, exhaust its fuel, or modify state that it should only read, and none of that may harm the machine
+//! that applies the log. The first query therefore creates a second machine, which applies the same entries in batches.
+//! If its hash chain then differs from the main machine's, or if it dies, it is rebuilt.
 //!
-//! It answers on another thread, while the main machine goes on (`queries`). The entries that it misses meanwhile
-//! are kept for it. Where queries take long, a peer has several ([`query_machines`](super::query_machines)).
+//! It answers on another thread while the main machine continues (`queries`), and the entries that it misses meanwhile
+//! are kept for it. While queries are slow, a peer has several ([`query_machines`](super::query_machines)).
 //!
-//! It needs as much memory as the main machine. If it can be copied from that quickly, it is dropped after many entries
-//! without a query. That of a large state is made on another thread.
+//! It needs as much memory as the main machine. If it can be copied quickly, it is dropped after many entries without a
+//! query. For a large state, it is built on another thread.
 
 use crate::machine::{Budget, Fault, Ruling, Rulings, Run, RunError, RunOutcome, Runner};
 use crate::node::workers::rebuild::{HostError, RebuildError, RebuildSource};
@@ -20,7 +19,7 @@ use crate::types::{HashChain, Index};
 
 #[derive(Default)]
 pub(in crate::node::workers) struct QueryMachine {
-    /// None while it is lent, and after it has died or was given up.
+    /// `None` while the machine is lent, and after it has died or been dropped.
     runner: Option<Runner>,
     /// Entries that the main machine has applied and this one has not.
     pending: Vec<Entry>,
@@ -29,32 +28,32 @@ pub(in crate::node::workers) struct QueryMachine {
     rulings: Vec<(Index, Ruling)>,
     /// Entries applied since the last query.
     idle_entries: usize,
-    /// Another thread has the machine, and the pending entries follow those that went with it.
+    /// Whether another thread has the machine. If so, the pending entries follow those that it took along.
     is_lent: bool,
 }
 
 impl QueryMachine {
-    /// Most entries that the query machine may be behind. Enough to apply them cheaply in batches, and few enough that
-    /// commands, which wait meanwhile on the same thread, are hardly delayed.
+    /// Maximum number of pending entries. It is large enough for efficient batches, and small enough to barely delay
+    /// the commands that wait on the same thread.
     pub(in crate::node::workers) const MAX_PENDING: usize = 64;
 
-    /// Most bytes of the pending entries, which are in memory. The last entry may exceed it.
+    /// Maximum size of the pending entries, in bytes. The last entry can exceed it.
     const MAX_PENDING_BYTES: usize = 1 << 20;
 
-    /// The same while the machine is lent. With more, it is given up and made again.
+    /// Maximum size of the pending entries while the machine is lent. Beyond it, the machine is dropped and rebuilt.
     pub(in crate::node::workers) const MAX_MISSED_BYTES: usize = 64 << 20;
 
-    /// Entries without a query after which a machine that can be copied quickly is dropped. To copy it takes as long as
-    /// to apply some thousand entries, and commands wait meanwhile, so it must be rare.
+    /// The number of entries without a query after which a machine that can be copied quickly is dropped. Copying
+    /// blocks commands for as long as a few thousand entries take, so it must be rare.
     pub(in crate::node::workers) const MAX_IDLE_ENTRIES: usize = 1 << 16;
 
-    /// A machine with the state of the main machine.
+    /// Wraps a copy of the main machine.
     pub(in crate::node::workers) fn new(copy: Runner) -> Self {
         Self { runner: Some(copy), ..Self::default() }
     }
 
-    /// The main machine has applied the first `count` entries of a run, and is now `at` this entry and hash chain.
-    /// `can_copy`: whether this machine can be copied from it quickly.
+    /// Records that the main machine has applied the first `count` entries of `run`, and is now at entry and hash chain
+    /// `at`. `can_copy` says whether the main machine can be copied quickly.
     pub(in crate::node::workers) fn applied(
         &mut self,
         run: &Run,
@@ -78,26 +77,26 @@ impl QueryMachine {
         if self.is_far_behind() { self.catch_up(at, source) } else { Ok(()) }
     }
 
-    /// Whether the machine is here, and must apply the pending entries.
+    /// Whether the machine is on this thread and must apply its pending entries.
     pub(in crate::node::workers) fn is_far_behind(&self) -> bool {
         let may_wait = self.pending.len() < Self::MAX_PENDING && self.pending_bytes < Self::MAX_PENDING_BYTES;
         self.is_here() && !may_wait
     }
 
-    /// Takes out the machine with its pending entries, to answer queries or only to catch up.
+    /// Lends the machine and its pending entries to another thread, to answer queries or just to catch up.
     pub(in crate::node::workers) fn lend(&mut self, has_queries: bool) -> Self {
         let idle_entries = if has_queries { 0 } else { self.idle_entries };
         std::mem::replace(self, Self { idle_entries, is_lent: true, ..Self::default() })
     }
 
-    /// Takes the machine from the other thread, where it may have died.
+    /// Takes the machine back from the other thread, where it might have died.
     pub(in crate::node::workers) fn take_back(&mut self, lent: Self) {
         (self.runner, self.is_lent) = (lent.runner, false);
     }
 
-    /// The main machine has gone back to an entry.
+    /// Discards everything after entry `to`, to which the main machine is rewound.
     pub(in crate::node::workers) fn rewound(&mut self, to: Index) {
-        // A machine that is lent may be ahead too.
+        // A lent machine might also be past that entry.
         self.is_lent = false;
         self.runner.take_if(|runner| runner.applied() > to);
         self.pending.retain(|entry| entry.index <= to);
@@ -105,7 +104,7 @@ impl QueryMachine {
         self.rulings.retain(|(index, _)| *index <= to);
     }
 
-    /// Machines are now rebuilt from a snapshot at this entry.
+    /// Records that machines are now rebuilt from a snapshot at this entry.
     pub(in crate::node::workers) fn snapshot_taken(&mut self, at: Index) {
         if let Some(runner) = &mut self.runner {
             runner.snapshot_taken(at);
@@ -113,7 +112,7 @@ impl QueryMachine {
     }
 
     /// Whether there is a machine, here or on another thread.
-    pub(in crate::node::workers) fn is_made(&self) -> bool {
+    pub(in crate::node::workers) fn exists(&self) -> bool {
         self.is_lent || self.is_here()
     }
 
@@ -122,14 +121,14 @@ impl QueryMachine {
         self.runner.as_ref().is_some_and(|runner| runner.machine().is_some())
     }
 
-    /// Brings the machine to the state that the main machine had `at` an entry. It is dropped if it does not get there.
+    /// Advances the machine to the main machine's state `at`, or drops it if that fails.
     pub(in crate::node::workers) fn reach(&mut self, at: (Index, HashChain), source: &mut RebuildSource) {
-        // An error comes again when the next machine is made, and is reported then.
+        // Any error recurs when the next machine is built, and is reported then.
         let has_caught_up = self.catch_up(at, source).is_ok();
         self.runner.take_if(|runner| !has_caught_up || runner.at() != at);
     }
 
-    /// Answers a query from the state that the machine has reached. The query may kill it.
+    /// Answers a query from the machine's current state. The query can kill the machine.
     pub(in crate::node::workers) fn answer(&mut self, query: &Query) -> QueryAnswer {
         self.idle_entries = 0;
         let index = self.runner.as_ref().map_or(Index::ZERO, Runner::applied);
@@ -143,7 +142,7 @@ impl QueryMachine {
         QueryAnswer { requester: query.requester, index, result }
     }
 
-    /// A query has killed the machine. Returns its answer.
+    /// Drops the machine after a query has killed it, and returns the error for that query.
     fn died(&mut self, fault: Fault) -> RequestError {
         self.runner = None;
         match fault {
@@ -154,8 +153,7 @@ impl QueryMachine {
         }
     }
 
-    /// Applies the pending entries. If the machine does not arrive at the hash chain of the main machine, it is
-    /// dropped.
+    /// Applies the pending entries, and drops the machine if its hash chain then differs from the main machine's.
     fn catch_up(&mut self, at: (Index, HashChain), source: &mut RebuildSource) -> Result<(), HostError> {
         let Some(runner) = self.runner.as_mut().filter(|_| !self.pending.is_empty()) else { return Ok(()) };
         let (entries, rulings) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.rulings));
@@ -172,21 +170,21 @@ impl QueryMachine {
         Ok(())
     }
 
-    /// Returns the entry and the hash chain at which the machine is.
+    /// Returns the machine's last applied entry and its hash chain.
     #[cfg(test)]
     pub(in crate::node::workers) fn at(&self) -> Option<(Index, HashChain)> {
         self.runner.as_ref().map(Runner::at)
     }
 }
 
-/// The answer to a query if this node can run none.
+/// The error for a query when this node cannot build a query machine.
 pub(in crate::node::workers) fn cannot_be_built(reason: &str) -> RequestError {
     let message = format!("this peer can make no instance for queries, whatever they ask: {reason}");
     RequestError::BackendFault { message }
 }
 
-/// Turns an error of the query machine into the failure of a query, since the main machine is alive. A missing
-/// component stays an error, so that the node gets it.
+/// Turns an error of the query machine into a query failure, since the main machine is still alive. A missing component
+/// remains an error of the host.
 pub(in crate::node::workers) fn as_query_failure<T>(
     result: Result<T, HostError>,
 ) -> Result<Result<T, String>, HostError> {

@@ -1,10 +1,10 @@
 //! The query machines of a peer, and the queries that wait for them.
 //!
-//! A peer has one, until a query takes long. Then it gets *spares*, and two machines share each batch
-//! ([`query_batch`](super::query_batch)), so that the next long queries delay no others. Spares cost memory, and they apply all
-//! entries: they are dropped when long queries have ceased.
+//! A peer has one query machine until a query is slow. It then adds *spares*, and two machines share each batch
+//! ([`query_batch`](super::query_batch)), so that further slow queries delay no others. Spares take memory and apply
+//! every entry, so they are dropped once slow queries stop.
 //!
-//! The answers of a session must come in the order of their states. So its queries wait while a machine has earlier ones.
+//! A session's answers must arrive in the order of their states, so its queries wait while a machine has earlier ones.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -16,29 +16,29 @@ use crate::node::workers::rebuild::{HostError, RebuildSource};
 use crate::replica::{Query, Replica, SessionStreamId};
 use crate::types::{HashChain, Index};
 
-/// A query that takes this much processor time is long.
+/// A query that takes this much CPU time counts as slow.
 const LONG_QUERY: Duration = Duration::from_millis(2);
 
-/// Most spares. With two, one is left while a machine is made again that a long query has killed by using up its fuel.
+/// Maximum number of spares. With two, one remains while a machine that ran out of fuel is being rebuilt.
 const MAX_SPARES: u64 = 2;
 
-/// Most memory of the spares of a peer, in bytes. A larger state gets none: nobody has planned for more copies of it.
+/// Maximum memory of a peer's spares, in bytes. A larger state gets none, since operators do not plan for more copies.
 pub(in crate::node::workers) const MAX_SPARE_BYTES: u64 = 256 << 20;
 
 /// How long spares are kept after a long query.
 const SPARES_KEPT: Duration = Duration::from_secs(60);
 
 pub(in crate::node::workers) struct QueryMachines {
-    /// By their numbers. Those that are lent collect the entries that they miss.
+    /// The machines, by number. Those that are lent collect the entries that they miss.
     machines: BTreeMap<u64, QueryMachine>,
     /// The machines that other threads are building, each with how many entries it may be behind when it arrives.
     pub(super) builds: BTreeMap<u64, u64>,
     last_number: u64,
-    /// Since when each [`Loan`] has been on another thread, by the number of its machine, which may have been given up.
+    /// When each [`Loan`] began, by machine number. The machine might have been dropped since.
     loans: BTreeMap<u64, Instant>,
-    /// How many queries of each stream the loans have.
+    /// The number of queries of each stream that lent machines hold.
     streams: BTreeMap<SessionStreamId, usize>,
-    /// A replica limits its outstanding queries, and so their number.
+    /// The replica limits its outstanding queries, which bounds the length.
     waiting: VecDeque<Query>,
     /// When the last long query ended, while spares are kept for it.
     last_long: Option<Instant>,
@@ -50,7 +50,7 @@ pub(in crate::node::workers) struct QueryMachines {
     pub(in crate::node::workers) spares_kept: Duration,
 }
 
-/// A machine for another thread, with what it is to answer. Without queries it only catches up.
+/// A machine for another thread, and the queries to answer. With an empty batch, it only catches up.
 pub(super) struct Loan {
     pub(super) number: u64,
     pub(super) machine: QueryMachine,
@@ -100,7 +100,7 @@ impl QueryMachines {
         }
     }
 
-    /// Gives up all machines, including those that are lent or being built.
+    /// Drops all machines, including those that are lent or being built.
     pub(super) fn clear(&mut self) {
         self.machines.clear();
         self.builds.clear();
@@ -121,14 +121,14 @@ impl QueryMachines {
         result
     }
 
-    /// The main machine has gone back to an entry.
+    /// See [`QueryMachine::rewound`].
     pub(super) fn rewound(&mut self, to: Index) {
         self.machines.values_mut().for_each(|machine| machine.rewound(to));
         self.builds.clear();
         self.drop_dead();
     }
 
-    /// Machines are now rebuilt from a snapshot at this entry.
+    /// See [`QueryMachine::snapshot_taken`].
     pub(super) fn snapshot_taken(&mut self, at: Index) {
         self.machines.values_mut().for_each(|machine| machine.snapshot_taken(at));
     }
@@ -164,18 +164,18 @@ impl QueryMachines {
             let batch = QueryBatch::new(queries);
             loans.extend([Some(first), second].into_iter().flatten().filter_map(|number| self.loan(number, &batch)));
         }
-        // Commands are not to wait for what a machine has missed either.
+        // Machines that are far behind also catch up on another thread, so that commands do not wait.
         while let Some((&number, _)) = self.machines.iter().find(|(_, machine)| machine.is_far_behind()) {
             loans.extend(self.loan(number, &QueryBatch::new(VecDeque::new())));
         }
         loans
     }
 
-    /// A machine is back, or has died. Returns whether one of its queries was long.
+    /// Takes back a machine, which might have died. Returns whether one of its queries was slow.
     pub(super) fn end_loan(&mut self, returned: Returned) -> bool {
         let Returned { number, machine, unanswered, streams, longest } = returned;
         self.loans.remove(&number);
-        // The machine may have been given up meanwhile.
+        // The machine might have been dropped meanwhile.
         self.machines.entry(number).and_modify(|own| own.take_back(machine));
         self.drop_dead();
         unanswered.into_iter().rev().for_each(|query| self.waiting.push_front(query));
@@ -196,7 +196,7 @@ impl QueryMachines {
         wanted.saturating_sub((self.machines.len() + self.builds.len()) as u64)
     }
 
-    /// Drops the spares if long queries have ceased, or if the state has grown to `memory_bytes` and they take too much.
+    /// Drops the spares if slow queries have stopped, or if a state of `memory_bytes` is too large for them.
     pub(in crate::node::workers) fn trim_spares(&mut self, memory_bytes: u64) {
         let are_too_large = self.machines.len() as u64 > 1 + max_spares(memory_bytes);
         if self.last_long.take_if(|last| are_too_large || last.elapsed() >= self.spares_kept).is_some() {
@@ -207,22 +207,22 @@ impl QueryMachines {
         }
     }
 
-    /// Whether machines are lent, none of them for long: one may be back at once, to share the next batch.
+    /// Whether machines are lent, all of them recently. One will then probably be back in time to share the next batch.
     fn expects_help(&self) -> bool {
         self.loans.values().min().is_some_and(|since| since.elapsed() < self.long_query)
     }
 
-    /// Takes out up to `most` of the waiting queries, but none of a stream that has queries in another batch.
-    fn next_batch(&mut self, most: usize) -> VecDeque<Query> {
-        let (mut batch, mut passed) = (VecDeque::with_capacity(most.min(self.waiting.len())), Vec::new());
-        while let Some(query) = self.waiting.pop_front_if(|_| batch.len() < most) {
+    /// Removes up to `limit` waiting queries, skipping streams that have queries in another batch.
+    fn next_batch(&mut self, limit: usize) -> VecDeque<Query> {
+        let (mut batch, mut skipped) = (VecDeque::with_capacity(limit.min(self.waiting.len())), Vec::new());
+        while let Some(query) = self.waiting.pop_front_if(|_| batch.len() < limit) {
             if query.stream().is_some_and(|stream| self.streams.contains_key(&stream)) {
-                passed.push(query);
+                skipped.push(query);
             } else {
                 batch.push_back(query);
             }
         }
-        passed.into_iter().rev().for_each(|query| self.waiting.push_front(query));
+        skipped.into_iter().rev().for_each(|query| self.waiting.push_front(query));
         batch.iter().filter_map(Query::stream).for_each(|stream| *self.streams.entry(stream).or_default() += 1);
         batch
     }
@@ -234,7 +234,7 @@ impl QueryMachines {
     }
 
     fn drop_dead(&mut self) {
-        self.machines.retain(|_, machine| machine.is_made());
+        self.machines.retain(|_, machine| machine.exists());
     }
 
     /// Returns the entry and the hash chain of each machine that is here.
@@ -244,7 +244,7 @@ impl QueryMachines {
     }
 }
 
-/// How many spares a state may have that takes `memory_bytes`.
+/// The number of spares allowed for a state of this size.
 fn max_spares(memory_bytes: u64) -> u64 {
     MAX_SPARES.min(MAX_SPARE_BYTES / memory_bytes.max(1))
 }

@@ -1,4 +1,4 @@
-//! Reads a snapshot on a thread of its own, while a component takes in what was read before.
+//! Reads a snapshot on a separate thread while the component restores the chunks that were already read.
 
 use std::io;
 use std::sync::mpsc::sync_channel;
@@ -8,20 +8,20 @@ use bytes::Bytes;
 
 use crate::store::MAX_BLOCK_BYTES;
 
-/// Blocks of a snapshot that are read ahead.
+/// The number of blocks to read ahead.
 const MAX_BLOCKS: usize = 16;
 
-/// A snapshot that is no larger is not worth a thread.
+/// Snapshots up to this size are not worth a thread.
 pub(in crate::node::workers) const MIN_BYTES: u64 = (MAX_BLOCKS * MAX_BLOCK_BYTES) as u64;
 
-/// The next part of a snapshot, or none at its end.
+/// The next chunk of a snapshot, or `None` at its end.
 pub(in crate::node::workers) type Chunk = Result<Option<Bytes>, String>;
 
-/// Calls `next` on another thread, up to the end or an error, and returns a function with the same results. If that is
-/// dropped, the thread ends.
+/// Calls `next` on another thread until it ends or fails, and returns a function that yields the same results. Dropping
+/// that function stops the thread.
 ///
 /// # Errors
-/// The system has no thread left.
+/// Fails if the thread cannot be spawned.
 pub(in crate::node::workers) fn read_ahead(
     mut next: impl FnMut() -> Chunk + Send + 'static,
 ) -> io::Result<impl FnMut() -> Chunk> {
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn the_thread_ends_with_the_one_for_whom_it_reads() {
+    fn the_thread_ends_when_its_consumer_is_dropped() {
         let (alive, ended) = channel::<()>();
         let endless = move || {
             let _alive = &alive;

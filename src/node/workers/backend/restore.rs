@@ -16,7 +16,7 @@ impl RebuildSource {
             if let Ok(mut chunks) = read_ahead(move || reader.next().map_err(|error| error.to_string())) {
                 return self.restore(header, &mut chunks);
             }
-            // There is no thread for it.
+            // No thread could be spawned, so read on this one.
             reader = open()?;
         }
         self.restore(header, &mut || {

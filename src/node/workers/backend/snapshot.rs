@@ -1,13 +1,12 @@
-//! Makes snapshots in the background, and verifies each by restoring a machine from it before it counts.
+//! Takes a backend's snapshots in the background, and verifies each by restoring a machine from it.
 //!
-//! A fresh machine is made from the previous snapshot and the log, while the main machine goes on. So no query can have
-//! touched the state, and each snapshot shows again that the log leads to the same hash chain. For most snapshots of
-//! small states, the state is captured from the main machine instead ([`capture`](super::capture)); then only writing
-//! and verifying are left.
+//! A fresh machine is built from the previous snapshot and the log while the main machine continues. No query can have
+//! touched its state, and each snapshot confirms that the log leads to the same hash chain. Most snapshots of small
+//! states are captured from the main machine instead ([`capture`](super::capture)), and only written and verified here.
 //!
-//! The replica also asks for snapshots of the main machine as it is ([`Job::SnapshotAsIs`](crate::replica::Job)), to
-//! replace the state of a replica in quarantine: a majority agrees with the main machine, while a fresh one might
-//! differ. The main machine writes these itself.
+//! To repair a quarantined replica, the replica asks for a snapshot of the main machine as it is
+//! ([`Job::SnapshotAsIs`](crate::replica::Job)): a majority agrees with the main machine, while a fresh one might
+//! differ. The main machine writes such snapshots itself.
 
 use std::time::Duration;
 
@@ -81,7 +80,7 @@ impl WriteTask {
         Ok(WrittenSnapshot { size_bytes, read_time })
     }
 
-    /// Fails if there is a snapshot of this entry: another node has sent it, and it must not be overwritten.
+    /// Fails if a snapshot of this entry exists. Another node must have sent it, and it must not be overwritten.
     fn check_none_exists(&self) -> Result<(), String> {
         match self.source.store.snapshots().open(self.source.incarnation, self.meta.position) {
             Err(StoreError::SnapshotMissing { .. }) => Ok(()),
@@ -106,8 +105,8 @@ impl<E: Into<RebuildError>> From<E> for SnapshotFailure {
     }
 }
 
-/// Writes the backend's part of a snapshot behind its header, and returns the size of the file in bytes. `before_chunk`
-/// is called before each chunk.
+/// Writes the backend's part of a snapshot after its header, and returns the size of the file in bytes. Calls
+/// `before_chunk` before each chunk.
 pub(in crate::node) fn write_machine(
     machine: &mut Machine,
     mut writer: SnapshotWriter,
@@ -153,7 +152,7 @@ impl RebuildSource {
     }
 
     /// Restores a machine from a written snapshot, and removes the snapshot if that fails. The log before a snapshot is
-    /// deleted, so a snapshot that the backend cannot restore must never count.
+    /// deleted, so a snapshot that the backend cannot restore must never be accepted.
     pub(in crate::node::workers) fn verify_snapshot(&self, meta: &SnapshotMeta) -> Result<(), RebuildError> {
         let result = self.open_snapshot(meta).map(drop);
         if result.is_err() {

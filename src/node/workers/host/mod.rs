@@ -1,8 +1,8 @@
 //! Runs the jobs of one peer, and passes each to the part for the peer's kind of component.
 //!
-//! A machine that dies is rebuilt from the latest snapshot and the log ([`Runner`]). If a query killed it, only that query
-//! fails. If a command did, the replica decides what follows. If a snapshot from the leader has already replaced the log,
-//! there is no machine until the replica has that snapshot restored.
+//! A machine that dies is rebuilt from the latest snapshot and the log ([`Runner`]). If a query killed it, only that
+//! query fails. If a command did, the replica decides what follows. If a snapshot from the leader has already replaced
+//! the log, there is no machine until the replica has that snapshot restored.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -90,8 +90,8 @@ impl MachineHost {
         backend.first_query_machine(&self.common.source, snapshot)
     }
 
-    /// Runs or queues a job, then runs the queued jobs that can proceed. Returns the events for the event loop. After the
-    /// machine has stopped, jobs do nothing.
+    /// Runs or queues a job, then runs the queued jobs that can proceed. Returns the events for the event loop. After
+    /// the machine has stopped, jobs do nothing.
     pub(super) fn run(&mut self, job: MachineJob) -> Vec<MachineEvent> {
         self.step(job);
         while self.common.wait.is_none()

@@ -1,16 +1,13 @@
 //! The worker threads: a bounded pool that runs one job of a peer at a time, and is fair among peers.
 //!
-//! The jobs of a peer run in the order in which they were given. Peers with jobs take turns, one job each. If a job
-//! takes long, it no longer counts against the limit of the pool and a spare thread runs other jobs, so that a few
-//! peers with long computations do not hold up all.
+//! A peer's jobs run in the order in which they were queued. Peers take turns, one job each. A long job stops counting
+//! against the pool's limit, and a spare thread runs other jobs, so that a few busy peers cannot block the rest.
 //!
-//! Queries run beside their peer's jobs, on the same threads ([`turns`](crate::node::workers::pool::scheduler)). Where a machine offers views of its
-//! state, they also run beside each other.
+//! Queries run on the same threads as *read tasks*, concurrently with their peer's jobs and with each other
+//! ([`scheduler`]). The threads also build machines in the background, which can take seconds.
 //!
-//! The threads also make the machines of large states, which takes seconds. Their peers go on meanwhile.
-//!
-//! Snapshots are made on one more thread, one at a time and at the lowest priority: they take long, and no request
-//! waits for them. Entries of a service may wait for its commit, so commits have threads of their own, at normal priority.
+//! One more thread writes the snapshots of backends, one at a time and at the lowest priority, because no request waits
+//! for them. Entries can wait for a service's commit, so commits have their own threads, at normal priority.
 
 pub(in crate::node) mod scheduler;
 
@@ -34,13 +31,13 @@ use crate::wasm;
 /// A job that has run for longer than this no longer counts against the limit of the pool.
 const LONG_JOB: Duration = Duration::from_millis(10);
 
-/// Threads beyond the limit, which stand in for those with long jobs. More of them would only make all jobs slower.
+/// Extra threads that stand in for those with long jobs. More of them would only slow all jobs down.
 const SPARE_THREADS: usize = 4;
 
-/// Threads that commit the changes of services. With more than one, a large commit does not delay those of other services.
+/// Threads that commit the changes of services. With several, one large commit does not delay other services.
 const COMMIT_THREADS: usize = 3;
 
-/// Receives the reports of all machines. Called on worker threads.
+/// Receives the events of all hosts. Called on worker threads.
 type EventSink = Box<dyn Fn(Incarnation, MachineEvent) + Send + Sync>;
 
 /// A handle to the pool. Cheap to clone.
@@ -56,14 +53,14 @@ pub(in crate::node) struct WorkerThreads {
 }
 
 struct PoolShared {
-    /// The limit of jobs that run at a time. Long jobs do not count.
+    /// Maximum number of jobs that run at a time, not counting long jobs.
     max_running: usize,
     state: Mutex<PoolState>,
     /// Wakes each worker.
     worker_wakeups: Vec<Condvar>,
-    /// Wakes the thread that makes snapshots.
+    /// Wakes the snapshot thread.
     snapshot_wakeup: Condvar,
-    /// Wakes a thread that commits.
+    /// Wakes a commit thread.
     commit_wakeup: Condvar,
     apply_latencies: Arc<Histogram>,
     sink: EventSink,
@@ -72,34 +69,33 @@ struct PoolShared {
 struct PoolState {
     /// Peers that wait for a thread.
     ready: Turns,
-    /// What the busy threads do.
+    /// The work of each busy thread.
     running: BTreeMap<usize, Running>,
-    /// The threads without a job. The last one is woken first, since the caches of its processor may still hold what
-    /// the job needs.
+    /// The idle threads. The last one is woken first, since its CPU's caches are the most likely to be warm.
     idle: Vec<usize>,
     peers: BTreeMap<Incarnation, PeerSlot>,
-    /// Machines to be made, a few for each peer at most.
+    /// Machines to build, at most a few per peer.
     build_tasks: VecDeque<(Incarnation, BuildTask)>,
-    /// Snapshots and commits to be made, at most one for each peer.
+    /// Pending snapshots and commits, at most one per peer.
     snapshot_tasks: VecDeque<(Incarnation, SnapshotTask)>,
     is_stopping: bool,
 }
 
-/// What a thread does now.
+/// The work that a thread is running.
 struct Running {
-    /// Since when it counts against the limit of the pool. None if it is known to be long.
+    /// When the work began to count against the pool's limit. `None` if it is known to be long.
     counted_since: Option<Instant>,
-    /// Set if it answers a query of this peer from a view.
+    /// The peer, if the work is a read task.
     read_of: Option<Incarnation>,
 }
 
-/// What a thread does next.
+/// A thread's next piece of work.
 enum Work {
     /// The next job of a peer.
     Job(Incarnation),
-    /// A query of a peer.
+    /// A read task of a peer.
     Read(Incarnation, Box<ReadTask>),
-    /// A machine for a peer.
+    /// A machine to build for a peer.
     Build(Incarnation, Box<BuildTask>),
 }
 
@@ -126,7 +122,7 @@ impl PoolState {
         }
     }
 
-    /// The peer of each query from a view that is running.
+    /// Returns the peer of each running read task.
     fn reads(&self) -> Vec<Incarnation> {
         self.running.values().filter_map(|running| running.read_of).collect()
     }
@@ -159,11 +155,11 @@ impl PoolState {
 
 /// A peer in the pool.
 struct PeerSlot {
-    /// A replica limits its outstanding jobs, and so the length of this queue.
+    /// The replica limits its outstanding jobs, which bounds the length.
     jobs: VecDeque<MachineJob>,
-    /// None while a thread runs a job of the peer.
+    /// `None` while a thread runs one of the peer's jobs.
     host: Option<Box<MachineHost>>,
-    /// Queries that run beside the jobs. While there are any, the peer waits for a thread.
+    /// While there are any, the peer has a [`Turn::Read`] in the ready queue.
     read_tasks: ReadTasks,
 }
 
@@ -189,12 +185,12 @@ impl WorkerPool {
             let shared = Arc::clone(&shared);
             thread("zraft-snapshot".to_owned()).spawn(move || {
                 lower_priority();
-                shared.make_snapshots(false);
+                shared.run_snapshot_tasks(false);
             })
         });
         let commits = (0..COMMIT_THREADS).map(|number| {
             let shared = Arc::clone(&shared);
-            thread(format!("zraft-commit-{number}")).spawn(move || shared.make_snapshots(true))
+            thread(format!("zraft-commit-{number}")).spawn(move || shared.run_snapshot_tasks(true))
         });
         let threads = workers.chain(snapshots).chain(commits).collect::<Result<_, _>>()?;
         Ok((Self { shared: Arc::clone(&shared) }, WorkerThreads { shared, threads }))
@@ -211,18 +207,18 @@ impl WorkerPool {
         self.shared.lock().peers.insert(incarnation, slot);
     }
 
-    /// Removes a peer. A job of the peer that is running ends without a report.
+    /// Removes a peer. If one of its jobs is running, the host is dropped when that job ends.
     pub(in crate::node) fn remove(&self, incarnation: Incarnation) {
         let mut state = self.shared.lock();
         let slot = state.peers.remove(&incarnation);
         let builds = take_of(incarnation, &mut state.build_tasks);
         let snapshots = take_of(incarnation, &mut state.snapshot_tasks);
         drop(state);
-        // Dropping a machine with a large state takes long: not under the lock.
+        // Dropping a machine with a large state is slow, so it happens outside the lock.
         drop((slot, builds, snapshots));
     }
 
-    /// Has another thread make the first query machine of a peer, while its main machine is restored.
+    /// Builds a peer's first query machine on another thread while its main machine is being restored.
     pub(in crate::node) fn make_first_query_machine(&self, incarnation: Incarnation, machine: FirstQueryMachine) {
         self.give(incarnation, MachineJob::FirstQueryMachineOrdered);
         let mut state = self.shared.lock();
@@ -230,7 +226,7 @@ impl WorkerPool {
         self.shared.wake_one(state);
     }
 
-    /// Takes out the queries of a peer that match and have not begun.
+    /// Removes and returns a peer's matching queries that have not started yet.
     pub(in crate::node) fn take_queries(&self, peer: Incarnation, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
         let mut state = self.shared.lock();
         let Some(slot) = state.peers.get_mut(&peer) else { return Vec::new() };
@@ -244,7 +240,7 @@ impl WorkerPool {
         if !tasks.is_empty() && slot.read_tasks.is_empty() {
             state.ready.remove(Turn::Read(peer));
         }
-        // A view may be the last that holds a large state: it is dropped without the lock.
+        // A view might hold the last reference to a large state, so it is dropped outside the lock.
         drop(state);
         queries.extend(tasks.into_iter().map(|task| task.query));
         queries
@@ -255,7 +251,7 @@ impl WorkerPool {
         self.shared.give([(incarnation, job)]);
     }
 
-    /// Queues jobs of several peers at once, which wakes fewer threads than to queue them one by one.
+    /// Queues the jobs of several peers together, which wakes fewer threads than queuing them one by one.
     pub(in crate::node) fn give_all(&self, jobs: impl IntoIterator<Item = (Incarnation, MachineJob)>) {
         self.shared.give(jobs);
     }
@@ -282,14 +278,14 @@ impl PoolShared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues jobs and wakes one thread, which wakes the next if more peers wait. To wake a thread for each job would
-    /// take the processor from the caller, and each thread would run that one job and sleep again.
+    /// Queues jobs and wakes one thread, which wakes the next if more peers wait. Waking a thread per job would preempt
+    /// the caller, and each thread would run just one job before sleeping again.
     fn give(&self, jobs: impl IntoIterator<Item = (Incarnation, MachineJob)>) {
         self.queue(jobs, true);
     }
 
     fn queue(&self, jobs: impl IntoIterator<Item = (Incarnation, MachineJob)>, wakes: bool) {
-        // Those of removed peers, which may hold large machines, are dropped after the lock.
+        // The jobs of removed peers can hold large machines, so they are dropped after the lock is released.
         let mut dropped = Vec::new();
         let mut state = self.lock();
         let mut is_any_ready = false;
@@ -327,7 +323,7 @@ impl PoolShared {
         }
     }
 
-    /// Marks the thread's last job as ended, and waits for the next. None if the pool stops.
+    /// Marks the thread's last work as finished, and waits for more. Returns `None` if the pool is stopping.
     fn next_work(&self, thread: usize) -> Option<Work> {
         let mut state = self.lock();
         state.running.remove(&thread);
@@ -390,7 +386,7 @@ impl PoolShared {
     fn add_read_tasks(&self, incarnation: Incarnation, tasks: Vec<ReadTask>) {
         let mut state = self.lock();
         let Some(slot) = state.peers.get_mut(&incarnation) else {
-            // The peer was removed. Its reads may be the last that hold a large state.
+            // The peer was removed. Its tasks might hold the last reference to a large state.
             drop(state);
             return drop(tasks);
         };
@@ -405,7 +401,7 @@ impl PoolShared {
         match catch_unwind(AssertUnwindSafe(|| task.run())) {
             Ok(ReadResult { event, job }) => {
                 event.into_iter().for_each(|event| (self.sink)(incarnation, event));
-                // This thread looks for work next.
+                // No wakeup is needed, because this thread looks for work next.
                 job.into_iter().for_each(|job| self.queue([(incarnation, job)], false));
             }
             Err(_) => self.panicked(incarnation),
@@ -419,7 +415,7 @@ impl PoolShared {
         }
     }
 
-    /// A panic stops the peer for good.
+    /// Stops a peer permanently after a panic.
     fn panicked(&self, incarnation: Incarnation) {
         let reason = "a job of the peer's machine panicked: a defect of zraft; the node's log tells more";
         (self.sink)(incarnation, MachineEvent::Stopped(reason.to_owned()));
@@ -441,7 +437,7 @@ impl PoolShared {
         };
         slot.host = Some(host);
         if !slot.jobs.is_empty() {
-            // Nobody is woken: this thread looks for work next, and wakes another one if there is more.
+            // No wakeup is needed: this thread looks for work next, and wakes another if there is more.
             state.ready.push(Turn::Job(incarnation));
         }
     }
@@ -450,8 +446,8 @@ impl PoolShared {
         if commits { &self.commit_wakeup } else { &self.snapshot_wakeup }
     }
 
-    /// Makes either the commits of services, or all other snapshots.
-    fn make_snapshots(&self, commits: bool) {
+    /// Runs the commits of services if `commits` is set, and otherwise the snapshots of backends.
+    fn run_snapshot_tasks(&self, commits: bool) {
         while let Some((incarnation, task)) = self.next_snapshot_task(commits) {
             let panicked = task.panicked();
             let job = catch_unwind(AssertUnwindSafe(|| task.run())).unwrap_or(panicked);

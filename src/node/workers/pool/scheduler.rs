@@ -1,7 +1,7 @@
-//! In which order the threads of the pool do the work of the peers.
+//! Decides which peer's work the pool runs next.
 //!
-//! Peers take turns, one job or one query from a view each. Queries from views can run on all threads at once, and each
-//! may take long. So they leave some threads to jobs, and the queries of one peer leave one more to those of the others.
+//! Peers take turns, one job or one read task each. Read tasks can be slow, and could occupy every thread. Some threads
+//! are therefore reserved for jobs, and one peer's read tasks always leave a thread for those of other peers.
 
 use std::collections::VecDeque;
 
@@ -10,22 +10,22 @@ use crate::node::workers::task::ReadTask;
 use crate::replica::Query;
 use crate::types::Incarnation;
 
-/// Threads on which no query from a view runs.
+/// The number of threads that read tasks cannot occupy.
 const RESERVED_THREADS: usize = 2;
 
 /// A peer that waits for a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node::workers) enum Turn {
-    /// For its next job.
+    /// The peer's next job.
     Job(Incarnation),
-    /// For its next query from a view.
+    /// The peer's next read task.
     Read(Incarnation),
 }
 
 /// The peers that wait for a thread, in the order in which they get one.
 pub(in crate::node::workers) struct Turns {
     waiting: VecDeque<Turn>,
-    /// Most queries from views that run at a time.
+    /// Maximum number of read tasks that run at a time.
     max_reads: usize,
 }
 
@@ -42,12 +42,12 @@ impl Turns {
         self.waiting.retain(|other| *other != turn);
     }
 
-    /// Whether a peer can have a thread now. `reads` has the peer of each query from a view that is running.
+    /// Whether any waiting peer can run now. `reads` holds the peer of each running read task.
     pub(in crate::node::workers) fn has_next(&self, reads: &[Incarnation]) -> bool {
         self.waiting.iter().any(|turn| self.may_run(*turn, reads))
     }
 
-    /// Takes out the next peer that can have a thread now.
+    /// Removes and returns the first turn that can run now.
     pub(in crate::node::workers) fn next(&mut self, reads: &[Incarnation]) -> Option<Turn> {
         let at = self.waiting.iter().position(|turn| self.may_run(*turn, reads))?;
         self.waiting.remove(at)
@@ -60,13 +60,13 @@ impl Turns {
     }
 }
 
-/// The queries from views that a peer has for the pool. Replicas limit how many clients wait, and nodes how many live
-/// queries there are, and so their number.
+/// A peer's pending read tasks. The limits on outstanding queries and on live queries bound their number.
 #[derive(Default)]
 pub(in crate::node::workers) struct ReadTasks {
     queries: VecDeque<ReadTask>,
     live: VecDeque<ReadTask>,
-    /// A change may concern thousands of live queries, and clients who wait are not to wait for all of them.
+    /// The queues alternate, because one change can affect thousands of live queries, and other queries should not wait
+    /// for all of them.
     is_live_next: bool,
 }
 
@@ -82,7 +82,7 @@ impl ReadTasks {
         }
     }
 
-    /// Takes out the queries of clients that match.
+    /// Removes and returns the matching queries of a service.
     pub(in crate::node::workers) fn take_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<QueryTask> {
         let matches = |task: &ReadTask| matches!(task, ReadTask::Query(task) if is_wanted(&task.query));
         let mut taken = Vec::new();
@@ -115,7 +115,7 @@ mod tests {
     const C: Incarnation = Incarnation(3);
 
     #[test]
-    fn queries_from_views_leave_threads_to_others() {
+    fn read_tasks_leave_threads_to_others() {
         let mut turns = Turns::new(6);
         [Turn::Read(A), Turn::Read(B), Turn::Job(C)].into_iter().for_each(|turn| turns.push(turn));
         assert_eq!(turns.next(&[A, A, A]), Some(Turn::Read(B)), "one peer cannot have all threads for queries");

@@ -1,8 +1,8 @@
 //! Decides when a service's changes are committed to its database, and switches to the new checkpoint afterwards.
 //!
-//! The replica asks for a snapshot when the log has grown. A short log can change a lot, so the host also asks for one when
-//! many changes have accumulated. If changes arrive faster than they are committed, or commits fail, the replica holds
-//! further entries back.
+//! The replica asks for a snapshot when the log has grown. A short log can change a lot, so the host also asks for one
+//! when many changes have accumulated. If changes arrive faster than they are committed, or commits fail, the replica
+//! holds further entries back.
 
 use std::sync::Arc;
 

@@ -1,16 +1,16 @@
-//! Live queries: their clients are told the answer whenever it has changed.
+//! Live queries, whose clients receive a new answer whenever it changes.
 //!
-//! The host of a peer's machine knows what the latest answer to each query depends on. When something of that changes,
-//! it has the query answered again from the present state, by any thread of the pool. A query is answered once at a
-//! time; all that changes meanwhile causes one more run. Clients who ask the same share their runs.
+//! Clients with the same caller and request share a *subscription*. The host keeps the read set of each subscription's
+//! latest answer. When a change affects it, a thread of the pool runs the query again on the current state. A
+//! subscription has at most one run at a time; any changes during that run cause one more.
 //!
-//! Queries that have read the clock run again about once a second, all at the same entry. The replica has time advance for
+//! Queries that read the clock run again about once a second, all at the same entry. The replica advances the time for
 //! them (`replica::present`).
 //!
-//! What a client has not taken yet is replaced by the newer answer, so slow clients cost nothing more.
+//! A newer answer replaces one that the client has not taken yet, so slow clients cost nothing extra.
 //!
-//! This needs neither the leader nor the client's connection to it: every peer applies the same entries. Of a machine
-//! that is unloaded, nothing changes until it is loaded for an entry, so its queries stay.
+//! Every peer applies the same entries, so any peer can serve live queries without the leader. An unloaded machine does
+//! not change until an entry loads it again, so its subscriptions remain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,10 +23,10 @@ use crate::node::workers::service::read_set_index::{ReadSetIndex, RecentChanges,
 use crate::protocol::BackendFault;
 use crate::types::Index;
 
-/// Most bytes of the latest answers to a peer's live queries, which are in memory.
+/// Maximum total size of the latest answers to a peer's live queries, in bytes.
 const MAX_ANSWER_BYTES: usize = 256 << 20;
 
-/// After so much of the log's time, queries that have read the clock run again. With the way of the entry, that is a second.
+/// Queries that read the clock run again after this much log time. With replication latency, that is about a second.
 const CLOCK_PERIOD_MS: u64 = 900;
 
 /// An answer to a live query.
@@ -34,7 +34,7 @@ const CLOCK_PERIOD_MS: u64 = 900;
 pub(in crate::node) struct LiveUpdate {
     /// The answer shows the state after this entry.
     pub(in crate::node) index: Index,
-    /// The answer, or why there is none.
+    /// The answer, or the reason why there is none.
     pub(in crate::node) reply: Result<Bytes, String>,
 }
 
@@ -47,19 +47,19 @@ pub(in crate::node) struct LiveQuery {
     pub(in crate::node) id: LiveQueryId,
     pub(in crate::node) caller: Caller,
     pub(in crate::node) request: Bytes,
-    /// The latest answer. It may be the one that the client knows already. Dropped when the query ends.
+    /// The latest answer, which the client might already know. Dropped when the query ends.
     pub(in crate::node) latest: watch::Sender<Option<LiveUpdate>>,
 }
 
-/// A job that concerns live queries only.
+/// A job for a peer's live queries.
 pub(in crate::node) enum LiveJob {
-    /// Answers a query from now on.
+    /// Starts a live query.
     Watch(LiveQuery),
-    /// The client has gone.
+    /// Ends a live query whose client has gone.
     End(LiveQueryId),
-    /// Ends all queries: this peer may miss what the others know.
+    /// Ends all live queries, because this peer might be missing entries.
     EndAll,
-    /// A query was answered.
+    /// A run has finished.
     Evaluated(Evaluated),
 }
 
@@ -71,39 +71,39 @@ pub(in crate::node::workers) struct LiveQueries {
     by_id: BTreeMap<LiveQueryId, u64>,
     last_subscription: u64,
     reads: ReadSetIndex,
-    /// The subscriptions that are to be answered again.
+    /// The subscriptions that must run again.
     outdated: BTreeSet<u64>,
-    /// How many are being answered.
+    /// The number of runs in progress.
     running: usize,
-    /// What has changed meanwhile.
+    /// The changes since those runs began.
     recent: RecentChanges,
-    /// Counts how often all answers became void. Runs that began before do not count.
+    /// Incremented whenever all answers become invalid. Runs from an earlier generation are discarded.
     generation: u64,
     answer_bytes: usize,
-    /// The subscriptions whose latest run has read the clock, and when they run again.
+    /// The subscriptions whose latest run read the clock, and when they run again.
     clock_readers: BTreeSet<u64>,
     clock_due_ms: Option<u64>,
-    /// That time, as last reported.
+    /// The value of `clock_due_ms` that was last reported.
     reported_due_ms: Option<u64>,
-    /// The time of the machine.
+    /// The timestamp of the last applied entry.
     time_ms: u64,
 }
 
-/// Who asks, and what.
+/// The caller's session and name, and the request.
 type SubscriptionKey = (Option<u64>, Option<String>, Bytes);
 
-/// What one or more clients ask.
+/// A query that one or more clients follow.
 struct Subscription {
     key: SubscriptionKey,
     clients: BTreeMap<LiveQueryId, watch::Sender<Option<LiveUpdate>>>,
-    /// The latest answer; none before the first.
+    /// The latest answer. `None` before the first one.
     answer: Option<LiveUpdate>,
-    /// What it depends on.
+    /// The read set of the latest answer.
     reads: ReadSet,
     is_running: bool,
 }
 
-/// A subscription to be answered from a view of the machine.
+/// One run of a subscription's query, on a view of the state.
 pub(in crate::node::workers) struct LiveRun {
     subscription: u64,
     generation: u64,
@@ -112,7 +112,7 @@ pub(in crate::node::workers) struct LiveRun {
     view: MachineView,
 }
 
-/// What came of a [`LiveRun`].
+/// The result of a [`LiveRun`].
 pub(in crate::node) struct Evaluated {
     subscription: u64,
     generation: u64,
@@ -123,14 +123,14 @@ pub(in crate::node) struct Evaluated {
 
 /// Why a query ends.
 enum QueryEnd {
-    /// The client learns this reason, and need not ask again.
+    /// The client receives this reason, and should not retry.
     Refused(String),
-    /// This node does not answer any more. The client asks again, best at another one.
+    /// This node stops answering. The client retries, preferably at another node.
     Unable,
 }
 
 impl LiveJob {
-    /// Answers a new live query of a cluster that runs a backend.
+    /// Refuses a new live query, because the cluster runs a backend.
     pub(in crate::node::workers) fn refuse(self) {
         if let Self::Watch(query) = self {
             let reason = "live queries need a service; this cluster runs a backend: use a session and its triggers";
@@ -149,21 +149,21 @@ impl LiveQueries {
         }
     }
 
-    /// Whether subscriptions are to be answered, for which [`runs`](Self::runs) needs a view.
+    /// Whether any subscription must run again, in which case [`runs`](Self::runs) needs a view.
     pub(in crate::node::workers) fn has_outdated(&self) -> bool {
         !self.outdated.is_empty()
     }
 
-    /// The machine has applied these entries.
+    /// Marks the subscriptions that these entries affect as outdated.
     pub(in crate::node::workers) fn applied(&mut self, applied: &[Applied]) {
         if self.subscriptions.is_empty() {
             return;
         }
-        // Another component or more fuel may answer differently, and some clients may have lost their access.
-        let concerns_all = |applied: &Applied| {
+        // A new component or new budgets can change any answer, and clients might have lost their access.
+        let affects_all = |applied: &Applied| {
             matches!(applied.outcome, Outcome::Upgraded { .. } | Outcome::SettingsChanged(_) | Outcome::AccessSet(_))
         };
-        if applied.iter().any(concerns_all) {
+        if applied.iter().any(affects_all) {
             return self.state_replaced();
         }
         if self.running > 0 {
@@ -178,25 +178,25 @@ impl LiveQueries {
         }
     }
 
-    /// The machine has applied an entry with this time.
+    /// Records the timestamp of the last applied entry. Queries that read the clock become outdated if they are due.
     pub(in crate::node::workers) fn time_has_reached(&mut self, time_ms: u64) {
         self.time_ms = time_ms;
         if self.clock_due_ms.take_if(|due_ms| *due_ms <= time_ms).is_some() {
-            // One that is running sets the next time when it ends.
+            // A running subscription sets its next deadline when it finishes.
             let is_idle =
                 |number: &u64| self.subscriptions.get(number).is_some_and(|subscription| !subscription.is_running);
             self.outdated.extend(std::mem::take(&mut self.clock_readers).into_iter().filter(is_idle));
         }
     }
 
-    /// When queries that have read the clock are to run again, if that has changed since the last call.
+    /// Returns the time at which queries that read the clock run again, if it has changed since the last call.
     pub(in crate::node::workers) fn changed_deadline(&mut self) -> Option<Option<u64>> {
         let due_ms = self.clock_due_ms;
         (std::mem::replace(&mut self.reported_due_ms, due_ms) != due_ms).then_some(due_ms)
     }
 
-    /// The machine has another state than its entries since the last answers tell. What no client has taken yet may have
-    /// been the state of an entry that is undone.
+    /// Invalidates all answers, because the state has changed in a way that applied entries do not describe. Answers
+    /// that clients have not taken yet are withdrawn, since they might reflect an entry that was undone.
     pub(in crate::node::workers) fn state_replaced(&mut self) {
         self.generation += 1;
         self.answer_bytes = 0;
@@ -209,7 +209,7 @@ impl LiveQueries {
         }
     }
 
-    /// Takes out the subscriptions that are to be answered from this view of the present state.
+    /// Returns a run on `view`, the current state, for each outdated subscription.
     pub(in crate::node::workers) fn runs(&mut self, view: &MachineView) -> Vec<LiveRun> {
         let run = |number: u64| {
             let subscription = self.subscriptions.get_mut(&number)?;
@@ -234,8 +234,8 @@ impl LiveQueries {
             let (clients, reads) = (BTreeMap::new(), ReadSet::default());
             Subscription { key, clients, answer: None, reads, is_running: false }
         });
-        let is_present = !subscription.is_running && !self.outdated.contains(&number);
-        if let Some(answer) = subscription.answer.as_ref().filter(|_| is_present) {
+        let is_current = !subscription.is_running && !self.outdated.contains(&number);
+        if let Some(answer) = subscription.answer.as_ref().filter(|_| is_current) {
             latest.send_replace(Some(answer.clone()));
         }
         subscription.clients.insert(id, latest);
@@ -265,14 +265,14 @@ impl LiveQueries {
         for (id, latest) in subscription.clients {
             self.by_id.remove(&id);
             if let QueryEnd::Refused(reason) = end {
-                // This is no answer from any state, so nothing holds it up.
+                // A refusal does not come from any state, so index zero keeps it from being held back.
                 latest.send_replace(Some(LiveUpdate { index: Index::ZERO, reply: Err(reason.clone()) }));
             }
         }
     }
 
     fn evaluated(&mut self, Evaluated { subscription: number, generation, index, time_ms, result }: Evaluated) {
-        // All its clients may have gone meanwhile.
+        // All its clients might have gone meanwhile.
         if let Some(subscription) = self.subscriptions.get_mut(&number) {
             subscription.is_running = false;
             match result {
@@ -290,7 +290,7 @@ impl LiveQueries {
         }
     }
 
-    /// Notes the time that a subscription has read, if any.
+    /// Records the time that a subscription read from the clock, if any.
     fn follow_clock(&mut self, number: u64, read_ms: Option<u64>) {
         let Some(read_ms) = read_ms else {
             self.clock_readers.remove(&number);
@@ -300,14 +300,14 @@ impl LiveQueries {
         self.clock_readers.insert(number);
         let due_ms = read_ms.saturating_add(CLOCK_PERIOD_MS);
         self.clock_due_ms = Some(self.clock_due_ms.map_or(due_ms, |other_ms| other_ms.min(due_ms)));
-        // The machine may be there already.
+        // The deadline might have passed already.
         self.time_has_reached(self.time_ms);
     }
 
     fn answered(&mut self, number: u64, (index, reply): (Index, BackendReply), reads: ReadSet) {
         let Some(subscription) = self.subscriptions.get_mut(&number) else { return };
         let reads = to_watch(reads);
-        if self.recent.may_concern(&reads, index) {
+        if self.recent.may_affect(&reads, index) {
             self.outdated.insert(number);
         }
         if subscription.reads != reads {
@@ -325,7 +325,7 @@ impl LiveQueries {
             return self.end_subscription(number, &QueryEnd::Refused(reason.to_owned()));
         }
         for latest in subscription.clients.values() {
-            // A client that has come during the run has got no answer.
+            // A client that joined during the run has no answer yet.
             if has_changed || latest.borrow().is_none() {
                 latest.send_replace(Some(answer.clone()));
             }
@@ -334,16 +334,16 @@ impl LiveQueries {
 }
 
 impl LiveRun {
-    /// Answers the subscription. Takes as long as the query.
+    /// Runs the query on the calling thread.
     pub(in crate::node::workers) fn run(self) -> Evaluated {
         let Self { subscription, generation, caller, request, view } = self;
         let allowed = caller.client.as_ref().map(|client| view.access().list.check_client(client, Access::Read));
         let result = match allowed {
-            // The client asks again, and is then refused with a typed error, which an answer cannot carry.
+            // The client retries, and then gets a typed error, which an answer cannot carry.
             Some(Err(_)) => Err(QueryEnd::Unable),
             _ => view.query(&caller, &request).or_else(|fault| match fault {
                 Fault::Guest { kind, message } => {
-                    // What it has read is unknown, so any change may help.
+                    // The read set is unknown, so any change triggers another run.
                     let reads = ReadSet { ranges: vec![(Key::new(), None)], ..ReadSet::default() };
                     Ok(ViewAnswer { reply: Err(BackendFault { kind, message }.to_string()), reads })
                 }

@@ -1,7 +1,7 @@
 //! Handles a service whose state is missing or damaged on this node.
 //!
-//! Once the log is compacted, the node cannot rebuild the state by itself. The peer's jobs wait until the leader has sent
-//! a snapshot. A restore or a command can find the damage. If another thread finds it, the host gets
+//! Once the log is compacted, the node cannot rebuild the state by itself. The peer's jobs wait until the leader has
+//! sent a snapshot. A restore or a command can find the damage. If another thread finds it, the host gets
 //! [`MachineJob::CheckDamage`](crate::node::workers::job::MachineJob::CheckDamage).
 
 use crate::node::workers::common::{Common, Wait};

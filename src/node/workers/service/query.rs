@@ -26,8 +26,8 @@ impl QueryTask {
             Ok(answer) if query.needs_present_time(&answer) => return MachineEvent::Outdated(query),
             result => result.map(ViewAnswer::into_answer),
         };
-        // The replica issues the query again. Restoring the next state takes longer than reporting this, so an old answer
-        // cannot follow the report of the new state.
+        // The replica issues the query again. Restoring the next state takes longer than reporting this, so an old
+        // answer cannot follow the report of the new state.
         if state.is_replaced() {
             return MachineEvent::Declined(vec![query]);
         }

@@ -1,4 +1,4 @@
-//! Finds the subscriptions whose answers a change may concern.
+//! Finds the subscriptions whose answers a change can affect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -6,17 +6,16 @@ use std::ops::Bound;
 use crate::machine::{Key, ReadSet};
 use crate::types::Index;
 
-/// Most bytes that the reads of one subscription take. A subscription that has read more watches everything between its first
-/// and its last key.
+/// Maximum size of a subscription's read set, in bytes. A larger one is widened to a single range that covers it.
 const MAX_READ_BYTES: usize = 16 << 10;
 
-/// What a key or a range takes besides its bytes.
+/// The overhead of a key or a range, in bytes.
 const ENTRY_BYTES: usize = 64;
 
-/// Changes that are remembered while answers are computed.
+/// Maximum number of changes to remember while queries run.
 const MAX_RECENT: usize = 1024;
 
-/// The subscriptions by what their latest answers depend on.
+/// Maps keys and ranges to the subscriptions that read them.
 #[derive(Default)]
 pub(super) struct ReadSetIndex {
     by_key: BTreeMap<Key, BTreeSet<u64>>,
@@ -44,7 +43,7 @@ impl ReadSetIndex {
     pub(super) fn affected_by(&self, changed: &BTreeSet<Key>) -> BTreeSet<u64> {
         let (Some(first), Some(last)) = (changed.first(), changed.last()) else { return BTreeSet::new() };
         let of_keys = changed.iter().filter_map(|key| self.by_key.get(key));
-        // Most changes lie close together, and most ranges elsewhere.
+        // Changes are usually close together, so most ranges can be ruled out by their bounds.
         let near = self.by_range.iter().take_while(|((start, _), _)| start <= last);
         let near = near.filter(|((_, end), _)| end.as_ref().is_none_or(|end| first < end));
         let of_ranges = near.filter(|((start, end), _)| {
@@ -64,7 +63,7 @@ fn remove_from<K: Ord>(map: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, subscripti
     }
 }
 
-/// The reads to watch for an answer: without empty ranges, and within [`MAX_READ_BYTES`].
+/// Returns the read set to watch: without empty ranges, and within [`MAX_READ_BYTES`].
 pub(super) fn to_watch(mut reads: ReadSet) -> ReadSet {
     reads.ranges.retain(|(start, end)| end.as_ref().is_none_or(|end| start < end));
     let of_ranges = reads.ranges.iter().map(|(start, end)| start.len() + end.as_ref().map_or(0, Key::len));
@@ -80,11 +79,11 @@ pub(super) fn to_watch(mut reads: ReadSet) -> ReadSet {
     ReadSet { keys: BTreeSet::new(), ranges: vec![(start.unwrap_or_default(), end)], clock: reads.clock }
 }
 
-/// What has changed while answers were computed, which may have missed it.
+/// The changes that running queries might have missed.
 #[derive(Default)]
 pub(super) struct RecentChanges {
     changes: Vec<(Index, Key)>,
-    /// Changes up to this entry may be forgotten.
+    /// Changes up to this entry might have been discarded.
     complete_after: Index,
 }
 
@@ -98,12 +97,12 @@ impl RecentChanges {
         }
     }
 
-    /// Whether one of these reads may have changed after an entry.
-    pub(super) fn may_concern(&self, reads: &ReadSet, after: Index) -> bool {
+    /// Whether any of these reads might have changed after entry `after`.
+    pub(super) fn may_affect(&self, reads: &ReadSet, after: Index) -> bool {
         after < self.complete_after || self.changes.iter().any(|(index, key)| *index > after && reads.contains(key))
     }
 
-    /// No answer is being computed.
+    /// Discards all changes. No query may be running.
     pub(super) fn forget(&mut self) {
         *self = Self::default();
     }
@@ -139,7 +138,7 @@ mod tests {
         assert_eq!(affected(&index, &["a"]), [0]);
         assert_eq!(affected(&index, &["m"]), [0, 1]);
         assert_eq!(affected(&index, &["c"]), [1, 2]);
-        assert_eq!(affected(&index, &["e"]), [0; 0], "a range does not have its end");
+        assert_eq!(affected(&index, &["e"]), [0; 0], "a range excludes its end");
         assert_eq!(affected(&index, &["b", "f", "zz"]), [3], "no change is within the range between them");
         assert_eq!(affected(&index, &["b", "d", "zz"]), [1, 2, 3]);
         (0..).zip(&all).for_each(|(subscription, reads)| index.remove(subscription, reads));
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reads_much_watches_all_in_between() {
+    fn a_large_read_set_is_widened_to_one_range() {
         let names: Vec<String> = (100..999).map(|number| format!("k{number}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let few = reads(&names[..9], &[("c", Some("e")), ("e", Some("c"))]);
@@ -160,13 +159,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_counts_as_changed() {
+    fn discarded_changes_affect_every_read_set() {
         let mut recent = RecentChanges::default();
         let (hit, other) = (reads(&["a"], &[]), reads(&["b"], &[]));
         recent.add(Index(5), &[key("a")]);
-        assert!(recent.may_concern(&hit, Index(4)) && !recent.may_concern(&hit, Index(5)));
-        assert!(!recent.may_concern(&other, Index(4)));
+        assert!(recent.may_affect(&hit, Index(4)) && !recent.may_affect(&hit, Index(5)));
+        assert!(!recent.may_affect(&other, Index(4)));
         recent.add(Index(6), &vec![key("z"); MAX_RECENT]);
-        assert!(recent.may_concern(&other, Index(5)) && !recent.may_concern(&other, Index(6)));
+        assert!(recent.may_affect(&other, Index(5)) && !recent.may_affect(&other, Index(6)));
     }
 }

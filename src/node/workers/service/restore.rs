@@ -20,12 +20,11 @@ impl RebuildSource {
         Ok(Some(service_state::machine_at(checkpoint, head, &factory)?))
     }
 
-    /// The state of a service at its snapshot, which is read into the database if it came from another node. None for other
-    /// backends.
+    /// Opens the checkpoint of a snapshot, importing it first if it came from another node. `None` for a backend.
     fn find_checkpoint(&self, meta: &SnapshotMeta) -> Result<Option<Arc<Checkpoint>>, RebuildError> {
         let snapshots = self.store.snapshots();
         if let Some(checkpoint) = snapshots.checkpoint(self.incarnation, meta.position)? {
-            // A killed process may have left one.
+            // A killed process might have left the exported file behind.
             snapshots.remove_export(self.incarnation, meta.position)?;
             return Ok(Some(checkpoint));
         }
@@ -34,7 +33,7 @@ impl RebuildSource {
         if !HostPart::decode(&header.host).is_ok_and(|host| host.kind() == Kind::Service) {
             return Ok(None);
         }
-        // A snapshot that does not belong here must not take the place of the state.
+        // A snapshot of another cluster must not replace the state.
         let (head, _) = self.head(header)?;
         let mut chunks = || reader.next().map_err(|error| error.to_string());
         let checkpoint = match service_state::import(&snapshots, self.incarnation, &head, &mut chunks) {
@@ -49,7 +48,7 @@ impl RebuildSource {
         Ok(Some(checkpoint))
     }
 
-    /// Why the state of a service is not here any more though the log goes on from it; none if that is not so.
+    /// Returns the reason if the service's state, on which the log builds, is missing or damaged.
     pub(in crate::node::workers) fn lost_state(&self) -> Option<String> {
         let snapshots = self.store.snapshots();
         match &self.checkpoint {

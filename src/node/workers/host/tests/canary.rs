@@ -14,7 +14,7 @@ const FEW_PAGES: &str = r#"(memory (export "memory") 2)"#;
 const ENOUGH_PAGES: &str = r#"(memory (export "memory") 16)"#;
 const LONG: Duration = Duration::from_secs(60);
 
-/// Stores a component that takes every state and has empty replies. In its source, `from` is replaced by `to`.
+/// Stores a component that accepts any state and has empty replies. In its source, `from` is replaced by `to`.
 fn minimal(peer: &TestPeer, from: &str, to: &str) -> Digest {
     let component = wat::parse_str(MINIMAL.replace(from, to).replace(FEW_PAGES, ENOUGH_PAGES)).unwrap();
     let digest = Digest::of(&component);

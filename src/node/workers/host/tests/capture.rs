@@ -32,7 +32,7 @@ fn is_taken(events: &[MachineEvent], index: u64) -> bool {
     matches!(events, [MachineEvent::SnapshotTaken(taken, _)] if *taken == meta(index))
 }
 
-/// Applies each of these entries and takes a snapshot after it. Returns for which the state was captured.
+/// Applies each entry and takes a snapshot after it. Returns which of the snapshots were captured.
 fn snapshots(peer: &TestPeer, host: &mut MachineHost, indices: RangeInclusive<u64>) -> Vec<bool> {
     let take = |index| {
         peer.append(vec![entry(index, "more")]);
@@ -54,7 +54,8 @@ fn most_snapshots_of_a_small_state_are_captured() {
     let mut expected = vec![false, false];
     expected.extend([true; MAX_IN_A_ROW as usize]);
     expected.extend([false, true]);
-    // The first snapshot is made from the log alone, and does not prove that a restored machine comes to the same.
+    // The first snapshot is built from the log alone, so it does not prove that a restored machine reaches the same
+    // state.
     let last = 3 + expected.len() as u64;
     let found = snapshots(&peer, &mut host, 4..=last);
     assert_eq!(found, expected, "{:?}", host.backend().capturer.read_time());
@@ -77,7 +78,7 @@ fn a_captured_state_is_that_of_its_entry() {
         "{restored:?}"
     );
 
-    // A snapshot from that one and the log comes to another hash chain. After that, nothing is captured.
+    // A snapshot built from that one and the log reaches a different hash chain. After that, nothing is captured.
     host.backend().capturer.allow(Duration::MAX);
     let events = take_snapshot_at(&mut host, 4);
     assert!(matches!(&events[..], [MachineEvent::SnapshotFailed(reason)] if reason.contains("differs")), "{events:?}");
@@ -107,7 +108,7 @@ fn after_a_restore_the_next_snapshot_is_made_from_the_log() {
 #[test]
 fn a_machine_that_dies_while_it_is_captured_is_rebuilt() {
     let mut peer = TestPeer::with_log(&["a", "b"]);
-    // Chunks without a byte break the contract.
+    // Empty chunks violate the contract.
     peer.genesis.config = Bytes::from_static(b"chunk 0");
     let mut host = capturing_host(&peer);
     let before = host.at();

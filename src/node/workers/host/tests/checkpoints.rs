@@ -11,7 +11,7 @@ use super::*;
 use crate::interface::Value;
 use crate::service::testing::Seats;
 
-/// What a peer has while its state is nowhere else.
+/// The files of a peer whose state is only in its database.
 const STATE_FILES: [&str; 2] = ["service", "state.redb"];
 
 impl TestPeer {
@@ -30,7 +30,7 @@ impl TestPeer {
         host
     }
 
-    /// Appends calls to the log, and has a host apply them.
+    /// Appends calls to the log, and applies them on a host.
     fn call(&self, host: &mut MachineHost, calls: &[Entry]) -> Vec<MachineEvent> {
         self.append(calls.to_vec());
         host.run(apply(calls.to_vec()))
@@ -78,7 +78,7 @@ fn calls() -> Vec<Entry> {
     ]
 }
 
-/// All that the machine's state has.
+/// Returns the entire contents of the machine's state.
 fn contents(host: &mut MachineHost) -> Vec<u8> {
     let mut contents = Vec::new();
     let machine = host.common.runner.as_mut().and_then(Runner::machine_mut).unwrap();
@@ -241,7 +241,7 @@ fn a_follower_reads_an_exported_state_into_its_database() {
     assert!(matches!(events[..], [MachineEvent::Deadline(_), MachineEvent::Restored { .. }, ..]), "{events:?}");
     assert_eq!((restored.at(), contents(&mut restored)), (host.at(), contents(&mut host)));
     assert_eq!(follower.files(), STATE_FILES);
-    // A backup has the same.
+    // A backup has the same contents.
     let (reply, state) = oneshot::channel();
     restored.run(MachineJob::Backup(reply));
     let mut snapshot = state.blocking_recv().unwrap().unwrap().snapshot.unwrap();

@@ -1,9 +1,9 @@
-//! Tests of the query machine that is restored beside the main machine.
+//! Tests of the query machine that is restored in parallel with the main machine.
 
 use super::large_state::{answered_at, query_at};
 use super::*;
 
-/// A peer with a snapshot at entry 3, and two entries behind it.
+/// A peer with a snapshot at entry 3, and two entries after it.
 fn peer_with_snapshot() -> (TestPeer, Vec<Entry>) {
     let peer = TestPeer::with_log(&["a", "b"]);
     assert!(matches!(take_snapshot_at(&mut peer.host(Isolation::Separate), 3)[..], [MachineEvent::SnapshotTaken(..)]));

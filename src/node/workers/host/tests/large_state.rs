@@ -1,4 +1,4 @@
-//! Tests of the machines that are made on another thread.
+//! Tests of machines that are built on another thread.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn large_host(peer: &TestPeer) -> MachineHost {
     host
 }
 
-/// Makes the machines that the host has ordered, and returns what it reports then.
+/// Runs the host's build tasks, and returns the resulting events.
 fn build(host: &mut MachineHost) -> Vec<MachineEvent> {
     let tasks = host.take_build_tasks();
     assert!(!tasks.is_empty(), "no machine is to be made");

@@ -5,7 +5,7 @@ use super::*;
 use crate::protocol::TriggerId;
 use crate::replica::{Replica, SessionStreamId};
 
-/// A host at entry 3, and its query that has not ended yet.
+/// Returns a host at entry 3, and a query of it that has not finished.
 fn with_long_query(peer: &TestPeer) -> (MachineHost, ReadTask) {
     let mut host = peer.host(Isolation::Separate);
     assert!(host.run(query_at(3)).is_empty());
@@ -17,7 +17,7 @@ fn with_long_query(peer: &TestPeer) -> (MachineHost, ReadTask) {
 fn commands_go_on_during_a_query_and_the_next_query_sees_them() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let (mut host, long) = with_long_query(&peer);
-    // It is in no log, so no other query machine could be made.
+    // The entry is not in the log, so no other query machine could be built.
     assert!(matches!(host.run(apply(vec![entry(4, "c")]))[..], [MachineEvent::Applied(_)]));
     assert!(host.run_with_queries(query_at(4)).is_empty(), "it waits for the machine");
     let events = host.finish(long);

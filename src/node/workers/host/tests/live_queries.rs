@@ -20,7 +20,7 @@ fn watch_as(host: &mut MachineHost, (id, client): (u64, Option<&str>), word: &'s
     answers
 }
 
-/// Runs what the host has left for other threads, until nothing is left. Returns how many queries that were.
+/// Runs the host's read tasks until none is left, and returns their number.
 fn run_queries(host: &mut MachineHost) -> usize {
     let mut count = 0;
     loop {
@@ -38,7 +38,7 @@ fn finish(host: &mut MachineHost, task: ReadTask) {
     assert!(host.run(job).is_empty());
 }
 
-/// The answer that came since the last look.
+/// Returns the answer that has arrived since the last call.
 fn latest(answers: &mut Answers) -> Option<(u64, String)> {
     if !answers.has_changed().unwrap_or(true) {
         return None;
@@ -99,7 +99,7 @@ fn changes_during_a_run_cause_one_more() {
         host.run(apply(vec![note(index, word)]));
         assert!(host.take_read_tasks().is_empty(), "one run at a time");
     }
-    // Only this run tells that the note named a matters.
+    // Only this run reveals that the query depends on the note `a`.
     finish(&mut host, first);
     assert_eq!(latest(&mut answers), answer(3, "1"));
     assert_eq!((run_queries(&mut host), latest(&mut answers)), (1, answer(6, "3")));
@@ -149,7 +149,7 @@ fn a_live_query_outlives_its_machine() {
     host.run(apply(vec![note(4, "a=2")]));
     assert_eq!((run_queries(&mut host), latest(&mut answers)), (1, answer(4, "2")));
 
-    // Another replica's state comes, without the entries that led to it.
+    // Another replica's state arrives, without the entries that led to it.
     let (leader, _) = TestPeer::with_notes(&["a=1", "b=2"]);
     let mut other = leader.host(Isolation::Separate);
     other.run(apply(vec![note(4, "a=3")]));

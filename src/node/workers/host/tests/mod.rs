@@ -44,7 +44,7 @@ use crate::wasm::Wasm;
 const HOSTILE: &[u8] = include_bytes!("../../../../../tests/components/hostile.wasm");
 const PEER: Incarnation = Incarnation(7);
 
-/// The name and content of the file in which the component is cached. To compile it takes longer than most tests.
+/// The name and contents of the component's cache file. Compiling it takes longer than most tests.
 static COMPILED: LazyLock<(OsString, Vec<u8>)> = LazyLock::new(|| {
     let folder = tempfile::tempdir().unwrap();
     Wasm::in_process(folder.path()).unwrap().compile(HOSTILE).unwrap();
@@ -115,7 +115,7 @@ impl TestPeer {
     fn new_host(&self, isolation: Isolation) -> MachineHost {
         let (genesis, backends, store) = (self.genesis.clone(), Arc::clone(&self.backends), self.store.clone());
         let mut host = MachineHost::new(PEER, genesis, backends, store, isolation, CaptureBudget::new());
-        // On a busy processor, any query may be long.
+        // On a busy CPU, any query can be slow.
         host.backend().query_machines.iter_mut().for_each(|machines| machines.long_query = Duration::MAX);
         host
     }
@@ -160,7 +160,7 @@ impl MachineHost {
         self.common.tasks.snapshot.take()
     }
 
-    /// Does a job, and answers the queries that it leaves for other threads.
+    /// Runs a job, and the read tasks that it produces.
     fn run_with_queries(&mut self, job: MachineJob) -> Vec<MachineEvent> {
         let mut events = self.run(job);
         for task in self.take_read_tasks() {
@@ -174,7 +174,7 @@ impl MachineHost {
         event.into_iter().chain(job.into_iter().flat_map(|job| self.run_with_queries(job))).collect()
     }
 
-    /// The entry and the hash chain of the query machine, if it is here.
+    /// The entry and the hash chain of the query machine, unless it is lent.
     fn query_machine_at(&mut self) -> Option<(Index, HashChain)> {
         self.backend().query_machines.as_ref().unwrap().states().pop()
     }

@@ -21,7 +21,7 @@ struct Notes {
     gate: Arc<Gate>,
 }
 
-/// The query `wait` has begun, and may end.
+/// Signals that the query `wait` has started, and lets it finish.
 #[derive(Default)]
 pub(super) struct Gate {
     state: Mutex<(bool, bool)>,

@@ -1,4 +1,4 @@
-//! Tests of snapshots that are made in the background.
+//! Tests of snapshots that are taken in the background.
 
 use super::*;
 use crate::store::StoreError;
@@ -23,7 +23,7 @@ fn the_machine_goes_on_while_a_snapshot_is_made() {
     let events = host.run(first.run());
     assert!(matches!(&events[..], [MachineEvent::SnapshotTaken(taken, _)] if *taken == meta(3)), "{events:?}");
 
-    // The next snapshot is made from this one.
+    // The next snapshot is built from this one.
     let last = meta(3).position;
     peer.write(Write { snapshot: Some(meta(3).into()), discard_through: Some(last), ..Write::new(WriteToken(2)) });
     let events = take_snapshot_at(&mut host, 4);
@@ -58,7 +58,7 @@ fn a_received_snapshot_is_not_overwritten() {
 fn a_snapshot_with_another_hash_chain_is_not_taken() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
-    // The log has another entry than the machine has applied.
+    // The entry in the log differs from the one that the machine applied.
     host.run(apply(vec![entry(4, "c")]));
     peer.append(vec![entry(4, "another")]);
     assert!(failure(&take_snapshot_at(&mut host, 4)).contains("differs"));

@@ -36,7 +36,7 @@ fn build(host: &mut MachineHost, tasks: Vec<BuildTask>) -> Vec<MachineEvent> {
     tasks.into_iter().flat_map(|task| host.run_with_queries(MachineJob::Built(task.run()))).collect()
 }
 
-/// A host at entry 3 for which every query is long, and the tasks that make its spares.
+/// Returns a host at entry 3 for which every query counts as slow, and the tasks that build its spares.
 fn after_long_query(peer: &TestPeer) -> (MachineHost, Vec<BuildTask>) {
     let mut host = peer.host(Isolation::Separate);
     machines(&mut host).long_query = Duration::ZERO;

@@ -114,7 +114,7 @@ fn queries_that_have_not_begun_can_be_taken_back() {
     let (sink, events) = channel();
     let (pool, threads) = WorkerPool::start(1, Box::new(move |_, event| drop(sink.send(event)))).unwrap();
     pool.add(PEER, peer.host(Isolation::Separate));
-    // More than there are threads, and none ends before the gate opens.
+    // There are more queries than threads, and none finishes before the gate opens.
     pool.give(PEER, query_at(3, &["wait"; 100]));
     gate.await_query();
     assert!(pool.take_queries(PEER, &|_| false).is_empty());

@@ -1,4 +1,4 @@
-//! States that are missing or damaged, and the snapshots that take their place.
+//! Tests of missing or damaged states, and of the snapshots that replace them.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -33,7 +33,7 @@ impl Leader {
         Self { snapshots, last: (host.at(), contents(&mut host)) }
     }
 
-    /// Has a peer receive a snapshot and restore its machine from that.
+    /// Gives a peer a snapshot, and restores its machine from it.
     fn send(&self, number: usize, peer: &TestPeer, host: &mut MachineHost) -> Vec<MachineEvent> {
         let (identity, bytes) = &self.snapshots[number];
         let mut receiver = peer.store.snapshots().receive(PEER, *identity).unwrap();

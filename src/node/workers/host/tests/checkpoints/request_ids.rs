@@ -51,7 +51,7 @@ fn host_part(host: &MachineHost) -> Bytes {
     host.common.runner.as_ref().and_then(Runner::machine).unwrap().encode_host_part()
 }
 
-/// Starts again from a checkpoint of the present state, and returns the version of the tables too.
+/// Restarts from a checkpoint of the current state, and also returns the version of the tables.
 fn restart(peer: &TestPeer, host: MachineHost) -> (MachineHost, u8) {
     let (index, before) = (host.at().0.0, host_part(&host));
     drop(host);
@@ -102,7 +102,7 @@ fn the_changes_of_a_failed_commit_are_in_the_next() {
     write(&peer, &mut host, 6..9, 1, 100);
     checkpoint(&mut host);
     write(&peer, &mut host, 9..12, REQUEST_ID_KEPT_MS, 100);
-    // As when the disk has no room.
+    // Simulates a full disk.
     let SnapshotTask::Commit(task) = begin(&mut host, 11) else { panic!("it is a commit") };
     let events = host.run(MachineJob::Committed(task.failed(CommitError::NotStarted("no room".to_owned()))));
     assert!(matches!(events[..], [MachineEvent::SnapshotFailed(_)]), "{events:?}");
