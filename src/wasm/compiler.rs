@@ -20,7 +20,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 use wasmtime::Engine;
 
-use super::component::{ComponentError, MAX_COMPONENT_BYTES};
+use super::error::ComponentError;
+use super::limits::MAX_COMPONENT_BYTES;
 
 pub use child::compile_for_parent;
 

@@ -15,8 +15,9 @@ use wasmtime::{Engine, Module};
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::Resolve;
 
-use super::component::{ComponentError, Kind};
-use super::engine::new_engine;
+use super::config::new_engine;
+use super::error::ComponentError;
+use super::kind::Kind;
 
 /// The prefix of the names of custom sections that describe a module's exports.
 const METADATA: &str = "component-type";

@@ -12,69 +12,24 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use wasmtime::Engine;
 use wasmtime::component::Component;
-use wasmtime::{Config, Engine, WasmFeatures};
 
+use super::backend::WasmBackend;
 use super::compiler::{CompileLimits, CompileService, Compiler};
-use super::component::{ComponentError, Kind, WasmBackend};
+use super::component::WasmComponent;
+use super::config::new_engine;
+use super::error::{ComponentError, WasmError};
+use super::kind::Kind;
 use super::preflight;
 use super::service::pool::Pool;
 use super::service::{WasmService, interface_of};
 use super::watchdog::{TICK, Watchdog};
-use super::world::{WasmComponent, World};
+use super::world::World;
 use crate::types::Digest;
-
-/// The engine and its version. They determine the fuel that a call takes, and how deep a guest can recurse.
-pub const ENGINE: &str = "wasmtime 48.0.8";
-
-/// The size of a guest's native stack, in bytes. Exceeding it is a
-/// [`StackOverflow`](crate::machine::GuestFault::StackOverflow).
-///
-/// Stack usage differs by up to a quarter between CPU architectures. The limit is therefore higher than compiled
-/// languages normally reach: they also keep a stack of about 1 MiB in linear memory, which overflows first, and at the
-/// same depth everywhere. Only functions that store nothing there can exhaust the native stack.
-pub const GUEST_STACK_BYTES: usize = 16 << 20;
-
-/// Minimum stack size of a thread that calls guests, in bytes: the guest's stack plus room for the host's frames.
-pub const GUEST_THREAD_STACK_BYTES: usize = GUEST_STACK_BYTES + (4 << 20);
 
 /// The size of the checksum at the start of a cached file.
 const CHECKSUM_BYTES: usize = size_of::<Digest>();
-
-/// Why the engine could not be started. The cause is on this node.
-#[derive(Debug, thiserror::Error)]
-pub enum WasmError {
-    /// The engine does not support this hardware or operating system.
-    #[error("the WebAssembly engine does not start on this machine: {0}")]
-    Engine(String),
-    /// The process is not allowed to execute compiled code.
-    #[error(
-        "this process must not execute the code that it compiles: {0}; allow executable memory \
-         (systemd: MemoryDenyWriteExecute=no)"
-    )]
-    Code(String),
-    /// The address space is too small for the instances of one cluster.
-    #[error(
-        "the address space of this process is {limit}, which is too little for the instances of a component \
-         ({reason}): set `ulimit -v` (systemd: LimitAS) to at least {least_kib} KiB, or to unlimited"
-    )]
-    AddressSpace {
-        /// The current limit.
-        limit: String,
-        /// The required address space, in KiB.
-        least_kib: u64,
-        /// The operating system's error.
-        reason: String,
-    },
-    /// The cache directory cannot be used.
-    #[error("cannot use {path} for compiled components: {source}")]
-    Cache {
-        /// The directory.
-        path: PathBuf,
-        /// The operating system's error.
-        source: io::Error,
-    },
-}
 
 /// The WebAssembly engine of a node, shared by all its components.
 pub struct Wasm {
@@ -257,49 +212,6 @@ impl std::fmt::Debug for Wasm {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Wasm").field("cache", &self.cache).finish_non_exhaustive()
     }
-}
-
-/// Creates the engine that a node uses.
-pub(super) fn new_engine() -> Result<Engine, WasmError> {
-    Engine::new(&config()).map_err(|error| WasmError::Engine(format!("{error:#}")))
-}
-
-/// Creates an engine that generates the same code, but compiles on the calling thread only.
-pub(super) fn single_threaded_engine() -> Result<Engine, WasmError> {
-    Engine::new(config().parallel_compilation(false)).map_err(|error| WasmError::Engine(format!("{error:#}")))
-}
-
-/// Returns the engine's settings. They disable or pin down everything that could differ between nodes.
-pub(super) fn config() -> Config {
-    let mut config = Config::new();
-    config
-        // Budgets are measured in fuel, which does not depend on the hardware.
-        .consume_fuel(true)
-        // The bit pattern of a NaN otherwise depends on the CPU.
-        .cranelift_nan_canonicalization(true)
-        // Relaxed SIMD can differ between CPUs. It is disabled, and would be deterministic if it were enabled.
-        .relaxed_simd_deterministic(true)
-        .wasm_relaxed_simd(false)
-        // Thread scheduling is not deterministic.
-        .shared_memory(false)
-        // Budgets and snapshots are designed for 32-bit memories, and 64-bit ones are slower.
-        .wasm_memory64(false)
-        // Guests run one call at a time. Concurrency support would make each call 50% more expensive.
-        .concurrency_support(false)
-        // Nodes with the same version and architecture overflow the stack at the same depth.
-        .max_wasm_stack(GUEST_STACK_BYTES)
-        // Unused, but wasmtime requires it to exceed the stack size above.
-        .async_stack_size(GUEST_STACK_BYTES + (1 << 20))
-        // A memory never moves, and its guard pages replace bounds checks.
-        .memory_reservation(4 << 30)
-        .memory_may_move(false);
-    // The limits and costs of these new proposals are not settled.
-    config
-        .wasm_features(WasmFeatures::THREADS, false)
-        .wasm_features(WasmFeatures::GC, false)
-        .wasm_features(WasmFeatures::EXCEPTIONS, false)
-        .wasm_features(WasmFeatures::STACK_SWITCHING, false);
-    config
 }
 
 /// Creates a directory if necessary and denies other users access to it, because its files are executed.

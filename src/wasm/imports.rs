@@ -4,11 +4,11 @@ use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, Linker};
 
-use super::component::{ComponentError, is_of_contract};
+use super::error::ComponentError;
 use super::host_state::HostState;
 use super::service::host;
 use super::wasi::{self, Support};
-use super::world::World;
+use super::world::{World, is_of_contract};
 
 /// The interface that holds the contract's types, without its version.
 const TYPES: &str = "zraft:backend/types";

@@ -7,14 +7,19 @@ use std::time::{Duration, Instant};
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
-use super::component::{ComponentError, Kind, WasmBackend, export_names};
+use super::backend::WasmBackend;
+use super::checks::export_names;
+use super::component::WasmComponent;
+use super::config::{GUEST_THREAD_STACK_BYTES, new_engine};
 use super::core_module::componentize;
-use super::engine::{GUEST_THREAD_STACK_BYTES, WasmError, new_engine};
+use super::error::{ComponentError, WasmError};
 use super::imports::{self, Import};
 use super::instance::{Instance, WasmFactory};
+use super::kind::Kind;
+use super::meter::CallUse;
 use super::service::{WasmService, interface_of};
 use super::watchdog::Watchdog;
-use super::world::{WasmComponent, World};
+use super::world::World;
 use crate::interface::Interface;
 use crate::machine::{Backend, Budget, Moment, StartError};
 use crate::settings::Budgets;
@@ -84,19 +89,6 @@ pub struct FirstCalls {
     pub snapshot_bytes: u64,
     /// Why the calls ended early.
     pub failure: Option<StartError>,
-}
-
-/// The resources that a call used.
-#[derive(Clone, Copy, Debug)]
-pub struct CallUse {
-    /// The name of the call. `start` stands for the code that runs before any function of the contract.
-    pub call: &'static str,
-    /// The fuel that it used.
-    pub fuel: u64,
-    /// The fuel that it was given.
-    pub fuel_budget: u64,
-    /// The linear memory of the instance after the call, in bytes.
-    pub memory_bytes: u64,
 }
 
 impl Inspection {

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use wasmtime::Store;
 use wasmtime::component::ResourceAny;
-use wasmtime::{Store, Trap};
 
+use super::call::{broken, fault, prepare};
 use super::contract::exports::zraft::backend::machine;
 use super::contract::{Backend as Exports, BackendPre};
 use super::host_state::HostState;
-use super::limits::{GrowthDenied, InstanceLimits, MAX_HANDLES};
+use super::limits::{InstanceLimits, MAX_HANDLES};
 use super::meter::{Meter, Usage};
 use super::timers::{TimerExports, Timers};
-use super::wasi::Forbidden;
 use super::watchdog::Watchdog;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Fault, GuestFault, Key, MemoryUse,
-    Moment, Origin, StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Fault, Key, MemoryUse, Moment,
+    Origin, StartError, StateReader,
 };
 use crate::settings::Budgets;
 use crate::types::ClusterId;
@@ -34,9 +34,6 @@ pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
 /// Maximum size of what a guest returns from one call, in bytes.
 const MAX_RETURN_BYTES_PER_CALL: usize = 256 << 20;
-
-/// Maximum length of a fault message, in bytes. The message is written to the log and sent to a client.
-const MAX_FAULT_MESSAGE_BYTES: usize = 1024;
 
 /// A call that reads or writes the whole state gets the fuel of one chunk for each piece of this size.
 const STATE_PIECE_BYTES: u64 = 256 << 10;
@@ -428,12 +425,6 @@ fn memory_bytes(budgets: &Budgets, budget: Budget) -> u64 {
     }
 }
 
-pub(super) fn prepare(store: &mut Store<HostState>, name: &'static str, at: Moment, fuel: u64, return_bytes: usize) {
-    store.data_mut().begin(name, at);
-    store.set_fuel(fuel).expect("the engine counts fuel");
-    store.set_hostcall_fuel(return_bytes);
-}
-
 /// The number of commands in the next batch, at least one.
 fn batch_len(commands: &[BackendCommand]) -> usize {
     let mut bytes = 0usize;
@@ -460,50 +451,4 @@ fn from_guest(outcome: machine::Outcome) -> BackendOutcome {
 
 fn to_keys(keys: Vec<Vec<u8>>) -> Vec<Key> {
     keys.into_iter().map(Bytes::from).collect()
-}
-
-/// Classifies the failure of a call. `otherwise` handles errors that are neither traps nor denied growth.
-pub(super) fn fault(
-    store: &mut Store<HostState>,
-    error: &wasmtime::Error,
-    otherwise: impl FnOnce(String) -> Fault,
-) -> Fault {
-    let guest = store.data_mut();
-    let stderr_tail = guest.take_stderr_tail();
-    let denial = guest.limits.denial();
-    guest.end();
-    let by_guest = |kind, what: String| Fault::Guest { kind, message: shorten(explain(what, &stderr_tail)) };
-    if let Some(denial) = denial {
-        let message = error.root_cause().to_string();
-        return match denial {
-            GrowthDenied::Budget => by_guest(GuestFault::OutOfMemory, message),
-            GrowthDenied::Component => by_guest(GuestFault::Trap, message),
-            GrowthDenied::Host => Fault::Host(message),
-        };
-    }
-    if let Some(Forbidden(message)) = error.downcast_ref() {
-        return by_guest(GuestFault::Trap, message.clone());
-    }
-    match error.downcast_ref::<Trap>() {
-        Some(Trap::OutOfFuel) => by_guest(GuestFault::OutOfFuel, "it used up its fuel".to_owned()),
-        Some(Trap::StackOverflow) => by_guest(GuestFault::StackOverflow, "it recursed too deeply".to_owned()),
-        Some(trap) => by_guest(GuestFault::Trap, trap.to_string()),
-        None => otherwise(shorten(format!("{error:#}"))),
-    }
-}
-
-pub(super) fn broken(message: String) -> Fault {
-    Fault::Guest { kind: GuestFault::BrokenContract, message: shorten(message) }
-}
-
-/// Appends the guest's standard error, because a panic message says more than the trap that follows it.
-fn explain(what: String, stderr_tail: &[String]) -> String {
-    if stderr_tail.is_empty() { what } else { format!("{what}: {}", stderr_tail.join(" ")) }
-}
-
-fn shorten(mut message: String) -> String {
-    if message.len() > MAX_FAULT_MESSAGE_BYTES {
-        message.truncate(message.floor_char_boundary(MAX_FAULT_MESSAGE_BYTES));
-    }
-    message
 }

@@ -23,6 +23,19 @@ pub struct Usage {
     pub memory_bytes: u64,
 }
 
+/// The resources that a call used.
+#[derive(Clone, Copy, Debug)]
+pub struct CallUse {
+    /// The name of the call. `start` stands for the code that runs before any function of the contract.
+    pub call: &'static str,
+    /// The fuel that it used.
+    pub fuel: u64,
+    /// The fuel that it was given.
+    pub fuel_budget: u64,
+    /// The linear memory of the instance after the call, in bytes.
+    pub memory_bytes: u64,
+}
+
 impl Usage {
     /// The maximum of each resource.
     #[must_use]

@@ -14,15 +14,21 @@
 //! Threads that call guests need a stack of at least [`GUEST_THREAD_STACK_BYTES`]. On a smaller one, deep recursion
 //! overflows the thread's stack before it reaches the guest's limit, which aborts the process.
 
+mod backend;
+mod call;
+mod checks;
 mod compiler;
 mod component;
+mod config;
 mod contract;
 mod core_module;
 mod engine;
+mod error;
 mod host_state;
 mod imports;
 mod inspection;
 mod instance;
+mod kind;
 mod limits;
 mod meter;
 mod preflight;
@@ -35,17 +41,21 @@ mod world;
 #[cfg(test)]
 mod tests;
 
+pub use backend::WasmBackend;
 pub use compiler::{COMPILE_COMMAND, CompileLimits, Compiler, MEMORY_FLAG, compile_for_parent};
-pub use component::{ComponentError, Kind, MACHINE, MAX_COMPONENT_BYTES, WasmBackend, is_machine};
+pub use component::WasmComponent;
+pub use config::{ENGINE, GUEST_THREAD_STACK_BYTES};
 pub use core_module::to_component;
-pub use engine::{ENGINE, GUEST_THREAD_STACK_BYTES, Wasm, WasmError};
+pub use engine::Wasm;
+pub use error::{ComponentError, WasmError};
 pub use imports::{Import, ImportSupport};
-pub use inspection::{CallUse, Compiled, FirstCalls, InitialResources, Inspection};
+pub use inspection::{Compiled, FirstCalls, InitialResources, Inspection};
 pub use instance::{MAX_BATCH_BYTES, MAX_BATCH_COMMANDS, MAX_RETURN_BYTES, WasmFactory};
-pub use limits::{MAX_MEMORIES, MAX_TABLES};
-pub use meter::{Meter, Usage};
+pub use kind::Kind;
+pub use limits::{MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
+pub use meter::{CallUse, Meter, Usage};
 pub use service::{CALL_MEMORY_BYTES, WasmService, interface_of, with_docs};
-pub use world::WasmComponent;
+pub use world::{MACHINE, is_machine};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ImportSupport`")]

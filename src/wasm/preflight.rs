@@ -7,7 +7,7 @@
 use rustix::process::{Resource, getrlimit};
 use wasmtime::{Engine, Instance, Module, Store};
 
-use super::engine::WasmError;
+use super::error::WasmError;
 
 /// A module with one page of memory and a function `f` that does nothing.
 const MODULE: &[u8] =

@@ -6,7 +6,8 @@ use wasmtime::Store;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, ComponentExportIndex, Instance, TypedFunc};
 
-use super::component::{ComponentError, TypeCheck, check_type};
+use super::checks::{TypeCheck, check_type};
+use super::error::ComponentError;
 use super::host_state::HostState;
 use crate::machine::Moment;
 

@@ -1,61 +1,13 @@
 //! The names of the two contracts, `wit/zraft.wit` and `wit/service.wit`, and which of them a component targets.
 
-use std::sync::Arc;
-
 use wasmtime::Engine;
 use wasmtime::component::Component;
 use wasmtime::component::types::ComponentItem;
 
-use super::component::{ComponentError, WasmBackend, is_machine};
-use super::meter::Meter;
-use super::service::WasmService;
-use crate::machine::Factory;
-use crate::service::ServiceFactory;
-use crate::settings::Budgets;
-use crate::types::{ClusterId, Digest};
+/// The interface that a backend exports.
+pub const MACHINE: &str = "zraft:backend/machine@0.1.0";
 
-/// A compiled component that conforms to one of the contracts. Cheap to clone.
-#[derive(Clone, Debug)]
-#[expect(clippy::large_enum_variant, reason = "there is one for each component, not for each call")]
-pub enum WasmComponent {
-    /// A state machine that keeps its own state.
-    Backend(WasmBackend),
-    /// A set of functions over a store that the host keeps.
-    Service(WasmService),
-}
-
-impl WasmComponent {
-    /// The digest of its bytes, which identifies it.
-    #[must_use]
-    pub fn digest(&self) -> Digest {
-        match self {
-            Self::Backend(backend) => backend.digest(),
-            Self::Service(service) => service.digest(),
-        }
-    }
-
-    /// Returns the factory for the instances of one cluster, within its budgets. `meter` records what they use.
-    #[must_use]
-    pub fn factory(&self, cluster: ClusterId, budgets: Budgets, meter: Arc<Meter>) -> Factory {
-        match self {
-            Self::Backend(backend) => Factory::Backend(Arc::new(backend.factory(cluster, budgets).metered(meter))),
-            Self::Service(service) => {
-                Factory::Service(ServiceFactory::new(service.functions(cluster, budgets, meter), budgets.memory_bytes))
-            }
-        }
-    }
-
-    /// Returns the backend.
-    ///
-    /// # Errors
-    /// [`ComponentError::IsService`] if the component is a service.
-    pub fn into_backend(self) -> Result<WasmBackend, ComponentError> {
-        match self {
-            Self::Backend(backend) => Ok(backend),
-            Self::Service(_) => Err(ComponentError::IsService),
-        }
-    }
-}
+const SERVICE_PACKAGE: &str = "zraft:service/";
 
 /// The contract of a backend or of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +32,18 @@ impl World {
     }
 }
 
-const SERVICE_PACKAGE: &str = "zraft:service/";
+/// Whether `name` refers to `interface`, which is given without a version, in a compatible version. Versions 0.1.x only
+/// add items, so components built for an earlier or later one still run.
+pub(super) fn is_of_contract(name: &str, interface: &str) -> bool {
+    let patch = name.strip_prefix(interface).and_then(|version| version.strip_prefix("@0.1."));
+    patch.is_some_and(|patch| !patch.is_empty() && patch.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// Whether an export is the interface of a backend.
+#[must_use]
+pub fn is_machine(export: &str) -> bool {
+    is_of_contract(export, "zraft:backend/machine")
+}
 
 /// Whether an export is defined by the author rather than by a contract or by WASI.
 pub(super) fn is_own(export: &str) -> bool {

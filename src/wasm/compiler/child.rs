@@ -10,10 +10,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
 use wasmtime::{Engine, OutOfMemory};
 
 use crate::codec;
-use crate::wasm::GUEST_THREAD_STACK_BYTES;
-use crate::wasm::component::{ComponentError, Kind, MAX_COMPONENT_BYTES};
+use crate::wasm::config::{GUEST_THREAD_STACK_BYTES, single_threaded_engine};
 use crate::wasm::core_module::componentize;
-use crate::wasm::engine::single_threaded_engine;
+use crate::wasm::error::ComponentError;
+use crate::wasm::kind::Kind;
+use crate::wasm::limits::MAX_COMPONENT_BYTES;
 
 /// The child's nice value relative to the node's. When both compete for a CPU, the child gets a quarter of it. With
 /// much less, a busy node would never finish compiling.

@@ -15,11 +15,10 @@ use crate::protocol::BackendFault;
 use crate::service::{Completed, Functions, Invocation, Returned, StoreError, Transaction};
 use crate::settings::Budgets;
 use crate::types::ClusterId;
+use crate::wasm::call::{broken, fault, prepare};
 use crate::wasm::host_state::HostState;
-use crate::wasm::inspection::CallUse;
-use crate::wasm::instance::{broken, fault, prepare};
 use crate::wasm::limits::{InstanceLimits, MAX_HANDLES};
-use crate::wasm::meter::{Meter, Usage};
+use crate::wasm::meter::{CallUse, Meter, Usage};
 
 /// Maximum linear memory of a call, in bytes, including its arguments and results.
 pub const CALL_MEMORY_BYTES: u64 = 256 << 20;

@@ -8,9 +8,9 @@ use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower};
 
 use crate::service::{KeyRange, Lifetime, Order, Page, StoreError, Transaction};
-use crate::wasm::component::is_of_contract;
 use crate::wasm::host_state::HostState;
 use crate::wasm::wasi::{Forbidden, charge};
+use crate::wasm::world::is_of_contract;
 
 /// The interfaces, without their version.
 const STORE: &str = "zraft:service/store";

@@ -7,8 +7,9 @@ use wit_parser::{FunctionKind, Resolve, TypeDefKind, TypeId, WorldItem};
 
 use super::docs;
 use crate::interface::{Function, Interface, MAX_FUNCTION_NAME_BYTES, MAX_TYPE_DEPTH, Type};
-use crate::wasm::component::{ComponentError, Kind};
 use crate::wasm::core_module::{on_large_stack, to_component};
+use crate::wasm::error::ComponentError;
+use crate::wasm::kind::Kind;
 use crate::wasm::world::is_own;
 
 /// Maximum number of types in an interface, counting every use. Real interfaces have a few hundred, but nested types

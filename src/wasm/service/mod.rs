@@ -31,12 +31,13 @@ use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, ComponentExportIndex, ComponentNamedList, InstancePre, Lift, Lower};
 
-use super::component::{ComponentError, check_parts, check_type, is_of_contract};
+use super::checks::{check_parts, check_type};
+use super::error::ComponentError;
 use super::host_state::HostState;
 use super::imports::{self, Import};
 use super::meter::Meter;
 use super::watchdog::Watchdog;
-use super::world::{World, is_own};
+use super::world::{World, is_of_contract, is_own};
 use crate::interface::Interface;
 use crate::service::Functions;
 use crate::settings::Budgets;

@@ -11,7 +11,7 @@ use wasmtime::{Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationCon
 
 #[cfg(doc)]
 use crate::feature_level::FeatureLevel;
-use crate::wasm::engine::config;
+use crate::wasm::config::config;
 use crate::wasm::limits::MAX_TABLE_ELEMENTS;
 
 /// Minimum and maximum number of slots. Each takes 4 GiB of address space, and up to [`RESIDENT_BYTES`] of memory even

@@ -10,7 +10,7 @@ use crate::protocol::MAX_REPLY_BYTES;
 use crate::service::{Service, ServiceFactory, State};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
-use crate::wasm::engine::new_engine;
+use crate::wasm::config::new_engine;
 use crate::wasm::interface_of;
 use crate::wasm::service::pool::Pool;
 use crate::wasm::watchdog::Watchdog;

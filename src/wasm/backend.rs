@@ -1,0 +1,129 @@
+//! A compiled backend, checked against the contract `wit/zraft.wit`.
+
+use std::fmt;
+
+use wasmtime::Engine;
+use wasmtime::component::types::{ComponentInstance, ComponentItem};
+use wasmtime::component::{Component, ResourceAny};
+
+use super::checks::{TypeCheck, check_parts, check_type, export_names};
+use super::contract::BackendPre;
+use super::contract::exports::zraft::backend::machine;
+use super::error::ComponentError;
+use super::host_state::HostState;
+use super::imports::{self, Import};
+use super::instance::WasmFactory;
+use super::timers::TimerExports;
+use super::watchdog::Watchdog;
+use super::world::{MACHINE, World, is_machine};
+use crate::settings::Budgets;
+use crate::types::{ClusterId, Digest};
+
+/// The resources of [`MACHINE`].
+const RESOURCES: &[&str] = &["snapshot-reader", "snapshot-writer"];
+
+/// The functions of [`MACHINE`], each with a type check. Without the check, a wrong type would go unnoticed until a
+/// replica starts.
+const FUNCTIONS: &[(&str, TypeCheck)] = &[
+    ("version", check_type::<(), (String,)>),
+    ("init", check_type::<(&[u8],), (Result<(), String>,)>),
+    ("apply", check_type::<(&[machine::Command<'_>],), (Vec<machine::Outcome>,)>),
+    ("query", check_type::<(&[u8],), (machine::Answer,)>),
+    ("expire-session", check_type::<(u64, u64, u64), (Vec<Vec<u8>>,)>),
+    ("[method]snapshot-reader.next", check_type::<(ResourceAny, u32), (Option<Vec<u8>>,)>),
+    ("snapshot", check_type::<(), (ResourceAny,)>),
+    ("[method]snapshot-writer.write", check_type::<(ResourceAny, &[u8]), (Result<(), String>,)>),
+    ("[static]snapshot-writer.finish", check_type::<(ResourceAny,), (Result<(), String>,)>),
+    ("restore", check_type::<(machine::Origin<'_>,), (Result<ResourceAny, String>,)>),
+];
+
+/// A compiled backend that conforms to `wit/zraft.wit`. Cheap to clone.
+#[derive(Clone)]
+pub struct WasmBackend {
+    digest: Digest,
+    pre: BackendPre<HostState>,
+    watchdog: Watchdog,
+    one_by_one: bool,
+    timers: Option<TimerExports>,
+}
+
+impl WasmBackend {
+    pub(super) fn new(
+        engine: &Engine,
+        component: Component,
+        digest: Digest,
+        watchdog: Watchdog,
+    ) -> Result<Self, ComponentError> {
+        check_parts(&component)?;
+        let (linker, imports) = imports::link(engine, &component, World::Backend)?;
+        let refused: Vec<_> = imports.iter().flat_map(Import::refused).collect();
+        if !refused.is_empty() {
+            return Err(ComponentError::UnknownImports(refused));
+        }
+        let one_by_one = imports.iter().any(|import| import.varies_by_entry);
+        let wrong_type = |error| ComponentError::WrongType(format!("{error:#}"));
+        let pre = linker.instantiate_pre(&component).map_err(wrong_type)?;
+        check_exports(engine, &component)?;
+        let pre = BackendPre::new(pre).map_err(wrong_type)?;
+        let timers = TimerExports::of(&component)?;
+        Ok(Self { digest, pre, watchdog, one_by_one, timers })
+    }
+
+    /// The digest of the component's bytes, which identifies the backend.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// Whether each call receives only one command, because the component imports clocks or random numbers. Their
+    /// values change with each entry, so they would reveal how commands are batched, which differs between replicas.
+    #[must_use]
+    pub fn is_one_by_one(&self) -> bool {
+        self.one_by_one
+    }
+
+    /// Returns a factory of instances for one cluster. `budgets` limits their calls, and the cluster's ID seeds their
+    /// random numbers.
+    #[must_use]
+    pub fn factory(&self, cluster: ClusterId, budgets: Budgets) -> WasmFactory {
+        WasmFactory::new(self.pre.clone(), self.watchdog.clone(), self.one_by_one, cluster, budgets)
+            .with_timers(self.timers)
+    }
+}
+
+impl fmt::Debug for WasmBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WasmBackend").field("digest", &self.digest).finish_non_exhaustive()
+    }
+}
+
+fn check_exports(engine: &Engine, component: &Component) -> Result<(), ComponentError> {
+    let ty = component.component_type();
+    // The generated bindings also accept a compatible version.
+    let machine = ty.exports(engine).filter(|(name, _)| is_machine(name)).max_by_key(|(name, _)| *name == MACHINE);
+    let Some(ComponentItem::ComponentInstance(machine)) = machine.map(|(_, export)| export.ty) else {
+        let found = export_names(engine, component);
+        return Err(ComponentError::MissingExports { missing: vec![MACHINE.to_owned()], found });
+    };
+    let missing = missing_items(engine, &machine);
+    if !missing.is_empty() {
+        return Err(ComponentError::MissingExports { missing, found: Vec::new() });
+    }
+    for (name, check) in FUNCTIONS {
+        if let Some(ComponentItem::ComponentFunc(function)) = machine.get_export(engine, name).map(|export| export.ty) {
+            let wrong = |error| ComponentError::WrongType(format!("{MACHINE} {name}: {error:#}"));
+            check(&function, &ty).map_err(wrong)?;
+        }
+    }
+    Ok(())
+}
+
+fn missing_items(engine: &Engine, machine: &ComponentInstance) -> Vec<String> {
+    let item = |name: &str| machine.get_export(engine, name).map(|export| export.ty);
+    let resources = RESOURCES.iter().filter(|name| !matches!(item(name), Some(ComponentItem::Resource(_))));
+    let functions = FUNCTIONS
+        .iter()
+        .map(|(name, _)| name)
+        .filter(|name| !matches!(item(name), Some(ComponentItem::ComponentFunc(_))));
+    resources.chain(functions).map(|name| format!("{MACHINE} {name}")).collect()
+}

@@ -1,0 +1,39 @@
+//! Checks of a compiled component that apply to both backends and services.
+
+use wasmtime::Engine;
+use wasmtime::component::types::{self, ComponentFunc};
+use wasmtime::component::{Component, ComponentNamedList, Lift, Lower};
+
+use super::error::ComponentError;
+use super::limits::{MAX_MEMORIES, MAX_TABLES};
+
+/// An instantiation of [`check_type`].
+pub(super) type TypeCheck = fn(&ComponentFunc, &types::Component) -> wasmtime::Result<()>;
+
+/// Checks that a function of `component` has these parameter and result types.
+pub(super) fn check_type<Params, Return>(function: &ComponentFunc, component: &types::Component) -> wasmtime::Result<()>
+where
+    Params: ComponentNamedList + Lower,
+    Return: ComponentNamedList + Lift,
+{
+    function.typecheck::<Params, Return>(&component.instance_type())
+}
+
+/// Checks the number of memories and tables.
+pub(super) fn check_parts(component: &Component) -> Result<(), ComponentError> {
+    // This is unknown only for a component that imports modules, and that import is rejected later.
+    let Some(parts) = component.resources_required() else { return Ok(()) };
+    for (what, count, most) in
+        [("memories", parts.num_memories, MAX_MEMORIES), ("tables", parts.num_tables, MAX_TABLES)]
+    {
+        if count as usize > most {
+            return Err(ComponentError::TooMany { what: what.into(), count, most });
+        }
+    }
+    Ok(())
+}
+
+/// The names of all exports of a component.
+pub(super) fn export_names(engine: &Engine, component: &Component) -> Vec<String> {
+    component.component_type().exports(engine).map(|(name, _)| name.to_owned()).collect()
+}
