@@ -60,6 +60,11 @@ impl BackendHost {
     /// Serves a query from the state after entry `last`, if that is correct. Queues any other job.
     pub(in crate::node::workers) fn run_during_rebuild(&mut self, common: &mut Common, last: Index, job: MachineJob) {
         let replaces_state = |job: &MachineJob| matches!(job, MachineJob::Replica(Job::Restore(_) | Job::Rewind(..)));
+        if replaces_state(&job) {
+            // The last state may be wrong, and the replica already counts on the next one.
+            common.state_mark.replace();
+            common.decline(self.take_queries(&|_| true));
+        }
         match (job, &mut self.query_machines) {
             (MachineJob::Replica(Job::Query(at, queries)), Some(machines))
                 if at <= last && !common.queue.iter().any(replaces_state) =>

@@ -24,6 +24,7 @@ use crate::node::workers::task::Tasks;
 use crate::protocol::RequestError;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query};
+use crate::service::Service;
 use crate::store::{Store, StoreError};
 use crate::types::Incarnation;
 use crate::wasm::Meter;
@@ -127,9 +128,12 @@ impl MachineHost {
     /// Runs a job, or queues it while there is no machine.
     fn dispatch(&mut self, job: MachineJob) -> Result<(), HostError> {
         let common = &mut self.common;
+        let has_started = common.runner.is_some() || matches!(common.wait, Some(Wait::Rebuild(_)));
         match (job, &mut self.runtime, &common.wait) {
             (MachineJob::Live(job), Runtime::Service(service), _) => service.live_queries.take(job),
-            (MachineJob::Live(job), Runtime::Backend(_), None | Some(Wait::Rebuild(_))) => job.refuse(),
+            (MachineJob::Live(job), Runtime::Backend(_), _) if has_started => job.refuse(),
+            // The kind is not known yet. Dropping the query sends its client to another peer.
+            (MachineJob::Live(_), ..) => {}
             (MachineJob::CheckDamage, Runtime::Service(service), _) => service.check_damage(common),
             (MachineJob::Committed(result), runtime, _) => {
                 if let Runtime::Service(service) = runtime {
@@ -290,6 +294,7 @@ impl MachineHost {
         let runtime = match (kind, &self.runtime) {
             (Kind::Service, Runtime::Backend(_)) => Runtime::Service(ServiceHost::default()),
             (Kind::Backend, Runtime::Service(_)) => {
+                self.common.events.extend([MachineEvent::LiveDeadline(None), MachineEvent::ChangesFull(false)]);
                 Runtime::Backend(BackendHost::new(self.isolation, self.capture_budget.clone()))
             }
             _ => return,
@@ -328,6 +333,7 @@ impl MachineHost {
             MachineJob::Replica(Job::Snapshot(_) | Job::SnapshotAsIs(_)) => {
                 self.common.events.push(MachineEvent::SnapshotFailed("there was no machine".to_owned()));
             }
+            MachineJob::SnapshotDone(_) => self.common.events.push(MachineEvent::SnapshotDeclined),
             _ => {}
         }
     }
@@ -343,9 +349,7 @@ impl MachineHost {
             self.memory_bytes.store(memory.map_or(0, |memory| memory.used_bytes), Ordering::Relaxed);
         }
         let Some(machine) = common.machine() else { return };
-        if let Some(service) = machine.service() {
-            self.state_usage.set(service.usage());
-        }
+        self.state_usage.set(machine.service().map(Service::usage));
         let deadline_ms = machine.next_deadline_ms();
         if std::mem::replace(&mut self.deadline_ms, deadline_ms) != deadline_ms {
             // It precedes the entries that changed it, or the leader would act on the old deadline once more.

@@ -284,7 +284,7 @@ impl LiveQueries {
                 Err(end) => self.end_subscription(number, &end),
             }
         }
-        self.running -= 1;
+        self.running = self.running.saturating_sub(1);
         if self.running == 0 {
             self.recent.forget();
         }

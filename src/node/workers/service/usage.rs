@@ -15,7 +15,7 @@ impl SharedUsage {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(in crate::node::workers) fn set(&self, usage: StateUsage) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(usage);
+    pub(in crate::node::workers) fn set(&self, usage: Option<StateUsage>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = usage;
     }
 }

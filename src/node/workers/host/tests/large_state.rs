@@ -106,6 +106,23 @@ fn a_rewound_state_is_not_read_while_the_machine_is_rebuilt() {
 }
 
 #[test]
+fn queries_that_have_begun_or_wait_are_declined_once_a_rewind_is_queued_behind_a_rebuild() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = large_host(&peer);
+    let (index, chain) = host.at();
+    host.run_with_queries(query_at(3));
+    build(&mut host);
+    peer.append(vec![entry(4, "panic")]);
+    host.run(apply(vec![entry(4, "panic")]));
+    host.run(query_at(3));
+    let running = host.take_read_tasks().remove(0);
+    host.run(query_at(3));
+    let mut events = host.run(MachineJob::Replica(Job::Rewind(index, chain)));
+    events.extend(host.finish(running));
+    assert!(matches!(events[..], [MachineEvent::Declined(_), MachineEvent::Declined(_)]), "{events:?}");
+}
+
+#[test]
 fn the_main_machine_goes_on_while_the_query_machine_is_made() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
