@@ -1,6 +1,6 @@
 //! The components of a node's clusters: stored as files, compiled once, and shared by all peers that run them.
 //!
-//! Sharing the machine code matters: each copy would push the others out of the processor's caches.
+//! Sharing the machine code matters: separate copies would evict each other from the CPU caches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,16 +14,16 @@ use crate::store::{Components, StoreError};
 use crate::types::Digest;
 use crate::wasm::{ComponentError, Meter, Wasm, WasmComponent};
 
-/// Why a component cannot be run here.
+/// Why a component cannot run on this node.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BackendError {
     /// The component is at fault.
     #[error(transparent)]
     Component(#[from] ComponentError),
-    /// The cluster's settings are for a service.
+    /// The cluster's settings ask for more memory than a backend can have.
     #[error("{0} for a backend, which keeps its state in linear memory; only a service may have more")]
     Memory(SettingsError),
-    /// The component refused the cluster's config, or failed on it.
+    /// The component rejected the cluster's config, or trapped on it.
     #[error(transparent)]
     Start(#[from] StartError),
     /// This node's files are at fault.
@@ -34,7 +34,7 @@ pub(super) enum BackendError {
     Cache(#[from] std::io::Error),
 }
 
-/// A component that is missing here, so a peer has no machine.
+/// A component that this node lacks. Its peer has no machine until the component arrives.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("its machine waits for component {component}, for which the other nodes are asked: {reason}")]
 pub(super) struct MissingComponent {
@@ -62,8 +62,8 @@ impl Backends {
         Self { native, ..self }
     }
 
-    /// Compiles a component that was sent here, proves that a machine of the cluster starts with it, and stores it.
-    /// Runs the component, so it needs a thread with a stack for that.
+    /// Compiles an uploaded component, checks that the cluster's machine starts with it, and stores it. This runs the
+    /// component, so the calling thread needs a stack that is large enough for guests.
     pub(super) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, BackendError> {
         let compiled = self.compile(bytes)?;
         if let WasmComponent::Backend(_) = compiled {
@@ -76,13 +76,13 @@ impl Backends {
         Ok(factory)
     }
 
-    /// The backend of a cluster whose component is at hand. It need not be stored here: the node deletes components that no
-    /// peer runs yet.
+    /// Returns the factory for a component given as bytes. The component need not be stored: the node deletes
+    /// components that no peer runs yet.
     pub(super) fn factory(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, BackendError> {
         Ok(self.compile(bytes)?.factory(genesis.cluster, genesis.settings.budgets, Arc::default()))
     }
 
-    /// The backend of a cluster whose component is stored here. The meter records what its instances use.
+    /// Returns the factory for a stored component. The meter records the resource usage of its instances.
     pub(super) fn load(&self, genesis: &Genesis, meter: &Arc<Meter>) -> Result<Factory, BackendError> {
         if let Some(native) = self.native.get(&genesis.component) {
             return Ok(native.clone());
@@ -91,8 +91,8 @@ impl Backends {
         Ok(component.factory(genesis.cluster, genesis.settings.budgets, Arc::clone(meter)))
     }
 
-    /// The functions of a service that is stored here, or none for a backend of the first contract. Like
-    /// [`Self::load`], it compiles the component if no peer runs it yet.
+    /// Returns the interface of a stored service, or `None` for a backend. Like [`Self::load`], it compiles the
+    /// component if no peer runs it yet.
     pub(super) fn interface(&self, component: Digest) -> Result<Option<Arc<Interface>>, BackendError> {
         if self.native.contains_key(&component) {
             return Ok(None);
@@ -103,17 +103,17 @@ impl Backends {
         }
     }
 
-    /// Whether a component can be run without reading its file.
+    /// Whether a component can run without reading its file.
     pub(super) fn is_loaded(&self, component: Digest) -> bool {
         self.native.contains_key(&component) || self.lock().contains_key(&component)
     }
 
-    /// The bytes of a component that is stored here.
+    /// Reads a stored component.
     pub(super) fn bytes(&self, component: Digest) -> Result<Bytes, StoreError> {
         self.files.get(component)
     }
 
-    /// Deletes all components but these.
+    /// Deletes all components except those in `in_use`.
     pub(super) fn keep_only(&self, in_use: &BTreeSet<Digest>) -> Result<(), BackendError> {
         self.lock().retain(|digest, _| in_use.contains(digest));
         self.wasm.forget_all_but(in_use)?;
@@ -123,7 +123,7 @@ impl Backends {
         Ok(())
     }
 
-    /// Ends the processes that compile components, and starts no others.
+    /// Kills the compiler processes and prevents new ones from starting.
     pub(super) fn stop(&self) {
         self.wasm.stop();
     }
@@ -136,7 +136,7 @@ impl Backends {
         if let Some(compiled) = self.compiled(component) {
             return Ok(compiled);
         }
-        // Two peers may compile the same component at once. The result is the same.
+        // Two peers might compile the same component concurrently. Both get the same result.
         let compiled = self.wasm.compile_again(&self.files.get(component)?)?;
         self.remember(component, compiled.clone());
         Ok(compiled)

@@ -1,4 +1,4 @@
-//! Why a node cannot start, or fails.
+//! Errors that prevent a node from starting, or stop it.
 
 use crate::codec;
 use crate::store::StoreError;
@@ -9,7 +9,7 @@ use crate::wasm::WasmError;
 /// Why a node could not start, or has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The certificate is not this node's.
+    /// The certificate was not issued for this node.
     #[error("the certificate is for {found}, but this node is {node}; make one with: zraft cert node {node}")]
     WrongCertificate {
         /// This node.
@@ -20,14 +20,14 @@ pub enum NodeError {
     /// The network cannot be used.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The address for HTTP cannot be used.
+    /// The HTTP listener cannot bind to its address.
     #[error(
         "cannot listen for HTTP on tcp {address}: {source}; set `http_addr` to an address of this machine that is free"
     )]
     Http {
         /// The address.
         address: std::net::SocketAddr,
-        /// The error of the system.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// The files cannot be used, or the disk has failed.
@@ -36,23 +36,23 @@ pub enum NodeError {
     /// The WebAssembly engine cannot be set up.
     #[error(transparent)]
     Engine(#[from] WasmError),
-    /// The record that the node stored for a peer cannot be read.
+    /// A peer's stored record cannot be decoded.
     #[error("the record of peer {incarnation} in {log_dir} cannot be read: {source}")]
     Record {
         /// The peer's replica ID.
         incarnation: crate::types::Incarnation,
-        /// The folder.
+        /// The log directory.
         log_dir: std::path::PathBuf,
-        /// What is wrong.
+        /// The decoding error.
         source: codec::DecodeError,
     },
-    /// The system gave no randomness.
+    /// The operating system's random number generator failed.
     #[error("the system has no randomness: {0}")]
     Randomness(#[from] getrandom::Error),
-    /// The system gave no thread or runtime.
+    /// A thread or runtime could not be created.
     #[error("the system refused a thread: {0}")]
     Thread(#[from] std::io::Error),
-    /// The node's thread panicked: a defect of zraft.
+    /// The node's thread panicked. This is a bug in zraft.
     #[error("the node panicked: a defect of zraft; its log has the details")]
     Panicked,
 }

@@ -1,8 +1,8 @@
 //! A node: one process that hosts members of many clusters.
 //!
-//! A *peer* is the member that a cluster has on this node. It has two parts: a `Replica`, which is Raft and the clients
-//! that wait for it, without IO; and a *machine*, which is the cluster's WebAssembly component and its state. One task,
-//! the *event loop*, owns all replicas. Everything else runs beside it and sends it events.
+//! A *peer* is a cluster's member on this node. It has two parts: a `Replica`, which is Raft plus the waiting clients,
+//! without I/O; and a *machine*, which is the cluster's WebAssembly component and its state. A single task, the *event
+//! loop*, owns all replicas. Everything else runs alongside it and sends it events.
 //!
 //! # Threads
 //!
@@ -25,14 +25,13 @@
 //! They communicate through bounded queues. The event loop never blocks on the store or on a worker, while both may
 //! block on the event loop, so there is no deadlock. No lock is held across an await.
 //!
-//! # A write, from the request to its answer
+//! # The life of a write
 //!
 //! 1. `server::multiplexed` decodes the request, and sends the event loop an `Event::Write` with a `ReplyTo`.
 //! 2. `event_loop::requests` registers the client under a ticket, and passes the write to the replica.
-//! 3. `event_loop::effects` carries out what the replica wants: log writes, messages to followers, jobs for the
-//!    machine.
-//! 4. `event_loop::completions` tells the replica what the store has made durable and what the machine has applied.
-//! 5. `EventLoop::answer_client` in `event_loop::requests` answers the ticket's client through its `ReplyTo`.
+//! 3. `event_loop::effects` carries out the replica's effects: log writes, messages to followers, and machine jobs.
+//! 4. `event_loop::completions` notifies the replica when the entry is durable, and when the machine has applied it.
+//! 5. `EventLoop::answer_client` in `event_loop::requests` replies to the ticket's client through its `ReplyTo`.
 //!
 //! # Where to look
 //!
@@ -114,9 +113,9 @@ pub struct Node {
 }
 
 impl Node {
-    /// Tries what a start with this configuration needs: its certificate, folders and addresses, and whether components
-    /// can run. Changes nothing. Reads the whole log, as a start does. Returns whether the node runs already; then its
-    /// log is not checked.
+    /// Checks that a node could start with this configuration: that its certificate, directories and addresses are
+    /// usable, and that components can run. Changes nothing. Like a real start, it reads the whole log. Returns whether
+    /// the node is already running, in which case the log is not checked.
     ///
     /// # Errors
     /// The error with which [`start`](Self::start) would fail.
@@ -125,10 +124,11 @@ impl Node {
         startup::check::run(config)
     }
 
-    /// Starts a node and returns once it accepts connections. Blocks until its files are open, which may take long.
+    /// Starts a node and returns once it accepts connections. Blocks until its files are open, which can take a long
+    /// time.
     ///
     /// # Errors
-    /// [`NodeError`] when certificate, files or address cannot be used.
+    /// [`NodeError`] if the certificate, the files or an address cannot be used.
     pub fn start(config: Config) -> Result<Self, NodeError> {
         check_identity(&config)?;
         let address = config.node.clone();
@@ -138,7 +138,7 @@ impl Node {
         let thread = std::thread::Builder::new().name("zraft-node".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let result = runtime.block_on(run(config, sender, inbox, ready));
-            // A component that does not return must not keep the node from ending.
+            // A component call that never returns must not prevent the node from exiting.
             runtime.shutdown_background();
             result
         })?;
@@ -166,7 +166,7 @@ impl Node {
     /// Waits until the node has stopped or failed.
     ///
     /// # Errors
-    /// [`NodeError`] when the node failed.
+    /// [`NodeError`] if the node failed.
     pub fn wait(self) -> Result<(), NodeError> {
         self.thread.join().map_err(|_| NodeError::Panicked)?
     }
@@ -174,7 +174,7 @@ impl Node {
     /// Stops the node as [`Stopper::stop`] does, and waits until it has stopped.
     ///
     /// # Errors
-    /// [`NodeError`] when the node had failed before.
+    /// [`NodeError`] if the node had already failed.
     pub fn stop(self) -> Result<(), NodeError> {
         self.stopper().stop();
         self.wait()
@@ -183,14 +183,14 @@ impl Node {
     /// Stops the node as [`Stopper::stop_now`] does, and waits until it has stopped.
     ///
     /// # Errors
-    /// [`NodeError`] when the node had failed before.
+    /// [`NodeError`] if the node had already failed.
     pub fn stop_now(self) -> Result<(), NodeError> {
         self.stopper().stop_now();
         self.wait()
     }
 }
 
-/// The certificate must be for the address at which others dial the node.
+/// Checks that the certificate was issued for the advertised address.
 fn check_identity(config: &Config) -> Result<(), NodeError> {
     let identity = config.credentials.identity();
     if identity == Some(&Role::Node(config.node.clone())) {
@@ -207,15 +207,15 @@ pub struct Stopper {
 }
 
 impl Stopper {
-    /// Shuts the node down gracefully: it transfers leadership, sends clients to other nodes, and answers open
-    /// requests, for up to five seconds. A second call stops it at once. Must not be called from async code.
+    /// Shuts the node down gracefully: it transfers leadership, redirects clients to other nodes, and completes open
+    /// requests, for up to five seconds. A second call stops it immediately. Must not be called from async code.
     pub fn stop(&self) {
-        // A node that takes no more events has stopped.
+        // Sending only fails if the node has already stopped.
         let _ = self.events.blocking_send(Event::Stop);
     }
 
-    /// Stops the node at once. Acknowledged writes are durable already; the other nodes have to notice that it is gone.
-    /// Must not be called from async code.
+    /// Stops the node immediately. Acknowledged writes are already durable, but the other nodes have to detect its
+    /// absence themselves. Must not be called from async code.
     pub fn stop_now(&self) {
         let _ = self.events.blocking_send(Event::StopNow);
     }

@@ -1,11 +1,11 @@
 //! Outgoing connections to other nodes.
 //!
-//! [`Network`] has one link to each node, for the messages of all peers: it may lose messages, since Raft repeats what
-//! matters. [`call`] and [`ask`] make bulk requests, each on a connection of its own. Snapshots have an endpoint of
-//! their own (`snapshot_transfer`).
+//! [`Network`] keeps one link to each node, shared by all peers. A link can lose messages, since Raft retransmits what
+//! matters. [`call`] and [`ask`] send bulk requests, each on its own connection. Snapshots use a separate endpoint
+//! (`snapshot_transfer`).
 //!
-//! Messages that are sent in one round of the event loop share packets. To join the heartbeats of many clusters into
-//! one message would therefore save little, and idle clusters send none.
+//! Messages from one round of the event loop share packets. Merging the heartbeats of many clusters into one message
+//! would therefore save little, and idle clusters send none anyway.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,13 +21,13 @@ use crate::store::StoreError;
 use crate::transport::{BulkError, CloseCode, ConnectError, Endpoint, LinkState, PeerLink, Protocol, send_bulk};
 use crate::types::NodeAddr;
 
-/// How long a broken link is dialed again and again though its node shares no cluster with this one.
+/// How long a broken link keeps being redialed when its node shares no cluster with this one.
 const KEEP_BROKEN: Duration = Duration::from_secs(60);
 
-/// The links to other nodes, each made when it is first needed.
+/// The links to other nodes, each created on first use.
 pub(super) struct Network {
     endpoint: Endpoint,
-    /// The history of this node's store, sent first on each link: see `store_histories`.
+    /// The history of this node's store, sent first on each link: see `safety::store_histories`.
     greeting: Bytes,
     links: HashMap<NodeAddr, PeerLink>,
     events: mpsc::Sender<Event>,
@@ -47,7 +47,7 @@ impl Network {
         }
     }
 
-    /// Sends a message, or loses it. Urgent messages do not wait behind others.
+    /// Sends a message on a best-effort basis. Urgent messages do not queue behind others.
     pub(super) fn send(&mut self, to: &NodeAddr, is_urgent: bool, frame: &NodeFrame) {
         let link = match self.links.get(to) {
             Some(link) => link,
@@ -56,7 +56,7 @@ impl Network {
         link.send_since(frame.since(), is_urgent, codec::encode(frame).into());
     }
 
-    /// Sends an urgent message to all nodes to which there is a link.
+    /// Sends an urgent message on every link.
     pub(super) fn send_to_all(&self, frame: &NodeFrame) {
         let encoded = Bytes::from(codec::encode(frame));
         for link in self.links.values() {
@@ -64,19 +64,19 @@ impl Network {
         }
     }
 
-    /// Has another node get the history of this node's store, though there may be no message for it.
+    /// Opens the link to a node if there is none, which sends it this store's history even if no message follows.
     pub(super) fn greet(&mut self, node: &NodeAddr) -> &PeerLink {
         let begin = || {
             let (ended, events) = (node.clone(), self.events.clone());
-            // If the queue is full, the election timeout notices the loss too.
+            // If the queue is full, the election timeout still detects the loss.
             let on_process_end = Box::new(move || drop(events.try_send(Event::ProcessEnded { node: ended.clone() })));
             PeerLink::with_greeting(self.endpoint.clone(), node.clone(), self.greeting.clone(), on_process_end)
         };
         self.links.entry(node.clone()).or_insert_with(begin)
     }
 
-    /// Another node has connected to this one, so it is there: a broken link to it is dialed again at once. If there is
-    /// none, the node is greeted. It may know that the files here are older than those that it has seen.
+    /// Handles an incoming connection, which proves that the node is up. A broken link to it is redialed immediately.
+    /// If there is no link, the node is greeted, since it might know that this node's files were rolled back.
     pub(super) fn node_connected(&mut self, node: &NodeAddr) {
         match self.links.get(node) {
             Some(link) => link.came(),
@@ -86,7 +86,7 @@ impl Network {
         }
     }
 
-    /// Gives up links that are broken for long, to nodes that are not needed.
+    /// Drops links that have been broken for a long time, unless their node is needed.
     pub(super) fn drop_broken_links(&mut self, is_needed: impl Fn(&NodeAddr) -> bool) {
         let is_broken = |link: &PeerLink| match link.status().state {
             LinkState::Down { since, .. } => since.elapsed() >= KEEP_BROKEN,
@@ -101,7 +101,7 @@ impl Network {
     }
 }
 
-/// Why another node did not do what a bulk request asked for.
+/// Why a bulk request to another node failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NodeCallError {
     #[error(transparent)]
@@ -114,14 +114,14 @@ pub(super) enum NodeCallError {
     Answer(#[from] codec::DecodeError),
     #[error("{0}")]
     Refused(String),
-    /// The node answers, but not at its port for snapshots.
+    /// The node responds, but not on its snapshot port.
     #[error("{0}")]
     BlockedPort(String),
     #[error("some of its peers cannot start")]
     Peers(Vec<PeerFailure>),
 }
 
-/// Has another node carry out a bulk request. The body is the component that comes with it, or empty.
+/// Executes a bulk request on another node. The body is the request's component, or empty.
 pub(super) async fn call(
     endpoint: &Endpoint,
     to: &NodeAddr,

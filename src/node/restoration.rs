@@ -1,11 +1,11 @@
-//! Makes the first snapshot of a cluster that is created from a backup.
+//! Builds the first snapshot of a cluster that is created from a backup.
 //!
-//! A machine is restored from the backup's snapshot and applies the log behind that, as a member of the old cluster: the
-//! ID of a cluster decides what random numbers its backend gets. It must arrive at the backup's hash chain. Its state is
-//! then written as a snapshot of the new cluster, at the same entry and with the same hash chain, and the log of the new
-//! cluster begins behind it.
+//! A machine is restored from the backup's snapshot and replays the log that follows it. It does so under the old
+//! cluster's ID, because the ID determines the random numbers that the component gets. The result must match the
+//! backup's hash chain. The state is then written as a snapshot of the new cluster, at the same entry and with the same
+//! hash chain, and the new cluster's log starts after it.
 //!
-//! The state of a service goes into the database of the new peer at once, since it may be larger than memory.
+//! A service's state is streamed directly into the new peer's database, since it can be larger than memory.
 
 #[cfg(test)]
 mod tests;
@@ -32,15 +32,15 @@ use crate::store::{
 };
 use crate::types::{ClusterId, Digest, Incarnation, Index};
 
-/// The components of a backup are in memory until its state is restored. One has at most 64 MiB, and most backups have
-/// one: others come from upgrades since the last snapshot.
+/// Maximum total size of a backup's components, in bytes. They stay in memory until the state is restored. Each has at
+/// most 64 MiB, and most backups have only one; others come from upgrades since the last snapshot.
 const MAX_COMPONENTS_BYTES: usize = 1 << 30;
 
 /// The new cluster, as far as it is known before the backup is read.
 pub(super) struct Restoration {
     pub(super) backends: Arc<Backends>,
     pub(super) snapshots: Snapshots,
-    /// The space in bytes that the snapshot must leave free.
+    /// Disk space that the snapshot must leave free, in bytes.
     pub(super) min_free_bytes: u64,
     pub(super) cluster: ClusterId,
     /// The peer that gets the snapshot.
@@ -48,7 +48,7 @@ pub(super) struct Restoration {
     pub(super) configuration: Configuration,
 }
 
-/// What the new cluster begins with. The snapshot is durable.
+/// The initial state of the new cluster. Its snapshot is durable.
 pub(super) struct RestoredCluster {
     pub(super) meta: SnapshotMeta,
     pub(super) genesis: Genesis,
@@ -81,12 +81,12 @@ pub(super) enum RestorationError {
     Store(#[from] StoreError),
 }
 
-/// A machine, its state on disk if it is that of a service, and the next part of the backup.
+/// The machine at the start of the backup's log.
 type Begun = (Machine, Option<Arc<Checkpoint>>, Option<BackupPart>);
 
 impl Restoration {
-    /// Restores the state of a backup that is being uploaded, and writes it. Runs components, so it needs a thread with
-    /// a stack for that.
+    /// Restores the state from a backup as it is uploaded, and writes it to disk. This runs components, so the calling
+    /// thread needs a stack that is large enough for guests.
     pub(super) fn run(&self, mut upload: mpsc::Receiver<Bytes>) -> Result<RestoredCluster, RestorationError> {
         let mut backup = BackupReader::new(|| Ok(upload.blocking_recv()));
         let header = backup.header()?;
@@ -99,7 +99,7 @@ impl Restoration {
             match part {
                 BackupPart::Component(component) => drop(components.add(component, machine.settings().base.budgets)?),
                 BackupPart::Entries(entries) => {
-                    // A single small entry may change much of a service's state.
+                    // A single small entry can change a large part of a service's state.
                     let step = if machine.kind() == Kind::Service { 1 } else { entries.len().max(1) };
                     for entries in entries.chunks(step) {
                         apply(&mut machine, entries, &rulings, &mut components)?;
@@ -108,7 +108,7 @@ impl Restoration {
                         }
                     }
                 }
-                // The reader has checked the order, and the backend has read what it needs of the state.
+                // The reader has checked the order of the parts, and the component has read what it needs of the state.
                 BackupPart::Header(_) | BackupPart::Snapshot(_) | BackupPart::State(_) | BackupPart::End => {}
             }
             next = backup.next()?;
@@ -148,13 +148,13 @@ impl Restoration {
         Ok(meta)
     }
 
-    /// What Raft needs to know of a snapshot of the present state.
+    /// Returns Raft's metadata for a snapshot of the current state.
     fn meta(&self, machine: &Machine) -> SnapshotMeta {
         let (position, time_ms) = (machine.applied(), machine.time_ms());
         SnapshotMeta { position, time_ms, configuration: self.configuration.clone() }
     }
 
-    /// Commits the present state of a service to the database of the new peer, which is created if there is none.
+    /// Commits a service's current state to the new peer's database, creating the database if necessary.
     fn commit(
         &self,
         machine: &mut Machine,
@@ -169,7 +169,7 @@ impl Restoration {
         Ok(service_state::commit(&before, machine, self.cluster, self.meta(machine))?)
     }
 
-    /// Makes the machine of the backup's snapshot, or a new one.
+    /// Restores the machine from the backup's snapshot, or starts a new one if the backup has no snapshot.
     fn begin<S: FnMut() -> Result<Option<Bytes>, String>>(
         &self,
         components: &mut Components<'_>,
@@ -227,7 +227,7 @@ fn apply(
     machine.apply(entries, rulings, components).map(drop).map_err(failed)
 }
 
-/// The components that a backup has brought so far.
+/// The components that have been read from the backup so far.
 struct Components<'a> {
     backends: &'a Backends,
     /// What the old cluster was created with.
@@ -236,7 +236,7 @@ struct Components<'a> {
 }
 
 impl Components<'_> {
-    /// Compiles a component, tries it within these budgets, and stores it.
+    /// Compiles a component, test-starts it within these budgets, and stores it.
     fn add(&mut self, component: Bytes, budgets: Budgets) -> Result<Factory, RestorationError> {
         let total_bytes = self.uploaded.values().map(Bytes::len).sum::<usize>() + component.len();
         if component.len() as u64 > MAX_COMPONENT_BYTES || total_bytes > MAX_COMPONENTS_BYTES {
@@ -253,7 +253,7 @@ impl Components<'_> {
         self.uploaded.get(&digest).cloned().ok_or_else(missing)
     }
 
-    /// The head of the backup's snapshot, which must be of the cluster in the backup's header.
+    /// Decodes the head of the backup's snapshot, and checks that it belongs to the cluster in the backup's header.
     fn head(&self, snapshot: SnapshotHeader, component: Digest) -> Result<SnapshotHead, RestorationError> {
         let SnapshotHeader { cluster, meta, backend, chain, host } = snapshot;
         let host = HostPart::decode(&host).map_err(|error| RestorationError::Invalid(error.to_string()))?;

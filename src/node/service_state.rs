@@ -10,7 +10,7 @@ use crate::service::{Base, State, read_entries};
 use crate::store::{Checkpoint, SnapshotHeader, Snapshots, StoreError};
 use crate::types::{ClusterId, Incarnation, Index};
 
-/// The header for a checkpoint of a machine, and the changes to the rows of request IDs, which are those of entry `stored_at`.
+/// Returns the header for a checkpoint of a machine, and the changes to the stored request IDs since entry `stored_at`.
 pub(in crate::node) fn checkpoint_header(
     machine: &Machine,
     meta: SnapshotMeta,
@@ -21,10 +21,10 @@ pub(in crate::node) fn checkpoint_header(
     (SnapshotHeader { cluster, meta, backend, chain, host }, request_ids)
 }
 
-/// Why a snapshot was not read into a database.
+/// Why a snapshot could not be imported into a database.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::node) enum ImportError {
-    /// The snapshot cannot be read, or is no whole state.
+    /// The snapshot cannot be read, or is incomplete.
     #[error(transparent)]
     Snapshot(StartError),
     /// The database cannot be written.
@@ -41,7 +41,7 @@ impl From<ImportError> for StartError {
     }
 }
 
-/// Reads a snapshot into the database of a peer, piece by piece.
+/// Streams a snapshot into a peer's database.
 pub(in crate::node) fn import(
     snapshots: &Snapshots,
     peer: Incarnation,
@@ -58,7 +58,7 @@ pub(in crate::node) fn import(
     Ok(Arc::new(loader.finish(&SnapshotHeader { cluster, meta: head.meta.clone(), backend, chain, host })?))
 }
 
-/// The machine of a checkpoint, whose head, with all request IDs, is `head`.
+/// Restores a machine from a checkpoint. `head` is the checkpoint's head, including all request IDs.
 pub(in crate::node) fn machine_at(
     checkpoint: &Arc<Checkpoint>,
     head: SnapshotHead,
@@ -69,7 +69,8 @@ pub(in crate::node) fn machine_at(
     Machine::restore_service(head, factory, state)
 }
 
-/// Creates the database for a new machine, and has it read its state from there. None if it runs no service.
+/// Creates the database for a new machine, and switches the machine to reading its state from there. Returns `None` if
+/// it does not run a service.
 pub(in crate::node) fn create(
     snapshots: &Snapshots,
     peer: Incarnation,
@@ -88,8 +89,8 @@ pub(in crate::node) fn create(
     Ok(Some(checkpoint))
 }
 
-/// Commits what has changed in a machine that runs a service, as a checkpoint of `cluster`. A full disk is an error, after which
-/// the database is given up.
+/// Commits the changes of a service's machine as a checkpoint of `cluster`. A full disk is an error, after which the
+/// database must be abandoned.
 pub(in crate::node) fn commit(
     before: &Checkpoint,
     machine: &mut Machine,
@@ -107,8 +108,8 @@ pub(in crate::node) fn commit(
     Ok(checkpoint)
 }
 
-/// Frees a state that may be large, on another thread: freeing a million entries takes a tenth of a second.
+/// Frees a potentially large state on another thread. Freeing a million entries takes a tenth of a second.
 pub(in crate::node) fn drop_elsewhere(state: State) {
-    // Without a thread it is freed here.
+    // If the thread cannot be spawned, the state is freed here.
     let _ = std::thread::Builder::new().name("zraft-free".to_owned()).spawn(move || drop(state));
 }

@@ -1,4 +1,4 @@
-//! Reading the clocks, and how many ticks Raft's timeouts have.
+//! Clock helpers, and Raft's timeouts in ticks.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ pub(super) const HEARTBEAT_TICKS: u32 = 2;
 /// Ticks without any request after which a cluster becomes quiescent: five election timeouts.
 pub(super) const QUIESCE_TICKS: u32 = 5 * ELECTION_TICKS;
 
-/// Milliseconds since the Unix epoch, by the system's clock.
+/// Returns the system time in milliseconds since the Unix epoch.
 pub(super) fn wall_clock_ms() -> u64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)

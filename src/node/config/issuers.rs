@@ -1,4 +1,4 @@
-//! The setting `http_issuers`: a table of the issuers of bearer tokens, by their names.
+//! The `http_issuers` setting: a table of bearer token issuers, keyed by name.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,16 +16,16 @@ use crate::transport::token::{
     DEFAULT_CLIENT_CLAIM, DEFAULT_ISSUER, Issuer, KeySource, KeyUrl, RemoteKeys, TokenKeys, TokenRules,
 };
 
-/// Most issuers in the table.
+/// Maximum number of issuers in the table.
 const MAX_ISSUERS: usize = 32;
 
-/// How often keys are fetched by default, in milliseconds.
+/// Default interval between key fetches, in milliseconds.
 const DEFAULT_REFRESH_MS: u64 = 300_000;
 
-/// From a second to a day.
+/// One second to one day.
 const ALLOWED_REFRESH_MS: RangeInclusive<u64> = 1_000..=86_400_000;
 
-/// Issuers of bearer tokens, as `docs/operating/tokens.md` describes them. Parsed from an inline table of TOML.
+/// Issuers of bearer tokens, as described in `docs/operating/tokens.md`. Parsed from an inline TOML table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Issuers(BTreeMap<String, IssuerSettings>);
@@ -65,7 +65,7 @@ impl FromStr for Issuers {
 }
 
 impl Issuers {
-    /// Resolves the paths, which were written in a file of this folder.
+    /// Resolves the paths against the directory of the configuration file.
     pub(super) fn resolve_paths(&mut self, folder: &Path) -> Result<(), String> {
         for path in self.0.values_mut().flat_map(|issuer| [&mut issuer.keys, &mut issuer.ca]).flatten() {
             *path = written::path_in(folder, path)?;
@@ -73,8 +73,8 @@ impl Issuers {
         Ok(())
     }
 
-    /// Checks these issuers together with that of `http_token_keys`, and reads the key files that can be used. `None` if
-    /// there is no issuer.
+    /// Validates these issuers together with the one from `http_token_keys`, and reads the key files that are usable.
+    /// Returns `None` if there is no issuer.
     pub(super) fn into_keys(self, rules: Option<TokenRules>) -> Result<Option<TokenKeys>, ConfigError> {
         let invalid = |value, reason| ConfigError::Invalid { setting: "http_issuers", value, reason };
         if self.0.len() > MAX_ISSUERS {
@@ -83,7 +83,7 @@ impl Issuers {
                 format!("it has at most {MAX_ISSUERS}"),
             ));
         }
-        // A token must belong to one issuer, or its client would have two names.
+        // A token must belong to exactly one issuer, or its client would have two names.
         let mut names_by_iss: BTreeMap<_, _> =
             rules.iter().map(|rules| (rules.issuer.clone(), DEFAULT_ISSUER.to_owned())).collect();
         let mut issuers = Vec::new();
@@ -154,7 +154,7 @@ impl IssuerSettings {
     }
 }
 
-/// The values that a required claim may have; `None` if no token could have one of them.
+/// Returns the accepted values of a required claim, or `None` if the list is empty or has a value that is not a scalar.
 fn accepted_values(written: Value) -> Option<Vec<Value>> {
     let values = match written {
         Value::Array(values) => values,

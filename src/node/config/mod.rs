@@ -1,4 +1,4 @@
-//! A node's configuration. `settings` makes it from files, environment and flags.
+//! A node's configuration. `settings` builds it from a file, the environment and flags.
 
 mod issuers;
 mod origins;
@@ -22,21 +22,22 @@ use crate::transport::{Credentials, Limits, TlsError};
 use crate::types::{Digest, NodeAddr};
 use crate::wasm::{CompileLimits, Compiler};
 
-/// What a node is started with.
+/// The configuration that a node starts with.
 pub struct Config {
-    /// The advertised address: other nodes and clients dial it, and the certificate must be for it.
+    /// The advertised address. Other nodes and clients dial it, and the certificate must be issued for it.
     pub node: NodeAddr,
     /// The UDP socket for clients and other nodes.
     pub listen: Listen,
     /// The UDP socket for snapshot transfers.
     pub snapshot_listener: Listen,
-    /// Where other nodes reach that socket. By default on the host of `node`, at the socket's port.
+    /// The address at which other nodes reach the snapshot socket. Defaults to the host of `node` and the socket's
+    /// port.
     pub snapshot_advertised_addr: Option<NodeAddr>,
-    /// Where and how the node serves HTTP, if it does.
+    /// The HTTP listener, if the node has one.
     pub http: Option<HttpConfig>,
-    /// The folder for the log of all peers, and for their components.
+    /// The directory for the logs and components of all peers.
     pub log_dir: PathBuf,
-    /// The folder for the snapshots of all peers.
+    /// The directory for the snapshots of all peers.
     pub snapshot_dir: PathBuf,
     /// Certificate, key and trusted CAs.
     pub credentials: Credentials,
@@ -44,8 +45,8 @@ pub struct Config {
     pub tuning: Tuning,
     /// Compiles the components that clients and other nodes send.
     pub compiler: Compiler,
-    /// Native backends that run in place of the components with these digests. Nothing limits what they do, and all
-    /// nodes of a cluster must have the same. Benchmarks use them to measure what a component costs.
+    /// Native backends that run in place of the components with these digests. They are not sandboxed, and all nodes of
+    /// a cluster must have the same ones. Benchmarks use them to measure the overhead of a component.
     pub native: BTreeMap<Digest, Arc<dyn BackendFactory>>,
 }
 
@@ -68,12 +69,12 @@ pub struct HttpConfig {
     pub tokens: Option<TokenKeys>,
     /// The origins whose pages may call services, such as `https://app.example`.
     pub origins: Vec<String>,
-    /// A folder whose files are served at `/app/`, on the loopback interface only: a page that is being developed.
+    /// A directory to serve at `/app/`, on the loopback interface only. Meant for a web page under development.
     pub page: Option<PathBuf>,
 }
 
 impl HttpConfig {
-    /// Only clients with certificates may call services, and no pages of other origins.
+    /// Returns a configuration that accepts calls only from clients with certificates, and no cross-origin requests.
     #[must_use]
     pub fn new(listen: SocketAddr, tls: HttpTls) -> Self {
         Self { listen, tls, tokens: None, origins: Vec::new(), page: None }
@@ -90,7 +91,7 @@ impl HttpConfig {
     }
 }
 
-/// The lines of a configuration file with these values.
+/// Formats the values as lines of a configuration file.
 impl fmt::Display for HttpConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tls = match self.tls {
@@ -117,15 +118,15 @@ impl fmt::Display for HttpConfig {
     }
 }
 
-/// When HTTP is served over TLS, by the node's certificate.
+/// When HTTP is served over TLS, using the node's certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HttpTls {
-    /// Except on loopback addresses.
+    /// Always, except on loopback addresses.
     #[default]
     Auto,
     /// Always.
     On,
-    /// Never: a proxy stands before the node, and nobody else reaches the address.
+    /// Never. The node is behind a proxy, and only the proxy can reach the address.
     Proxy,
 }
 
@@ -142,13 +143,13 @@ impl FromStr for HttpTls {
     }
 }
 
-/// How the log's lines are written.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -170,48 +171,49 @@ pub struct Tuning {
     /// The shortest time that a follower waits for its leader before an election, in milliseconds. Each wait is random,
     /// up to twice as long. A leader sends five heartbeats in this time.
     pub election_timeout_ms: u64,
-    /// How many wasm workers run components. A few more replace those that a long call occupies.
+    /// Number of worker threads that run components. A few spare threads stand in for those that are busy with a long
+    /// call.
     pub guest_threads: usize,
     /// Whether queries and snapshots have component instances of their own.
     pub isolation: Isolation,
     /// The highest feature level that the node supports.
     pub feature_level: FeatureLevel,
-    /// Whether unused clusters become quiescent. All nodes of a cluster must agree, or it never does.
+    /// Whether idle clusters become quiescent. A cluster only does so if all of its nodes enable this.
     pub quiesce: bool,
-    /// How long a cluster is quiescent before its component instances are dropped from memory, in milliseconds; 0 for
-    /// never. The next request restores them.
+    /// How long a cluster stays quiescent before its component instances are unloaded, in milliseconds; 0 for never.
+    /// The next request restores them.
     pub drop_idle_after_ms: u64,
-    /// Whether the node polls for a moment before it sleeps, while single requests follow each other closely. They are
-    /// answered sooner, for more processor time.
+    /// Whether the node polls briefly before it sleeps, while single requests arrive in quick succession. This trades
+    /// CPU time for lower latency.
     pub busy_poll: bool,
-    /// Memory for the database's cache, in bytes.
+    /// Size of the database cache, in bytes.
     pub cache_bytes: usize,
-    /// The largest commit batch of the log, over all peers, in bytes.
+    /// Maximum size of one commit batch of the log, across all peers, in bytes.
     pub max_segment_size: usize,
-    /// With less free space than this on the log's disk, in bytes, the node refuses writes.
+    /// The node refuses writes when the log's disk has less free space than this, in bytes.
     pub min_free_bytes: u64,
-    /// Rate of all snapshot transfers to other nodes together, in bytes per second; 0 for no limit.
+    /// Combined rate limit of all outgoing snapshot transfers, in bytes per second; 0 for no limit.
     pub snapshot_bytes_per_second: u64,
-    /// Whether each snapshot is also copied to `archive` in the snapshot folder.
+    /// Whether each snapshot is also copied to `archive` in the snapshot directory.
     pub snapshot_backup: bool,
     /// How many snapshots of each peer the archive keeps.
     pub snapshot_backup_count: usize,
-    /// Connections of all clients together that the node accepts.
+    /// Maximum number of connections from all clients together.
     pub max_connections: usize,
-    /// Connections of one client identity that the node accepts. Processes with the same certificate share them.
+    /// Maximum number of connections per client identity. Processes that use the same certificate share this limit.
     pub max_connections_per_client: usize,
-    /// HTTP connections that the node keeps open, if the process may open so many files.
+    /// Maximum number of open HTTP connections. The process's open file limit can lower it.
     pub http_max_connections: usize,
-    /// Address space of the child process that compiles a component, in bytes.
+    /// Address space limit of the child process that compiles a component, in bytes.
     pub compile_memory_bytes: u64,
-    /// How long that process may take, in milliseconds.
+    /// Time limit for compiling a component, in milliseconds.
     pub compile_deadline_ms: u64,
 }
 
 impl Tuning {
     const MIN_ELECTION_TIMEOUT_MS: u64 = 50;
     const MAX_ELECTION_TIMEOUT_MS: u64 = 60_000;
-    /// With fewer, no connections could be set aside for short requests and for probes.
+    /// A lower limit would leave no connections to reserve for short requests and probes.
     const MIN_HTTP_CONNECTIONS: usize = 16;
 
     pub(super) fn check(&self) -> Result<(), ConfigError> {
@@ -256,7 +258,7 @@ impl Tuning {
     }
 }
 
-/// The lines of a configuration file with these values.
+/// Formats the values as lines of a configuration file.
 impl fmt::Display for Tuning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -329,11 +331,11 @@ impl Default for Tuning {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Isolation {
-    /// One instance applies commands, another answers queries, and a third writes snapshots in the background. What a
-    /// query does to its instance affects neither commands nor snapshots.
+    /// One instance applies commands, another answers queries, and a third writes snapshots in the background. A query
+    /// that modifies its instance affects neither commands nor snapshots.
     #[default]
     Separate,
-    /// One instance does everything. It saves memory where the component is trusted: a query that changes the state
+    /// One instance does everything. This saves memory, but the backend must be trusted: a query that changes the state
     /// makes the replica diverge. Commands wait while a snapshot is written.
     Shared,
 }
@@ -346,10 +348,10 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The file is not a configuration.
+    /// The file is not a valid configuration.
     #[error("{path} is not a configuration: {reason}")]
     Parse {
         /// The file.
@@ -357,7 +359,7 @@ pub enum ConfigError {
         /// What is wrong, and where.
         reason: String,
     },
-    /// The file has a key that is no setting.
+    /// The file has a key that is not a setting.
     #[error(
         "{path} has a key '{key}', which is no setting{}", match suggestion {
             Some(suggestion) => format!(": is '{suggestion}' meant?"),
@@ -385,10 +387,10 @@ pub enum ConfigError {
         /// What is wrong with it.
         reason: String,
     },
-    /// Certificate, key or CA cannot be used.
+    /// The certificate, key or CA cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The keys of bearer tokens cannot be used.
+    /// The keys for verifying bearer tokens cannot be used.
     #[error("'http_token_keys': {0}")]
     TokenKeys(#[from] TokenKeysError),
 }

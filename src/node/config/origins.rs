@@ -1,8 +1,9 @@
-//! The setting `http_origins`.
+//! The `http_origins` setting.
 
 use std::str::FromStr;
 
-/// Origins of web pages (RFC 6454), as browsers send them: scheme, host, and the port unless it is the scheme's own.
+/// Origins of web pages (RFC 6454), as browsers send them: scheme, host, and the port unless it is the scheme's
+/// default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origins(pub Vec<String>);
 

@@ -1,5 +1,5 @@
-//! Values as people write them: numbers with units or in quotes, and paths as for a shell. The file, the environment
-//! and flags share these functions. What is not understood is refused with the right form.
+//! Parses values as people write them: numbers with units or in quotes, and paths in shell syntax. The file, the
+//! environment and flags share these parsers. Their errors show the expected form.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -13,7 +13,7 @@ use crate::node::config::Isolation;
 /// Units of time, in milliseconds.
 const TIMES: &[(&str, u64)] = &[("ms", 1), ("s", 1_000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000)];
 
-/// Units of size, in bytes. Letters alone are binary, as for systemd.
+/// Units of size, in bytes. Single letters are binary units, as in systemd.
 const SIZES: &[(&str, u64)] = &[
     ("b", 1),
     ("kib", 1 << 10),
@@ -30,25 +30,25 @@ const SIZES: &[(&str, u64)] = &[
     ("tb", 1_000_000_000_000),
 ];
 
-/// Up to here a number with a fraction is exact.
+/// An `f64` represents every integer up to this value exactly.
 const MAX_ROUNDED: f64 = (1_u64 << 53) as f64;
 
-/// A time in milliseconds.
+/// Parses a duration into milliseconds.
 pub(crate) fn millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     scaled(text, TIMES).ok_or_else(|| format!("'{text}' is no time: write milliseconds (500) or a unit (\"500ms\")"))
 }
 
-/// A size in bytes.
+/// Parses a size into bytes.
 pub(crate) fn size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     scaled(text, SIZES).ok_or_else(|| format!("'{text}' is no size: write bytes (67108864) or a unit (\"64MiB\")"))
 }
 
-/// A number without a unit.
+/// Parses a number without a unit.
 pub(super) fn number<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     scaled(text, &[]).ok_or_else(|| format!("'{text}' is no number that is allowed here: write it like 4"))
 }
 
-/// Yes or no.
+/// Parses a boolean.
 pub(crate) fn switch(text: &str) -> Result<bool, String> {
     match plain(text).to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
@@ -61,12 +61,12 @@ pub(super) fn isolation(text: &str) -> Result<Isolation, String> {
     Isolation::from_str(plain(text), true).map_err(|_| format!("'{text}' is neither \"separate\" nor \"shared\""))
 }
 
-/// An address, or another text that has a form.
+/// Parses an address, or any other value that implements `FromStr`.
 pub(super) fn parsed<T: FromStr<Err: ToString>>(text: &str) -> Result<T, String> {
     plain(text).parse().map_err(|error: T::Err| error.to_string())
 }
 
-/// The quotes that people type, and that word processors make of them.
+/// Straight quotes, and the typographic ones that word processors substitute.
 const QUOTES: [(char, char); 6] = [
     ('"', '"'),
     ('\'', '\''),
@@ -76,14 +76,14 @@ const QUOTES: [(char, char); 6] = [
     ('\u{ab}', '\u{bb}'),
 ];
 
-/// The text without spaces and quotes around it. Some programs that read variables from a file keep the quotes.
+/// Strips surrounding spaces and quotes. Some programs that read environment variables from a file keep the quotes.
 fn plain(text: &str) -> &str {
     let text = text.trim();
     let inside = |(left, right)| text.strip_prefix(left)?.strip_suffix(right);
     QUOTES.into_iter().find_map(inside).unwrap_or(text).trim()
 }
 
-/// A whole number, or a number with one of these units.
+/// Parses an integer, or a number with one of these units.
 fn scaled<T: TryFrom<u64>>(text: &str, units: &[(&str, u64)]) -> Option<T> {
     let text = plain(text).replace('_', "").to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
@@ -102,16 +102,16 @@ fn scaled<T: TryFrom<u64>>(text: &str, units: &[(&str, u64)]) -> Option<T> {
     T::try_from(value).ok()
 }
 
-/// Whether the point may stand between thousands, as in 1.500, which is another number in half of the world.
+/// Whether the point could be a thousands separator. 1.500 means different numbers in different locales.
 fn may_be_grouped(number: &str) -> bool {
     number.split_once('.').is_some_and(|(whole, rest)| !whole.is_empty() && whole != "0" && rest.len() == 3)
 }
 
-/// A path as a shell would read it: without spaces around it, with `~` and variables replaced. A file or folder that
-/// exists under exactly this name is meant, though.
+/// Interprets a path as a shell would: trims spaces and expands `~` and variables. A file or directory that exists
+/// under the literal name takes precedence.
 ///
 /// # Errors
-/// The reason, if a variable is not set.
+/// Fails if a variable is not set.
 fn path(folder: &Path, written: &Path, variable: impl Fn(&str) -> Option<String>) -> Result<PathBuf, String> {
     let literal = folder.join(written);
     let Some(text) = written.to_str() else { return Ok(literal) };
@@ -140,7 +140,7 @@ fn path(folder: &Path, written: &Path, variable: impl Fn(&str) -> Option<String>
     Ok(folder.join(path))
 }
 
-/// The path that a value in a file of this folder names.
+/// Resolves a path that appears in a configuration file in the given directory.
 pub(super) fn path_in(folder: &Path, written: &Path) -> Result<PathBuf, String> {
     path(folder, written, |name| std::env::var(name).ok())
 }
@@ -150,11 +150,11 @@ pub(crate) fn path_parser() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|written| path_in(Path::new(""), &written))
 }
 
-/// Functions for serde, which take numbers and switches also in quotes. An empty text is a setting that is not set.
+/// Deserializers that also accept quoted numbers and booleans. An empty string leaves the setting unset.
 pub(super) mod in_file {
     use super::*;
 
-    /// A value of the file.
+    /// A value in the file.
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a text, a number, or true or false")]
     enum Value {
@@ -206,7 +206,7 @@ pub(super) mod in_file {
         read(from, super::parsed)
     }
 
-    /// The path as it is written. [`path_in`] makes one of it that can be used.
+    /// Reads the path verbatim. [`path_in`] resolves it.
     pub(in crate::node) fn path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PathBuf>, D::Error> {
         read(from, |text| Ok(PathBuf::from(text)))
     }
@@ -248,7 +248,7 @@ mod tests {
         );
         assert_eq!(read("a b/c~"), Ok(folder.path().join("a b/c~")));
         assert!(read("$DATA/zr").unwrap_err().contains("DATA, which is not set"));
-        // A node of an earlier version has put its data there.
+        // An earlier version did not expand variables, and stored its data under the literal name.
         std::fs::create_dir(folder.path().join("$HOME")).unwrap();
         assert_eq!(read("$HOME"), Ok(folder.path().join("$HOME")));
     }

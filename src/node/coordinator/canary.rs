@@ -1,8 +1,8 @@
-//! Starts canaries: another component that runs beside a peer's own before the cluster is upgraded to it.
-//! [`workers::canary`](crate::node::workers::canary) runs them.
+//! Starts canaries. A canary is a candidate component that runs alongside a peer's own before the cluster is upgraded
+//! to it. [`workers::canary`](crate::node::workers::canary) runs them.
 //!
-//! Only the peer's own node takes part. The peer must not lead, so that the processor time of the canary delays no
-//! write. It need not be a learner: no thread waits for a canary, and learners vote as soon as they have caught up.
+//! Only the peer's own node is involved. The peer must not be the leader, so that the canary's CPU usage does not delay
+//! writes. It need not be a learner: no thread waits for a canary, and learners become voters as soon as they catch up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use crate::node::workers::canary::CanaryOrder;
 use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, RequestError, RunCanary, UpgradeRefusal};
 
 impl Coordinator {
-    /// Asks the event loop whether a canary may run beside a peer.
+    /// Asks the event loop whether a canary may run alongside a peer.
     pub(in crate::node) async fn plan_canary(&self, peer: &str) -> Result<CanaryPlan, RequestError> {
         let peer = peer.to_owned();
         let planned = self.ask(|reply| Event::Canary(CanaryEvent::Plan { peer, reply })).await;
         planned.map_err(|_| RequestError::Stopping)?
     }
 
-    /// Runs a canary to its end. If this future is dropped, the canary ends early.
+    /// Runs a canary to completion. Dropping this future cancels the canary.
     pub(in crate::node) async fn run_canary(
         &self,
         plan: CanaryPlan,

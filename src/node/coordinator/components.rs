@@ -1,8 +1,8 @@
-//! Brings components to the nodes that need them.
+//! Distributes components to the nodes that need them.
 //!
-//! A node receives a component with a new cluster or an upgrade. If its log or a received snapshot needs a component
-//! whose file is missing or damaged, it asks the other members. The asked node sends the component by the same request
-//! that an upgrade uses, so every component that arrives is checked and tried in one place.
+//! A node receives a component when a cluster is created or upgraded. If its log or a received snapshot needs a
+//! component whose file is missing or damaged, it asks the other members. They reply with the same request that an
+//! upgrade uses, so every incoming component is validated and test-started in one place.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::node::network::{NodeCallError, call};
 use crate::settings::Budgets;
 use crate::types::{Digest, NodeAddr};
 
-/// Budgets within which every component starts that any cluster has accepted.
+/// Budgets that are large enough to start any component that a cluster has accepted.
 const LARGEST_BUDGETS: Budgets = Budgets {
     apply_fuel: Budgets::MAX_FUEL,
     query_fuel: Budgets::MAX_FUEL,
@@ -26,8 +26,8 @@ const LARGEST_BUDGETS: Budgets = Budgets {
 };
 
 impl Coordinator {
-    /// Gets a component from this node's files, or else from one of the other nodes. Returns whether it is compiled and
-    /// ready here.
+    /// Loads a component from disk, or else fetches it from one of the other nodes. Returns whether it is compiled and
+    /// ready.
     pub(in crate::node) async fn fetch_component(&self, genesis: &Genesis, others: &[NodeAddr]) -> bool {
         if self.backends.is_loaded(genesis.component) {
             return true;
@@ -36,12 +36,12 @@ impl Coordinator {
         if self.load_component(genesis).await {
             return true;
         }
-        // The cluster has accepted the component, perhaps with budgets that were raised since this peer last heard of them.
+        // The cluster has accepted the component, possibly under higher budgets than this peer knows about.
         let genesis = &genesis.running(genesis.component, LARGEST_BUDGETS);
         for node in others.iter().filter(|node| **node != self.node) {
             tracing::info!(%node, component = %genesis.component, "asking a node for a component that is missing here");
             match call(&self.endpoint, node, &BulkRequest::WantComponent(genesis.clone()), Bytes::new()).await {
-                // The other node's word is not enough: the component must be here.
+                // Do not trust the reply alone: check that the component has arrived.
                 Ok(()) if self.load_component(genesis).await => return true,
                 Ok(()) => tracing::warn!(%node, component = %genesis.component,
                     "a node reported that it sent a component, but the component is not here"),
@@ -51,15 +51,15 @@ impl Coordinator {
         false
     }
 
-    /// The functions of a component that a peer here runs. None if it exports `zraft:backend`, and has none to call.
+    /// Returns the interface of a component that a local peer runs, or `None` for a backend.
     pub(in crate::node) async fn interface(&self, component: Digest) -> Result<Option<Arc<Interface>>, String> {
         let backends = Arc::clone(&self.backends);
-        // Its file may have to be read and compiled first.
+        // This might have to read and compile the component.
         let read = tokio::task::spawn_blocking(move || backends.interface(component)).await;
         read.map_err(|_| "reading the component was aborted".to_owned())?.map_err(|error| error.to_string())
     }
 
-    /// Receives a component that a cluster is to be upgraded to, or runs already.
+    /// Receives a component that a cluster already runs or is about to be upgraded to.
     pub(super) async fn receive_component(&self, genesis: Genesis, bytes: Bytes) -> Result<(), NodeCallError> {
         let component = genesis.component;
         self.ask(|reply| Event::Upgrade(UpgradeEvent::Keep { component, reply }.into())).await?;
@@ -68,7 +68,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Sends a node a component that it has asked for.
+    /// Sends a component to the node that asked for it.
     pub(in crate::node) async fn provide_component(
         &self,
         genesis: Genesis,
@@ -90,9 +90,9 @@ impl Coordinator {
         call(&self.endpoint, to, &BulkRequest::Component(genesis), component).await
     }
 
-    /// Sends the event loop an event that needs no answer.
+    /// Sends the event loop an event that needs no reply.
     pub(in crate::node) async fn notify_event_loop(&self, event: UpgradeEvent) {
-        // If the event loop has ended, the event does not matter any more.
+        // The event is irrelevant once the event loop has ended.
         let _ = self.events.send(Event::Upgrade(event.into())).await;
     }
 

@@ -1,5 +1,5 @@
-//! Creates a cluster: checks the client's request, gives the cluster and its peers random IDs, and creates all peers or
-//! none.
+//! Creates a cluster: validates the request, assigns random IDs to the cluster and its peers, and creates either all
+//! peers or none.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::node::messages::wire::ClusterSpec;
 use crate::protocol::{CreateCluster, MAX_CONFIG_BYTES, RequestError};
 use crate::types::{ClusterId, Incarnation, PeerId};
 
-/// How often a new cluster is asked for its feature level.
+/// Interval at which a new cluster's feature level is polled.
 const LEVEL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Coordinator {
@@ -39,9 +39,9 @@ impl Coordinator {
         Err(RequestError::NotCreated { failures })
     }
 
-    /// Has the first peer of a new cluster lead, and waits until the cluster's feature level is known. Otherwise the
-    /// cluster could not serve what needs a higher level if one of its nodes failed at once: a leader raises the level
-    /// only after it has heard from all members.
+    /// Makes the first peer of a new cluster campaign, and waits until the cluster has reached its feature level. A
+    /// leader raises the level only after it has heard from all members, so a node that failed right after creation
+    /// would otherwise leave the cluster without the features of higher levels.
     pub(super) async fn begin_to_serve(&self, first: Incarnation) {
         // If the event loop has ended, the node is stopping and need not lead.
         let _ = self.events.send(Event::Campaign { peers: vec![first] }).await;
@@ -50,11 +50,11 @@ impl Coordinator {
                 tokio::time::sleep(LEVEL_CHECK_INTERVAL).await;
             }
         };
-        // The cluster exists all the same, and a node that has just failed may return.
+        // Ignore a timeout: the cluster exists regardless, and a node that has just failed might come back.
         let _ = tokio::time::timeout(FEATURE_LEVEL_TIMEOUT, has_level).await;
     }
 
-    /// Checks a request, and describes the cluster that it asks for.
+    /// Validates a request and builds the specification of the new cluster.
     fn cluster_spec(&self, request: CreateCluster, time_ms: u64) -> Result<ClusterSpec, RequestError> {
         let invalid = |reason: String| RequestError::Invalid { reason };
         self.check_new_peers(&request.peers)?;
@@ -63,7 +63,7 @@ impl Coordinator {
         }
         request.settings.check().map_err(|error| invalid(error.to_string()))?;
         request.access.check().map_err(|error| invalid(error.to_string()))?;
-        // The list is the second entry of the log, where the cluster still has the first level.
+        // The list becomes the second log entry, at which point the cluster is still at the first feature level.
         if request.access.level() > FeatureLevel::FIRST {
             let reason = "the first access list of a cluster cannot name a client as ISSUER#SUBJECT: create the cluster, and \
                           set the list then";

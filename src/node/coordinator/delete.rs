@@ -1,8 +1,8 @@
 //! Deletes a cluster.
 //!
-//! The leader's node first checks that the nodes of all peers answer, and only then has them delete their peers: a node
-//! that is down must not come back to a cluster that the others have forgotten. A forced deletion leaves out the check.
-//! A peer that survives it has no majority and does no harm.
+//! The leader's node first checks that the nodes of all peers respond, and only then asks them to delete their peers.
+//! Otherwise a node that is down could come back to a cluster that the others have forgotten. A forced deletion skips
+//! this check. A peer that survives it has no majority and does no harm.
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ impl Coordinator {
         let planned = self.ask(|reply| Event::PlanDeletion { peer, is_forced, reply }).await;
         let spec = planned.map_err(|_| RequestError::Stopping)??;
         if !is_forced {
-            // An empty list changes nothing on a node, but shows that the node answers.
+            // Discarding an empty list changes nothing, but shows that the node responds.
             let failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;
             if !failures.is_empty() {
                 return Err(RequestError::NotDeleted { failures });

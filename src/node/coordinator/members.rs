@@ -1,12 +1,13 @@
-//! Changes the peers of a cluster. The leader's node coordinates, and the client names the present peers and the wanted
-//! ones: compare and set.
+//! Changes the members of a cluster. The leader's node coordinates. The change is a compare-and-set: the client names
+//! both the current peers and the desired ones.
 //!
-//! New peers are created as those of a new cluster are ([`coordinator`](crate::node::coordinator)), but empty and with
-//! an introduction to the other peers. Then the leader compares the present peers once more and begins the change. If
-//! it does not begin, the new peers are discarded; a coordinator that dies before that leaves them behind, empty.
+//! New peers are created like those of a new cluster ([`coordinator`](crate::node::coordinator)), except that they
+//! start empty, with an introduction to the other peers. The leader then compares the current peers again and begins
+//! the change. If the change does not begin, the new peers are discarded. A coordinator that crashes before that leaves
+//! them behind, empty.
 //!
-//! From its first log entry on, a change goes on by itself, whatever becomes of its coordinator. Removed peers find out
-//! by themselves ([`removal_check`](crate::node::event_loop::removal_check)).
+//! Once its first entry is in the log, a change completes without its coordinator. Removed peers detect their removal
+//! themselves ([`removal_check`](crate::node::event_loop::removal_check)).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,10 +27,10 @@ use crate::node::timing::wall_clock_ms;
 use crate::protocol::{ChangeMembers, ChangeRefusal, MAX_PEERS, PeerFailure, RequestError};
 use crate::types::{Digest, Incarnation, PeerId};
 
-/// How long a leader may take to hear from all peers that are up: some heartbeats, and connections to be made anew.
+/// Time for a leader to hear from all live peers: enough to reconnect and exchange a few heartbeats.
 const HEARING_TIME: Duration = Duration::from_secs(1);
 
-/// How long the answer to the client waits for unneeded peers to be discarded.
+/// How long the reply to the client waits for unneeded peers to be discarded.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Coordinator {
@@ -47,8 +48,8 @@ impl Coordinator {
         if plan.is_done { Ok(()) } else { self.carry_out_plan(&plan, &new, deadline).await }
     }
 
-    /// Asks the leader whether a change may begin. If the cluster has the wanted peers already, the leader is asked
-    /// again after it had time to hear them: if the files of one are gone, that peer has to be replaced.
+    /// Asks the leader whether a change may begin. If the cluster already has the desired peers, this asks again after
+    /// the leader has had time to hear from them, because a peer that has lost its files must be replaced.
     async fn plan_change(
         &self,
         peer: &str,
@@ -66,7 +67,7 @@ impl Coordinator {
         loop {
             tokio::time::sleep(HEARING_TIME.min(time_left(deadline))).await;
             let members = self.ask_loop(|reply| Event::Members { peer: peer.to_owned(), reply }).await??;
-            // The leader may be replacing a lost peer by itself. To set the present peers now would withdraw that.
+            // The leader might already be replacing a lost peer. Setting the current peers now would cancel that.
             if members.is_stable() {
                 return plan().await?;
             }
@@ -96,7 +97,7 @@ impl Coordinator {
         };
         let change = Box::new(change);
         let result = self.ask_loop(|reply| Event::ChangeMembership { change, reply }).await;
-        // If the event loop has ended, it is unknown how far the change came.
+        // If the event loop has ended, the outcome of the change is unknown.
         let result = result.unwrap_or(Err(RequestError::NotChanged(ChangeRefusal::Unfinished)));
         let will_not_begin = matches!(&result, Err(RequestError::NotChanged(refusal)) if !refusal.has_begun());
         if will_not_begin {
@@ -109,8 +110,9 @@ impl Coordinator {
         result
     }
 
-    /// Prepares a cluster that only this node has for its first peers on other nodes. Their nodes must be able to tell
-    /// older copies of this node's files from the present ones, as its peer would lead alone from a copy.
+    /// Prepares a single-node cluster for its first peers on other nodes. Those nodes must be able to distinguish an
+    /// older copy of this node's files from the current ones, because a peer started from such a copy would lead on its
+    /// own.
     async fn prepare_growth(&self, plan: &MembershipPlan, new: &BTreeSet<PeerId>) -> Result<(), RequestError> {
         let is_here = |peer: &PeerId| *peer.node() == self.node;
         if !plan.voters.values().all(is_here) || new.iter().all(is_here) {
@@ -122,7 +124,7 @@ impl Coordinator {
         prepared.map_err(|error| RequestError::Invalid { reason: reason(error) })
     }
 
-    /// Creates the peers that join the cluster. They are empty.
+    /// Creates the joining peers, with empty logs.
     async fn create_joining_peers(
         &self,
         plan: &MembershipPlan,
@@ -150,9 +152,9 @@ impl Coordinator {
         Err(RequestError::NotChanged(refusal))
     }
 
-    /// Sends the nodes of joining peers the component that the cluster runs at present. They have the one that it was
-    /// created with, since its log may begin with that. Returns the peers whose nodes cannot run the present one: they
-    /// must not join.
+    /// Sends the cluster's current component to the nodes of the joining peers. They already have the original
+    /// component, which the start of the log might need. Returns the peers whose nodes cannot run the current one;
+    /// these must not join.
     async fn send_present_component(
         &self,
         plan: &MembershipPlan,
@@ -166,7 +168,8 @@ impl Coordinator {
         Ok(self.call_all_nodes(joining, &BulkRequest::Component(genesis), component).await)
     }
 
-    /// Discards peers. If a node cannot be reached, that goes on in the background after [`DISCARD_TIMEOUT`].
+    /// Discards peers. If a node is unreachable, this returns after [`DISCARD_TIMEOUT`] and continues in the
+    /// background.
     async fn discard_soon(&self, spec: ClusterSpec) {
         let this = self.clone();
         let discarding = tokio::spawn(async move { this.discard_peers(&spec).await });

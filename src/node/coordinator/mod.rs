@@ -1,11 +1,11 @@
-//! Creates, restores, changes, upgrades and deletes clusters. One node coordinates each of these: the node of a new
-//! cluster's first peer, or the node of the leader.
+//! Creates, restores, changes, upgrades and deletes clusters. One node coordinates each operation: the node of the
+//! first peer for a new cluster, and otherwise the leader's node.
 //!
-//! New peers are created in two steps, all or none. The coordinator has every node *prepare*: compile and try the
-//! component, and reserve the peers' names. Only if all nodes could, it has them *start*. If any node could not, it has
-//! all of them *discard* what they have of the cluster, and reports every peer that failed. Nodes forget what was
-//! prepared and not started after six minutes. If the coordinator dies between the two steps, some peers may exist
-//! without the others.
+//! New peers are created in two phases, all or none. First the coordinator asks every node to *prepare*: to compile and
+//! test-start the component, and to reserve the peers' names. If all nodes succeed, it asks them to *start* the peers.
+//! Otherwise it asks all of them to *discard* what they have of the cluster, and reports every peer that failed. Peers
+//! that are prepared but never started expire after six minutes. If the coordinator crashes between the two phases,
+//! some peers might exist without the others.
 
 pub(super) mod canary;
 pub(super) mod components;
@@ -33,33 +33,33 @@ use crate::transport::Endpoint;
 use crate::types::{ClusterId, Digest, Incarnation, NodeAddr, PeerId};
 use crate::wasm;
 
-/// Canaries that run on a node at a time: each holds a copy of its peer's state in memory.
+/// Maximum number of concurrent canaries on a node. Each holds a copy of its peer's state in memory.
 const MAX_CANARIES: usize = 1;
 
-/// Clusters that a node restores at a time: each takes memory for its state. Others wait.
+/// Maximum number of concurrent restores on a node. Each needs memory for its state. Further restores wait.
 const MAX_RESTORATIONS: usize = 1;
 
-/// Searches for missing components at a time. Where many peers lack the same component, the first searches fetch it,
-/// and the others then find it on this node.
+/// Maximum number of concurrent searches for missing components. When many peers lack the same component, the first
+/// searches fetch it and the rest find it locally.
 const MAX_COMPONENT_SEARCHES: usize = 4;
 
-/// Why a call fails once the event loop has ended.
+/// The error of calls that arrive after the event loop has ended.
 const STOPPING: &str = "the node is stopping";
 
-/// Coordinates changes of clusters, and does this node's part in those that other nodes coordinate. Cheap to clone.
+/// Coordinates cluster operations, and takes part in those that other nodes coordinate. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::node) struct Coordinator {
     node: NodeAddr,
     pub(in crate::node) endpoint: Endpoint,
     pub(in crate::node) events: mpsc::Sender<Event>,
     backends: Arc<Backends>,
-    /// One component is compiled and tried at a time.
+    /// Only one component is compiled and test-started at a time.
     prepare_slot: Arc<Semaphore>,
     search_slots: Arc<Semaphore>,
     canary_slots: Arc<Semaphore>,
     restore_slots: Arc<Semaphore>,
     snapshots: Snapshots,
-    /// The space in bytes that restored snapshots and backups must leave free.
+    /// Disk space that restored snapshots and backups must leave free, in bytes.
     pub(in crate::node) min_free_bytes: u64,
     /// The highest level that this node's peers support.
     feature_level: FeatureLevel,
@@ -90,7 +90,7 @@ impl Coordinator {
         }
     }
 
-    /// Does this node's part in a change that this or another node coordinates.
+    /// Executes this node's part of an operation that this or another node coordinates.
     pub(in crate::node) async fn execute(&self, request: BulkRequest, body: Bytes) -> Result<(), NodeCallError> {
         match request {
             BulkRequest::Prepare(spec) => self.prepare(*spec, body).await,
@@ -117,13 +117,13 @@ impl Coordinator {
         self.call_all_nodes(spec, &BulkRequest::Start(id), Bytes::new()).await
     }
 
-    /// Has all nodes forget these peers, and returns the peers whose node did not answer. Such a node forgets prepared
-    /// peers by itself after a while.
+    /// Asks all nodes to discard these peers, and returns the peers whose node did not respond. On such a node,
+    /// prepared peers eventually expire.
     async fn discard_peers(&self, spec: &ClusterSpec) -> Vec<PeerFailure> {
         self.call_all_nodes(spec, &BulkRequest::Discard(spec.incarnations()), Bytes::new()).await
     }
 
-    /// Sends a request to the nodes of all these peers at once. Returns the failures in the order of the peers.
+    /// Sends a request to the nodes of all these peers concurrently. Returns the failures in peer order.
     async fn call_all_nodes(&self, spec: &ClusterSpec, request: &BulkRequest, body: Bytes) -> Vec<PeerFailure> {
         let mut calls = JoinSet::new();
         for node in spec.nodes() {
@@ -165,8 +165,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Checks that this node would not keep a new cluster of a service below the level at which its timers run. Peers may
-    /// join an existing cluster: they cannot lower its level.
+    /// Checks that this node would not hold a new service cluster below the feature level that timers need. Peers may
+    /// join an existing cluster regardless, since they cannot lower its level.
     async fn check_feature_level(&self, spec: &ClusterSpec) -> Result<(), String> {
         let (own, needed) = (self.feature_level, FeatureLevel::SERVICES);
         if own >= needed || !spec.is_new_cluster() || self.interface(spec.component).await?.is_none() {
@@ -178,8 +178,8 @@ impl Coordinator {
         ))
     }
 
-    /// Compiles and tries a component, or returns why it cannot run here. That takes ten seconds and more for a
-    /// component that contains a language's runtime, so it has a thread of its own: the wasm workers serve running
+    /// Compiles and test-starts a component, or returns why it cannot run here. This can take more than ten seconds for
+    /// a component that embeds a language runtime, so it runs on its own thread and leaves the workers to running
     /// clusters.
     async fn prepare_backend(&self, genesis: Genesis, component: Bytes) -> Result<(), String> {
         let _slot = self.prepare_slot.acquire().await.expect("the semaphore is never closed");
@@ -193,7 +193,7 @@ impl Coordinator {
         prepared.map_err(|error| error.to_string())
     }
 
-    /// Sends the event loop an event that it answers, and waits for the answer.
+    /// Sends the event loop a request and waits for the reply.
     async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, NodeCallError> {
         let (reply, answer) = oneshot::channel();
         let stopping = || NodeCallError::Refused(STOPPING.to_owned());

@@ -1,8 +1,8 @@
 //! Creates a cluster from a backup.
 //!
 //! This node restores the state and writes it as a snapshot ([`restoration`](crate::node::restoration)). The first peer
-//! begins with that snapshot. The others begin empty, as peers that join a cluster do, and get the snapshot from the
-//! first one: only that knows the members, so no other can become leader before it has the state.
+//! starts from that snapshot. The others start empty, like joining peers, and receive the snapshot from the first. Only
+//! the first peer knows the members, so no other peer can become leader before it has the state.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Coordinator {
     ) -> Result<ClusterId, RequestError> {
         self.check_new_peers(&peers)?;
         let _slot = self.restore_slots.acquire().await.expect("the semaphore is never closed");
-        // What the backup decides is filled in later.
+        // The fields that come from the backup are filled in later.
         let spec = ClusterSpec {
             cluster: random_cluster()?,
             peers: assign_incarnations(peers)?,
@@ -42,7 +42,7 @@ impl Coordinator {
             introduction: None,
             base: None,
         };
-        // An empty list changes nothing on a node, but shows that the node answers. The upload may take long.
+        // Discarding an empty list changes nothing, but shows that each node responds before the long upload starts.
         let failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;
         if !failures.is_empty() {
             return Err(RequestError::NotCreated { failures });
@@ -78,7 +78,7 @@ impl Coordinator {
             self.remove_snapshot(&spec).await;
             return Err(RequestError::NotCreated { failures });
         }
-        // From here on the log of the first peer may need the snapshot, which is removed with that peer.
+        // From here on the first peer's log might need the snapshot, so it is only removed together with that peer.
         let failures: Vec<PeerFailure> = self.call_all_nodes(&spec, &BulkRequest::Start(id), Bytes::new()).await;
         if !failures.is_empty() {
             self.discard_peers(&spec).await;
@@ -89,7 +89,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Restores the state on a thread of its own, since it runs components and waits for the upload.
+    /// Restores the state on a dedicated thread, since restoring runs components and blocks on the upload.
     async fn restore_state(
         &self,
         spec: &ClusterSpec,

@@ -1,7 +1,7 @@
 //! Upgrades a cluster to another component.
 //!
-//! The leader's node coordinates. It sends the component to the node of every member, which compiles and tries it as
-//! for a new cluster. A node that answers must be able to run it; a node that cannot be reached may get it later
+//! The leader's node coordinates. It sends the component to every member's node, which compiles and test-starts it as
+//! for a new cluster. Every node that responds must be able to run it; an unreachable node can fetch it later
 //! ([`components`](super::components)). Once a quorum has the component, the leader proposes the log entry that
 //! upgrades all replicas (`replica/upgrades.rs`).
 
@@ -21,16 +21,15 @@ use crate::protocol::{PeerFailure, Reply, RequestError, UpgradeCluster, UpgradeR
 use crate::raft::Upgrade;
 use crate::types::{Digest, Incarnation};
 
-/// How long a leader may take to learn which feature level its peers support.
+/// How long to wait for a leader to learn which feature level its peers support.
 pub(in crate::node) const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often the event loop is asked for a plan that the leader cannot make yet.
+/// Interval between attempts to plan an upgrade while the leader is not ready.
 const PLAN_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Coordinator {
-    /// Asks the event loop what an upgrade needs to know. The leader of a new cluster, or a new leader, may still have
-    /// to learn that all peers support upgrades, or which component the cluster runs: then this tries again for a
-    /// while.
+    /// Asks the event loop for an upgrade plan. A new leader might not know yet whether all peers support upgrades, or
+    /// which component the cluster runs. In that case this retries for a while.
     pub(in crate::node) async fn plan_upgrade(&self, peer: &str, timeout_ms: u64) -> Result<UpgradePlan, RequestError> {
         let (start, timeout) = (Instant::now(), Duration::from_millis(timeout_ms));
         loop {
@@ -67,10 +66,9 @@ impl Coordinator {
         let upgrade = Upgrade { from, to: to.component, migration: to.migration };
         let begin = BeginUpgrade { peer, upgrade, ready, failures, timeout_ms };
         let reply = self.ask(|reply| Event::Upgrade(UpgradeEvent::Begin { begin, reply: reply.into() }.into())).await;
-        // If the event loop has ended, it is unknown how far the upgrade came.
+        // If the event loop has ended, the outcome of the upgrade is unknown.
         Ok(match reply.unwrap_or(Reply::Failed(RequestError::Unknown)) {
-            // The cluster was upgraded to this component meanwhile, by another client or by an earlier attempt of this
-            // one.
+            // Another client, or an earlier attempt by this one, has already upgraded the cluster to this component.
             Reply::Failed(RequestError::NotUpgraded(UpgradeRefusal::Changed { now })) if now == to.component => {
                 Reply::Upgraded { index: None }
             }
@@ -78,8 +76,7 @@ impl Coordinator {
         })
     }
 
-    /// Waits until a quorum has confirmed that the peer led its cluster when this was called: then the plan was not
-    /// outdated.
+    /// Waits for a quorum to confirm that the peer was still leader at the time of the call, so its plan was not stale.
     async fn confirm_leadership(&self, peer: String, timeout_ms: u64) -> Result<(), RequestError> {
         let reply = self.ask(|reply| Event::Access { peer, client: None, timeout_ms, reply: reply.into() }).await;
         match reply.map_err(|_| RequestError::Stopping)? {

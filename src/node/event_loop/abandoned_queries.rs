@@ -1,13 +1,13 @@
-//! Drops queries that nobody waits for any more, before a worker runs them.
+//! Drops queries whose clients have stopped waiting, before a worker runs them.
 //!
-//! A replica gives its queries to the workers at once, where they may wait behind thousands of others. Clients that have
-//! given up would otherwise keep a cluster busy for minutes.
+//! A replica hands its queries to the workers immediately, where they can queue behind thousands of others. Without
+//! this, clients that have given up could keep a cluster busy for minutes.
 
 use crate::node::event_loop::state::EventLoop;
 use crate::replica::{Query, Requester};
 
 impl EventLoop {
-    /// Returns such queries to their replicas, which end them.
+    /// Returns abandoned queries to their replicas, which complete them.
     pub(super) fn take_back_abandoned_queries(&mut self) {
         let now_ms = self.now().monotonic_ms;
         let has_gone = |requester| match requester {

@@ -1,5 +1,5 @@
-//! Begins backups: confirms that the client may make one, and has the peer keep what it needs. `server::backups` sends
-//! the backup.
+//! Starts backups: authorizes the client, and makes the peer retain the log entries that the backup needs.
+//! `server::backups` sends the backup.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::replica::Wanted;
 impl EventLoop {
     pub(super) fn handle_backup_event(&mut self, event: BackupEvent) {
         match event {
-            // The answer comes once the machine has applied all that was acknowledged before.
+            // The reply is sent once the machine has applied every write that was acknowledged earlier.
             BackupEvent::Authorize { peer, client, timeout_ms, reply } => {
                 let deadline_ms = self.now().monotonic_ms + timeout_ms;
                 if let Some((ticket, peer)) = self.register_client(&peer, RequestKind::Access, reply) {
@@ -26,7 +26,7 @@ impl EventLoop {
         }
     }
 
-    /// Has the peer keep its log, and asks its machine for the state.
+    /// Places a hold on the peer's log, and asks its machine for the state.
     fn begin_backup(&mut self, name: &str) -> Result<BackupPlan, RequestError> {
         let store = self.parts.store.clone();
         let (incarnation, peer) = self.peer_named(name)?;

@@ -1,25 +1,25 @@
-//! Busy polling: the event loop looks for its next event for a moment before it sleeps.
+//! Busy polling: the event loop briefly spins for its next event before it sleeps.
 //!
-//! A lone write passes eight times from one thread to another. Waking a thread on another processor takes tens of
-//! microseconds, in a virtual machine at times hundreds, and a thread that is awake needs none of that. So a client that
-//! makes one call after the other gets its answers sooner.
+//! A single write crosses threads eight times. Waking a thread on another CPU takes tens of microseconds, and sometimes
+//! hundreds in a virtual machine. Polling avoids this cost, which lowers the latency for a client that makes one call
+//! at a time.
 //!
-//! Polling pauses where it does not help: if events are rare, if requests come in batches that share their wake-ups, and if
-//! other work wants the processor, which a polling thread gets back later than a sleeping one.
+//! Polling pauses when it does not help: when events are rare, when requests arrive in batches that share their
+//! wake-ups, and when other work competes for the CPU, since a polling thread is rescheduled later than a sleeping one.
 
 use std::time::{Duration, Instant};
 
-/// How long one poll lasts at most. It covers the sync of a fast disk, or a round trip in a local network.
+/// Maximum duration of one poll. It covers an fsync on a fast disk, or a round trip on a local network.
 const WINDOW: Duration = Duration::from_millis(1);
 
-/// The pause after a useless poll doubles from the first value to the second, and useful polls shorten it again.
+/// The pause after a useless poll doubles from `MIN_PAUSE` up to `MAX_PAUSE`. Useful polls shorten it again.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// A useful poll takes this fraction off the pause. So the pause grows if more than about one poll in six is useless.
+/// A useful poll shortens the pause by this fraction, so the pause grows if more than about one poll in six is useless.
 const PAUSE_DECAY_DIVISOR: u32 = 8;
 
-/// The pause after a round with several requests. Under load many rounds have only one, and polls would seem useful.
+/// The pause after a round with several requests. Under load many rounds have only one, so polls would appear useful.
 const PAUSE_AFTER_BATCH: Duration = Duration::from_millis(20);
 
 /// Decides when to poll.
@@ -33,8 +33,8 @@ impl BusyPoll {
         Self { next_pause: MIN_PAUSE, resumes_at: now }
     }
 
-    /// Returns when an event has come or the window has passed, and at once during a pause. Other tasks of the thread run
-    /// meanwhile. `requests` is how many the last round has passed on to the store and the wasm workers.
+    /// Returns when an event arrives or the window has passed, or immediately during a pause. The thread's other tasks
+    /// keep running. `requests` is the number of requests that the last round passed to the store and the workers.
     pub(in crate::node) async fn wait(&mut self, requests: usize, has_event: impl Fn() -> bool) {
         let begun = Instant::now();
         if !self.begin(begun, requests) || has_event() {
@@ -46,7 +46,7 @@ impl BusyPoll {
             if has_event() || begun.elapsed() >= WINDOW {
                 break;
             }
-            // The thread that will send the event may be waiting for this processor.
+            // The thread that will send the event might be waiting for this CPU.
             std::thread::yield_now();
         }
         self.end(begun, Instant::now());
@@ -60,7 +60,8 @@ impl BusyPoll {
         now >= self.resumes_at
     }
 
-    /// A poll is useless if it has seen no event within the window, also because the thread was not running.
+    /// Records the result of a poll. It was useless if it saw no event within the window, even if the thread was
+    /// preempted.
     fn end(&mut self, begun: Instant, now: Instant) {
         if now - begun >= WINDOW {
             self.resumes_at = now + self.next_pause;
@@ -79,8 +80,8 @@ mod tests {
 
     const SOON: Duration = Duration::from_micros(200);
 
-    /// Runs rounds for ten seconds, each with its requests and the time to the next event. Returns the share of those
-    /// after which the loop has polled, in percent.
+    /// Simulates ten seconds of rounds, each given as its number of requests and the time to the next event. Returns
+    /// the percentage of rounds after which the loop polled.
     fn polled_percent(poll: &mut BusyPoll, now: &mut Instant, rounds: &[(usize, Duration)]) -> u32 {
         let (end, mut polled, mut all) = (*now + Duration::from_secs(10), 0, 0);
         for &(requests, gap) in rounds.iter().cycle() {

@@ -1,4 +1,4 @@
-//! Decides whether a canary may run beside a peer, and begins it. `workers::canary` runs it.
+//! Decides whether a canary may run alongside a peer, and starts it. `workers::canary` runs it.
 
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::CanaryEvent;

@@ -1,5 +1,5 @@
-//! Exchanges the time with other nodes, and reports wrong clocks. `node::clock` decides which time to use. The nodes
-//! tell each other their processors' architecture at the same time.
+//! Exchanges the time with other nodes and reports clock skew. `safety::clock` decides which time to use. Nodes
+//! announce their CPU architecture in the same exchange.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +12,16 @@ use crate::node::timing::wall_clock_ms;
 use crate::types::NodeAddr;
 
 impl EventLoop {
-    /// Sends the time to a node that has just connected: a peer that joins there may lead before the next exchange.
+    /// Sends the time to a node that has just connected, since a peer that joins there might become leader before the
+    /// next exchange.
     pub(super) fn send_time(&mut self, node: &NodeAddr) {
         self.parts.network.send(node, true, &NodeFrame::Clock { wall_ms: wall_clock_ms() });
     }
 
-    /// Sends the time to the nodes that share a cluster with this one, and compares all clocks, every few seconds.
+    /// Every few seconds, sends the time to the nodes that share a cluster with this one, and compares all clocks.
     ///
-    /// The first time is right after the start, so all of these nodes get the new history of this store at once (see
-    /// `store_histories`), even if this node has nothing else to send them.
+    /// The first exchange happens right after startup, so these nodes immediately learn this store's new history (see
+    /// `safety::store_histories`), even if this node has nothing else to send them.
     pub(super) fn exchange_time(&mut self) {
         let monotonic_ms = self.now().monotonic_ms;
         if !self.clocks.compared.is_send_due(monotonic_ms) {

@@ -1,4 +1,4 @@
-//! Tells replicas what the store and the machines have done for them.
+//! Reports the results of store operations and machine jobs to the replicas.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::store::{Completion, StoreError};
 use crate::types::{Incarnation, LogPosition};
 
 impl EventLoop {
-    /// A write, or the creation of a peer, is durable.
+    /// Handles a write, or the creation of a peer, that has become durable.
     pub(super) fn store_completed(&mut self, completion: Completion) {
         match completion {
             Completion::Written(incarnation, token) => {
@@ -32,7 +32,7 @@ impl EventLoop {
         }
     }
 
-    /// The store has read entries for a replica.
+    /// Handles entries that the store has read for a replica.
     pub(super) fn entries_read(
         &mut self,
         incarnation: Incarnation,
@@ -51,7 +51,7 @@ impl EventLoop {
         }
     }
 
-    /// A peer's machine has done a job.
+    /// Handles an event from a peer's machine.
     pub(super) fn handle_machine_event(&mut self, incarnation: Incarnation, event: MachineEvent) {
         let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none()) else { return };
         if !matches!(event, MachineEvent::Applied(_)) {
@@ -82,7 +82,7 @@ impl EventLoop {
             MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings } => {
                 (peer.missing_component, peer.lost_state, peer.lacks_space) = (None, None, None);
                 peer.base_component = component;
-                // From now on the host orders query machines itself.
+                // From now on the host requests query machines itself.
                 peer.first_query_machine = None;
                 peer.used_components.insert(component);
                 peer.replica.restored(&meta, size_bytes, chain, sessions, access, level);
@@ -119,7 +119,7 @@ impl EventLoop {
         }
     }
 
-    /// The state of a peer's service is missing or damaged here. The leader sends it anew.
+    /// Handles a service state that is missing or damaged on this node. The leader will send it again.
     fn state_lost(&mut self, incarnation: Incarnation, reason: String) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         peer.replica.state_lost();
@@ -132,7 +132,7 @@ impl EventLoop {
         self.startup_progress.done(incarnation, Instant::now());
     }
 
-    /// Stops a peer for good after a failure. The node's other peers go on.
+    /// Stops a peer permanently after a failure. The node's other peers keep running.
     pub(super) fn stop_peer(&mut self, incarnation: Incarnation, reason: &str) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         tracing::error!(peer = %peer.record.peer, reason, "the peer has stopped");
@@ -147,8 +147,8 @@ impl EventLoop {
         self.fail_clients(incarnation, &RequestError::PeerStopped { reason: reason.to_owned() });
     }
 
-    /// Deletes a peer's older snapshots once a newer one is durable as its own and the machine has reached it. Until
-    /// then the machine may have to be restored from one of them.
+    /// Deletes a peer's older snapshots once the log durably refers to a newer one and the machine has reached it.
+    /// Until then, the machine might have to be restored from an older one.
     fn delete_old_snapshots(&mut self, incarnation: Incarnation) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         let (durable, replica) = (peer.durable_write, &peer.replica);
@@ -167,7 +167,7 @@ impl EventLoop {
     }
 }
 
-/// Notes what of an applied entry matters beside its answer.
+/// Records the effects of an applied entry other than its reply: upgrades, changed settings and faults.
 fn note_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &Applied, recent: &Recent) {
     let (name, index) = (peer.record.peer.name(), position.index);
     let fault = match outcome {
@@ -182,7 +182,7 @@ fn note_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &Appli
             return;
         }
         Outcome::Written(Err(CommandError::Fault(fault))) | Outcome::Orphaned { fault, .. } => fault,
-        // A repeated command has the answer of an earlier entry.
+        // A retried command carries the reply of an earlier entry.
         Outcome::Answered { index: first, reply: Err(CommandError::Fault(fault)), .. } if *first == index => fault,
         _ => return,
     };

@@ -1,8 +1,8 @@
-//! Gets components that are missing on this node from other nodes.
+//! Fetches missing components from other nodes.
 //!
-//! A machine may lack the component of its state (`machine_lacks_component`), the replica that of an upgrade in its log
-//! (`EventLoop::carry_out_effects`), and a received snapshot that of its content (`receive_snapshot`). The coordinator
-//! asks the other nodes; its answer is an [`UpgradeEvent`].
+//! Three things can need a missing component: a machine's state (`machine_lacks_component`), an upgrade in a replica's
+//! log (`EventLoop::carry_out_effects`), and a received snapshot (`receive_snapshot`). The coordinator asks the other
+//! nodes, and reports the result as an [`UpgradeEvent`].
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::node::messages::event::UpgradeEvent;
 use crate::node::messages::wire::PeerFrame;
 use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
 
-/// How long to wait before asking all nodes again for a component that none could give.
+/// Delay before asking all nodes again for a component that none could provide.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl EventLoop {
-    /// A peer's machine cannot be made, because the file of its component is missing here or damaged.
+    /// Handles a machine that cannot be built because its component's file is missing or damaged.
     pub(super) fn machine_lacks_component(&mut self, incarnation: Incarnation, missing: MissingComponent) {
         let Some(peer) = self.running_peer(incarnation) else { return };
         let component = missing.component;
@@ -27,8 +27,8 @@ impl EventLoop {
         self.fetch_component(incarnation, component, if is_first { Duration::ZERO } else { RETRY_AFTER });
     }
 
-    /// No other node could give a component. Tells the replica, which may get a snapshot of a later state instead, and
-    /// asks again if the peer still needs the component.
+    /// Handles a component that no other node could provide. Notifies the replica, which might get a later snapshot
+    /// instead, and retries if the peer still needs the component.
     pub(super) fn component_not_found(&mut self, incarnation: Incarnation, component: Digest) {
         let Some(peer) = self.running_peer(incarnation) else { return };
         let is_missing = peer.is_missing(component);
@@ -45,7 +45,7 @@ impl EventLoop {
         self.fetch_component(incarnation, component, RETRY_AFTER);
     }
 
-    /// Gets a component that a peer waits for. An event reports the result.
+    /// Fetches a component for a peer in the background. An event reports the result.
     pub(super) fn fetch_component(&self, incarnation: Incarnation, component: Digest, after: Duration) {
         let Some(peer) = self.peers.get(&incarnation) else { return };
         let (coordinator, genesis) = (self.parts.coordinator.clone(), peer.genesis_with(component));
@@ -60,7 +60,7 @@ impl EventLoop {
         });
     }
 
-    /// A snapshot has arrived. Its message waits until the snapshot's component is here.
+    /// Handles a received snapshot. Its message is held back until the snapshot's component is available.
     pub(super) fn receive_snapshot(&self, from: NodeAddr, frame: PeerFrame, position: LogPosition) {
         let incarnation = frame.message.envelope.to;
         let Some(peer) = self.peers.get(&incarnation) else { return };

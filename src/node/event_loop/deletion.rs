@@ -9,7 +9,7 @@ use crate::raft::Configuration;
 use crate::types::PeerId;
 
 impl EventLoop {
-    /// All peers of a cluster as its leader knows them or, if the deletion is forced, as the named peer does.
+    /// Lists all peers of a cluster according to its leader or, for a forced deletion, according to the named peer.
     pub(super) fn plan_deletion(&mut self, name: &str, is_forced: bool) -> Result<ClusterSpec, RequestError> {
         let (this, peer) = if is_forced { self.peer_named(name)? } else { self.leader_named(name)? };
         let raft = peer.replica.raft();

@@ -1,4 +1,4 @@
-//! Refuses writes while disks are full. `node::disk_space` has the rules.
+//! Refuses writes while disks are full. `safety::disk_space` defines the rules.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use crate::node::telemetry::recent::Severity;
 use crate::node::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
 
-/// How long a machine that has found no room waits before it looks again.
+/// Delay before a machine that ran out of disk space tries to start again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl EventLoop {
-    /// The nodes whose full disks keep this leader from taking writes. None for a follower, since it sends clients to
-    /// the leader, which knows better.
+    /// Returns the nodes whose full disks prevent this leader from accepting writes. Returns `None` for a follower,
+    /// which redirects clients to the leader and leaves the decision to it.
     pub(super) fn nodes_blocking_writes(&self, name: &str) -> Option<Vec<NodeAddr>> {
         self.nodes_blocking_writes_of(*self.by_name.get(name)?)
     }
 
-    /// The same for a peer that is given by its replica ID.
+    /// Like [`Self::nodes_blocking_writes`], but looks the peer up by incarnation.
     pub(super) fn nodes_blocking_writes_of(&self, peer: Incarnation) -> Option<Vec<NodeAddr>> {
         let replica = self.peers.get(&peer).map(|peer| &peer.replica).filter(|replica| replica.raft().is_leader())?;
         if replica.is_stalled() {
@@ -26,7 +26,8 @@ impl EventLoop {
         if self.full_disks.is_empty() { None } else { self.full_disks.blocking_writes(replica.raft().configuration()) }
     }
 
-    /// Notes the commits and migrations that have found the disk full halfway. They wait, and report nothing until they end.
+    /// Detects commits and migrations that ran out of disk space partway. They block, and send no event until they
+    /// finish.
     pub(super) fn note_waiting_states(&mut self) {
         let snapshots = self.parts.store.snapshots();
         for incarnation in &self.quiescence.active {
@@ -38,7 +39,7 @@ impl EventLoop {
         }
     }
 
-    /// A peer's machine cannot start on a full disk. It tries again until there is room.
+    /// Handles a machine that cannot start because the disk is full. It retries until there is space.
     pub(super) fn machine_lacks_space(&mut self, incarnation: Incarnation, reason: String) {
         let Some(peer) = self.running_peer(incarnation) else { return };
         if peer.lacks_space.is_none() {
@@ -52,7 +53,7 @@ impl EventLoop {
         });
     }
 
-    /// This node's disk has become full, or has free space again.
+    /// Handles this node's disk becoming full, or having free space again.
     pub(super) fn disk_full_changed(&mut self, is_full: bool) {
         if is_full {
             tracing::error!(node = %self.parts.node, "the disk is full: writes are refused until there is room");

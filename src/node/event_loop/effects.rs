@@ -1,4 +1,4 @@
-//! Carries out what replicas want: writes, messages, jobs for their machines, and answers to clients.
+//! Carries out the effects of replicas: log writes, messages, machine jobs and replies to clients.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::raft::{Envelope, LogRead, Message, Write};
 use crate::replica::{Effects, PeerMessage};
 use crate::types::Incarnation;
 
-/// How long a leader may wait before it sends entries to the followers that its quorum does not need. Several batches
-/// fit into this time even where many clusters are busy, and it is short compared to any timeout.
+/// How long a leader may defer sending entries to followers that its quorum does not need. This is long enough to
+/// combine several batches even when many clusters are busy, and short compared to any timeout.
 const DEFER_FOR: Duration = Duration::from_millis(50);
 
 impl EventLoop {
@@ -101,12 +101,12 @@ impl EventLoop {
         let (store, events) = (self.parts.store.clone(), self.parts.events.clone());
         tokio::task::spawn_blocking(move || {
             let entries = store.read(incarnation, &read);
-            // An event loop that takes no more events has ended.
+            // Sending only fails if the event loop has ended.
             let _ = events.blocking_send(Event::LogRead { incarnation, read, entries });
         });
     }
 
-    /// Has a leader send its entries to the deferred followers soon.
+    /// Schedules sending a leader's entries to its deferred followers.
     fn send_deferred_soon(&mut self, incarnation: Incarnation) {
         let is_first = self.leaders_with_deferred.is_empty();
         self.leaders_with_deferred.insert(incarnation);
@@ -114,7 +114,7 @@ impl EventLoop {
             let events = self.parts.events.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(DEFER_FOR).await;
-                // An event loop that takes no more events has ended.
+                // Sending only fails if the event loop has ended.
                 let _ = events.send(Event::SendDeferred).await;
             });
         }
@@ -129,7 +129,7 @@ impl EventLoop {
     }
 }
 
-/// Notes when a leader proposes entries, and counts how long it took to commit them.
+/// Measures the time from a leader's proposal of entries to their commit.
 fn time_commits(peer: &mut HostedPeer, write: Option<&Write>, now_us: u64, latencies: &Latencies) {
     let raft = peer.replica.raft();
     if !raft.is_leader() {

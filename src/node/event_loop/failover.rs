@@ -1,9 +1,9 @@
-//! Elections after the end of a leader's process.
+//! Fast failover when a leader's process exits.
 //!
-//! The host of a killed process says at once that it is gone (`transport::ProcessWatch`). The followers on this node
-//! then forget the leaders there, so that they vote, and run for election after a short time instead of an election
-//! timeout. The error that tells this may be wrong: elections are safe at any time, and one succeeds only if a majority
-//! has forgotten the leader.
+//! When a process is killed, its host reports that immediately (`transport::ProcessWatch`). Followers on this node then
+//! forget the leaders on that node, which frees them to vote, and campaign after a short delay instead of an election
+//! timeout. A false report is harmless: elections are safe at any time, and one only succeeds if a majority has
+//! forgotten the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::Event;
 use crate::types::{Incarnation, NodeAddr};
 
-/// The other nodes notice the end within this time: a candidate that is earlier gets no votes.
+/// Time for all other nodes to notice the exit. A candidate that campaigns earlier gets no votes.
 const NOTICED_EVERYWHERE: Duration = Duration::from_millis(40);
 
-/// The voters of a cluster run one after the other, so that they do not split the votes. An election takes less.
+/// Voters campaign in turns of this length, to avoid split votes. An election takes less than one turn.
 const TURN: Duration = Duration::from_millis(150);
 
 impl EventLoop {

@@ -1,7 +1,7 @@
 //! Creates and removes the peers of this node.
 //!
 //! A new peer is first reserved (`reserve_peers`), then its files are created (`start_peers`), and once they are
-//! durable it is hosted (`peer_created`). At the start of the node all peers in its store are hosted at once.
+//! durable it is hosted (`peer_created`). At startup, the node hosts all peers in its store directly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl EventLoop {
         restored: PersistentState,
         base_component: Digest,
     ) {
-        // Differs for each peer and each start of the node, since the IDs of reads must not repeat.
+        // The seed differs for each peer and each run of the node, since read IDs must not repeat.
         let seed = self.parts.seed ^ incarnation.0;
         let snapshot = restored.snapshot.clone();
         let settings = record.genesis.settings;
@@ -55,7 +55,7 @@ impl EventLoop {
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
         let name = record.peer.name().to_owned();
         if replica.is_rolled_back() {
-            // The new peer that replaces it may have the name already.
+            // Its replacement might already own the name.
             self.by_name.entry(name).or_insert(incarnation);
         } else {
             self.by_name.insert(name, incarnation);
@@ -87,7 +87,7 @@ impl EventLoop {
             usage,
         };
         if self.parts.store_histories.was_alone(incarnation) && peer.other_nodes(&self.parts.node).next().is_none() {
-            // It may have led before this start.
+            // It might have been leader before the restart.
             peer.replica.doubt_configuration(self.leader_wait_ticks(), true);
         }
         self.peers.insert(incarnation, peer);
@@ -95,7 +95,7 @@ impl EventLoop {
         self.touched.insert(incarnation);
     }
 
-    /// Reserves the names of peers that are to be created here, or returns why some cannot be.
+    /// Reserves the names of the peers to be created on this node. Returns the peers that cannot be created, and why.
     pub(super) fn reserve_peers(&mut self, spec: ClusterSpec) -> Vec<PeerFailure> {
         let now = self.now();
         self.remove_superseded_peers(&spec);
@@ -117,7 +117,7 @@ impl EventLoop {
         failures
     }
 
-    /// Creates the files of peers that were reserved. The reply comes when they are durable.
+    /// Creates the files of reserved peers, and replies once they are durable.
     pub(super) fn start_peers(&mut self, id: Incarnation, reply: oneshot::Sender<Result<(), String>>) {
         let Some(spec) = self.reservations.take(id) else {
             let _ = reply.send(Err("it was not prepared here, or too long ago".to_owned()));
@@ -131,7 +131,7 @@ impl EventLoop {
         self.starting.push(StartingPeers { spec, missing, reply });
     }
 
-    /// The files of a new peer are durable: hosts it.
+    /// Hosts a new peer whose files have become durable.
     pub(super) fn peer_created(&mut self, incarnation: Incarnation) {
         // None if the peer was discarded meanwhile.
         let mut starting = self.starting.iter_mut();
@@ -149,7 +149,7 @@ impl EventLoop {
         }
     }
 
-    /// Whether a new cluster has its feature level, or is gone.
+    /// Returns whether a new cluster has reached its feature level, or no longer exists.
     pub(super) fn reach_common_level(&mut self, incarnation: Incarnation) -> bool {
         let now = self.now_of(incarnation);
         let Some(peer) = self.running_peer(incarnation) else { return true };
@@ -183,7 +183,7 @@ impl EventLoop {
         self.fail_clients(incarnation, &error);
     }
 
-    /// Runs at once and not in the background: a cluster that is prepared after this must find its component.
+    /// Runs synchronously, so that it cannot delete the component of a cluster that is prepared afterwards.
     pub(super) fn delete_unused_components(&self) {
         let hosted = self.peers.values().flat_map(HostedPeer::components);
         let starting = self.starting.iter().map(|starting| starting.spec.component);
@@ -200,14 +200,14 @@ impl EventLoop {
         self.peers.contains_key(&incarnation) || is_starting() || self.reservations.contains_any(&peer)
     }
 
-    /// Whether a peer has this name and keeps it. A peer whose files were rolled back shares its name with the new peer
-    /// that replaces it.
+    /// Whether a name is unavailable to new peers. A peer whose files were rolled back shares its name with its
+    /// replacement.
     fn is_name_taken(&self, name: &str) -> bool {
         let is_replaceable = |peer| self.peers.get(peer).is_some_and(|peer| peer.replica.is_rolled_back());
         self.by_name.get(name).is_some_and(|peer| !is_replaceable(peer))
     }
 
-    /// Why a new peer cannot have this name, which is taken.
+    /// Explains why a new peer cannot have a name that is taken.
     fn describe_namesake(&self, name: &str) -> String {
         let namesake = self.by_name.get(name).and_then(|peer| self.peers.get(peer));
         let excluded = namesake.filter(|peer| peer.replica.raft().is_excluded()).and_then(HostedPeer::limitation);
@@ -215,7 +215,7 @@ impl EventLoop {
         format!("a peer named '{name}' is already present on this node{excluded}")
     }
 
-    /// Takes a peer's name away. If the peer was to replace another one that is still here, that gets the name back.
+    /// Releases a peer's name. If the peer was meant to replace one that is still here, that one gets the name back.
     fn release_name(&mut self, name: &str, incarnation: Incarnation) {
         if self.by_name.get(name) != Some(&incarnation) {
             return;

@@ -1,7 +1,7 @@
-//! Leader transfers that a client has asked for.
+//! Leadership transfers requested by clients.
 //!
-//! The leader's replica makes the transfer (`raft::transfer`). The client waits in the peer's `leader_transfer` until
-//! the result is known.
+//! The leader's replica performs the transfer (`raft::transfer`). The client waits in the peer's `leader_transfer`
+//! until the result is known.
 
 use tokio::sync::oneshot;
 
@@ -12,7 +12,7 @@ use crate::raft::TransferError;
 use crate::replica::Replica;
 use crate::types::{Incarnation, NodeAddr, PeerId};
 
-/// The voters on other nodes: first those that have a machine, and of these first those with most of the leader's log.
+/// Returns the voters on other nodes, best first: those with a running machine, and among them the most up to date.
 pub(super) fn transfer_candidates(replica: &Replica, this_node: &NodeAddr) -> Vec<Incarnation> {
     let raft = replica.raft();
     let voters = &raft.configuration().voters;
@@ -23,8 +23,8 @@ pub(super) fn transfer_candidates(replica: &Replica, this_node: &NodeAddr) -> Ve
 }
 
 impl EventLoop {
-    /// Transfers leadership to a voter, by default to the one with most of the log. The reply comes when the new leader
-    /// is known, or when the transfer has failed.
+    /// Transfers leadership to a voter, by default the most up-to-date one. Replies once the new leader is known or the
+    /// transfer has failed.
     pub(super) fn transfer_leadership(
         &mut self,
         name: &str,
@@ -47,7 +47,7 @@ impl EventLoop {
         }
     }
 
-    /// Returns the leader, and the peer that is to lead. The error is the reply, if it is known already.
+    /// Returns the leader and the target of the transfer. If the reply is already known, returns it as the error.
     fn begin_leader_transfer(
         &mut self,
         name: &str,

@@ -1,7 +1,7 @@
-//! Live queries: the way from a client to the peer's machine, and back.
+//! Routes live queries from clients to a peer's machine, and their results back.
 //!
-//! The host of the machine answers them (`workers::live_queries`). Each has a task here that passes the answers on, and
-//! tells the host when the client has gone.
+//! The machine's host evaluates them (`workers::service::live_queries`). Each live query has a task here that forwards
+//! the results, and notifies the host when the client disconnects.
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
@@ -13,7 +13,7 @@ use crate::node::workers::service::live_queries::{LiveJob, LiveQuery, LiveQueryI
 use crate::types::Index;
 
 impl EventLoop {
-    /// Begins a live query. `known` is the answer that the client has.
+    /// Starts a live query. `known` is the result that the client already has.
     pub(super) fn watch_live(
         &mut self,
         name: &str,
@@ -23,7 +23,7 @@ impl EventLoop {
         updates: mpsc::Sender<LiveUpdate>,
     ) {
         let id = LiveQueryId(self.next_ticket);
-        // Without the peer, the channel ends, and the client learns more when it asks again.
+        // If there is no such peer, the channel closes. The client gets the actual error when it retries.
         let Ok((incarnation, peer)) = self.peer_named(name) else { return };
         if peer.stopped.is_some() {
             return;
@@ -49,7 +49,7 @@ impl EventLoop {
         });
     }
 
-    /// Ends the live queries of peers that may miss what others know. Their clients then go on at another peer.
+    /// Ends the live queries of peers that might be stale. Their clients then fail over to another peer.
     pub(super) fn tick_live_queries(&mut self) {
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation) else { continue };
@@ -61,8 +61,8 @@ impl EventLoop {
     }
 }
 
-/// Passes on each answer that differs from the one before, until the client has gone or the query has ended. A client
-/// that is slow gets the latest one only.
+/// Forwards each result that differs from the previous one, until the client disconnects or the query ends. A slow
+/// client only gets the latest result.
 async fn forward(
     mut answers: watch::Receiver<Option<LiveUpdate>>,
     mut shown: watch::Receiver<Index>,
@@ -111,7 +111,7 @@ mod tests {
         let task = tokio::spawn(forward(answers, shown, Some(Bytes::from_static(b"a")), updates));
         latest.send_replace(answer(5, "b"));
         tokio::task::yield_now().await;
-        // The entry is undone, and the next one is shown.
+        // The entry is rolled back, and the next one becomes visible.
         latest.send_replace(None);
         show.send_replace(Index(5));
         tokio::task::yield_now().await;

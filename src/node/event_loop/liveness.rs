@@ -1,6 +1,6 @@
-//! Which peers of this node are quiescent, and which other nodes must be alive for that.
+//! Tracks which of this node's peers are quiescent, and the liveness of the nodes that they depend on.
 //!
-//! `event_loop::quiescence` says what follows from it.
+//! `event_loop::quiescence` acts on this state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,35 +8,35 @@ use crate::node::event_loop::wakes::Wakes;
 use crate::node::timing::ELECTION_TICKS;
 use crate::types::{Incarnation, NodeAddr};
 
-/// Ticks between two frames that only say that this node is alive: half an election timeout.
+/// Ticks between two liveness frames: half an election timeout.
 pub(in crate::node) const ALIVE_TICKS: u32 = ELECTION_TICKS / 2;
 
-/// Ticks without a frame after which a node counts as lost. Two frames may be late.
+/// Ticks without a frame after which a node counts as lost. This tolerates two late frames.
 pub(in crate::node) const LOST_TICKS: u32 = 3 * ALIVE_TICKS;
 
 /// The quiescent peers of this node, and the nodes that they depend on.
 pub(in crate::node) struct Quiescence {
     /// The peers that need ticks: all that are not quiescent.
     pub(in crate::node) active: BTreeSet<Incarnation>,
-    /// Since when each other peer is quiescent, in milliseconds.
+    /// The time at which each quiescent peer became quiescent, in milliseconds.
     pub(in crate::node) quiescent: BTreeMap<Incarnation, u64>,
-    /// When some of these must wake.
+    /// The scheduled wake-ups of quiescent peers.
     pub(in crate::node) wakes: Wakes,
     /// The nodes that share a cluster with a quiescent peer.
     pub(in crate::node) nodes: BTreeMap<NodeAddr, NodeLiveness>,
     /// Identifies this process to the other nodes.
     pub(in crate::node) process: u64,
-    /// How long a peer is quiescent before its machine is dropped from memory; none for never.
+    /// How long a peer stays quiescent before its machine is unloaded; `None` for never.
     pub(in crate::node) drop_after_ms: Option<u64>,
     pub(in crate::node) ticks: u32,
 }
 
-/// What is known of another node.
+/// The liveness of another node.
 #[derive(Default)]
 pub(in crate::node) struct NodeLiveness {
     silent_ticks: u32,
     is_lost: bool,
-    /// Identifies its process, once that has said so.
+    /// Identifies the node's process, once it has announced itself.
     pub(in crate::node) process: Option<u64>,
 }
 
@@ -46,7 +46,7 @@ impl Quiescence {
         Self { active, quiescent, wakes: Wakes::default(), nodes, process, drop_after_ms, ticks: 0 }
     }
 
-    /// Adds a peer, which is active.
+    /// Adds a peer as active.
     pub(in crate::node) fn add(&mut self, incarnation: Incarnation) {
         self.active.insert(incarnation);
     }
@@ -57,14 +57,14 @@ impl Quiescence {
         self.wakes.set(incarnation, None);
     }
 
-    /// A node has sent something.
+    /// Records that a node has sent a frame.
     pub(in crate::node) fn heard_from(&mut self, node: &NodeAddr) {
         if let Some(liveness) = self.nodes.get_mut(node) {
             (liveness.silent_ticks, liveness.is_lost) = (0, false);
         }
     }
 
-    /// Whether a node is alive, as far as known.
+    /// Whether a node is presumed alive.
     pub(in crate::node) fn is_alive(&self, node: &NodeAddr) -> bool {
         self.nodes.get(node).is_none_or(|liveness| !liveness.is_lost)
     }
@@ -74,7 +74,7 @@ impl Quiescence {
         self.nodes.get(node).map(|liveness| liveness.silent_ticks)
     }
 
-    /// Counts a tick. Returns the nodes that are lost since this one.
+    /// Counts a tick. Returns the nodes that became lost with it.
     pub(in crate::node) fn tick(&mut self) -> Vec<NodeAddr> {
         self.ticks = self.ticks.wrapping_add(1);
         let mut lost = Vec::new();

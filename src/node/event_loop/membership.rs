@@ -1,7 +1,7 @@
 //! Membership changes on the leader's node: the plan, the first entry, and the reply at the end.
 //!
-//! `coordinator::members` drives a change, and `peer::membership` has the rules. After its first entry the change goes
-//! on by itself, also under another leader.
+//! `coordinator::members` drives a change, and `peer::membership` defines the rules. After its first entry, the change
+//! completes on its own, even under another leader.
 
 use tokio::sync::oneshot;
 
@@ -25,15 +25,15 @@ impl EventLoop {
         change: &ChangeMembers,
     ) -> Result<MembershipPlan, RequestError> {
         let (leader, peer) = self.leader_named(name)?;
-        // An idle leader would not notice that the files of a peer are gone.
+        // A quiescent leader would not notice that a peer has lost its files.
         peer.replica.wake();
         let plan = peer.plan_membership(leader, change).map_err(RequestError::NotChanged);
         self.touched.insert(leader);
         plan
     }
 
-    /// Proposes the first entry of a change, if the leader and the members are still those of the plan. The reply comes
-    /// at the end of the change.
+    /// Proposes the first entry of a change, if the leader and the members still match the plan. Replies when the
+    /// change is complete.
     pub(super) fn change_membership(
         &mut self,
         change: MembershipChange,
@@ -53,7 +53,7 @@ impl EventLoop {
             (Ok(first_step), Some(peer)) => {
                 let deadline_ms = now.monotonic_ms.saturating_add(timeout_ms);
                 let waiting = WaitingChange { first_step, target, deadline_ms, reply };
-                // This change may have withdrawn another one, whose client still waits.
+                // This change might have superseded another one whose client is still waiting.
                 if let Some(withdrawn) = peer.membership_change.waiting.replace(waiting) {
                     let overtaken = ChangeRefusal::Overtaken { now: peer.membership().peers };
                     let _ = withdrawn.reply.send(Err(RequestError::NotChanged(overtaken)));
@@ -74,7 +74,7 @@ impl EventLoop {
         }
     }
 
-    /// Replies to the clients whose timeout has passed. Their changes go on.
+    /// Replies to the clients whose timeout has passed. Their changes continue.
     pub(super) fn expire_membership_changes(&mut self, now_ms: u64) {
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation) else { continue };

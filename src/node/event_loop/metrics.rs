@@ -1,4 +1,4 @@
-//! What monitoring is told.
+//! Collects the node's metrics.
 
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
@@ -6,7 +6,7 @@ use crate::node::telemetry::metrics::NodeMetrics;
 use crate::types::Incarnation;
 
 impl EventLoop {
-    /// Takes no longer than a few requests, also with a thousand clusters: it copies numbers and makes no text of them.
+    /// Only copies numbers and formats nothing, so it costs as little as a few requests, even with a thousand clusters.
     pub(super) fn metrics(&self) -> NodeMetrics {
         let peers = self.by_name.values().filter_map(|incarnation| Some((incarnation, self.peers.get(incarnation)?)));
         let of_peer = |(incarnation, peer): (&Incarnation, &HostedPeer)| {

@@ -1,23 +1,24 @@
 //! The event loop: one task that owns all replicas of the node.
 //!
-//! It works in rounds ([`EventLoop::run`]). A round takes the events that have arrived, passes them to the replicas,
-//! and carries out what the replicas then want (`effects`): messages leave at once, while writes for the store and jobs
-//! for the wasm workers are collected and given to them at the end of the round, so one sync and one wake-up serve
-//! many. Batches thus form under load, without delaying a single request. Between rounds it may poll for a moment
-//! instead of sleeping (`busy_poll`).
+//! It works in rounds ([`EventLoop::run`]). Each round passes the pending events to the replicas and carries out the
+//! resulting effects (`effects`). Messages are sent immediately. Store writes and worker jobs are collected and handed
+//! over at the end of the round, so that many share one fsync and one wake-up. Batches therefore form under load,
+//! without delaying a single request. Between rounds the loop can poll briefly instead of sleeping (`busy_poll`).
 //!
-//! The event loop never waits for the disk, a component or the network. They have threads, tasks and queues of their
-//! own, and report with an [`Event`].
+//! The event loop never waits for the disk, a component or the network. These have their own threads, tasks and queues,
+//! and report back with an [`Event`].
 //!
-//! `state` has the state. The other files add methods to it:
+//! `state` defines the state. Most other files add methods to it:
 //!
-//! - clients: `requests`, `sessions`, `live_queries`, `status`, `metrics`
-//! - replicas: `effects` carries out what they want, `completions` tells them what was done, `peer_messages` brings
+//! - clients: `requests`, `sessions`, `live_queries`, `abandoned_queries`, `status`, `metrics`
+//! - replicas: `effects` carries out their effects, `completions` reports the results, `peer_messages` delivers
 //!   messages
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
 //!   `backup`
 //! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `store_histories`, `shutdown`
+//!
+//! `busy_poll`, `liveness`, `reservations` and `wakes` are self-contained data structures that the loop uses.
 
 pub(super) mod abandoned_queries;
 mod backup;
@@ -66,10 +67,10 @@ use crate::protocol::RequestError;
 use crate::replica::{Job, Now, Wanted};
 use crate::store::StoreError;
 
-/// How long a node that stops waits for its wasm workers.
+/// How long a stopping node waits for its workers.
 const WORKERS_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most events of one round.
+/// Maximum number of events per round.
 const MAX_EVENTS_PER_ROUND: usize = 512;
 
 /// Why the event loop has ended.
@@ -85,7 +86,7 @@ impl EventLoop {
     /// Runs until the node is told to stop, or the disk fails.
     pub(super) async fn run(mut self, mut events: mpsc::Receiver<Event>) -> Ended {
         let mut ticks = tokio::time::interval(self.parts.tick);
-        // After a stall, one tick stands for all that were missed: the other nodes had no more time either.
+        // After a stall, deliver a single tick for all missed ones: the other nodes had no chance to be heard either.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut round = Vec::with_capacity(MAX_EVENTS_PER_ROUND);
         let mut busy_poll = self.parts.busy_poll.then(|| BusyPoll::new(Instant::now()));
@@ -104,8 +105,8 @@ impl EventLoop {
             }
             for incarnation in std::mem::take(&mut self.touched) {
                 while self.carry_out_effects(incarnation) {}
-                // Changes and transfers are rare: checking for them after each message would cost as much as some
-                // messages.
+                // Changes and transfers are rare, and checking for them costs as much as handling some messages, so
+                // only check on ticks.
                 if is_tick {
                     self.finish_membership_change(incarnation);
                     self.finish_leader_transfer(incarnation);
@@ -115,7 +116,7 @@ impl EventLoop {
             }
             let requests = self.requests_of_round();
             if !self.writes.is_empty() {
-                // The messages before are still queued in this thread, so the disk starts no later than the network.
+                // This round's messages are still queued on this thread, so the disk starts no later than the network.
                 self.parts.store.write_all(self.writes.drain(..));
             }
             if !self.jobs.is_empty() {
@@ -128,13 +129,13 @@ impl EventLoop {
                 busy_poll.wait(requests, || !events.is_empty()).await;
             }
         };
-        // From here on, senders of events must not wait.
+        // From here on, senders of events must not block.
         events.close();
         self.close().await;
         ended
     }
 
-    /// How many entries this round has for the store, and queries for the wasm workers.
+    /// Counts this round's entries for the store and queries for the workers.
     fn requests_of_round(&self) -> usize {
         let entries = self.writes.iter().map(|(_, write)| write.entries.len());
         let queries = self.jobs.iter().map(|(_, job)| match job {

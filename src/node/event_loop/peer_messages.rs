@@ -1,4 +1,4 @@
-//! Brings the messages of other nodes' peers to the replicas here, if their sender may send them.
+//! Delivers messages from other nodes' peers to local replicas, after checking that the sender is authorized.
 
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::PeerFrame;
@@ -8,7 +8,7 @@ use crate::raft::Envelope;
 use crate::types::{ClusterId, NodeAddr};
 
 impl EventLoop {
-    /// Passes a message to its replica. One that announces a snapshot first waits for the snapshot's component.
+    /// Passes a message to its replica. A message that announces a snapshot first waits for the snapshot's component.
     pub(super) fn handle_peer_message(&mut self, from: NodeAddr, frame: PeerFrame) {
         self.quiescence.heard_from(&from);
         match frame.snapshot() {
@@ -43,8 +43,8 @@ impl EventLoop {
         }
     }
 
-    /// The peer that a message is for, if that is of the message's cluster and accepts its sender from this node. The
-    /// peer's status counts refusals.
+    /// Returns the recipient of a message, if it belongs to the message's cluster and accepts the sender from that
+    /// node. Refusals are counted in the peer's status.
     pub(super) fn receiver_of(
         &mut self,
         from: &NodeAddr,

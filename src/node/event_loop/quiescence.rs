@@ -1,17 +1,17 @@
-//! Clusters that nobody uses: which peers are quiescent, and which other nodes must be alive for that.
+//! Idle clusters: puts peers to sleep, wakes them, and monitors the nodes that they depend on.
 //!
-//! A quiescent replica gets no ticks and does not notice when its leader dies (`raft::quiesce`). So the nodes that
-//! share a quiescent cluster tell each other that they are alive: one small frame now and then for each pair of nodes,
-//! however many clusters are quiescent. If a node is silent for one and a half election timeouts, or its process was
-//! restarted, the leaders on it may be gone. Their followers here then wake, and run for election after a random time,
-//! as they would without heartbeats.
+//! A quiescent replica gets no ticks and does not notice when its leader dies (`raft::quiesce`). Nodes that share a
+//! quiescent cluster therefore exchange liveness frames: one small periodic frame per pair of nodes, regardless of the
+//! number of clusters. If a node is silent for one and a half election timeouts, or its process has restarted, its
+//! leaders might be gone. Their followers on this node then wake up and campaign after a random delay, as they would
+//! after missing heartbeats.
 //!
-//! This does not detect a leader that has stopped while its node goes on. The next request to any peer wakes the
-//! followers, and they then miss the leader's heartbeats.
+//! This does not detect a leader that has stopped while its node keeps running. In that case the next request to any
+//! peer wakes the followers, which then notice the missing heartbeats.
 //!
-//! If something of a backend is due at a time, the cluster's leader wakes shortly before (`Replica::wakes_at_ms`).
+//! If a component has a deadline, the cluster's leader wakes shortly before it (`Replica::wakes_at_ms`).
 //!
-//! The machine of a peer that is quiescent for long is dropped from memory, and made again when it is needed.
+//! When a peer has been quiescent for a long time, its machine is unloaded, and restored on demand.
 
 use std::collections::BTreeSet;
 
@@ -24,18 +24,18 @@ use crate::node::timing::{ELECTION_TICKS, to_ms};
 use crate::node::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
 
-/// Ticks between two searches for idle machines, and for nodes that share no quiescent cluster any more.
+/// Ticks between scans for idle machines, and for nodes that no longer share a quiescent cluster.
 const CLEANUP_TICKS: u32 = 2 * ELECTION_TICKS;
 
-/// Sent in place of the sender's process if it shares no cluster with the receiver, which counts on one: the files of the
-/// sender's peers are gone.
+/// Sent in place of the process ID when the receiver expects to share a cluster with the sender, but does not. It means
+/// that the sender has lost the files of its peers.
 const SHARES_NOTHING: u64 = 0;
 
-/// Machines that are dropped at a time. Some take a snapshot first, and these should not come all at once.
+/// Maximum number of machines unloaded per scan. Some take a snapshot first, and that work should be spread out.
 const MAX_DROPPED_AT_ONCE: usize = 64;
 
 impl EventLoop {
-    /// Notes whether a peer has become quiescent or active. Becoming quiescent is checked at ticks only.
+    /// Records whether a peer has become quiescent or active. The change to quiescent is only checked on ticks.
     pub(super) fn update_quiescence(&mut self, incarnation: Incarnation, is_tick: bool) {
         let was_quiescent = self.quiescence.quiescent.contains_key(&incarnation);
         if !is_tick && !was_quiescent {
@@ -64,7 +64,7 @@ impl EventLoop {
         self.note_wake(incarnation);
     }
 
-    /// Notes when a quiescent peer must wake, since something is due.
+    /// Schedules the wake-up of a quiescent peer for its next deadline.
     pub(super) fn note_wake(&mut self, incarnation: Incarnation) {
         if let Some(peer) =
             self.peers.get(&incarnation).filter(|_| self.quiescence.quiescent.contains_key(&incarnation))
@@ -73,7 +73,7 @@ impl EventLoop {
         }
     }
 
-    /// How long ago a member of a quiescent cluster was heard: its node speaks for it.
+    /// Returns the time since a node was last heard from. It stands in for its members of quiescent clusters.
     pub(super) fn silent_ms_of_node(&self, node: &NodeAddr) -> Option<u64> {
         if *node == self.parts.node {
             return Some(0);
@@ -82,7 +82,8 @@ impl EventLoop {
         Some(u64::from(silent_ticks).saturating_mul(to_ms(self.parts.tick)))
     }
 
-    /// The members of a cluster that has become active speak for themselves again, from when their nodes were heard.
+    /// Seeds the contact times of a cluster that has become active from the times at which its nodes were last heard
+    /// from.
     fn take_over_contacts(&mut self, incarnation: Incarnation) {
         let now_ms = self.now().monotonic_ms;
         let Some(raft) = self.peers.get(&incarnation).map(|peer| peer.replica.raft()) else { return };
@@ -96,7 +97,7 @@ impl EventLoop {
         }
     }
 
-    /// Looks for lost nodes, and tells the others that this one is alive.
+    /// Wakes the peers that are due, detects lost nodes, and sends liveness frames.
     pub(super) fn tick_quiescence(&mut self) {
         // Waking a peer early does no harm.
         let latest_ms = self.round_times.compared.wall_ms.max(self.round_times.lone.wall_ms);
@@ -121,7 +122,7 @@ impl EventLoop {
         }
     }
 
-    /// Another node says that it is alive.
+    /// Handles a liveness frame from another node.
     pub(super) fn node_alive(&mut self, from: &NodeAddr, process: u64, is_disk_full: bool) {
         let Some(liveness) = self.quiescence.nodes.get_mut(from) else {
             if process != SHARES_NOTHING && !self.shares_cluster(from) {
@@ -139,18 +140,19 @@ impl EventLoop {
             self.node_lost(from);
         }
         if process == SHARES_NOTHING && before != Some(SHARES_NOTHING) {
-            // Leaders here count on peers there. Their heartbeats will show them that these are gone.
+            // Local leaders expect peers on that node. Their heartbeats will reveal that those peers are gone.
             let this_node = self.parts.node.clone();
             self.wake_leaders(|peer| peer.other_nodes(&this_node).any(|other| other == from));
         }
     }
 
-    /// Whether a peer here has another member of its cluster on this node.
+    /// Whether any local peer's cluster has a member on `node`.
     fn shares_cluster(&self, node: &NodeAddr) -> bool {
         self.peers.values().any(|peer| peer.other_nodes(&self.parts.node).any(|other| other == node))
     }
 
-    /// Wakes the followers whose leader may have been on a lost node, and the leaders that may have lost their quorum.
+    /// Wakes the followers whose leader might have been on a lost node, and the leaders that might have lost their
+    /// quorum.
     fn node_lost(&mut self, node: &NodeAddr) {
         for incarnation in self.quiescence.quiescent.keys() {
             let Some(peer) = self.peers.get_mut(incarnation) else { continue };
@@ -187,7 +189,7 @@ impl EventLoop {
         self.quiescence.nodes.retain(|node, _| shared.contains(node));
     }
 
-    /// Drops the machines of peers that are quiescent for long.
+    /// Unloads the machines of peers that have been quiescent for a long time.
     fn drop_idle_machines(&mut self) {
         let Some(drop_after_ms) = self.quiescence.drop_after_ms else { return };
         let now_ms = self.now().monotonic_ms;

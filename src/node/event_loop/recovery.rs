@@ -1,10 +1,10 @@
 //! Keeps the former members of a recovered cluster away from it. `raft::recovery` explains why that is needed.
 //!
-//! After a majority was lost for good, an operator has made a peer of this node the only member of its cluster, under a
-//! new ID. If a lost peer comes back after all, it sends messages to the former ID. This node then tells it that the
-//! cluster was recovered without it. It takes part in nothing from then on, and is deleted like any peer that has left,
-//! unless it has commands that the recovered cluster lacks: these may be acknowledged writes, so it keeps its files
-//! until an operator has looked at them.
+//! After the permanent loss of a majority, an operator has made a peer on this node the only member of its cluster,
+//! under a new ID. If a lost peer comes back after all, it sends messages to the old ID, and this node replies that the
+//! cluster was recovered without it. The returning peer then stops participating, and is deleted like any peer that has
+//! left. The exception is a peer with commands that the recovered cluster lacks. These might be acknowledged writes, so
+//! it keeps its files until an operator has inspected them.
 
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::Event;
@@ -13,11 +13,11 @@ use crate::raft::{Entry, LogOutline, LogRead, LogReadPurpose, Payload};
 use crate::store::{Store, StoreError};
 use crate::types::{ClusterId, Incarnation, Index, NodeAddr, Term};
 
-/// Bytes of the log that are searched for commands at a time.
+/// Size of each log read while searching for commands, in bytes.
 const READ_BYTES: usize = 64 << 10;
 
 impl EventLoop {
-    /// Answers a message for a former peer of this node that has become a cluster of one. Returns whether it has.
+    /// Replies to a message that is addressed to the old ID of a recovered peer. Returns whether it was such a message.
     pub(super) fn tell_of_recovery(
         &mut self,
         node: &NodeAddr,
@@ -33,8 +33,8 @@ impl EventLoop {
         true
     }
 
-    /// The node of another member says that the cluster was recovered from that one's files. Peers that have joined the
-    /// recovered cluster, and have met the former member in their log, know better.
+    /// Handles another member's report that the cluster was recovered from that member's files. Peers that joined after
+    /// the recovery ignore it: they only know the former member from their log.
     pub(super) fn recovered_without(
         &mut self,
         this: Incarnation,
@@ -54,18 +54,17 @@ impl EventLoop {
         let Some(from) = missing else { return self.remove_former_member(this) };
         let (store, events, node) = (self.parts.store.clone(), self.parts.events.clone(), node.clone());
         tokio::task::spawn_blocking(move || {
-            // Otherwise the peer stays. It asks again, and so does its node after a restart.
+            // Otherwise the peer stays. It will ask again, also after a restart.
             if let Ok(false) = has_commands(&store, this, from, last) {
                 let frame = RemovalCheckFrame { cluster, from: other, to: this, content: RemovalCheck::Left { term } };
-                // An event loop that takes no more events has ended.
+                // Sending only fails if the event loop has ended.
                 let _ = events.blocking_send(Event::RemovalCheck { from: node, frame });
             }
         });
     }
 }
 
-/// Whether a peer's log has anything for its machine from this entry on. Entries of a leader without clients do not
-/// count.
+/// Whether a peer's log has any entry for its machine in `from..=last`. No-op and membership entries do not count.
 fn has_commands(store: &Store, peer: Incarnation, mut from: Index, last: Index) -> Result<bool, StoreError> {
     let is_command = |entry: &Entry| !matches!(entry.payload, Payload::Noop | Payload::Membership(_));
     while from <= last {

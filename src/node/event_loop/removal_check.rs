@@ -1,4 +1,4 @@
-//! Removes peers that have left their cluster. `peer::removal_check` explains how they notice it.
+//! Removes peers that have left their cluster. `peer::removal_check` explains how they detect this.
 
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::{ClusterSpec, NodeFrame, RemovalCheck, RemovalCheckFrame};
@@ -10,8 +10,8 @@ use crate::types::{Incarnation, NodeAddr};
 const ASK_TICKS: u32 = 2 * ELECTION_TICKS;
 
 impl EventLoop {
-    /// Peers that are leaderless for long ask the peers that they know. So do peers that have stopped, since nothing
-    /// else would tell them.
+    /// Makes peers that have long been leaderless ask the peers they know whether they are still members. Stopped peers
+    /// ask too, since they have no other way to find out.
     pub(super) fn tick_removal_checks(&mut self) {
         let mut asking = Vec::new();
         // Quiescent peers have a leader.
@@ -40,8 +40,8 @@ impl EventLoop {
                 asking.push(*this);
             }
         }
-        // The leader may be on this node, and unknown to the removed peer, if it is the new peer that has replaced that
-        // one.
+        // The leader might be on this node without the removed peer knowing it, namely if the leader is its
+        // replacement.
         for this in asking {
             let Some(peer) = self.peers.get(&this) else { continue };
             if self.peers.values().any(|leader| leader.knows_removed(this, peer)) {
@@ -50,12 +50,12 @@ impl EventLoop {
         }
     }
 
-    /// Answers another peer's question whether it is still a member, or takes the answer to such a question.
+    /// Handles a removal check from another peer, or the reply to one.
     pub(super) fn handle_removal_check(&mut self, from: &NodeAddr, frame: RemovalCheckFrame) {
         let RemovalCheckFrame { cluster, from: other, to, content } = frame;
         let is_leader = |(_, peer): &(&Incarnation, &HostedPeer)| peer.cluster() == cluster && peer.knows_members();
         let this = match content {
-            // It knows no member, and asks the leader if that is here.
+            // The sender knows no other member, so the request goes to the leader, if that is on this node.
             RemovalCheck::OpenRequest if to == other => self.peers.iter().find(is_leader).map_or(to, |(this, _)| *this),
             _ => to,
         };
@@ -83,7 +83,7 @@ impl EventLoop {
                     peer.replica.mark_outgrown();
                     self.touched.insert(this);
                 }
-                // It keeps entries that it may have acknowledged alone.
+                // A forked peer keeps its entries, since it might have acknowledged them on its own.
                 if !peer.replica.raft().has_forked() {
                     self.remove_former_member(this);
                 }
@@ -92,7 +92,7 @@ impl EventLoop {
         }
     }
 
-    /// Removes a peer that has left by its own log. Checked at ticks, and when the configuration has changed.
+    /// Removes a peer whose own log shows that it has left. Checked on ticks, and when the configuration has changed.
     pub(super) fn remove_if_left(&mut self, incarnation: Incarnation, is_tick: bool) {
         let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none()) else { return };
         if !is_tick && peer.replica.raft().configuration_index() == peer.directory.members_at {
@@ -104,8 +104,8 @@ impl EventLoop {
         }
     }
 
-    /// Removes peers whose names are wanted for new peers of the same cluster, if the leader that creates these does
-    /// not know them as members. Also drops earlier reservations of the cluster.
+    /// Removes peers whose names are needed for new peers of the same cluster, unless the leader that creates the new
+    /// peers still counts them as members. Also drops the cluster's earlier reservations.
     pub(super) fn remove_superseded_peers(&mut self, spec: &ClusterSpec) {
         let Some(introduction) = &spec.introduction else { return };
         self.reservations.discard_superseded(spec);
@@ -113,7 +113,7 @@ impl EventLoop {
             self.peers.get(incarnation).is_some_and(|peer| {
                 let is_member = introduction.peers.contains_key(incarnation);
                 let is_older = peer.directory.introduced_term <= introduction.term;
-                // A peer from before a recovery may have the last copy of acknowledged writes.
+                // A peer from before a recovery might hold the last copy of acknowledged writes.
                 peer.cluster() == spec.cluster && !is_member && is_older && !peer.is_from_before(introduction.term)
             })
         };

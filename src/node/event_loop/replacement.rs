@@ -1,12 +1,12 @@
-//! Replaces peers whose files were put back to an older copy, or are gone, without an operator: see `raft::rollback`.
+//! Automatically replaces peers whose files were rolled back to an older copy, or lost. See `raft::rollback`.
 //!
-//! Such a peer tells its leader. If the node was given an empty folder, so the peer is gone, its node tells the leader
-//! instead (`answer_for_missing_peer`). The leader's node then changes the cluster's members as an operator would, to
-//! the same members but with a new replica ID in place of the lost one (`coordinator::members`). The new peer is
-//! created on the same node, gets the state from the leader, and votes once the change is committed. The old one then
-//! notices that it has left, and its files are deleted (`removal_check`).
+//! A rolled-back peer reports this to its leader. If the node was given an empty directory, so that the peer no longer
+//! exists, the node reports it instead (`answer_for_missing_peer`). The leader's node then performs an ordinary
+//! membership change that keeps the same members, but gives the lost one a new replica ID (`coordinator::members`). The
+//! new peer is created on the same node, receives the state from the leader, and votes once the change is committed.
+//! The old peer then detects that it has left, and its files are deleted (`removal_check`).
 //!
-//! All of this needs a majority of the other voters. Without one nothing changes.
+//! All of this requires a majority of the other voters. Without one, nothing changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,18 +22,18 @@ use crate::raft::Raft;
 use crate::replica::PeerMessage;
 use crate::types::{LogPosition, NodeAddr, PeerId};
 
-/// How long a leader waits before it replaces a peer. While a cluster is deleted, its nodes remove their peers one
-/// after the other, and these must not be replaced.
+/// How long a leader waits before it replaces a peer. While a cluster is being deleted, its nodes remove their peers
+/// one by one, and those must not be replaced.
 const DELAY: Duration = Duration::from_secs(3);
 
-/// How long a leader's node tries to replace peers.
+/// Time limit for one attempt to replace peers.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The shortest time between two replacements in a cluster, since each may have to send the whole state.
+/// Minimum time between two replacements in a cluster, since each might transfer the whole state.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 impl EventLoop {
-    /// Leaders on this node begin to replace their rolled back peers, one change of a cluster at a time.
+    /// Starts replacing the rolled-back peers of local leaders, one change per cluster at a time.
     pub(super) fn replace_rolled_back_peers(&mut self, now_ms: u64) {
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };
@@ -65,8 +65,8 @@ impl EventLoop {
         }
     }
 
-    /// Answers a message for a peer that is not on this node. If the message shows that a leader counts on the peer,
-    /// its files are gone, and the leader is told so. Messages for a peer that has just left get no answer.
+    /// Replies to a message for a peer that is not on this node. If the message shows that a leader relies on the peer,
+    /// its files must have been lost, and the reply says so. Messages for a peer that has just left get no reply.
     pub(super) fn answer_for_missing_peer(&mut self, from: &NodeAddr, frame: &PeerFrame) {
         if self.has_peer(frame.message.envelope.to) {
             return;
@@ -79,7 +79,7 @@ impl EventLoop {
         }
     }
 
-    /// The warnings for `zraft status` about peers that leaders on this node are to replace.
+    /// Returns the warnings for `zraft status` about peers that local leaders are going to replace.
     pub(super) fn replacement_warnings(&self) -> Vec<String> {
         let of_leader = |peer: &HostedPeer| -> Vec<String> {
             let raft = peer.replica.raft();

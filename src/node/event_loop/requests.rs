@@ -1,7 +1,7 @@
-//! Requests of clients without a session: how each reaches its replica, and where it gets its answer.
+//! Routes sessionless client requests to their replicas, and the replies back.
 //!
-//! [`EventLoop::register_client`] keeps the way back to the client under a ticket. The replica has only the ticket, and
-//! its [`Answer`] brings that back to [`EventLoop::answer_client`].
+//! [`EventLoop::register_client`] stores the client's reply channel under a ticket. The replica only sees the ticket,
+//! and returns it in an [`Answer`] to [`EventLoop::answer_client`].
 
 use bytes::Bytes;
 
@@ -18,11 +18,11 @@ use crate::protocol::{Reply, RequestError};
 use crate::replica::{Answer, Ticket, Wanted};
 use crate::types::{Digest, Incarnation};
 
-/// Clients that may wait for an answer, over all peers of the node.
+/// Maximum number of clients waiting for a reply, across all peers of the node.
 const MAX_WAITING_CLIENTS: usize = 1 << 16;
 
 impl EventLoop {
-    /// Passes a write to its replica. `needed` is the client, and the access that it must have; none for an
+    /// Passes a write to its replica. `needed` is the client and the access that it must have, or `None` for an
     /// administrator.
     pub(super) fn write(
         &mut self,
@@ -54,7 +54,7 @@ impl EventLoop {
         }
     }
 
-    /// Replaces the access list of a cluster, by a write that only its administrators may send.
+    /// Replaces the access list of a cluster. Only the cluster's administrators may send this write.
     pub(super) fn set_access(&mut self, name: &str, set: SetAccess, timeout_ms: u64, reply: ReplyTo) {
         let SetAccess { by, expected, list } = set;
         let needed = by.clone().map(|client| (client, Access::Admin));
@@ -77,7 +77,7 @@ impl EventLoop {
         }
     }
 
-    /// A read of what the host keeps. Only a leader answers it, once it knows that it still leads.
+    /// Reads data that the host maintains. Only a leader replies, after confirming that it still leads.
     pub(super) fn read_from_leader(
         &mut self,
         name: &str,
@@ -96,7 +96,7 @@ impl EventLoop {
         }
     }
 
-    /// The component that a peer's machine runs, for a client who may read by the list that the peer has.
+    /// Returns the component that a peer's machine runs, if the peer's local access list lets the client read.
     pub(super) fn component_of(&mut self, name: &str, client: Option<&str>) -> Result<Digest, RequestError> {
         let (_, peer) = self.peer_named(name)?;
         let list = &peer.replica.access().list;
@@ -104,13 +104,13 @@ impl EventLoop {
         Ok(peer.component())
     }
 
-    /// The error for a client without the needed access, if the replica knows already that it has none.
+    /// Returns an error if the replica already knows that the client lacks the needed access.
     pub(super) fn access_error(&self, name: &str, client: &str, needed: Access) -> Option<RequestError> {
         let peer = self.peers.get(self.by_name.get(name)?)?;
         peer.replica.check_access(client, needed).err().map(RequestError::AccessDenied)
     }
 
-    /// Registers a client under a new ticket, or replies why the peer cannot serve it.
+    /// Registers a client under a new ticket. If the peer cannot serve it, replies with the error and returns `None`.
     pub(super) fn register_client(
         &mut self,
         name: &str,
@@ -178,7 +178,7 @@ impl EventLoop {
         client.reply.send(reply);
     }
 
-    /// Fails all requests and session streams of a peer that will not answer any more.
+    /// Fails all requests and session streams of a peer that has stopped or was removed.
     pub(super) fn fail_clients(&mut self, incarnation: Incarnation, error: &RequestError) {
         for (_, client) in self.waiting_clients.extract_if(|_, client| client.peer == incarnation) {
             if let Some(kind) = client.request.counted() {
@@ -191,7 +191,7 @@ impl EventLoop {
     }
 }
 
-/// Replies that a request has failed before its replica got it.
+/// Fails a request that has not reached its replica.
 fn refuse(latencies: &Latencies, request: RequestKind, reply: ReplyTo, error: RequestError) {
     if let Some(kind) = request.counted() {
         latencies.ended::<()>(kind, 0, Err(&error));

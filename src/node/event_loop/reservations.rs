@@ -1,7 +1,7 @@
-//! Reservations: names and components that this node keeps for peers which are prepared and not started yet.
+//! Reservations: the names and components that this node holds for peers that are prepared but not yet started.
 //!
-//! All nodes of a cluster prepare before any of them starts its peers (`coordinator`). A reservation expires in case
-//! the coordinator dies in between.
+//! All nodes of a cluster prepare before any of them starts its peers (`coordinator`). Reservations expire in case the
+//! coordinator crashes in between.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use crate::types::{Digest, Incarnation, PeerId};
 /// How long a reservation lasts, in milliseconds: longer than the slowest node may take to prepare.
 const RESERVED_MS: u64 = 360_000;
 
-/// Clusters, and changes of clusters, that may be in preparation on a node.
+/// Maximum number of cluster creations and membership changes in preparation on a node.
 const MAX_RESERVATIONS: usize = 64;
 
 /// The reservations of a node.
 #[derive(Default)]
 pub(in crate::node) struct Reservations {
-    /// By [`ClusterSpec::id`].
+    /// Keyed by [`ClusterSpec::id`].
     specs: BTreeMap<Incarnation, Reservation>,
     /// Components for upgrades, and when their reservations expire.
     components: BTreeMap<Digest, u64>,
@@ -54,12 +54,13 @@ impl Reservations {
         self.specs.values().map(|reservation| reservation.spec.component).chain(self.components.keys().copied())
     }
 
-    /// Reserves a component for an upgrade. Their number is bounded by the uploads that are possible in that time.
+    /// Reserves a component for an upgrade. The number of uploads that fit into [`RESERVED_MS`] bounds these
+    /// reservations.
     pub(in crate::node) fn keep_component(&mut self, component: Digest, now_ms: u64) {
         self.components.insert(component, now_ms + RESERVED_MS);
     }
 
-    /// Takes out what was reserved under this ID, since its peers start now.
+    /// Removes and returns a reservation whose peers are about to start.
     pub(in crate::node) fn take(&mut self, id: Incarnation) -> Option<ClusterSpec> {
         Some(self.specs.remove(&id)?.spec)
     }
@@ -69,9 +70,9 @@ impl Reservations {
         self.specs.retain(|_, reservation| !reservation.spec.contains_any(incarnations));
     }
 
-    /// Drops what an earlier leader of the same cluster has reserved, or this leader for a change that failed. The
-    /// earlier coordinator may have died, or could not reach this node. If it still starts those peers, it hears that
-    /// they were not prepared.
+    /// Drops the reservations of an earlier leader of the same cluster, and those of this leader's failed changes. The
+    /// earlier coordinator might have crashed, or been unable to reach this node. If it still tries to start those
+    /// peers, it gets an error that they were not prepared.
     pub(in crate::node) fn discard_superseded(&mut self, spec: &ClusterSpec) {
         let Some(Introduction { term, .. }) = &spec.introduction else { return };
         self.specs.retain(|_, reservation| {
@@ -80,7 +81,7 @@ impl Reservations {
         });
     }
 
-    /// Drops what has expired, and returns whether there was any.
+    /// Drops expired reservations, and returns whether there were any.
     pub(in crate::node) fn expire(&mut self, now_ms: u64) -> bool {
         let specs = self.specs.extract_if(.., |_, reservation| reservation.expires_ms <= now_ms).count();
         let components = self.components.extract_if(.., |_, expires_ms| *expires_ms <= now_ms).count();

@@ -1,6 +1,6 @@
 //! Session streams: connects each session's client with the replica that serves it.
 //!
-//! The leader's replica keeps the state of a session stream (`replica::streams`). Here is only the way to the client.
+//! The leader's replica holds the state of a session stream (`replica::streams`). This file only does the routing.
 
 use crate::access;
 use crate::access::Access;
@@ -13,7 +13,7 @@ use crate::replica::SessionStreamId;
 use crate::types::Incarnation;
 
 impl EventLoop {
-    /// A client opens or resumes a session.
+    /// Opens or resumes a session for a client.
     pub(super) fn attach_session(
         &mut self,
         stream: SessionStreamId,
@@ -26,7 +26,7 @@ impl EventLoop {
             return sender.end(RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() });
         };
         let stopped = peer.stopped.clone().map(|reason| RequestError::PeerStopped { reason });
-        // For a resumed session, the replica checks the client once it knows that it leads.
+        // For a resumed session, the replica checks the client's access after confirming that it leads.
         let is_new = matches!(start, SessionStart::Open { .. });
         let client = access::client_of(identity).filter(|_| is_new);
         if let Some(error) = stopped.or_else(|| self.access_error(name, client?, Access::Read)) {
@@ -40,7 +40,7 @@ impl EventLoop {
         }
     }
 
-    /// A client sends a request on its session stream.
+    /// Handles a request on a session stream.
     pub(super) fn session_request(
         &mut self,
         stream: SessionStreamId,
@@ -73,7 +73,7 @@ impl EventLoop {
         }
     }
 
-    /// Ends a session stream for this reason. The session stays open.
+    /// Ends a session stream with an error. The session stays open.
     pub(super) fn end_session_stream(&mut self, stream: SessionStreamId, error: RequestError) {
         let Some(ServedSession { peer, .. }) = self.session_streams.get(&stream) else { return };
         if let Some(peer) = self.running_peer(*peer) {
@@ -81,7 +81,7 @@ impl EventLoop {
         }
     }
 
-    /// A client has left its session stream.
+    /// Handles a client's disconnect from its session stream.
     pub(super) fn detach_session(&mut self, stream: SessionStreamId) {
         self.traces.forget_stream(stream);
         let Some(ServedSession { peer, .. }) = self.session_streams.remove(&stream) else { return };
@@ -97,7 +97,7 @@ impl EventLoop {
             let result = result.as_ref().map(|(index, _)| *index);
             self.traces.end(client.peer, TraceKey::Session(stream, *seq), result);
         }
-        // That a write was refused is a normal answer.
+        // A refused write counts as a normal reply.
         let answered = match &event {
             SessionEvent::Written { seq, .. } => Some((Counted::Write, *seq, Ok(()))),
             SessionEvent::Answered { id, result, .. } => Some((Counted::Query, id.0, result.as_ref().map(drop))),

@@ -1,8 +1,8 @@
-//! Graceful shutdown, so no client loses a request.
+//! Graceful shutdown, so that no client loses a request.
 //!
-//! The node first transfers leadership of all its leaders to other nodes. It then drains its connections (`drain`):
-//! clients are told to use other nodes, and their open requests are answered. It stops once no client is connected, or
-//! none has had an open request for a moment, or after a timeout.
+//! The node first transfers all its leaderships to other nodes. It then drains its connections (`messages::drain`): it
+//! tells clients to use other nodes, and completes their open requests. It stops once no client is connected, once no
+//! request has been open for a moment, or after a timeout.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,16 @@ use crate::node::event_loop::state::{EventLoop, Shutdown};
 use crate::node::peer::HostedPeer;
 use crate::types::{Incarnation, NodeAddr};
 
-/// How long a shutdown may take, in milliseconds. Leaders without a majority step down in this time.
+/// Time limit for a shutdown, in milliseconds. Leaders without a majority step down within this time.
 const SHUTDOWN_TIMEOUT_MS: u64 = 5_000;
 
-/// How long no request must be open, in milliseconds. In this time the requests arrive that a client sent before it
-/// heard of the shutdown, and the last answers reach their clients.
+/// How long the node must be idle before it stops, in milliseconds. This allows for requests that clients sent before
+/// they learned of the shutdown, and for the last replies to be delivered.
 const IDLE_MS: u64 = 100;
 
 impl EventLoop {
-    /// Begins a graceful shutdown. Returns true if one is under way already: the node then stops at once.
+    /// Begins a graceful shutdown. Returns true if one is already in progress, in which case the node stops
+    /// immediately.
     pub(super) fn begin_shutdown(&mut self) -> bool {
         if self.shutdown.is_some() {
             return true;
@@ -72,8 +73,8 @@ impl EventLoop {
 }
 
 impl Shutdown {
-    /// The voter that should lead next: on another node, not tried yet, and with most of the log. After all were tried,
-    /// each may be tried again.
+    /// Picks the next transfer target: the most up-to-date voter on another node that has not been tried yet. Starts
+    /// over once all have been tried.
     fn next_candidate(&mut self, this: Incarnation, peer: &HostedPeer, this_node: &NodeAddr) -> Option<Incarnation> {
         let candidates = transfer_candidates(&peer.replica, this_node);
         let tried = self.tried.entry(this).or_default();

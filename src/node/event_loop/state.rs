@@ -1,4 +1,4 @@
-//! The state of the event loop, and how the other files of this folder find a peer in it.
+//! The state of the event loop, and the peer lookups that the other files of this directory share.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
@@ -49,9 +49,9 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) tick: Duration,
     /// Whether the event loop polls before it sleeps.
     pub(in crate::node) busy_poll: bool,
-    /// How long a peer is quiescent before its machine is dropped from memory; none for never.
+    /// How long a peer stays quiescent before its machine is unloaded; `None` for never.
     pub(in crate::node) drop_machines_after_ms: Option<u64>,
-    /// A random number of this process.
+    /// A random number that is chosen once per process.
     pub(in crate::node) seed: u64,
     pub(in crate::node) store: Store,
     pub(in crate::node) workers: WorkerPool,
@@ -76,26 +76,27 @@ pub(in crate::node) struct Parts {
 pub(in crate::node) struct EventLoop {
     pub(super) parts: Parts,
     pub(super) peers: BTreeMap<Incarnation, HostedPeer>,
-    /// The peers by their names.
+    /// Index of the peers by name.
     pub(super) by_name: BTreeMap<String, Incarnation>,
-    /// Names and components for peers that are prepared and not started.
+    /// Names and components of peers that are prepared but not yet started.
     pub(super) reservations: Reservations,
     /// Peers that are being created.
     pub(super) starting: Vec<StartingPeers>,
 
-    /// The clients whose requests a replica has.
+    /// The clients that are waiting for a replica's reply.
     pub(super) waiting_clients: HashMap<Ticket, WaitingClient, BuildHasherDefault<IdHasher>>,
     pub(super) next_ticket: u64,
     pub(super) session_streams: HashMap<SessionStreamId, ServedSession>,
     pub(super) traces: RequestTraces,
 
-    /// Peers whose effects are to be carried out in this round, because something has happened to them.
+    /// Peers that received input in this round, and so might have effects to carry out.
     pub(super) touched: BTreeSet<Incarnation>,
-    /// Leaders that have sent entries to a quorum only. While there are any, an [`Event::SendDeferred`] is on its way.
+    /// Leaders that have sent entries only to a quorum. While this is not empty, an [`Event::SendDeferred`] is
+    /// scheduled.
     pub(super) leaders_with_deferred: BTreeSet<Incarnation>,
-    /// Writes for the store, given to it at the end of the round.
+    /// Store writes, submitted at the end of the round.
     pub(super) writes: Vec<(Incarnation, Write)>,
-    /// Jobs for the wasm workers, given to them at the end of the round.
+    /// Worker jobs, submitted at the end of the round.
     pub(super) jobs: Vec<(Incarnation, MachineJob)>,
 
     pub(super) quiescence: Quiescence,
@@ -104,12 +105,12 @@ pub(in crate::node) struct EventLoop {
     pub(super) architectures: Architectures,
     /// Set while the node shuts down.
     pub(super) shutdown: Option<Shutdown>,
-    /// The zero of the monotonic clock.
+    /// The origin of the monotonic clock.
     pub(super) started_at: Instant,
     pub(super) clocks: Clocks,
     /// The time at the beginning of this round.
     pub(super) round_times: Times,
-    /// The same in microseconds since the start, for latencies.
+    /// The beginning of this round in microseconds since `started_at`, for measuring latencies.
     pub(super) round_us: u64,
 }
 
@@ -121,26 +122,26 @@ pub(super) struct StartingPeers {
     pub(super) reply: oneshot::Sender<Result<(), String>>,
 }
 
-/// A client whose request a replica has.
+/// A client that is waiting for a replica's reply.
 pub(super) struct WaitingClient {
     pub(super) peer: Incarnation,
     pub(super) request: RequestKind,
-    /// When the request came: see [`EventLoop::round_us`].
+    /// When the request arrived: see [`EventLoop::round_us`].
     pub(super) since_us: u64,
     pub(super) reply: ReplyTo,
 }
 
-/// What a client has asked for, which decides the form of the reply.
+/// The kind of a client's request, which determines the form of the reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RequestKind {
     Write,
     /// A write with a request ID.
     WriteOnce,
     Query,
-    /// The first answer to a live query.
+    /// The first result of a live query.
     Live,
     Access,
-    /// With the feature level that the list needs.
+    /// Carries the feature level that the list needs.
     SetAccess(FeatureLevel),
     Upgrade,
     Settings,
@@ -149,7 +150,7 @@ pub(super) enum RequestKind {
 }
 
 impl RequestKind {
-    /// As what monitoring counts it.
+    /// The category under which metrics count the request, if any.
     pub(super) fn counted(self) -> Option<Counted> {
         match self {
             Self::Write | Self::WriteOnce => Some(Counted::Write),
@@ -162,7 +163,7 @@ impl RequestKind {
 }
 
 impl WaitingClient {
-    /// Replies that the peer will not answer. For a write this means that its result is unknown.
+    /// Fails the request because the peer will not reply. The outcome of a write is then unknown.
     pub(super) fn fail(self, error: RequestError) {
         let is_write = !matches!(
             self.request,
@@ -173,7 +174,7 @@ impl WaitingClient {
     }
 }
 
-/// A session stream: the peer that serves it, and the way to its client.
+/// A session stream: the peer that serves it, and the channel to its client.
 pub(super) struct ServedSession {
     pub(super) peer: Incarnation,
     pub(super) sender: SessionSender,
@@ -183,14 +184,14 @@ pub(super) struct ServedSession {
 /// A graceful shutdown.
 pub(super) struct Shutdown {
     pub(super) deadline_ms: u64,
-    /// The voters to which each leader here has tried to transfer leadership.
+    /// For each local leader, the voters to which it has tried to transfer leadership.
     pub(super) tried: BTreeMap<Incarnation, BTreeSet<Incarnation>>,
-    /// Since when no client has an open request.
+    /// The time since which no request has been open.
     pub(super) idle_since_ms: Option<u64>,
 }
 
 impl EventLoop {
-    /// Makes the event loop of a node with these peers in its store.
+    /// Creates the event loop, and hosts the peers that were found in the store.
     pub(in crate::node) fn new(parts: Parts, restored: Vec<RestoredPeer>) -> Self {
         let logged_ms = restored.iter().filter_map(RestoredPeer::comparable_time_ms).max();
         let start = Now { wall_ms: wall_clock_ms(), monotonic_ms: 0 };
@@ -224,20 +225,20 @@ impl EventLoop {
             let base_component = base_component.unwrap_or(record.genesis.component);
             let incarnation = stored.incarnation;
             event_loop.host_peer(incarnation, record, stored.restored, base_component);
-            // After an update of the engine, each component is compiled again.
+            // Starting can take long: after an engine update, each component is recompiled.
             event_loop.peers.get_mut(&incarnation).into_iter().for_each(|peer| peer.replica.machine_starts());
         }
         event_loop.greet_known_nodes();
         event_loop
     }
 
-    /// The time at the beginning of this round of events. Reading the clocks for each event would cost more than some
+    /// The time at the beginning of this round. Reading the clocks for each event would cost more than handling some
     /// events.
     pub(super) fn now(&self) -> Now {
         self.round_times.compared
     }
 
-    /// The same, as the cluster of this peer sees it.
+    /// The time at the beginning of this round, as this peer's cluster sees it.
     pub(super) fn now_of(&self, peer: Incarnation) -> Now {
         let times = self.round_times;
         // The two rarely differ, and the lookup is not free.
@@ -247,7 +248,7 @@ impl EventLoop {
         self.peers.get(&peer).map_or(times.compared, |peer| peer.now(times))
     }
 
-    /// The peer, unless it has stopped. Its effects are carried out at the end of the round.
+    /// Returns the peer unless it has stopped, and schedules its effects for the end of the round.
     pub(super) fn running_peer(&mut self, incarnation: Incarnation) -> Option<&mut HostedPeer> {
         let peer = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none())?;
         self.touched.insert(incarnation);

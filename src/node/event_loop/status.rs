@@ -1,4 +1,4 @@
-//! What `zraft status` shows of this node.
+//! Collects what `zraft status` shows about this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -29,7 +29,7 @@ impl EventLoop {
         }
     }
 
-    /// The warnings, and all else that is not part of the status.
+    /// Collects the warnings, and the other details that are not part of [`NodeStatus`].
     pub(super) fn report(&self) -> NodeReport {
         let now_ms = self.now().monotonic_ms;
         let contacts: Vec<_> = self.peers.values().flat_map(|peer| self.contacts_of(peer, now_ms)).collect();
@@ -58,7 +58,7 @@ impl EventLoop {
         }
     }
 
-    /// When this peer has last heard the other members. Empty if it does not lead.
+    /// Reports when this peer last heard from each other member. Empty unless it is the leader.
     fn contacts_of(&self, peer: &HostedPeer, now_ms: u64) -> Vec<FollowerContact> {
         let raft = peer.replica.raft();
         if !raft.is_leader() {
@@ -81,7 +81,7 @@ impl EventLoop {
     }
 }
 
-/// A warning for each node from whose peers leaders here hear nothing.
+/// Returns a warning for each node whose peers are silent towards local leaders.
 fn silence_warnings(contacts: &[FollowerContact]) -> Vec<String> {
     let mut silent: BTreeMap<&NodeAddr, (usize, Option<u64>)> = BTreeMap::new();
     for contact in contacts.iter().filter(|contact| contact.is_silent) {

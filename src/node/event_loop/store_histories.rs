@@ -1,9 +1,9 @@
-//! Reacts to files that were put back to an older copy, on this node or on another one. `node::store_histories` detects
-//! them.
+//! Reacts to files that were rolled back to an older copy, on this node or another one. `safety::store_histories`
+//! detects the rollback.
 //!
-//! Peers here that have others on other nodes then count as rolled back. Their leaders replace them, and are woken for
-//! that. A peer that only this node has, by its files, may be all that is left of its cluster, so it goes on. But it
-//! doubts its configuration (`raft::outgrown`), and asks whether it is still a member (`removal_check`).
+//! Local peers whose cluster has members on other nodes then count as rolled back. Their leaders are woken, and replace
+//! them. A peer that is alone according to its files might be all that is left of its cluster, so it keeps running.
+//! However, it doubts its configuration (`raft::outgrown`), and asks whether it is still a member (`removal_check`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::node::safety::store_histories::seeds;
 use crate::store::{RollbackDetector, SeenOpening};
 use crate::types::{Incarnation, NodeAddr};
 
-/// How long a peer that only this node has leaves its cluster to others, once its files may be an older copy. Other
-/// nodes need a second at most to compare this node's history, and leaders send several heartbeats a second.
+/// How long a lone peer waits to hear from another leader when its files might be an older copy. Other nodes need at
+/// most a second to compare this node's history, and leaders send several heartbeats per second.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 impl EventLoop {
@@ -36,9 +36,8 @@ impl EventLoop {
         }
     }
 
-    /// Right after the start, other nodes get to know this node's history by what it sends them. A peer that only this
-    /// node has sends nothing. So if there is one, and the files know other nodes, these are greeted, and the peer
-    /// waits for them.
+    /// Greets all known nodes at startup if this node has a lone peer, and makes that peer wait for their replies.
+    /// Other nodes normally learn this node's history from its first messages, but a lone peer sends none.
     pub(super) fn greet_known_nodes(&mut self) {
         let known = self.parts.store_histories.rollback_detector.known_nodes();
         let (wait_ticks, node) = (self.leader_wait_ticks(), &self.parts.node);
@@ -57,8 +56,8 @@ impl EventLoop {
         u32::try_from(LEADER_WAIT.as_millis() / self.parts.tick.as_millis().max(1)).unwrap_or(u32::MAX)
     }
 
-    /// Another node says that the files of this one were put back to an older copy. If the opening that it has seen
-    /// proves it, the peers here have forgotten what they promised. They are marked first; only then may other nodes
+    /// Handles another node's claim that this node's files were rolled back. If the opening that it has seen proves
+    /// this, the local peers have forgotten their promises. They must be marked as rolled back before other nodes may
     /// accept messages from this node again.
     fn own_files_outdated(&mut self, by: &NodeAddr, seen: SeenOpening) {
         let rollback_detector = self.parts.store_histories.rollback_detector.clone();
@@ -72,7 +71,7 @@ impl EventLoop {
         let (wait_ticks, has_led) = (self.leader_wait_ticks(), rollback_detector.was_opened_since(seen));
         let (mut outdated, mut alone) = (BTreeSet::new(), BTreeSet::new());
         for (incarnation, peer) in &mut self.peers {
-            // A peer that is joining and has no log yet knows no other node either.
+            // A joining peer without a log knows no other node either, but it is not alone.
             let is_voter = peer.replica.raft().configuration().is_voter(*incarnation);
             if !is_voter || peer.other_nodes(&self.parts.node).next().is_some() {
                 peer.replica.mark_rolled_back();
@@ -85,11 +84,11 @@ impl EventLoop {
         self.touched.extend(outdated.union(&alone));
         let events = self.parts.events.clone();
         tokio::task::spawn_blocking(move || {
-            // Several nodes may have said it, so the new history may exist already.
+            // Several nodes might report the same rollback, so the new history might already exist.
             let is_needed = rollback_detector.lacks(seen);
             let begun = if is_needed { begin_anew(&rollback_detector, &outdated, &alone) } else { Ok(()) };
             match begun {
-                // An event loop that takes no more events has ended.
+                // Sending only fails if the event loop has ended.
                 Ok(()) => drop(events.blocking_send(Event::History(HistoryEvent::Changed))),
                 Err(error) => {
                     tracing::error!(%error, "cannot store which peers are to be replaced; another node will ask again")
@@ -98,7 +97,7 @@ impl EventLoop {
         });
     }
 
-    /// Adds an opening to this store's history. The other nodes get it before they have peers of the cluster that is
+    /// Adds an opening to this store's history. Other nodes receive it before they host peers of the cluster that is
     /// about to grow.
     fn add_opening(&self, leader: Incarnation, reply: oneshot::Sender<Result<(), String>>) {
         let (rollback_detector, events) =
@@ -106,15 +105,15 @@ impl EventLoop {
         tokio::task::spawn_blocking(move || {
             let added = add_opening(&rollback_detector, leader).map_err(|error| error.to_string());
             if added.is_ok() {
-                // An event loop that takes no more events has ended.
+                // Sending only fails if the event loop has ended.
                 let _ = events.blocking_send(Event::History(HistoryEvent::Changed));
             }
             let _ = reply.send(added);
         });
     }
 
-    /// Wakes the quiescent leaders here of clusters that have a peer on another node. If it has lost its files, or part
-    /// of them, it tells them so in reply to their heartbeats, and they replace it (`replacement`).
+    /// Wakes the quiescent local leaders of clusters that have a peer on `node`. If that node has lost some or all of
+    /// its files, it says so in reply to their heartbeats, and they replace its peers (`replacement`).
     fn wake_leaders_of_peers_on(&mut self, node: &NodeAddr) {
         let this_node = self.parts.node.clone();
         self.wake_leaders(|peer| peer.other_nodes(&this_node).any(|other| other == node));

@@ -62,11 +62,12 @@ impl EventLoop {
         self.answer_client(Answer { ticket, result: Err(error) });
     }
 
-    /// A component is on this node: the peers that wait for it go on.
+    /// Resumes the peers that were waiting for a component that is now available.
     fn component_ready(&mut self, component: Digest) {
         for (incarnation, peer) in &mut self.peers {
             peer.replica.component_ready(component);
-            // The machine may get the entry from now on, and reach it only after a snapshot has replaced the log.
+            // From now on the machine can be given the entry, and might only reach it after a snapshot has replaced the
+            // log.
             if peer.replica.raft().upgrades().iter().any(|(_, needed)| *needed == component) {
                 peer.used_components.insert(component);
             }

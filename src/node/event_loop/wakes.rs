@@ -1,10 +1,10 @@
-//! When quiescent leaders must wake, since something of their backends is due.
+//! The wake-up schedule of quiescent leaders whose components have a deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::Incarnation;
 
-/// Times by the wall clock, in milliseconds since the Unix epoch.
+/// Wake-up times by the wall clock, in milliseconds since the Unix epoch.
 #[derive(Default)]
 pub(in crate::node) struct Wakes {
     by_time: BTreeSet<(u64, Incarnation)>,
@@ -12,7 +12,7 @@ pub(in crate::node) struct Wakes {
 }
 
 impl Wakes {
-    /// Sets the time at which a peer must wake; none if it need not.
+    /// Sets the time at which a peer must wake, or cancels its wake-up.
     pub(in crate::node) fn set(&mut self, peer: Incarnation, at_ms: Option<u64>) {
         if let Some(before_ms) = self.of_peers.remove(&peer) {
             self.by_time.remove(&(before_ms, peer));
@@ -23,7 +23,7 @@ impl Wakes {
         }
     }
 
-    /// Takes out the peers whose time has come.
+    /// Removes and returns the peers that are due.
     pub(in crate::node) fn take_due(&mut self, now_ms: u64) -> Vec<Incarnation> {
         let mut due = Vec::new();
         while let Some((_, peer)) = self.by_time.first().copied().filter(|(at_ms, _)| *at_ms <= now_ms) {

@@ -1,4 +1,4 @@
-//! Who sends a request.
+//! The identity of an HTTP client.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,8 +10,7 @@ use axum::http::request::Parts;
 use crate::node::http::problem::Problem;
 use crate::transport::Role;
 
-/// Who sends a request: the owner of the client certificate that the connection was opened with, if it had one. Plain
-/// HTTP has none.
+/// The sender of a request: the owner of the connection's client certificate, if it has one. Plain HTTP has none.
 #[derive(Clone, Debug, Default)]
 pub(in crate::node) struct Caller(Option<Arc<Role>>);
 
@@ -24,12 +23,12 @@ impl Caller {
         self.0.as_deref()
     }
 
-    /// The identity, to be kept.
+    /// Returns a shared handle to the identity.
     pub(super) fn shared_identity(&self) -> Option<Arc<Role>> {
         self.0.clone()
     }
 
-    /// The identity, which must be known.
+    /// Returns the identity, or fails if the caller has no certificate.
     pub(in crate::node) fn require_identity(&self) -> Result<&Role, Problem> {
         let unknown = || {
             let detail = "this needs a client certificate: connect by HTTPS with one that `zraft cert client` has made";
@@ -38,7 +37,7 @@ impl Caller {
         self.0.as_deref().ok_or_else(unknown)
     }
 
-    /// The identity, which must be an administrator's.
+    /// Returns the identity, or fails if the caller is not an administrator.
     pub(in crate::node) fn require_admin(&self) -> Result<&Role, Problem> {
         let identity = self.require_identity()?;
         if identity.is_admin() {
@@ -53,7 +52,7 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Infallible> {
-        // The server puts it there for each connection.
+        // The server adds this extension to each request.
         Ok(parts.extensions.get().cloned().unwrap_or_default())
     }
 }

@@ -1,7 +1,7 @@
-//! One answer for all who ask at the same time.
+//! Request coalescing: concurrent callers share one result.
 //!
-//! What a page or a scrape shows costs the event loop, or this thread, more than most requests. So however many ask, it is
-//! made for one after another, and not more often than every few milliseconds.
+//! The data for the console or a scrape costs the event loop, or this thread, more than most requests. It is therefore
+//! computed once for all waiting callers, with a pause between computations.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The shortest time between the end of one answer and the beginning of the next.
+/// Minimum time between the end of one computation and the start of the next.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 
-/// An answer that may be in the making.
+/// A computation that concurrent callers share.
 pub(super) struct Coalesced<T>(Arc<Mutex<Asked<T>>>);
 
 struct Asked<T> {
-    /// Those who wait for the answer that is being made; empty if none is.
+    /// The callers that are waiting for the computation in progress. Empty if there is none.
     waiting: Vec<oneshot::Sender<T>>,
     may_begin_at: Option<Instant>,
 }
@@ -28,7 +28,7 @@ impl<T> Default for Coalesced<T> {
 }
 
 impl<T: Clone + Send + 'static> Coalesced<T> {
-    /// Waits for the answer that is being made, or has `make` make one. None if that panicked.
+    /// Joins the computation in progress, or starts `make` if there is none. Returns `None` if it panicked.
     pub(super) async fn get<F>(&self, make: F) -> Option<T>
     where
         F: Future<Output = T> + Send + 'static,
@@ -40,7 +40,7 @@ impl<T: Clone + Send + 'static> Coalesced<T> {
             (asked.waiting.len() == 1).then_some(asked.may_begin_at)
         };
         if let Some(begin_at) = begin_at {
-            // In a task of its own: whoever has asked first may go, and the others still want their answer.
+            // Use a separate task, so that the others still get their result if the first caller is cancelled.
             tokio::spawn(Self::answer_all(Arc::clone(&self.0), begin_at, make));
         }
         answer.await.ok()
@@ -61,7 +61,7 @@ impl<T: Clone + Send + 'static> Coalesced<T> {
             std::mem::take(&mut asked.waiting)
         };
         if let Ok(answer) = made {
-            // Who is gone needs no answer.
+            // Sending fails for callers that were cancelled, which is fine.
             waiting.into_iter().for_each(|reply| drop(reply.send(answer.clone())));
         }
     }

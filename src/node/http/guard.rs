@@ -1,16 +1,18 @@
-//! Keeps other pages in a user's browser away from the node.
+//! Protects the node from other pages in a user's browser (CSRF and DNS rebinding).
 //!
-//! A page of any origin can have the browser send requests here, and the browser adds the user's certificate. It cannot
-//! read the answers, but they may do something. So requests that may change something must come from a page of this
-//! listener, or from no page. WebSockets too, whose messages the page could even read. Calls of services may also come from
-//! the origins in the setting `http_origins`.
+//! A page of any origin can make the browser send requests here, and the browser attaches the user's certificate. The
+//! page cannot read the responses, but the requests can have side effects. State-changing requests must therefore come
+//! from a page that this listener served, or not from a page at all. The same applies to WebSockets, whose messages the
+//! page could even read. Service calls may also come from the origins in the `http_origins` setting.
 //!
-//! A WebSocket that brings its own token may come from any page, since the browser adds nothing that identifies the user. Its
-//! origin could not be checked behind a proxy either: browsers send no `Sec-Fetch-Site` with it, and proxies replace `Host`.
+//! A WebSocket that carries its own token may come from any page, since it does not rely on credentials that the
+//! browser attaches. Its origin could not be checked behind a proxy anyway: browsers send no `Sec-Fetch-Site` with it,
+//! and proxies replace `Host`.
 //!
-//! On loopback without TLS a page could also read: its host name may suddenly stand for 127.0.0.1 (DNS rebinding), and then
-//! the browser takes the node for the page's own server. So the `Host` of a request must be a name that nobody else
-//! controls. With TLS the browser checks the name itself, and a proxy passes on its own.
+//! On loopback without TLS, a page could also read responses by DNS rebinding: its host name suddenly resolves to
+//! 127.0.0.1, and the browser treats the node as the page's own server. The `Host` of a request must therefore be a
+//! name that an attacker cannot control. With TLS the browser verifies the name itself, and a proxy forwards its own
+//! name.
 
 use std::net::IpAddr;
 
@@ -24,7 +26,7 @@ use crate::node::http::api;
 use crate::node::http::problem::Problem;
 use crate::node::http::state::HttpState;
 
-/// Passes requests on, except those that another page has sent.
+/// Middleware that rejects requests from foreign pages.
 pub(super) async fn guard(State(http): State<HttpState>, request: Request, next: Next) -> Response {
     let allowed = if http.is_plain_on_loopback() { check_host(&request, http.node().host()) } else { Ok(()) };
     if let Err(problem) = allowed.and_then(|()| check_origin(&request, http.origins())) {
@@ -35,12 +37,12 @@ pub(super) async fn guard(State(http): State<HttpState>, request: Request, next:
     if response.status() != StatusCode::METHOD_NOT_ALLOWED {
         return response;
     }
-    // The router gives no body, and adds the methods that are allowed behind this.
+    // The router's 405 response has no body. It adds the `Allow` header after this middleware has run.
     let detail = format!("{path} does not take {method}; the header Allow has what it takes");
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail).into_response()
 }
 
-/// The host and port to which a request was sent. Only clients of HTTP/1.0 leave it out.
+/// Returns the host and port that a request was sent to. Only HTTP/1.0 clients omit them.
 fn authority(request: &Request) -> Option<Result<Authority, Problem>> {
     if let Some(authority) = request.uri().authority() {
         return Some(Ok(authority.clone()));
@@ -77,7 +79,7 @@ fn check_origin(request: &Request, origins: &[String]) -> Result<(), Problem> {
     }
     let is_own = match (header(HeaderName::from_static("sec-fetch-site")), header(header::ORIGIN)) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
-        // A browser that does not say more, such as an old one.
+        // The browser sends no `Sec-Fetch-Site`, for example because it is old.
         (None, Some(origin)) => {
             let sent_to = authority(request).transpose()?;
             let from = origin.split_once("://").map(|(_, authority)| authority);
@@ -151,7 +153,7 @@ mod tests {
         let token = ("sec-websocket-protocol", "zraft, bearer.a.b.c");
         assert!(is_allowed("GET", "/v1/seats/session", &[token]));
         assert!(is_allowed("GET", "/v1/seats/session?access_token=a.b.c", &[]));
-        // A certificate, or a header that a proxy has added, would identify these.
+        // These would be authenticated by a certificate, or by a header that a proxy added.
         assert!(!is_allowed("GET", "/v1/seats/session", &[("sec-websocket-protocol", "zraft")]));
         assert!(!is_allowed("GET", "/v1/seats/session", &[token, ("authorization", "Bearer d.e.f")]));
         assert!(!is_allowed("POST", "/v1/seats/call/hold?access_token=a.b.c", &[]));

@@ -1,32 +1,33 @@
-//! HTTP for clients of services, for machines that watch a node, and for browsers: one TCP listener with its own thread, so
-//! that neither a slow client nor a large answer delays the event loop.
+//! HTTP for service clients, monitoring systems and browsers. There is one TCP listener with its own thread, so neither
+//! a slow client nor a large response delays the event loop.
 //!
-//! `server` accepts connections, by TLS or without; `guard` refuses what other pages make a browser send; `api` calls
-//! services, `health` and `metrics` are for probes and for Prometheus, `console` is for people, `page` for the page of somebody
-//! who develops one. The listener opens before the node does, and says so while a long log is being read.
+//! `listener` accepts connections, with or without TLS, and `guard` rejects requests from foreign pages. `api` calls
+//! services, `monitoring` serves probes and Prometheus, `console` is the web console, and `page` serves a web page
+//! under development. The listener opens before the rest of the node, and reports that the node is starting while the
+//! log is being read.
 //!
 //! # Adding routes
 //!
 //! A group of routes is a module with a function `routes() -> Router<HttpState>`, which [`router`] merges. A handler
 //! takes what it needs as arguments:
 //!
-//! - `State(http): State<HttpState>` asks the node:
-//!   - `http.status().await` is the [`NodeStatus`](crate::protocol::NodeStatus) that `zraft status` shows,
-//!     `http.report().await` the [`NodeReport`](crate::protocol::NodeReport) with its warnings, and `http.metrics().await`
-//!     the [`NodeMetrics`](crate::node::telemetry::metrics::NodeMetrics), which cost least;
-//!   - `http.recent_load()` has rates and latencies of the last minutes, `http.recent_events()` what has happened lately,
-//!     both oldest first: see [`recent`](crate::node::telemetry::recent);
-//!   - `http.request(&caller, request).await` carries out a client's request, such as
+//! - `State(http): State<HttpState>` queries the node:
+//!   - `http.status().await` returns the [`NodeStatus`](crate::protocol::NodeStatus) that `zraft status` shows, and
+//!     `http.report().await` the [`NodeReport`](crate::protocol::NodeReport) with its warnings. `http.metrics().await`
+//!     returns the [`NodeMetrics`](crate::node::telemetry::metrics::NodeMetrics), and is the cheapest of the three.
+//!   - `http.recent_load()` and `http.recent_events()` return the rates, latencies and events of the last few minutes,
+//!     oldest first: see [`recent`](crate::node::telemetry::recent).
+//!   - `http.request(&caller, request).await` executes a client's request, such as
 //!     [`Request::Transfer`](crate::protocol::Request::Transfer), with the same checks as over QUIC.
-//! - `caller: Caller` is who asks, by the client certificate of the connection: `caller.identity()`, and
-//!   `caller.require_admin()?` for what only an administrator may do.
+//! - `caller: Caller` identifies the client by its certificate: use `caller.identity()`, or `caller.require_admin()?`
+//!   to restrict a route to administrators.
 //!
-//! A handler fails with a [`Problem`], which is answered as `application/problem+json`; `?` makes one
-//! of a [`RequestError`](crate::protocol::RequestError). axum is built without its feature `json`: take `Bytes`, and
-//! answer with [`problem::json`].
+//! A handler fails with a [`Problem`], which is sent as `application/problem+json`; `?` converts a
+//! [`RequestError`](crate::protocol::RequestError) into one. axum is built without its `json` feature: take `Bytes`,
+//! and respond with [`problem::json`].
 //!
-//! A connection that has carried no request for a while is ended. An answer that lasts, such as a stream of events, holds an
-//! [`OpenStream`](listener::connections::OpenStream) meanwhile.
+//! Idle connections are closed. A long-lived response, such as an event stream, prevents that by holding an
+//! [`OpenStream`](listener::connections::OpenStream).
 
 mod api;
 mod caller;
@@ -58,19 +59,19 @@ use crate::node::http::problem::Problem;
 use crate::node::http::state::HttpState;
 pub(crate) use listener::open_files::possible_connections;
 
-/// Largest body of a request that no service gets.
+/// Maximum size of a request body, in bytes, except for service calls.
 const MAX_BODY_BYTES: usize = 4 << 10;
 
 /// How long a client may pause while it sends the body of a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts to serve HTTP, if the configuration says so.
+/// Starts the HTTP listener, if one is configured.
 pub(super) fn start(config: &Config) -> Result<Option<HttpServer>, NodeError> {
     let Some(http) = &config.http else { return Ok(None) };
     let is_plain_on_loopback = !http.has_tls() && http.tls != HttpTls::Proxy;
     let state = HttpState::new(config, http, is_plain_on_loopback);
     let credentials = http.has_tls().then_some(&config.credentials);
-    // A page that is being developed is for this machine alone.
+    // A page under development is only served on loopback.
     let folder = http.page.clone().filter(|_| http.listen.ip().is_loopback());
     let page = folder.map_or_else(Router::new, |folder| page::routes(folder, &http.origins));
     HttpServer::start(http.listen, credentials, state.clone(), router(state, page)).map(Some)

@@ -1,7 +1,7 @@
-//! The files of a folder at `/app/`: a page that uses the services here, for development.
+//! Serves a directory at `/app/`, for developing a web page that uses this node's services.
 //!
-//! They are read anew each time, so that a change shows when the page is reloaded. The page may load nothing from other hosts, and
-//! talk to the nodes only.
+//! Files are read on every request, so changes appear on reload. The page may not load anything from other hosts, and
+//! may only connect to the nodes.
 
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::node::http::problem::Problem;
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
-/// The types of files, by the ends of their names.
+/// Content types by file extension.
 const TYPES: [(&str, &str); 14] = [
     ("css", "text/css; charset=utf-8"),
     ("gif", "image/gif"),
@@ -39,7 +39,7 @@ struct Page {
     content_security_policy: String,
 }
 
-/// Serves a folder. `origins` are those of the nodes that its page may call.
+/// Serves a directory. `origins` are the nodes that its page may call.
 pub(super) fn routes<S: Clone + Send + Sync + 'static>(folder: PathBuf, origins: &[String]) -> Router<S> {
     let page = Page { folder, content_security_policy: content_security_policy(origins) };
     Router::new()
@@ -53,7 +53,7 @@ pub(super) fn routes<S: Clone + Send + Sync + 'static>(folder: PathBuf, origins:
 }
 
 fn content_security_policy(origins: &[String]) -> String {
-    // An origin of HTTP does not stand for its WebSockets.
+    // An HTTP origin does not cover WebSockets to the same host.
     let allowed = origins.iter().map(|origin| format!(" {origin} {}", origin.replacen("http", "ws", 1)));
     format!(
         "default-src 'self'; connect-src 'self'{}; object-src 'none'; base-uri 'none'; form-action 'none'; \
@@ -82,7 +82,7 @@ impl Page {
         Ok((headers, content).into_response())
     }
 
-    /// Reads a file that is in the folder, also after links were followed, and not hidden.
+    /// Reads a file, unless it is hidden or lies outside the directory after resolving symlinks.
     async fn read(&self, path: &Path) -> std::io::Result<Vec<u8>> {
         let is_plain =
             |part: Component<'_>| matches!(part, Component::Normal(name) if !name.as_encoded_bytes().starts_with(b"."));

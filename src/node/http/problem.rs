@@ -1,4 +1,4 @@
-//! Errors as `application/problem+json` (RFC 9457), and other answers in JSON.
+//! Errors as `application/problem+json` (RFC 9457), and other JSON responses.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -7,14 +7,14 @@ use serde_json::{Map, Value, json};
 use crate::node::http::problem_type::ProblemType;
 use crate::protocol::RequestError;
 
-/// An error for whoever has sent a request.
+/// An error response.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::node) struct Problem {
     pub(in crate::node) status: StatusCode,
     pub(in crate::node) kind: ProblemType,
     /// What is wrong, and what to do about it.
     pub(in crate::node) detail: String,
-    /// Further members of the JSON object.
+    /// Additional members of the JSON object.
     pub(in crate::node) members: Map<String, Value>,
 }
 
@@ -24,7 +24,7 @@ impl Problem {
         Self { status, kind: ProblemType::of_status(status), detail: detail.into(), members: Map::new() }
     }
 
-    /// The same problem with a more specific type.
+    /// Replaces the type with a more specific one.
     pub(in crate::node) fn with_type(self, kind: ProblemType) -> Self {
         Self { kind, ..self }
     }
@@ -56,13 +56,13 @@ impl From<RequestError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        // Caches may store some errors unless they are told not to, such as a 404 for a URL with a token.
+        // Without this header, caches may store some errors, such as a 404 for a URL that contains a token.
         let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
         (self.status, headers, self.into_json().to_string()).into_response()
     }
 }
 
-/// An answer in JSON.
+/// Builds a JSON response.
 pub(in crate::node) fn json(value: &Value) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }

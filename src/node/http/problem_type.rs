@@ -1,7 +1,7 @@
 //! The `type` of a problem document (RFC 9457).
 //!
-//! Each cause that a client handles differently has a type of its own. Clients match on the names, so they never change. A new
-//! type also goes into the table of `docs/guides/http.md`; a test compares them.
+//! Each cause that clients handle differently has its own type. Clients match on the names, so they never change. Add
+//! each new type to the table in `docs/guides/http.md` too; a test compares them.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 /// Defines the enum from one table, so that no type lacks its name or is missing from `ALL`.
 macro_rules! problem_types {
     ($($variant:ident = $name:literal,)*) => {
-        /// The cause of a problem. `docs/guides/http.md` explains each.
+        /// The cause of a problem. `docs/guides/http.md` explains each one.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(in crate::node) enum ProblemType {
             $($variant,)*
@@ -61,7 +61,7 @@ problem_types! {
 }
 
 impl ProblemType {
-    /// The type of a problem for which nothing more specific than its status is known.
+    /// The default type for a status.
     pub(super) fn of_status(status: StatusCode) -> Self {
         match status {
             StatusCode::UNAUTHORIZED => Self::Unauthenticated,
@@ -81,7 +81,7 @@ impl ProblemType {
     }
 }
 
-/// The URI.
+/// Formats the type as its URI.
 impl fmt::Display for ProblemType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "urn:zraft:problem:{}", self.name())

@@ -1,4 +1,4 @@
-//! What handlers know of the node, and how they ask it.
+//! The state that HTTP handlers share, and their queries to the node.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -28,16 +28,16 @@ use crate::protocol::{NodeReport, NodeStatus, Reply, Request, RequestError};
 use crate::transport::{Credentials, Endpoint};
 use crate::types::NodeAddr;
 
-/// How long the event loop may take to answer. It never blocks, so a longer silence is a defect.
+/// Time limit for the event loop to reply. It never blocks, so a longer delay indicates a bug.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long an answer of the event loop counts as a sign of life.
+/// How long a reply from the event loop counts as proof of liveness.
 const SIGN_OF_LIFE_TTL: Duration = Duration::from_secs(1);
 
 /// How often the disks are measured.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The way from a handler to the node. Cheap to clone.
+/// A handler's access to the node. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::node) struct HttpState(Arc<Shared>);
 
@@ -50,15 +50,15 @@ struct Shared {
     status_counts: StatusCounts,
     /// When the event loop last answered a liveness probe.
     alive_at: Mutex<Option<Instant>>,
-    /// Who may call services without a certificate.
+    /// Authenticates the clients that call services without a certificate.
     tokens: Tokens,
     /// The origins whose pages may call services.
     origins: Vec<String>,
-    /// The node's own, which are replaced now and then.
+    /// The node's own credentials, which can be renewed.
     credentials: watch::Sender<Credentials>,
-    /// The settings that name the node's folders, and the folders.
+    /// The node's data directories, each with the name of its setting.
     folders: [(&'static str, PathBuf); 2],
-    /// The disks of the folders, as last measured.
+    /// The disks of those directories, as last measured.
     disks: Mutex<[Option<DiskSize>; 2]>,
     parts: OnceLock<NodeParts>,
     status: Coalesced<Result<Arc<NodeStatus>, Problem>>,
@@ -76,7 +76,7 @@ pub(super) struct NodeParts {
 }
 
 impl HttpState {
-    /// `is_plain_on_loopback`: the listener serves plain HTTP to this machine only.
+    /// `is_plain_on_loopback` says whether the listener serves plain HTTP to the local host only.
     pub(super) fn new(config: &Config, http: &HttpConfig, is_plain_on_loopback: bool) -> Self {
         let folders = [("log_dir", config.log_dir.clone()), ("snapshot_dir", config.snapshot_dir.clone())];
         Self(Arc::new(Shared {
@@ -100,7 +100,7 @@ impl HttpState {
         }))
     }
 
-    /// The node has started.
+    /// Makes the parts of the started node available to handlers.
     pub(super) fn started(&self, parts: NodeParts) {
         // A node starts once.
         let _ = self.0.parts.set(parts);
@@ -115,7 +115,7 @@ impl HttpState {
         self.0.is_plain_on_loopback
     }
 
-    /// The parts of the node, or the problem that it is still starting.
+    /// Returns the parts of the node, or an error if it is still starting.
     pub(super) fn parts(&self) -> Result<&NodeParts, Problem> {
         let starting = || {
             let detail = "the node is starting: it opens its log; if that takes long, its own log says why";
@@ -129,26 +129,26 @@ impl HttpState {
         Ok(self.parts()?.listener.endpoint())
     }
 
-    /// What `zraft status` shows.
+    /// Returns what `zraft status` shows.
     pub(in crate::node) async fn status(&self) -> Result<Arc<NodeStatus>, Problem> {
         let asking = ask(self.parts()?.listener.events().clone(), |reply| Event::Status { reply });
         self.0.status.get(asking).await.unwrap_or_else(|| Err(panicked()))
     }
 
-    /// The warnings that `zraft status` shows.
+    /// Returns the warnings that `zraft status` shows.
     pub(in crate::node) async fn report(&self) -> Result<Arc<NodeReport>, Problem> {
         let asking = ask(self.parts()?.listener.events().clone(), |reply| Event::Report { reply });
         self.0.report.get(asking).await.unwrap_or_else(|| Err(panicked()))
     }
 
-    /// The numbers behind `/metrics` and `/readyz`.
+    /// Returns the numbers behind `/metrics` and `/readyz`.
     pub(in crate::node) async fn metrics(&self) -> Result<Arc<NodeMetrics>, Problem> {
         let asking = ask(self.parts()?.listener.events().clone(), |reply| Event::Metrics { reply });
         self.0.metrics.get(asking).await.unwrap_or_else(|| Err(panicked()))
     }
 
-    /// Fails if the event loop does not answer. Probes in quick succession share one answer, so that they do not wait for the
-    /// pause between two rounds of [`Coalesced`].
+    /// Fails if the event loop does not respond. Probes in quick succession share one reply, so that they do not wait
+    /// for the pause between two computations of [`Coalesced`].
     pub(super) async fn check_alive(&self) -> Result<(), Problem> {
         let alive_at = || self.0.alive_at.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = alive_at().is_some_and(|at| at.elapsed() < SIGN_OF_LIFE_TTL);
@@ -159,7 +159,7 @@ impl HttpState {
         Ok(())
     }
 
-    /// The text of `/metrics`, which `make` makes unless it is being made.
+    /// Returns the body of `/metrics`. Runs `make` unless a scrape is already in progress.
     pub(super) async fn exposition(
         &self,
         make: impl Future<Output = Result<Bytes, Problem>> + Send + 'static,
@@ -167,43 +167,43 @@ impl HttpState {
         self.0.exposition.get(make).await.unwrap_or_else(|| Err(panicked()))
     }
 
-    /// Carries out a client's request that needs neither a component nor a multiplexed stream, with the same checks as
+    /// Executes a client's request that needs neither a component nor a multiplexed stream, with the same checks as
     /// over QUIC.
     pub(in crate::node) async fn request(&self, caller: &Caller, request: Request) -> Result<Reply, Problem> {
         let parts = self.parts()?;
         let (identity, listener) = (caller.require_identity()?.clone(), parts.listener.clone());
-        // On the node's own runtime: a change that has begun must not end with this listener.
+        // Run on the node's runtime, so that stopping this listener does not abort a change in progress.
         let answering = parts.runtime.spawn(async move { listener.answer_without_upload(&identity, request).await });
         Ok(answering.await.unwrap_or(Err(RequestError::Stopping))?)
     }
 
-    /// The load of the last minutes, oldest first.
+    /// Returns the load of the last few minutes, oldest first.
     pub(in crate::node) fn recent_load(&self) -> Vec<LoadSample> {
         self.0.parts.get().map(|parts| parts.listener.recent.load()).unwrap_or_default()
     }
 
-    /// What has happened lately, oldest first.
+    /// Returns the recent events, oldest first.
     pub(in crate::node) fn recent_events(&self) -> Vec<RecentEvent> {
         self.0.parts.get().map(|parts| parts.listener.recent.events()).unwrap_or_default()
     }
 
-    /// When the node was started, in milliseconds since 1970.
+    /// When the node was started, in milliseconds since the Unix epoch.
     pub(super) fn started_ms(&self) -> u64 {
         self.0.started_ms
     }
 
-    /// With less free space for the log, the node refuses writes.
+    /// The node refuses writes when the log's disk has less free space than this.
     pub(super) fn min_free_bytes(&self) -> u64 {
         self.0.min_free_bytes
     }
 
-    /// The disks of the node's folders. None for those whose size is not known.
+    /// Returns the disks of the node's data directories, with `None` where the size is unknown.
     pub(super) fn disks(&self) -> [(&'static str, Option<DiskSize>); 2] {
         let disks = *self.0.disks.lock().unwrap_or_else(PoisonError::into_inner);
         std::array::from_fn(|at| (self.0.folders[at].0, disks[at]))
     }
 
-    /// Measures the disks until the listener stops. A disk may take long to answer, and nobody waits for it here.
+    /// Measures the disks periodically until the listener stops, so that no request has to wait for a slow disk.
     pub(super) async fn watch_disks(self) {
         let mut ticks = tokio::time::interval(DISK_INTERVAL);
         loop {
@@ -226,12 +226,12 @@ impl HttpState {
         &self.0.connections
     }
 
-    /// The bearer tokens that are accepted.
+    /// The verifier of bearer tokens.
     pub(super) fn tokens(&self) -> &Tokens {
         &self.0.tokens
     }
 
-    /// Follows changes of the keys that sign tokens, until the listener stops.
+    /// Keeps the token verification keys up to date until the listener stops.
     pub(super) async fn watch_token_keys(self) {
         self.0.tokens.clone().watch().await;
     }
@@ -241,18 +241,18 @@ impl HttpState {
         &self.0.origins
     }
 
-    /// The node's own credentials, also after they were replaced.
+    /// Subscribes to the node's own credentials.
     pub(super) fn credentials(&self) -> watch::Receiver<Credentials> {
         self.0.credentials.subscribe()
     }
 
-    /// The node's credentials were replaced.
+    /// Publishes the node's renewed credentials.
     pub(super) fn renew(&self, credentials: &Credentials) {
         self.0.credentials.send_replace(credentials.clone());
     }
 }
 
-/// Sends the event loop an event that it answers, and waits for the answer.
+/// Sends the event loop a request and waits for the reply.
 fn ask<T: Send + Sync + 'static>(
     events: mpsc::Sender<Event>,
     event: fn(oneshot::Sender<T>) -> Event,

@@ -1,5 +1,5 @@
-//! The bearer tokens that this listener accepts. The issuers' keys change while it runs (`sources`), and a token is valid only
-//! as long as its key is among them.
+//! Verifies bearer tokens. The issuers' keys change while the listener runs (`sources`), and a token is only valid as
+//! long as its key is among them.
 
 mod sources;
 
@@ -16,10 +16,11 @@ use crate::transport::token::{KeyRef, KeySource, LEEWAY_S, TokenError, TokenKeys
 use crate::types::Digest;
 use sources::{Fetcher, IssuerKeys};
 
-/// Checked tokens that are remembered. Checking a signature costs more than all else that this listener does for a request.
+/// Capacity of the cache of verified tokens. Verifying a signature costs more than everything else that the listener
+/// does for a request.
 const MAX_REMEMBERED: usize = 4_096;
 
-/// Checks tokens. Cheap to clone.
+/// Verifies tokens. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Tokens(Option<Arc<Shared>>);
 
@@ -27,7 +28,7 @@ struct Shared {
     keys: watch::Sender<TokenKeys>,
     /// One for each issuer, in the order of `keys`.
     sources: Vec<Source>,
-    /// By the digests of the tokens, which may be long.
+    /// Keyed by digest, since tokens can be long.
     remembered: Mutex<HashMap<Digest, ValidToken>>,
 }
 
@@ -40,7 +41,8 @@ enum Source {
 #[derive(Clone, Debug)]
 pub(super) struct ValidToken {
     pub(super) role: Arc<Role>,
-    /// The first second since 1970 in which it is refused: the one after its expiry and the leeway.
+    /// The first second, since the Unix epoch, in which the token is rejected: the one after its expiry plus the
+    /// leeway.
     ends_s: u64,
     key: KeyRef,
     keys: watch::Receiver<TokenKeys>,
@@ -56,7 +58,7 @@ pub(super) enum Refusal {
     NoIssuers,
     #[error(transparent)]
     Invalid(#[from] TokenError),
-    /// The issuer with this name may have the token's key, but the node cannot find out now.
+    /// The named issuer might have the token's key, but its keys cannot be fetched right now.
     #[error(
         "this node does not know the token's key, and cannot fetch the keys of the issuer '{0}' now; see the node's log"
     )]
@@ -79,7 +81,7 @@ impl Tokens {
         }))
     }
 
-    /// Checks a token. If its issuer publishes keys and this one is unknown, waits for the next fetch.
+    /// Verifies a token. If its key is unknown and its issuer publishes keys, waits for the next fetch.
     pub(super) async fn check(&self, token: &str) -> Result<ValidToken, Refusal> {
         let shared = self.0.as_ref().ok_or(Refusal::NoIssuers)?;
         let checked = shared.check(token, now_s());
@@ -122,14 +124,14 @@ impl Shared {
         let valid = ValidToken { role: Arc::new(Role::Client(owner.client)), ends_s, key, keys: self.keys.subscribe() };
         let mut remembered = self.remembered();
         if remembered.len() >= MAX_REMEMBERED {
-            // Rare, and what is still in use comes back at once.
+            // This is rare, and tokens that are still in use are cached again on their next request.
             remembered.clear();
         }
         remembered.insert(digest, valid.clone());
         Ok(valid)
     }
 
-    /// What may fetch the key of a token that was refused with this error.
+    /// Returns the fetcher that might find the key of a token that was rejected with this error.
     fn fetcher_for(&self, token: &str, error: &TokenError) -> Option<&Fetcher> {
         if !matches!(error, TokenError::NoKeys(_) | TokenError::Algorithm(_) | TokenError::Signature) {
             return None;

@@ -1,11 +1,11 @@
-//! Connection drain: what the connections and the event loop share while the node shuts down.
+//! Connection draining: the state that connections and the event loop share while the node shuts down.
 //!
-//! The event loop sets `closing` once the node leads nothing any more (`event_loop::shutdown`). Connections then tell
-//! their clients to use other nodes. The node stops when no client is connected, or when none has had an open request
+//! The event loop sets `closing` once the node no longer leads any cluster (`event_loop::shutdown`). Connections then
+//! tell their clients to use other nodes. The node stops when no client is connected, or when no request has been open
 //! for a while.
 //!
-//! Clients are told before their connections close: a client that loses a connection cannot know whether its write was
-//! applied.
+//! Clients are notified before their connections close, because a client that loses its connection cannot know whether
+//! its write was applied.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -38,14 +38,14 @@ impl ConnectionDrain {
         DrainGuard::new(&self.requests)
     }
 
-    /// Has all connections tell their clients to use other nodes.
+    /// Makes all connections tell their clients to use other nodes.
     pub(in crate::node) fn close(&self) {
         self.closing.send_replace(true);
     }
 
     /// Waits for [`close`](Self::close).
     pub(in crate::node) async fn closing(&self) {
-        // The sender cannot be gone: `self` has it.
+        // Cannot fail: `self` holds the sender.
         let _ = self.closing.subscribe().wait_for(|is_closing| *is_closing).await;
     }
 

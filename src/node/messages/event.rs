@@ -32,13 +32,13 @@ use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId};
 
 pub(in crate::node) use crate::node::workers::service::live_queries::LiveUpdate;
 
-/// Events that may wait for the event loop. Senders of more wait.
+/// Capacity of the event loop's queue. Senders wait when it is full.
 pub(in crate::node) const MAX_EVENTS: usize = 4096;
 
-/// An event for the event loop. Large variants are boxed where they are rare: events are copied several times.
+/// An event for the event loop. Variants that are large and rare are boxed, since events are copied several times.
 pub(in crate::node) enum Event {
     // From clients.
-    /// A client writes.
+    /// A client's write.
     Write {
         peer: String,
         client: Option<String>,
@@ -50,17 +50,17 @@ pub(in crate::node) enum Event {
         trace: Option<Box<RequestTrace>>,
         reply: ReplyTo,
     },
-    /// A client queries.
+    /// A client's query.
     Query { peer: String, client: Option<String>, request: Bytes, timeout_ms: u64, reply: ReplyTo },
-    /// A client begins a live query. The reply is the first answer, with its index.
+    /// Starts a live query. The reply is the first result, with its index.
     FirstLive { peer: String, client: Option<String>, request: Bytes, timeout_ms: u64, reply: ReplyTo },
-    /// Returns the component that a peer's machine runs, to a client who may read.
+    /// Returns the component that a peer's machine runs. If `client` is set, it must have read access.
     Component { peer: String, client: Option<String>, reply: oneshot::Sender<Result<Digest, RequestError>> },
-    /// A client is told the answer to a query whenever it differs from the one before. `known` is the answer that it has.
-    /// If the channel is full, only the latest answer waits.
+    /// Sends a client the result of a query whenever it changes. `known` is the result that the client already has.
+    /// While the channel is full, only the latest result is kept.
     ///
-    /// The query ends when the receiver is dropped, and the channel when the peer cannot answer any more: another one may.
-    /// If an error was the last update, the reason holds everywhere, or is a limit that it names.
+    /// Dropping the receiver ends the query. The channel closes when this peer can no longer serve it, though another
+    /// peer might. If the last update was an error, it either applies to every peer or names a limit that was reached.
     WatchLive {
         peer: String,
         caller: Caller,
@@ -81,7 +81,7 @@ pub(in crate::node) enum Event {
     Signatures { peer: String, client: Option<String>, function: String, timeout_ms: u64, reply: ReplyTo },
     /// Proposes an administrator's encoded command, if the cluster has the feature level for it.
     AdminWrite { peer: String, kind: AdminChange, command: Bytes, timeout_ms: u64, reply: ReplyTo },
-    /// The requests that a client has sent at once. The quota of `server::quota` bounds them.
+    /// Requests that a client sent together. `server::quota` bounds their number.
     Requests(Vec<Event>),
     /// A client opens or resumes a session on a new session stream.
     AttachSession {
@@ -93,23 +93,23 @@ pub(in crate::node) enum Event {
     },
     /// A client's request on its session stream.
     SessionRequest { stream: SessionStreamId, request: SessionRequest, trace: Option<Box<RequestTrace>> },
-    /// A client has sent an invalid request on its session stream, which ends.
+    /// Ends a session stream because its client sent an invalid request.
     EndSessionStream { stream: SessionStreamId, error: RequestError },
     /// A session stream has ended.
     DetachSession { stream: SessionStreamId },
     /// Returns what `zraft status` shows.
     Status { reply: oneshot::Sender<NodeStatus> },
-    /// Returns the warnings that `zraft status` shows beside it.
+    /// Returns the warnings that `zraft status` shows.
     Report { reply: oneshot::Sender<NodeReport> },
-    /// Returns what monitoring is told.
+    /// Returns the node's metrics.
     Metrics { reply: oneshot::Sender<NodeMetrics> },
-    /// Returns the time that new entries get, which is not the system's if that is wrong.
+    /// Returns the time that new entries get. It differs from the system time if the system clock is wrong.
     Time { reply: oneshot::Sender<u64> },
 
     // From other nodes.
-    /// A message of another node's peer to one here.
+    /// A message from a peer on another node to a local peer.
     PeerMessage { from: NodeAddr, frame: Box<PeerFrame> },
-    /// A question or an answer about whether a peer is still a member of its cluster.
+    /// A request or reply about whether a peer is still a member of its cluster.
     RemovalCheck { from: NodeAddr, frame: RemovalCheckFrame },
     /// Another node is alive. `process` identifies its process.
     NodeAlive { from: NodeAddr, process: u64, is_disk_full: bool },
@@ -117,11 +117,11 @@ pub(in crate::node) enum Event {
     Clock { node: NodeAddr, wall_ms: u64 },
     /// The process of another node has ended.
     ProcessEnded { node: NodeAddr },
-    /// The architecture of another node's processor.
+    /// The CPU architecture of another node.
     Architecture { node: NodeAddr, name: String },
     /// Another node has connected to this one.
     Connected { node: NodeAddr },
-    /// News about the history of a node's store.
+    /// An event about the history of a node's store.
     History(HistoryEvent),
     /// Asks whether the snapshot that belongs to this message may be received from the node that offers it.
     AuthorizeSnapshot {
@@ -132,16 +132,17 @@ pub(in crate::node) enum Event {
     },
 
     // From the coordinator.
-    /// Reserves the names of peers that are to be created here, or returns those that cannot be.
+    /// Reserves the names of peers to be created on this node. Returns the peers that cannot be created.
     ReservePeers { spec: Box<ClusterSpec>, reply: oneshot::Sender<Vec<PeerFailure>> },
     /// Creates the peers that were reserved under this ID.
     StartPeers { id: Incarnation, reply: oneshot::Sender<Result<(), String>> },
-    /// Deletes peers, or what was reserved for them.
+    /// Deletes peers, or their reservations.
     DiscardPeers { peers: Vec<Incarnation>, reply: oneshot::Sender<()> },
-    /// These peers run for election at once if they know no leader: all peers of a new cluster have started, or the
-    /// process of a leader has ended.
+    /// Makes these peers campaign immediately if they know no leader. Sent when all peers of a new cluster have
+    /// started, or when a leader's process has exited.
     Campaign { peers: Vec<Incarnation> },
-    /// Asks whether a new cluster has the highest feature level that all its members support. Its leader raises it.
+    /// Asks whether a new cluster has reached the highest feature level that all its members support. Its leader raises
+    /// the level.
     ReachCommonLevel { peer: Incarnation, reply: oneshot::Sender<bool> },
     /// Returns the members of a cluster.
     Members { peer: String, reply: oneshot::Sender<Result<Membership, RequestError>> },
@@ -151,7 +152,7 @@ pub(in crate::node) enum Event {
     ChangeMembership { change: Box<MembershipChange>, reply: oneshot::Sender<Result<(), RequestError>> },
     /// Asks which peers to discard when a cluster is deleted.
     PlanDeletion { peer: String, is_forced: bool, reply: oneshot::Sender<Result<ClusterSpec, RequestError>> },
-    /// Transfers leadership, to the most suitable voter if `to` is none.
+    /// Transfers leadership to `to`, or else to the most suitable voter.
     TransferLeadership {
         peer: String,
         to: Option<PeerId>,
@@ -174,20 +175,20 @@ pub(in crate::node) enum Event {
     DiskFull(bool),
     /// Entries were read from the store.
     LogRead { incarnation: Incarnation, read: LogRead, entries: Result<Vec<Entry>, StoreError> },
-    /// A machine has done a job.
+    /// An event from a peer's machine.
     Machine { incarnation: Incarnation, event: Box<MachineEvent> },
-    /// A snapshot transfer has ended, with success or without.
+    /// A snapshot transfer has succeeded or failed.
     SnapshotSent { from: Incarnation, to: Incarnation, ok: bool },
-    /// Leaders send their deferred followers the entries that only a quorum has been sent.
+    /// Makes leaders send their deferred followers the entries that only a quorum has received so far.
     SendDeferred,
-    /// Shuts the node down gracefully, or at once if it is shutting down already.
+    /// Shuts the node down gracefully, or immediately if it is already shutting down.
     Stop,
-    /// Stops the node at once.
+    /// Stops the node immediately.
     StopNow,
 }
 
 impl Event {
-    /// The event of a client's write, with a request ID if the client has chosen one.
+    /// Builds the event for a client's write, with the client's request ID if it has one.
     pub(in crate::node) fn write(
         identity: &Role,
         id: Option<String>,
@@ -205,7 +206,7 @@ impl Event {
         Self::Write { peer, client, command, has_id, timeout_ms, trace, reply }
     }
 
-    /// The event of a client's query.
+    /// Builds the event for a client's query.
     pub(in crate::node) fn query(
         identity: &Role,
         (peer, request, timeout_ms): (String, Bytes, u64),
@@ -235,9 +236,9 @@ impl AdminChange {
 
 /// A new access list for a cluster.
 pub(in crate::node) struct SetAccess {
-    /// The client that sets it; none if an administrator does.
+    /// The client that sets it, or `None` for an administrator.
     pub(in crate::node) by: Option<String>,
-    /// The entry that must have set the present list: compare and set.
+    /// The index of the entry that set the current list, for compare-and-set.
     pub(in crate::node) expected: Index,
     pub(in crate::node) list: AccessList,
 }
@@ -248,43 +249,43 @@ pub(in crate::node) enum UpgradeEvent {
     Plan { peer: String, reply: oneshot::Sender<Result<UpgradePlan, RequestError>> },
     /// Begins an upgrade.
     Begin { begin: BeginUpgrade, reply: ReplyTo },
-    /// A component is about to arrive. It is kept for a while though no peer runs it.
+    /// Reserves a component that is about to arrive, so that it is kept for a while even though no peer runs it.
     Keep { component: Digest, reply: oneshot::Sender<()> },
-    /// A component is here, compiled.
+    /// A component is stored and compiled.
     Ready { component: Digest },
-    /// No node could give the component that a peer waits for.
+    /// No node could provide the component that a peer is waiting for.
     NotFound { incarnation: Incarnation, component: Digest },
-    /// The component of a received snapshot is here, so the peer can be given the snapshot's message.
+    /// The component of a received snapshot is available, so the snapshot's message can be delivered.
     SnapshotUsable { from: NodeAddr, frame: PeerFrame, component: Digest },
 }
 
 /// An event about a canary.
 pub(in crate::node) enum CanaryEvent {
-    /// Asks whether a canary may run beside this peer.
+    /// Asks whether a canary may run alongside this peer.
     Plan { peer: String, reply: oneshot::Sender<Result<CanaryPlan, RequestError>> },
-    /// Begins it.
+    /// Starts the canary.
     Begin { peer: String, order: CanaryOrder },
 }
 
 /// An event about a backup.
 pub(in crate::node) enum BackupEvent {
-    /// Checks that the client may administrate the cluster, or is an administrator if it is none. The reply comes once
-    /// the peer's machine has applied all writes that were acknowledged before.
+    /// Checks that the client may administer the cluster; `None` stands for an administrator. The reply is sent once
+    /// the peer's machine has applied every write that was acknowledged earlier.
     Authorize { peer: String, client: Option<String>, timeout_ms: u64, reply: ReplyTo },
-    /// Begins it.
+    /// Starts the backup.
     Begin { peer: String, reply: oneshot::Sender<Result<BackupPlan, RequestError>> },
 }
 
-/// An event about the history of a node's store: see `store_histories`.
+/// An event about the history of a node's store: see `safety::store_histories`.
 pub(in crate::node) enum HistoryEvent {
-    /// The files of another node lack an opening that was seen here, and it has to be told.
+    /// Another node's files lack an opening that this node has seen, and that node must be notified.
     Tell { node: NodeAddr, seen: SeenOpening },
     /// Another node claims to have seen an opening that this node's files lack.
     Outdated { by: NodeAddr, seen: SeenOpening },
     /// Another node has a new store.
     OtherBeganAnew { node: NodeAddr },
-    /// A cluster that only this node has is about to get peers elsewhere. The reply comes once no older copy of these
-    /// files can pass for them.
+    /// A single-node cluster is about to get peers on other nodes. The reply is sent once no older copy of this node's
+    /// files can be mistaken for the current ones.
     BeforeGrowth { leader: Incarnation, reply: oneshot::Sender<Result<(), String>> },
     /// The history of this node's store has changed.
     Changed,

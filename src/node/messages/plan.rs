@@ -1,8 +1,8 @@
-//! What the event loop and the coordinator tell each other about changes of a cluster.
+//! The messages that the event loop and the coordinator exchange about cluster operations.
 //!
-//! The coordinator first asks for a *plan*: whether the change is allowed, and what it needs to know for it. It then
-//! prepares the other nodes, which takes long, and tells the event loop to begin. What has changed meanwhile is
-//! compared with the plan.
+//! The coordinator first asks for a *plan*, which says whether the operation is allowed and provides the data for it.
+//! It then prepares the other nodes, which is slow, and finally tells the event loop to begin. The event loop compares
+//! the plan with the current state to detect changes in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use crate::raft::{Configuration, Upgrade};
 use crate::store::{Store, StoreError};
 use crate::types::{Digest, Incarnation, Index, PeerId, Term};
 
-/// A change of a cluster's members that is allowed.
+/// An approved membership change.
 pub(in crate::node) struct MembershipPlan {
     pub(in crate::node) leader: Incarnation,
     /// The leader's term.
     pub(in crate::node) term: Term,
-    /// The present configuration.
+    /// The current configuration.
     pub(in crate::node) before: Configuration,
     /// What the cluster was created with.
     pub(in crate::node) genesis: Genesis,
-    /// The component that the cluster runs, which an upgrade may have changed since.
+    /// The component that the cluster runs now. It differs from the original one after an upgrade.
     pub(in crate::node) component: Digest,
-    /// The present voters.
+    /// The current voters.
     pub(in crate::node) voters: BTreeMap<Incarnation, PeerId>,
-    /// The new peers of the change that this one withdraws.
+    /// The joining peers of the change that this one supersedes.
     pub(in crate::node) withdrawn: Vec<(Incarnation, PeerId)>,
-    /// Voters whose files were rolled back or are gone. They leave; a new peer replaces each that is still to be a
-    /// member.
+    /// Voters whose files were rolled back or lost. They leave the cluster, and those that should remain members are
+    /// replaced by new peers.
     pub(in crate::node) rolled_back: BTreeSet<Incarnation>,
-    /// Whether the cluster has the wanted members already.
+    /// Whether the cluster already has the desired members.
     pub(in crate::node) is_done: bool,
     /// While this exists, the leader plans no other change.
     pub(in crate::node) permit: Arc<()>,
@@ -47,27 +47,27 @@ impl MembershipPlan {
     }
 }
 
-/// A change of a cluster's members that may begin: the new peers exist, and are empty.
+/// A membership change that is ready to begin: the new peers exist, and are empty.
 pub(in crate::node) struct MembershipChange {
     pub(in crate::node) leader: Incarnation,
     pub(in crate::node) term: Term,
     /// The configuration that the cluster must still have.
     pub(in crate::node) before: Configuration,
-    /// The voters that it is to have.
+    /// The desired voters.
     pub(in crate::node) voters: BTreeMap<Incarnation, PeerId>,
     pub(in crate::node) timeout_ms: u64,
 }
 
 /// What the coordinator of an upgrade needs to know.
 pub(in crate::node) struct UpgradePlan {
-    /// What the cluster was created with, but with its present component and budgets.
+    /// The cluster's genesis, updated with its current component and budgets.
     pub(in crate::node) genesis: Genesis,
     pub(in crate::node) leader: PeerId,
     /// All members, including the leader.
     pub(in crate::node) members: Vec<(Incarnation, PeerId)>,
 }
 
-/// An upgrade that may begin: the component was sent to the nodes of all members.
+/// An upgrade that is ready to begin: the component has been sent to the nodes of all members.
 pub(in crate::node) struct BeginUpgrade {
     pub(in crate::node) peer: String,
     pub(in crate::node) upgrade: Upgrade,
@@ -78,7 +78,7 @@ pub(in crate::node) struct BeginUpgrade {
     pub(in crate::node) timeout_ms: u64,
 }
 
-/// A backup that can be made, from the files of this peer.
+/// An approved backup from the files of this peer.
 pub(in crate::node) struct BackupPlan {
     pub(in crate::node) incarnation: Incarnation,
     pub(in crate::node) peer: PeerId,
@@ -86,16 +86,16 @@ pub(in crate::node) struct BackupPlan {
     /// What the cluster was created with.
     pub(in crate::node) genesis: Genesis,
     pub(in crate::node) store: Store,
-    /// Gets the state of the peer's machine. Closed without it if there is no machine.
+    /// Receives the state of the peer's machine. Closes without a value if there is no machine.
     pub(in crate::node) state: oneshot::Receiver<Result<BackupState, StoreError>>,
-    /// While this exists, the peer keeps the log behind its snapshot.
+    /// While this exists, the peer retains the log entries after its snapshot.
     pub(in crate::node) log_hold: Arc<()>,
 }
 
 /// What the coordinator of a canary needs to know.
 pub(in crate::node) struct CanaryPlan {
     pub(in crate::node) peer: PeerId,
-    /// What the cluster was created with, but with its present component and budgets.
+    /// The cluster's genesis, updated with its current component and budgets.
     pub(in crate::node) genesis: Genesis,
     /// The last entry that the peer's machine has applied.
     pub(in crate::node) applied: Index,

@@ -1,8 +1,8 @@
-//! How the event loop answers a client's request.
+//! How the event loop replies to a client's request.
 //!
-//! A request travels with its [`ReplyTo`], which leads back to whoever waits: a task that has a stream of its own for
-//! the request, or a multiplexed stream with many open requests. The task of a multiplexed stream reads a
-//! [`ReplyQueue`], in which session events arrive as well (`session_events`).
+//! Each request carries a [`ReplyTo`], which leads back to the task that is waiting. That task either has a dedicated
+//! stream for the request, or serves a multiplexed stream with many open requests. In the latter case it reads from a
+//! [`ReplyQueue`], which also carries session events (`session_events`).
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::node::messages::session_events::SessionFrame;
 use crate::protocol::{Reply, RequestError};
 use crate::transport::{Charge, MemoryBudget};
 
-/// Replies up to this size are copied into one buffer, and are not charged while they wait: there are at most
-/// [`MAX_MULTIPLEXED_REQUESTS`](crate::protocol::MAX_MULTIPLEXED_REQUESTS) of them.
+/// Replies up to this size are copied into one buffer. They are not charged to the memory budget while queued, since
+/// there are at most [`MAX_MULTIPLEXED_REQUESTS`](crate::protocol::MAX_MULTIPLEXED_REQUESTS) of them.
 pub(in crate::node) const MAX_COPIED_BYTES: usize = 4 << 10;
 
-/// Takes the reply to one request. If it is dropped without one, the client hears that the node is stopping.
+/// The reply channel of one request. Dropping it without a reply tells the client that the node is stopping.
 pub(in crate::node) struct ReplyTo(Option<Destination>);
 
 enum Destination {
@@ -83,7 +83,7 @@ pub(in crate::node) enum Outgoing {
 /// An open request on a multiplexed stream.
 pub(in crate::node) struct OpenRequest {
     pub(in crate::node) number: u64,
-    /// What it takes of the client's memory budget until it is answered.
+    /// The bytes that it takes from the client's memory budget until it is answered.
     pub(in crate::node) bytes: usize,
 }
 
@@ -100,13 +100,13 @@ impl ReplyQueue {
         let mut charge = (size > MAX_COPIED_BYTES).then(|| self.budget.charge());
         let has_room = charge.as_mut().is_none_or(|charge| charge.add(size));
         let reply = if has_room { reply } else { over_budget(&reply) };
-        // A client that is gone needs no reply.
+        // Sending only fails if the client has disconnected.
         drop(self.sender.send(Outgoing::Reply(request, reply, charge)));
     }
 }
 
-/// The error that takes the place of a reply for which the client's memory budget has no room: the client does not read
-/// the replies that it has asked for.
+/// The error that replaces a reply that does not fit into the client's memory budget. This happens when the client does
+/// not read its replies.
 pub(in crate::node) fn over_budget(reply: &Reply) -> Reply {
     Reply::Failed(match reply {
         Reply::Written { .. } => RequestError::Unknown,

@@ -1,8 +1,9 @@
-//! Session events on their way from the event loop to a client.
+//! Carries session events from the event loop to a client.
 //!
-//! A session stream is one number on a client's multiplexed stream. The event loop puts events into the queue of that
-//! stream and never waits, so what waits there is bounded for each session stream, and charged to the memory budget of
-//! the client's identity. A client that does not read its events loses its session stream, not its session.
+//! A session stream is identified by a number on a client's multiplexed stream. The event loop adds events to that
+//! stream's queue without ever blocking. The queued events are therefore bounded per session stream, and charged to the
+//! memory budget of the client's identity. A client that does not read its events loses its session stream, but not its
+//! session.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,13 +16,14 @@ use crate::node::messages::replies::Outgoing;
 use crate::protocol::{CommandError, MAX_FRAME_BYTES, MAX_TRIGGERS, RequestError, SessionEvent};
 use crate::transport::MemoryBudget;
 
-/// Frames that may wait for one session stream: the replies to all that it may have asked, and all its triggers.
+/// Maximum number of queued frames per session stream: enough for the replies to all its open requests, and all its
+/// triggers.
 const MAX_WAITING_FRAMES: usize = 4 * MAX_TRIGGERS;
 
-/// Bytes of these frames. One frame may exceed it.
+/// Maximum total size of the queued frames, in bytes. The last frame may exceed it.
 const MAX_WAITING_BYTES: usize = 16 << 20;
 
-/// The event loop's end of a session stream. If it is dropped, the client hears that the node is stopping.
+/// The event loop's end of a session stream. Dropping it tells the client that the node is stopping.
 pub(in crate::node) struct SessionSender {
     /// The session stream's number on the multiplexed stream.
     number: u64,
@@ -37,7 +39,7 @@ impl SessionSender {
         Self { number, queue, usage, has_ended: false }
     }
 
-    /// Sends an event. Returns false if the client is gone, or if too much waits for it: the session stream then ends.
+    /// Sends an event. Returns false, and ends the session stream, if the client has disconnected or its queue is full.
     pub(in crate::node) fn send(&mut self, event: SessionEvent) -> bool {
         let is_last = matches!(event, SessionEvent::Ended(_) | SessionEvent::Detached(_));
         let bytes = encode(event);
@@ -49,17 +51,17 @@ impl SessionSender {
         self.queue.send(Outgoing::Event(SessionFrame { number: self.number, is_last, bytes, _queued: queued })).is_ok()
     }
 
-    /// Ends the session stream for this reason.
+    /// Ends the session stream with an error.
     pub(in crate::node) fn end(mut self, error: RequestError) {
         self.send(SessionEvent::Detached(error));
     }
 
-    /// Sends the reason for the end, even if too much waits already: it is short, and sent once.
+    /// Sends the final error even if the queue is full, since it is short and only sent once.
     fn send_last(&mut self, error: RequestError) {
         self.has_ended = true;
         let queued = QueuedBytes::count(&self.usage, 0);
         let bytes = encode(SessionEvent::Detached(error));
-        // A client that is gone needs no reason.
+        // Sending only fails if the client has disconnected.
         let _ = self.queue.send(Outgoing::Event(SessionFrame {
             number: self.number,
             is_last: true,
@@ -77,38 +79,38 @@ impl Drop for SessionSender {
     }
 }
 
-/// An encoded event that waits for the multiplexed stream.
+/// An encoded event that is queued for the multiplexed stream.
 pub(in crate::node) struct SessionFrame {
     pub(in crate::node) number: u64,
-    /// Whether the session stream ends with it.
+    /// Whether this is the last frame of the session stream.
     pub(in crate::node) is_last: bool,
     bytes: Bytes,
     _queued: QueuedBytes,
 }
 
 impl SessionFrame {
-    /// The bytes to write. They no longer count as waiting.
+    /// Returns the bytes to write, which then no longer count as queued.
     pub(in crate::node) fn into_bytes(self) -> Bytes {
         self.bytes
     }
 }
 
-/// What waits for one session stream.
+/// The amount of data that is queued for one session stream.
 struct QueueUsage {
     frames: AtomicUsize,
     bytes: AtomicUsize,
-    /// The budget of the client's identity, which the waiting bytes are taken from.
+    /// The budget of the client's identity, to which the queued bytes are charged.
     budget: MemoryBudget,
 }
 
-/// One frame's part of a [`QueueUsage`], until this is dropped.
+/// One frame's share of a [`QueueUsage`], released on drop.
 struct QueuedBytes {
     usage: Arc<QueueUsage>,
     bytes: usize,
 }
 
 impl QueuedBytes {
-    /// Returns none if too much waits already.
+    /// Returns `None` if the queue is full or the budget is exhausted.
     fn take(usage: &Arc<QueueUsage>, bytes: usize) -> Option<Self> {
         let is_full = usage.frames.load(Ordering::Relaxed) >= MAX_WAITING_FRAMES
             || usage.bytes.load(Ordering::Relaxed) > MAX_WAITING_BYTES;
@@ -130,7 +132,8 @@ impl Drop for QueuedBytes {
     }
 }
 
-/// Encodes an event. A reply that is too large for a frame is replaced by a refusal that says so; its command has run.
+/// Encodes an event. A reply that is too large for a frame is replaced by a refusal that says so, although its command
+/// has run.
 fn encode(event: SessionEvent) -> Bytes {
     let bytes = codec::encode(&event);
     if bytes.len() <= MAX_FRAME_BYTES {
@@ -164,7 +167,7 @@ mod tests {
         (SessionSender::new(5, queue, budget), outgoing)
     }
 
-    /// The reason in the newest event, if that ends the session stream.
+    /// Returns the error in the newest event, if that event ends the session stream.
     fn end_reason(outgoing: &mut mpsc::UnboundedReceiver<Outgoing>) -> Option<RequestError> {
         let frame = std::iter::from_fn(|| outgoing.try_recv().ok()).last()?;
         let Outgoing::Event(frame) = frame else { panic!("no event") };

@@ -1,11 +1,11 @@
 //! What nodes send each other, and the record that a node stores for each of its peers.
 //!
 //! - [`NodeFrame`]: small messages on the link between two nodes.
-//! - [`BulkRequest`] and [`BulkReply`]: requests that may come with a component, each on a connection of its own.
+//! - [`BulkRequest`] and [`BulkReply`]: requests that can carry a component, each on its own connection.
 //! - [`SnapshotOffer`]: the header of a snapshot transfer.
 //!
-//! `codec` encodes them without field names or versions, so every change of these types changes the bytes. The tests in
-//! `formats` notice it, and say what to do then.
+//! `codec` encodes these types without field names or versions, so any change to them changes the bytes. The tests in
+//! `tests::formats` detect that, and explain what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,17 +23,17 @@ use crate::store::{SeenOpening, SnapshotIdentity, StoredPeer};
 use crate::transport::Protocol;
 use crate::types::{ClusterId, Digest, Incarnation, Index, LogPosition, NodeAddr, PeerId, Term};
 
-/// The longest reason for a failure: those of all peers must fit into one reply.
+/// Maximum length of a failure reason. The reasons of all peers must fit into one reply.
 const MAX_REASON_CHARS: usize = 1000;
 
-/// A message on the link between two nodes. New variants go to the end, and [`NodeFrame::since`] names the version of
-/// the protocol that introduced them.
+/// A message on the link between two nodes. Add new variants at the end, and record their protocol version in
+/// [`NodeFrame::since`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are of the large kind")]
 pub(in crate::node) enum NodeFrame {
-    /// A message of one peer to another.
+    /// A message from one peer to another.
     Peer(PeerFrame),
-    /// A question or an answer about whether a peer is still a member: see `peer::removal_check`.
+    /// A request or reply about whether a peer is still a member: see `peer::removal_check`.
     RemovalCheck(RemovalCheckFrame),
     /// The sender is alive, and shares a quiescent cluster with the receiver: see `event_loop::quiescence`.
     Alive {
@@ -42,14 +42,14 @@ pub(in crate::node) enum NodeFrame {
         /// As in [`PeerFrame`].
         is_disk_full: bool,
     },
-    /// The receiver's files lack an opening that the sender has seen: see `store_histories`.
+    /// The receiver's files lack an opening that the sender has seen: see `safety::store_histories`.
     Outdated(SeenOpening),
-    /// The time on the sender's own clock: see `clock`.
+    /// The time on the sender's own clock: see `safety::clock`.
     Clock {
         /// In milliseconds since the Unix epoch.
         wall_ms: u64,
     },
-    /// The architecture of the sender's processor: see `architectures`.
+    /// The sender's CPU architecture: see `telemetry::architectures`.
     Architecture(String),
 }
 
@@ -64,18 +64,18 @@ impl NodeFrame {
     }
 }
 
-/// A message of one peer to another.
+/// A message from one peer to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::node) struct PeerFrame {
     pub(in crate::node) cluster: ClusterId,
     pub(in crate::node) message: PeerMessage,
-    /// Whether the disk of the sender's node is full: see `disk_space`.
+    /// Whether the disk of the sender's node is full: see `safety::disk_space`.
     pub(in crate::node) is_disk_full: bool,
 }
 
 impl PeerFrame {
-    /// The snapshot that the message is about, if it is about one. Such a message is useless without the snapshot's
-    /// file, so it travels in the header of the transfer.
+    /// Returns the snapshot that the message announces, if any. Such a message is useless without the snapshot's file,
+    /// so it travels in the header of the transfer.
     pub(in crate::node) fn snapshot(&self) -> Option<LogPosition> {
         match &self.message.envelope.message {
             crate::raft::Message::Snapshot { meta } => Some(meta.position),
@@ -84,24 +84,25 @@ impl PeerFrame {
     }
 }
 
-/// A question or an answer about whether a peer is still a member of its cluster.
+/// A request or reply about whether a peer is still a member of its cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::node) struct RemovalCheckFrame {
     pub(in crate::node) cluster: ClusterId,
     pub(in crate::node) from: Incarnation,
-    /// The sender itself, if it asks whichever peer of its cluster leads on that node. Older versions ignore that.
+    /// Equal to `from` if the request is for whichever peer leads the cluster on the receiving node. Older versions
+    /// ignore such requests.
     pub(in crate::node) to: Incarnation,
     pub(in crate::node) content: RemovalCheck,
 }
 
-/// The question or the answer.
+/// The content of a removal check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::node) enum RemovalCheck {
-    /// Is the sender still a member?
+    /// Asks whether the sender is still a member.
     OpenRequest,
-    /// The receiver is no member of the cluster, which the sender leads in this term.
+    /// The receiver is not a member of the cluster. The sender is its leader.
     Left {
-        /// The term.
+        /// The sender's term.
         term: Term,
     },
     /// The cluster was recovered from the sender's files, without the receiver.
@@ -118,28 +119,28 @@ pub(in crate::node) enum RemovalCheck {
 pub(in crate::node) enum BulkRequest {
     /// Asks for the address at which this node receives snapshots. No body.
     WhereSnapshots,
-    /// Prepares this node's peers of a cluster: compiles the component in the body, tries it, and reserves the peers'
-    /// names for a while (`reservations`).
+    /// Prepares this node's peers of a cluster: compiles and test-starts the component in the body, and reserves the
+    /// peers' names for a while (`event_loop::reservations`).
     Prepare(Box<ClusterSpec>),
     /// Starts the peers that were prepared under this [`ClusterSpec::id`]. No body.
     Start(Incarnation),
     /// Deletes these peers, prepared or started. No body.
     Discard(Vec<Incarnation>),
-    /// Compiles and tries the component in the body, which this cluster runs or is to run after an upgrade. It is kept
-    /// for a while (`reservations`), and as long as a peer's files need it.
+    /// Compiles and test-starts the component in the body, which the cluster runs or is about to be upgraded to. The
+    /// node keeps it for a while (`event_loop::reservations`), and then for as long as a peer's files need it.
     Component(Genesis),
-    /// Asks for the component named here. The receiver sends it by a [`Component`](Self::Component) request. No body.
+    /// Asks for the named component. The receiver sends it in a [`Component`](Self::Component) request. No body.
     WantComponent(Genesis),
 }
 
 /// The reply to a bulk transfer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::node) enum BulkReply {
-    /// The request is carried out.
+    /// The request succeeded.
     Done,
-    /// Not carried out because of these peers. Nothing has changed.
+    /// The request failed because of these peers. Nothing has changed.
     Failed(Vec<PeerFailure>),
-    /// Not carried out for this reason.
+    /// The request was refused for this reason.
     Refused(String),
     /// The address at which the node receives snapshots.
     SnapshotsAt(NodeAddr),
@@ -154,7 +155,8 @@ pub(in crate::node) struct SnapshotOffer {
     pub(in crate::node) identity: SnapshotIdentity,
 }
 
-/// The peers to be created: all peers of a new cluster, or those that join one. All nodes get the same.
+/// The peers to be created: all peers of a new cluster, or those that join an existing one. All nodes get the same
+/// specification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::node) struct ClusterSpec {
     pub(in crate::node) cluster: ClusterId,
@@ -168,7 +170,7 @@ pub(in crate::node) struct ClusterSpec {
     pub(in crate::node) time_ms: u64,
     /// Set for peers that join a cluster, and for those of a cluster that is created from a backup.
     pub(in crate::node) introduction: Option<Introduction>,
-    /// The snapshot with which the first peer begins. Only that peer's node has it, which coordinates the creation.
+    /// The snapshot that the first peer starts from. Only that peer's node, which coordinates the creation, has it.
     #[serde(skip)]
     pub(in crate::node) base: Option<SnapshotMeta>,
 }
@@ -183,7 +185,7 @@ impl ClusterSpec {
         }
     }
 
-    /// Whether these are all peers of their cluster, which is new or restored from a backup.
+    /// Whether these are all the peers of their cluster, which means that it is new or restored from a backup.
     pub(in crate::node) fn is_new_cluster(&self) -> bool {
         let is_among_these = |member: &Incarnation| self.contains_any(&[*member]);
         self.introduction.iter().flat_map(|introduction| introduction.peers.keys()).all(is_among_these)
@@ -235,7 +237,7 @@ impl ClusterSpec {
         self.peers.iter().map(|(_, peer)| peer.node().clone()).collect()
     }
 
-    /// A failure of each peer on a node, for the same reason.
+    /// Returns a failure with this reason for each peer on a node.
     pub(in crate::node) fn failures_on(&self, node: &NodeAddr, reason: &str) -> Vec<PeerFailure> {
         let here = self.peers.iter().filter(|(_, peer)| peer.node() == node);
         let reason = shorten_reason(reason);
@@ -243,7 +245,7 @@ impl ClusterSpec {
     }
 }
 
-/// Cuts a reason to the longest that is allowed.
+/// Truncates a reason to [`MAX_REASON_CHARS`].
 pub(in crate::node) fn shorten_reason(reason: &str) -> String {
     reason.chars().take(MAX_REASON_CHARS).collect()
 }
@@ -264,7 +266,7 @@ impl PeerRecord {
         codec::encode(self).into()
     }
 
-    /// Reads the record of a stored peer. If nodes were given other addresses since it was written, it has these.
+    /// Decodes the record of a stored peer, and applies any node address changes made since it was written.
     pub(in crate::node) fn read(stored: &StoredPeer) -> Result<Self, DecodeError> {
         let mut record: Self = codec::decode(&stored.record)?;
         let moved = &stored.restored.moved;
@@ -278,10 +280,10 @@ impl PeerRecord {
     }
 }
 
-/// What a peer that joins a cluster knows of it from the beginning.
+/// What a joining peer initially knows about its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Introduction {
-    /// The term of the leader that has the peer created.
+    /// The term of the leader that requested the peer's creation.
     pub term: Term,
     /// The members at that time, and the peers that join together with this one.
     pub peers: BTreeMap<Incarnation, PeerId>,

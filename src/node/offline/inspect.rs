@@ -1,5 +1,5 @@
-//! Reads the files of a stopped node, for `zraft store`. This adds to the store's own checks what only the node knows:
-//! the records of its peers, which are bytes to the store.
+//! Reads the files of a stopped node, for `zraft store`. It extends the store's own checks to the peers' records, which
+//! are opaque bytes to the store.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use crate::node::messages::wire::PeerRecord;
 use crate::store::{CheckedSnapshot, Components, ReadOnlyLog, StoreCheck, StoreError, StoredPeer};
 use crate::types::Incarnation;
 
-/// The folder for snapshots where the settings name none.
+/// Returns the snapshot directory to use if the settings name none.
 #[must_use]
 pub fn default_snapshot_dir(log_dir: &Path) -> PathBuf {
     log_dir.join("snapshots")
@@ -17,17 +17,18 @@ pub fn default_snapshot_dir(log_dir: &Path) -> PathBuf {
 /// The result of checking the files of a stopped node.
 #[derive(Debug)]
 pub struct NodeCheck {
-    /// The result of the store's checks, with the damage that was found here.
+    /// The result of the store's checks, including the damage that the node's own checks found.
     pub store: StoreCheck,
     /// The records of the peers in the log.
     pub records: BTreeMap<Incarnation, PeerRecord>,
 }
 
 impl NodeCheck {
-    /// Checks all files of a stopped node, and changes none.
+    /// Checks all files of a stopped node without changing them.
     ///
     /// # Errors
-    /// [`StoreError::InUse`] while the node runs, [`StoreError::NothingThere`]. Damage is no error, but in `store`.
+    /// [`StoreError::InUse`] while the node is running, or [`StoreError::NothingThere`]. Damage is not an error; it is
+    /// reported in `store`.
     pub fn run(log_dir: &Path, snapshot_dir: &Path) -> Result<Self, StoreError> {
         let mut check = Self { store: StoreCheck::run(log_dir, snapshot_dir)?, records: BTreeMap::new() };
         check.read_records();
@@ -48,7 +49,7 @@ impl NodeCheck {
         }
     }
 
-    /// Every peer's component must exist. The store has reported those that are damaged.
+    /// Checks that every peer's component exists. The store has already reported the damaged ones.
     fn check_components(&mut self, log_dir: &Path) {
         for record in self.records.values() {
             let path = Components::path_in(log_dir, record.genesis.component);
@@ -58,8 +59,8 @@ impl NodeCheck {
         }
     }
 
-    /// A peer's snapshots must be of its cluster. Their component may differ from the one that the cluster was created
-    /// with, because of an upgrade.
+    /// Checks that each snapshot belongs to its peer's cluster. After an upgrade, its component can differ from the one
+    /// that the cluster was created with.
     fn check_snapshots(&mut self) {
         let records = &self.records;
         let is_foreign = |found: &mut CheckedSnapshot| {
@@ -85,7 +86,7 @@ impl NodeLog {
     /// Opens the log and checks all of it. Changes nothing.
     ///
     /// # Errors
-    /// [`StoreError`] when the log is in use, missing or damaged.
+    /// [`StoreError`] if the log is in use, missing or damaged.
     pub fn open(log_dir: &Path) -> Result<Self, StoreError> {
         let log = ReadOnlyLog::open(log_dir)?;
         let with_record = |peer: &StoredPeer| Ok((peer.clone(), read_record(log.path(), peer)?));
@@ -130,12 +131,12 @@ mod tests {
         PeerRecord { peer: format!("kv{cluster}@127.0.0.1:7400").parse().unwrap(), genesis, introduction: None }
     }
 
-    /// The files of a node with two peers. The second has a snapshot of this cluster.
+    /// Creates the files of a node with two peers. The second has a snapshot that belongs to `snapshot_cluster`.
     fn files(records: [Bytes; 2], snapshot_cluster: u128) -> TempDir {
         files_with_snapshot_by(records, snapshot_cluster, COMPONENT)
     }
 
-    /// The same, with a snapshot that this component has written.
+    /// Like [`files`], with a snapshot that `component` wrote.
     fn files_with_snapshot_by(records: [Bytes; 2], snapshot_cluster: u128, component: &[u8]) -> TempDir {
         let folder = tempfile::tempdir().unwrap();
         let options = StoreOptions {

@@ -1,5 +1,5 @@
-//! Changes the files of a stopped node after a disaster, for `zraft store`. This adds to
-//! [`OfflineStore`] what only the node knows: the records of its peers.
+//! Repairs the files of a stopped node after a disaster, for `zraft store`. It extends [`OfflineStore`] with the peers'
+//! records, which only the node can decode.
 
 pub(super) mod inspect;
 mod readdress;
@@ -15,7 +15,7 @@ use crate::node::offline::inspect::read_record;
 use crate::store::{OfflineStore, StoreError, StoredPeer};
 use crate::types::NodeAddr;
 
-/// The files of a stopped node, locked against its start.
+/// The files of a stopped node, locked so that it cannot start.
 pub struct StoppedNode {
     store: OfflineStore,
     peers: Vec<(StoredPeer, PeerRecord)>,
@@ -25,7 +25,7 @@ impl StoppedNode {
     /// Opens the files, and reads and checks the whole log.
     ///
     /// # Errors
-    /// [`StoreError`] when the files are in use, missing or damaged.
+    /// [`StoreError`] if the files are in use, missing or damaged.
     pub fn open(log_dir: &Path, snapshot_dir: &Path) -> Result<Self, StoreError> {
         let store = OfflineStore::open(log_dir, snapshot_dir)?;
         let with_record = |peer: &StoredPeer| Ok((peer.clone(), read_record(log_dir, peer)?));

@@ -1,7 +1,7 @@
-//! Gives a stopped node, and the other nodes in its files, new addresses.
+//! Changes node addresses in the files of a stopped node: its own, and those of other nodes.
 //!
-//! All nodes whose files name an address that has changed need the same change. Replica IDs stay, so whatever the order
-//! in which nodes are changed and started, no peer takes another one for a third.
+//! The same change must be applied on every node whose files mention a changed address. Replica IDs stay the same, so
+//! peers cannot be confused with each other, in whatever order the nodes are changed and started.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,30 +10,30 @@ use crate::raft::{Configuration, PersistentState};
 use crate::store::StoreError;
 use crate::types::{Incarnation, NodeAddr, PeerId};
 
-/// The result of a change.
+/// The result of changing addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readdressed {
-    /// The present address of the node.
+    /// The node's address after the change.
     pub node: NodeAddr,
-    /// The addresses that were replaced, with the new ones. Empty if the files had the new addresses already.
+    /// The replaced addresses, mapped to the new ones. Empty if the files already had the new addresses.
     pub changed: BTreeMap<NodeAddr, NodeAddr>,
-    /// Nodes that the files do not name, neither by the old nor by the new address.
+    /// Nodes that the files mention under neither the old nor the new address.
     pub unknown: BTreeSet<NodeAddr>,
 }
 
-/// Why addresses cannot be changed like this. Nothing was changed.
+/// Why an address change was rejected. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum WrongAddresses {
-    /// Running the command again would change the address again.
+    /// An address is both old and new, so running the command again would change it again.
     #[error(
         "{0} is an old address and a new one: first give its node an address that no node has, and then the new one, \
          each time on all nodes"
     )]
     Both(NodeAddr),
-    /// Two nodes would have one address.
+    /// Two nodes would have the same address.
     #[error("{0} would be the address of two nodes: give each node one of its own")]
     Shared(NodeAddr),
-    /// Probably a wrong folder, or misspelled addresses.
+    /// The files mention none of the addresses. The directory is probably wrong, or the addresses are misspelled.
     #[error("the files name none of these addresses; they name {}", format_nodes(.0))]
     Unknown(BTreeSet<NodeAddr>),
     /// The files could not be changed.
@@ -46,10 +46,10 @@ fn format_nodes(nodes: &BTreeSet<NodeAddr>) -> String {
 }
 
 impl StoppedNode {
-    /// Replaces addresses, `addresses` from old to new. If the files have the new ones already, nothing changes.
+    /// Replaces addresses according to a map from old to new. Does nothing if the files already have the new ones.
     ///
     /// # Errors
-    /// [`WrongAddresses`]. The files have the old addresses then.
+    /// [`WrongAddresses`]. The files then keep the old addresses.
     pub fn readdress(self, addresses: &BTreeMap<NodeAddr, NodeAddr>) -> Result<Readdressed, WrongAddresses> {
         let members = self.members();
         let nodes = members.iter().map(|(_, node)| node).chain([self.node()]).cloned().collect();
@@ -62,7 +62,7 @@ impl StoppedNode {
         Ok(Readdressed { node, changed, unknown })
     }
 
-    /// All peers that the files name, with their nodes.
+    /// Returns all peers that the files mention, with their nodes.
     fn members(&self) -> Vec<(Incarnation, NodeAddr)> {
         let on_node = |(incarnation, peer): (&Incarnation, &PeerId)| (*incarnation, peer.node().clone());
         let mut members = BTreeMap::new();
@@ -80,7 +80,7 @@ impl StoppedNode {
     }
 }
 
-/// Decides what to change in the files of a node that name these nodes.
+/// Decides what to change in a node's files, given the addresses that they mention.
 fn plan(
     node: &NodeAddr,
     named: &BTreeSet<NodeAddr>,

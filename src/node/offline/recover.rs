@@ -1,5 +1,5 @@
-//! Makes peers of a stopped node go on alone, after the majority of their clusters was lost for good. `raft::recovery`
-//! says what keeps the lost peers away from them.
+//! Turns peers of a stopped node into single-member clusters after the permanent loss of a majority. `raft::recovery`
+//! explains how the lost peers are fenced off.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,22 +13,22 @@ use crate::types::{ClusterId, Incarnation, Index, NodeAddr, PeerId};
 /// Which peers are lost.
 #[derive(Clone, Debug, Default)]
 pub struct LostPeers {
-    /// The nodes that are lost for good. If there are none here, all other nodes are lost.
+    /// The nodes that are permanently lost. If this is empty, all other nodes count as lost.
     pub nodes: BTreeSet<NodeAddr>,
-    /// The names of the peers that are to go on; all if there are none.
+    /// The names of the peers to recover. If this is empty, all peers are candidates.
     pub names: BTreeSet<String>,
 }
 
-/// A peer that can go on alone.
+/// A peer that can be recovered as the only member of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// The peer.
     pub peer: PeerId,
     /// Its cluster.
     pub cluster: ClusterId,
-    /// The other members, which will be none any more.
+    /// The other members, which recovery removes.
     pub others: Vec<PeerId>,
-    /// The last entry that it has.
+    /// The index of its last entry.
     pub last: Index,
     /// That entry's time, in milliseconds since the Unix epoch.
     pub last_time_ms: u64,
@@ -38,15 +38,16 @@ pub struct Recovery {
 }
 
 impl StoppedNode {
-    /// The peers that have lost the majority of their cluster. Of several peers of a cluster, the one that has most of
-    /// the log.
+    /// Returns the peers whose cluster has lost its majority. If a cluster has several peers on this node, returns the
+    /// most up-to-date one.
     #[must_use]
     pub fn without_majority(&self, lost: &LostPeers) -> Vec<Recovery> {
         let is_lost =
             |node: &NodeAddr| if lost.nodes.is_empty() { node != self.node() } else { lost.nodes.contains(node) };
         let mut found: BTreeMap<ClusterId, (&StoredPeer, &PeerRecord)> = BTreeMap::new();
         for (stored, record) in &self.peers {
-            // A peer whose cluster was recovered elsewhere would become another cluster beside that.
+            // Recovering a peer whose cluster was already recovered elsewhere would create a second copy of that
+            // cluster.
             let is_excluded = stored.restored.hard_state.vote == Some(HardState::EXCLUDED);
             let is_named = lost.names.contains(record.peer.name());
             let is_wanted = is_named || lost.names.is_empty() && !is_excluded;
@@ -69,7 +70,7 @@ impl StoppedNode {
     /// Makes these peers the only members of their clusters.
     ///
     /// # Errors
-    /// [`NodeError`]. All peers are as before then.
+    /// [`NodeError`]. All peers are then unchanged.
     pub fn recover(self, recoveries: &[Recovery]) -> Result<(), NodeError> {
         let chosen = |(stored, _): &&(StoredPeer, PeerRecord)| {
             recoveries.iter().any(|recovery| recovery.incarnation == stored.incarnation)
@@ -78,7 +79,7 @@ impl StoppedNode {
         for (stored, record) in self.peers.iter().filter(chosen) {
             let (new, peer) = (Incarnation(getrandom::u64()?), record.peer.clone());
             let term = Write::recovery(&stored.restored, new, peer.clone()).hard_state.unwrap_or_default().term;
-            // By this, the peer knows that leaders of the former cluster do not speak for the recovered one.
+            // The introduction lets the peer reject leaders of the former cluster.
             let introduction = Some(Introduction { term, peers: [(new, peer.clone())].into() });
             let cluster = record.genesis.cluster;
             let record = PeerRecord { introduction, ..record.clone() }.encode();

@@ -1,4 +1,4 @@
-//! The components that a peer needs, and the nodes that may have them.
+//! The components that a peer needs, and the nodes that might have them.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ impl HostedPeer {
         self.replica.moved_to().unwrap_or(self.base_component)
     }
 
-    /// The components that the peer's files may need: the one that its cluster was created with, those that its machine
-    /// may have run since the node was started, and those of the upgrades in its log. Only the next start of the node
-    /// can tell from the files which of them are needed.
+    /// Returns the components that the peer's files might need: the cluster's original one, those that its machine
+    /// might have run since the node started, and those of the upgrades in its log. The exact set can only be
+    /// determined from the files, at the next startup.
     pub(in crate::node) fn components(&self) -> impl Iterator<Item = Digest> + '_ {
         let upgrades = self.replica.raft().upgrades().iter().map(|(_, component)| *component);
         let used = self.used_components.iter().copied();
@@ -26,8 +26,7 @@ impl HostedPeer {
         self.missing_component.as_ref().is_some_and(|missing| missing.component == component)
     }
 
-    /// What the cluster was created with, but with another component and the present budgets, within which a component is
-    /// tried.
+    /// Returns the cluster's genesis with another component and the current budgets, for test-starting that component.
     pub(in crate::node) fn genesis_with(&self, component: Digest) -> Genesis {
         self.record.genesis.running(component, self.replica.settings().base.budgets)
     }

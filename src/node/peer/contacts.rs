@@ -1,21 +1,21 @@
-//! When the other members of a cluster were last heard.
+//! When the other members of a cluster were last heard from.
 
 use std::collections::BTreeMap;
 
 use crate::protocol::MAX_PEERS;
 use crate::types::Incarnation;
 
-/// The most senders that are remembered: the members during a change, and some that have left.
+/// Maximum number of senders to track: enough for all members during a change, and some that have left.
 const MAX_CONTACTS: usize = 4 * MAX_PEERS;
 
-/// When each member has last sent a message, in milliseconds of the node's monotonic clock.
+/// The time of each member's last message, in milliseconds on the node's monotonic clock.
 #[derive(Default)]
 pub(in crate::node) struct Contacts {
     heard_ms: BTreeMap<Incarnation, u64>,
 }
 
 impl Contacts {
-    /// Records that a member was heard, now or earlier.
+    /// Records that a member was heard from at `at_ms`, which can be in the past.
     pub(in crate::node) fn heard(&mut self, member: Incarnation, at_ms: u64) {
         if let Some(heard_ms) = self.heard_ms.get_mut(&member) {
             *heard_ms = at_ms.max(*heard_ms);
@@ -30,7 +30,7 @@ impl Contacts {
         self.heard_ms.insert(member, at_ms);
     }
 
-    /// How long ago a member was heard; `None` if not since this node was started.
+    /// Returns the time since a member was last heard from, or `None` if it has been silent since this node started.
     pub(in crate::node) fn silent_ms(&self, member: Incarnation, now_ms: u64) -> Option<u64> {
         self.heard_ms.get(&member).map(|heard_ms| now_ms.saturating_sub(*heard_ms))
     }

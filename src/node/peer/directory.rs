@@ -1,14 +1,14 @@
-//! What a peer knows of its cluster's other peers beside its log. `removal_check` says what it is for.
+//! What a peer knows about its cluster's other peers in addition to its log. `removal_check` explains why it is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::messages::wire::Introduction;
 use crate::types::{Incarnation, Index, NodeAddr, PeerId, Term};
 
-/// Unknown peers whose nodes are remembered.
+/// Maximum number of unknown peers whose nodes are tracked.
 const MAX_UNKNOWN_PEERS: usize = 64;
 
-/// Former members that are remembered. If there are more, some count as unknown peers again.
+/// Maximum number of former members to track. Beyond that, some are treated as unknown peers again.
 const MAX_FORMER_MEMBERS: usize = 1024;
 
 /// Where the other peers are, and which have left the cluster.
@@ -18,7 +18,7 @@ pub(in crate::node) struct PeerDirectory {
     pub(in crate::node) introduced_term: Term,
     /// The peers in the introduction.
     pub(in crate::node) introduced_peers: BTreeMap<Incarnation, NodeAddr>,
-    /// Peers that have sent messages, and that neither the log nor the introduction names.
+    /// Peers that have sent messages, but appear in neither the log nor the introduction.
     pub(in crate::node) unknown_peers: BTreeMap<Incarnation, NodeAddr>,
     /// The members in the latest configuration that is known to be committed, including learners.
     pub(in crate::node) members: BTreeSet<Incarnation>,
@@ -26,7 +26,7 @@ pub(in crate::node) struct PeerDirectory {
     pub(in crate::node) members_at: Index,
     /// Members of earlier configurations that have left. They never come back, since replica IDs are not reused.
     pub(in crate::node) former_members: BTreeSet<Incarnation>,
-    /// The index of the latest configuration that includes this peer, zero while there was none.
+    /// The index of the latest configuration that includes this peer, or zero if there has been none.
     pub(in crate::node) last_member_at: Index,
     /// Ticks without a leader.
     pub(in crate::node) leaderless_ticks: u32,
@@ -42,7 +42,7 @@ impl PeerDirectory {
         }
     }
 
-    /// Takes the members of the next committed configuration. Those of the one before that are missing have left.
+    /// Records the members of the next committed configuration. Previous members that are not among them have left.
     pub(in crate::node) fn set_members(&mut self, members: BTreeSet<Incarnation>, at: Index) {
         let before = std::mem::replace(&mut self.members, members);
         self.former_members.extend(before.difference(&self.members));
@@ -54,7 +54,7 @@ impl PeerDirectory {
 
     pub(in crate::node) fn add_unknown(&mut self, peer: Incarnation, node: &NodeAddr) {
         if self.unknown_peers.len() >= MAX_UNKNOWN_PEERS {
-            // If that peer still exists, its next message brings it back.
+            // If the evicted peer still exists, its next message adds it again.
             self.unknown_peers.pop_first();
         }
         self.unknown_peers.insert(peer, node.clone());

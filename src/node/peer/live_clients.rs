@@ -8,34 +8,35 @@ use tokio::sync::watch;
 use crate::node::timing::ELECTION_TICKS;
 use crate::types::Index;
 
-/// Most live queries of a peer.
+/// Maximum number of live queries per peer.
 pub(in crate::node) const MAX_LIVE_QUERIES: usize = 65_536;
 
-/// Most live queries that one client has at a peer. All administrators count as one.
+/// Maximum number of live queries per client and peer. All administrators count as one client.
 pub(in crate::node) const MAX_LIVE_QUERIES_OF_CLIENT: usize = 1024;
 
-/// How the reason begins when a live query is refused for a limit on their number.
+/// The prefix of the error when a live query exceeds one of these limits.
 pub(in crate::node) const TOO_MANY_LIVE_QUERIES: &str = "too many live queries";
 
 /// Clients without live queries are removed whenever the number of clients reaches a multiple of this.
 const PRUNE_INTERVAL: usize = 256;
 
-/// Ticks without a leader after which live queries end, since the other peers may know more: three election timeouts.
+/// Ticks without a leader after which live queries end, since this peer might be stale: three election timeouts.
 const MAX_LEADERLESS_TICKS: u32 = 3 * ELECTION_TICKS;
 
 /// The clients of a peer's live queries.
 #[derive(Default)]
 pub(in crate::node) struct LiveClients {
-    /// The last entry whose effects clients may see. The machine may be ahead, with an entry that is undone later.
+    /// The last entry whose effects are visible to clients. The machine can be ahead by entries that are later rolled
+    /// back.
     shown: watch::Sender<Index>,
-    /// Each live query has a copy of its client's.
+    /// A reference count per client. Each live query holds a clone of its client's.
     places: BTreeMap<Option<String>, Arc<()>>,
-    /// Each live query has a copy of this too.
+    /// A reference count of all live queries.
     all: Arc<()>,
     leaderless_ticks: u32,
 }
 
-/// A live query counts until this is dropped.
+/// Counts a live query against the limits until it is dropped.
 #[derive(Debug)]
 pub(in crate::node) struct Place {
     _of_client: Arc<()>,
@@ -43,7 +44,7 @@ pub(in crate::node) struct Place {
 }
 
 impl LiveClients {
-    /// Takes a place for one more live query, until it is dropped.
+    /// Admits one more live query, unless that would exceed a limit.
     pub(in crate::node) fn admit(&mut self, client: Option<String>) -> Result<Place, String> {
         if self.places.len().is_multiple_of(PRUNE_INTERVAL) {
             self.places.retain(|_, place| Arc::strong_count(place) > 1);
@@ -66,19 +67,19 @@ impl LiveClients {
         Arc::strong_count(&self.all) - 1
     }
 
-    /// Clients may now see what this entry has done.
+    /// Makes the effects of the entries up to `index` visible to clients.
     pub(in crate::node) fn show(&self, index: Index) {
         if self.count() > 0 {
             self.shown.send_if_modified(|shown| std::mem::replace(shown, index) != index);
         }
     }
 
-    /// The last entry whose effects clients may see, from now on.
+    /// Subscribes to the index of the last visible entry.
     pub(in crate::node) fn shown(&self) -> watch::Receiver<Index> {
         self.shown.subscribe()
     }
 
-    /// Counts a tick. Returns whether the live queries are to end, since the other peers may know more than this one.
+    /// Counts a tick. Returns whether the live queries must end because this peer might be stale.
     pub(in crate::node) fn tick(&mut self, has_leader: bool, is_in_quarantine: bool) -> bool {
         if self.count() == 0 {
             self.places.clear();

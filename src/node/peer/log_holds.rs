@@ -1,4 +1,4 @@
-//! The backups that are being made of a peer, for which it keeps its log.
+//! The holds that backups in progress place on a peer's log.
 
 use std::sync::{Arc, Weak};
 
@@ -9,12 +9,12 @@ use crate::types::Index;
 pub(in crate::node) struct LogHolds(Vec<(Weak<()>, Index)>);
 
 impl LogHolds {
-    /// Keeps the log after an entry as long as `hold` exists.
+    /// Retains the entries after `after` for as long as `hold` exists.
     pub(in crate::node) fn add(&mut self, hold: &Arc<()>, after: Index) {
         self.0.push((Arc::downgrade(hold), after));
     }
 
-    /// The entry after which the log is still held.
+    /// Returns the lowest index after which entries are still held.
     pub(in crate::node) fn earliest(&mut self) -> Option<Index> {
         self.0.retain(|(hold, _)| hold.strong_count() > 0);
         self.0.iter().map(|(_, after)| *after).min()

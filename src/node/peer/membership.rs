@@ -13,7 +13,7 @@ use crate::replica::Now;
 use crate::types::{Incarnation, NodeAddr, PeerId};
 
 impl HostedPeer {
-    /// The members as this peer knows them, and those that a change adds and removes.
+    /// Returns the members as this peer knows them, and those that are joining or leaving.
     pub(in crate::node) fn membership(&self) -> Membership {
         let raft = self.replica.raft();
         let Configuration { voters, outgoing, learners, leaving } = raft.configuration();
@@ -36,19 +36,19 @@ impl HostedPeer {
         }
     }
 
-    /// The nodes of the voters and learners that are not on this node.
+    /// Returns the nodes of all voters and learners, except this node.
     pub(in crate::node) fn other_nodes<'a>(&'a self, this_node: &'a NodeAddr) -> impl Iterator<Item = &'a NodeAddr> {
         let configuration = self.replica.raft().configuration();
         let all = configuration.voters.values().chain(configuration.learners.values()).map(PeerId::node);
         all.filter(move |node| *node != this_node)
     }
 
-    /// The time of this peer's cluster.
+    /// Picks the time that applies to this peer's cluster.
     pub(in crate::node) fn now(&self, times: Times) -> Now {
         if self.other_nodes(self.record.peer.node()).next().is_some() { times.compared } else { times.lone }
     }
 
-    /// Decides whether this leader may change the members. The plan's permit keeps it from planning another change.
+    /// Decides whether this leader may change the members. The plan's permit prevents it from planning another change.
     pub(in crate::node) fn plan_membership(
         &mut self,
         leader: Incarnation,
@@ -90,11 +90,11 @@ impl HostedPeer {
         Ok(plan)
     }
 
-    /// The result of a change that a client waits for, once it is certain.
+    /// Returns the result of the change that a client is waiting for, once it is certain.
     pub(in crate::node) fn change_result(&self, change: &WaitingChange) -> Option<Result<(), ChangeRefusal>> {
         let raft = self.replica.raft();
         let (configuration, committed) = (raft.configuration(), raft.committed().index);
-        // Until the first step is committed, another leader's entry may replace it, and it may come back after that.
+        // Until the first step is committed, another leader's entry can replace it, and it can even reappear later.
         let is_over = configuration.is_settled() && committed >= change.first_step.max(raft.configuration_index());
         let is_done = || configuration.voters.keys().eq(&change.target);
         let overtaken = || ChangeRefusal::Overtaken { now: sorted(configuration.voters.values().cloned().collect()) };

@@ -1,4 +1,4 @@
-//! What monitoring is told of a peer.
+//! Collects a peer's metrics.
 
 use crate::node::peer::HostedPeer;
 use crate::node::safety::disk_space::FullDisks;
@@ -7,8 +7,8 @@ use crate::raft;
 use crate::types::{Incarnation, NodeAddr};
 
 impl HostedPeer {
-    /// `not_ready` is the result of [`not_ready`](Self::not_ready). `is_alive` tells of a quiescent peer which other nodes
-    /// are there.
+    /// Collects the peer's metrics. `not_ready` is the result of [`not_ready`](Self::not_ready). `is_alive` reports the
+    /// liveness of other nodes, which a quiescent peer does not track itself.
     pub(in crate::node) fn metrics(
         &self,
         not_ready: Option<String>,
@@ -50,8 +50,8 @@ impl HostedPeer {
         }
     }
 
-    /// Why clients of this peer get no answers, or can write nothing; none if all is well. `is_starting`: the machine is
-    /// being made since the node was started.
+    /// Returns why this peer cannot serve clients or accept writes, or `None` if it is ready. `is_starting` says
+    /// whether its machine is still being built after the node's startup.
     pub(in crate::node) fn not_ready(&self, is_starting: bool, full_disks: &FullDisks) -> Option<String> {
         if let Some(reason) = &self.stopped {
             return Some(format!("its peer here has stopped: {reason}"));

@@ -1,14 +1,14 @@
-//! A peer: the member that a cluster has on this node, as the event loop knows it.
+//! A peer, which is a cluster's member on this node, as the event loop sees it.
 //!
-//! [`HostedPeer`] is the state. Each other file adds methods for one subject:
+//! [`HostedPeer`] holds the state. Each other file covers one subject:
 //!
-//! - `status`: what `zraft status` shows of the peer, with the lag of its followers.
+//! - `status`: what `zraft status` shows about the peer, including the lag of its followers.
 //! - `membership`: the cluster's members, and whether they may be changed; `membership_change` has the state of a
 //!   change.
 //! - `removal_check`: whose messages the peer accepts, and whether it is still a member; `directory` has the state.
 //! - `components`: which components the peer needs.
-//! - `contacts`: when the other members were last heard.
-//! - `metrics`: what monitoring is told of the peer, with what `usage` has counted.
+//! - `contacts`: when the other members were last heard from.
+//! - `metrics`: the peer's metrics, including the counters in `usage`.
 //! - `log_holds`: backups that need the peer's log.
 //! - `live_clients`: the clients of its live queries.
 
@@ -50,59 +50,59 @@ use crate::types::{Digest, LogPosition, PeerId};
 pub(in crate::node) struct HostedPeer {
     pub(in crate::node) record: PeerRecord,
     pub(in crate::node) replica: Replica,
-    /// The component of the state from which the machine was made.
+    /// The component of the state that the machine was built from.
     pub(in crate::node) base_component: Digest,
-    /// The components that the machine has run since the node was started, or is about to run.
+    /// The components that the machine has run since the node started, or is about to run.
     pub(in crate::node) used_components: BTreeSet<Digest>,
-    /// Why the peer has stopped, if it has. It then takes part in nothing.
+    /// Why the peer has stopped, if it has. A stopped peer does not participate in its cluster.
     pub(in crate::node) stopped: Option<String>,
-    /// Set while the peer has no machine because a component is missing. It stores entries and votes meanwhile.
+    /// Set while the peer has no machine because a component is missing. It still stores entries and votes.
     pub(in crate::node) missing_component: Option<MissingComponent>,
-    /// Set while the state of the peer's service is missing or damaged here: what is wrong with it. The peer stores entries
-    /// and votes until the leader has sent the state.
+    /// Describes the problem while the state of the peer's service is missing or damaged on this node. The peer still
+    /// stores entries and votes while it waits for the leader to send the state.
     pub(in crate::node) lost_state: Option<String>,
-    /// Set while the peer has no machine because the disk has no room for it. It stores entries and votes meanwhile.
+    /// Set while the peer has no machine because the disk is full. It still stores entries and votes.
     pub(in crate::node) lacks_space: Option<String>,
-    /// The write that makes a new snapshot the peer's own. Older snapshots may be deleted once this write is durable
-    /// and the machine has reached the snapshot.
+    /// The log write that records a new snapshot. Older snapshots may be deleted once this write is durable and the
+    /// machine has reached the snapshot.
     pub(in crate::node) snapshot_write: Option<(WriteToken, LogPosition)>,
-    /// Why the latest snapshot could not be made; none if it was.
+    /// Why the latest snapshot failed, if it did.
     pub(in crate::node) snapshot_failure: Option<String>,
     /// The last write that is durable.
     pub(in crate::node) durable_write: WriteToken,
-    /// What the peer knows of the cluster's other peers beside its log.
+    /// What the peer knows about the cluster's other peers in addition to its log.
     pub(in crate::node) directory: PeerDirectory,
     pub(in crate::node) contacts: Contacts,
     /// The backups for which the peer keeps its log.
     pub(in crate::node) log_holds: LogHolds,
     pub(in crate::node) live_clients: LiveClients,
-    /// The membership change that this peer makes as leader.
+    /// The membership change that this peer performs as leader.
     pub(in crate::node) membership_change: MembershipChangeState,
-    /// The client that waits for a leader transfer.
+    /// The client that is waiting for a leadership transfer.
     pub(in crate::node) leader_transfer: Option<WaitingTransfer>,
     /// Whether the machine is in memory, or is about to be.
     pub(in crate::node) has_machine: bool,
-    /// The order for a query machine beside the main one. None once it is given, or no longer of use.
+    /// The pending request to build a query machine alongside the main one. `None` once it is submitted or obsolete.
     pub(in crate::node) first_query_machine: Option<FirstQueryMachine>,
-    /// The memory that the machine takes, in bytes; zero if it is unloaded.
+    /// The machine's memory usage, in bytes; zero if it is unloaded.
     pub(in crate::node) memory_bytes: Arc<AtomicU64>,
-    /// What the state holds, if the peer runs a service.
+    /// The size of the state, if the peer runs a service.
     pub(in crate::node) state_usage: SharedUsage,
-    /// How many messages and snapshots for this peer were refused: they were of another cluster, or their sender lives
-    /// on another node.
+    /// How many messages and snapshots for this peer were refused because they belonged to another cluster or came from
+    /// the wrong node.
     pub(in crate::node) refused: u64,
     pub(in crate::node) usage: PeerUsage,
 }
 
 impl HostedPeer {
-    /// Whether the peer needs no ticks: its replica is quiescent, and no client waits for a change that it makes.
+    /// Whether the peer needs no ticks: its replica is quiescent, and no client is waiting for a change or transfer.
     pub(in crate::node) fn is_quiescent(&self) -> bool {
         let has_waiting_client = self.leader_transfer.is_some() || self.membership_change.has_waiting_client();
         self.stopped.is_none() && !has_waiting_client && self.replica.is_quiescent()
     }
 
-    /// Takes the order for the first query machine if it will be needed: somebody reads from this peer, or no other peer
-    /// could answer.
+    /// Takes the request for the first query machine if it will be needed: a client is reading from this peer, or there
+    /// is no other peer to read from.
     pub(in crate::node) fn take_first_query_machine(&mut self) -> Option<FirstQueryMachine> {
         let raft = self.replica.raft();
         let is_needed = || self.replica.has_reads() || raft.configuration().members().len() <= 1;
@@ -110,19 +110,19 @@ impl HostedPeer {
     }
 }
 
-/// A client that waits for a leader transfer.
+/// A client that is waiting for a leadership transfer.
 pub(in crate::node) struct WaitingTransfer {
     pub(in crate::node) to: PeerId,
     pub(in crate::node) deadline_ms: u64,
     pub(in crate::node) reply: oneshot::Sender<Result<PeerId, RequestError>>,
 }
 
-/// A peer as the node finds it in its files at the start.
+/// A peer as the node finds it on disk at startup.
 pub(in crate::node) struct RestoredPeer {
     pub(in crate::node) stored: StoredPeer,
     pub(in crate::node) record: PeerRecord,
-    /// The component that wrote the peer's snapshot, or that its cluster was created with. None if the snapshot cannot
-    /// be opened.
+    /// The component that wrote the peer's snapshot, or that its cluster was created with. `None` if the snapshot
+    /// cannot be opened.
     pub(in crate::node) base_component: Option<Digest>,
 }
 
@@ -133,7 +133,7 @@ impl RestoredPeer {
         std::iter::once(self.record.genesis.component).chain(self.base_component).chain(upgrades)
     }
 
-    /// The newest time in the peer's log, if the cluster has members on other nodes, which can confirm the time.
+    /// Returns the newest time in the peer's log, if the cluster has members on other nodes that can confirm the time.
     pub(in crate::node) fn comparable_time_ms(&self) -> Option<u64> {
         let restored = &self.stored.restored;
         let configuration = restored.configuration_at(restored.last)?;

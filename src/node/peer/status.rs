@@ -1,4 +1,4 @@
-//! What `zraft status` shows of a peer.
+//! Collects what `zraft status` shows about a peer.
 
 use std::sync::atomic::Ordering;
 
@@ -13,10 +13,10 @@ use crate::raft;
 use crate::raft::{Contradiction, FollowerState};
 use crate::types::{Incarnation, Index, PeerId};
 
-/// How long a quarantine that has ended is shown.
+/// How long a past quarantine is still reported.
 const PAST_QUARANTINE_MS: u64 = 7 * 86_400_000;
 
-/// Shown for a peer whose files were put back to an older copy.
+/// Shown for a peer whose files were rolled back to an older copy.
 const ROLLED_BACK: &str = "its files were put back to an older copy, so it does not vote; a new peer takes its place \
      by itself once a majority of the others is there. If most peers of the cluster say this, no leader can be elected: \
      stop their nodes and run `zraft store recover` on the one with the latest entry, as docs/operating/disasters.md describes";
@@ -69,7 +69,7 @@ impl HostedPeer {
         }
     }
 
-    /// The memory of the component, and its budget.
+    /// Returns the component's memory usage and budget.
     pub(in crate::node) fn memory(&self) -> ComponentMemory {
         let budget_bytes = self.replica.settings().base.budgets.memory_bytes;
         let of_instance = || self.memory_bytes.load(Ordering::Relaxed);
@@ -79,14 +79,14 @@ impl HostedPeer {
         }
     }
 
-    /// What the state holds, if the peer runs a service.
+    /// Returns the size of the state and the number of timers, if the peer runs a service.
     pub(in crate::node) fn service_usage(&self) -> Option<ServiceUsage> {
         let StateUsage { bytes, timers, failing_timers } = self.state_usage.get()?;
         let quota_bytes = self.replica.settings().base.budgets.memory_bytes;
         Some(ServiceUsage { state_bytes: bytes, quota_bytes, timers, failing_timers })
     }
 
-    /// What an operator should know besides the status.
+    /// Returns the peer's warnings for the operator.
     pub(in crate::node) fn warnings(&self, now_ms: u64) -> Vec<String> {
         let peer = &self.record.peer;
         let snapshot = self.snapshot_failure.as_ref().map(|reason| {
@@ -110,11 +110,11 @@ impl HostedPeer {
         snapshot.into_iter().chain(stalled).chain(quarantine).chain(of_service).chain(level).collect()
     }
 
-    /// The other members as this leader sees them, with how many entries each lags behind. Empty if the peer does not
-    /// lead. A member that has just left has no name any more, and is left out.
+    /// Returns the other members as this leader sees them, with their lag in entries. Empty unless the peer leads. A
+    /// member that has just left no longer has a name, and is omitted.
     fn followers(&self, raft: &raft::Status) -> Vec<FollowerStatus> {
         let status = |follower: &raft::FollowerStatus| {
-            // What a peer had before it lost its files says nothing of the peer now.
+            // A peer's progress from before it lost its files is meaningless.
             let has_files = !follower.is_rolled_back;
             let matched = if has_files { follower.matched } else { Index::ZERO };
             Some(FollowerStatus {
@@ -136,13 +136,13 @@ impl HostedPeer {
         followers
     }
 
-    /// The snapshots that are being sent, with the names of their receivers. One that has just left is left out.
+    /// Labels outgoing snapshots with the names of their receivers. Receivers that have just left are omitted.
     fn with_receivers(&self, sent: Vec<(Incarnation, SnapshotProgress)>) -> Vec<(PeerId, SnapshotProgress)> {
         let with_receiver = |(to, progress)| Some((self.replica.raft().address(to)?.clone(), progress));
         sent.into_iter().filter_map(with_receiver).collect()
     }
 
-    /// Why the peer does not do all that it should, though it has not stopped.
+    /// Returns why the peer is degraded, although it has not stopped.
     pub(in crate::node) fn limitation(&self) -> Option<String> {
         let raft = self.replica.raft();
         let forked = raft.has_forked().then(|| FORKED.to_owned() + KEEPS_ENTRIES);
@@ -155,7 +155,7 @@ impl HostedPeer {
             .or_else(|| self.lacks_space.clone())
     }
 
-    /// What becomes of a peer whose state is missing or damaged here, and what the operator should do.
+    /// Describes a state that is missing or damaged on this node, what happens next, and what the operator should do.
     pub(in crate::node) fn describe_lost_state(&self) -> Option<String> {
         let loss = self.lost_state.as_ref()?;
         let raft = self.replica.raft();
@@ -173,14 +173,14 @@ impl HostedPeer {
     }
 }
 
-/// The cure for a cluster whose state no peer has.
+/// The advice for a cluster whose state is lost on every peer.
 const FROM_BACKUP: &str = "create the cluster again from a backup, as docs/operating/backup.md describes";
 
-/// Shown for a peer whose files were put back to an older copy in which it was alone, and that was used then.
+/// Shown for a peer that has served clients from an older copy of its files, in which it was the only member.
 const FORKED: &str = "it may hold acknowledged writes that the cluster lacks: its files were put back to an older \
      copy, which did not name the other peers, and it answered clients alone";
 
-/// What a peer does that may have the last copy of some entries, and what the operator should do.
+/// The advice for a peer that might hold the last copy of some entries.
 const KEEPS_ENTRIES: &str = ". It does not vote, and keeps its files as they are. Copy its node's folder and look at \
      the entries with `zraft store dump`; once they are written again, or given up, take this peer out of the cluster \
      and add it again";

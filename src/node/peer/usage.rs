@@ -1,4 +1,4 @@
-//! What a peer has done since its node was started, for monitoring.
+//! A peer's activity since its node started, for metrics.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,19 +6,18 @@ use std::sync::Arc;
 use crate::types::Index;
 use crate::wasm::Meter;
 
-/// Batches of proposed entries whose commit is timed. With more on their way, the others are not.
+/// Maximum number of in-flight batches whose commit latency is measured. Further batches are not measured.
 const MAX_PROPOSED: usize = 256;
 
 pub(in crate::node) struct PeerUsage {
     /// Writes that clients have sent to this peer while it led.
     pub(in crate::node) writes: u64,
     pub(in crate::node) queries: u64,
-    /// Commands and queries of which the component died.
+    /// Commands and queries on which the component faulted.
     pub(in crate::node) faults: u64,
-    /// Records what the component uses.
+    /// Records the component's resource usage.
     pub(in crate::node) meter: Arc<Meter>,
-    /// The last entry of each batch that this leader has proposed and that is not committed, with the time, in
-    /// microseconds.
+    /// The last index of each uncommitted batch that this leader has proposed, with the proposal time in microseconds.
     proposed: VecDeque<(Index, u64)>,
 }
 
@@ -27,21 +26,21 @@ impl PeerUsage {
         Self { writes: 0, queries: 0, faults: 0, meter, proposed: VecDeque::new() }
     }
 
-    /// This leader has proposed entries up to `last`.
+    /// Records that this leader has proposed the entries up to `last`.
     pub(in crate::node) fn proposed(&mut self, last: Index, now_us: u64) {
         if self.proposed.len() < MAX_PROPOSED {
             self.proposed.push_back((last, now_us));
         }
     }
 
-    /// Entries up to `commit` are committed. Returns how long that took for the oldest batch among them, in microseconds:
-    /// call it until there is none.
+    /// Removes the oldest batch that `commit` covers, and returns its commit latency in microseconds. Call this until
+    /// it returns `None`.
     pub(in crate::node) fn committed(&mut self, commit: Index, now_us: u64) -> Option<u64> {
         let (_, since_us) = self.proposed.pop_front_if(|(last, _)| *last <= commit)?;
         Some(now_us.saturating_sub(since_us))
     }
 
-    /// This peer leads no more: others decide about what it has proposed.
+    /// Forgets the proposals of a peer that no longer leads, since another leader decides their outcome.
     pub(in crate::node) fn stepped_down(&mut self) {
         self.proposed.clear();
     }

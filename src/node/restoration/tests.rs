@@ -11,7 +11,7 @@ use crate::wasm::Wasm;
 const COUNTER: &[u8] = include_bytes!("../../../guests/dist/counter.wasm");
 const OLD_PEER: Incarnation = Incarnation(1);
 const NEW_PEER: Incarnation = Incarnation(2);
-/// Where the snapshot ends.
+/// The index of the last entry in the snapshot.
 const SNAPSHOT: usize = 3;
 
 struct Ignore;
@@ -36,7 +36,7 @@ impl BackupLog for TestLog {
     }
 }
 
-/// A session that counts before and after the snapshot, and a write without a session.
+/// A log with a session that increments the counter before and after the snapshot, and writes without a session.
 fn log() -> Vec<Entry> {
     let (session, identity) = (SessionId(1), "alice".to_owned());
     let add = |seq, data: &'static str| Command::SessionWrite {
@@ -51,7 +51,7 @@ fn log() -> Vec<Entry> {
         add(1, "10"),
         Command::Write { data: Bytes::from_static(b"5") },
         add(2, "7"),
-        // A repetition, which is answered from the session's replies.
+        // A retry, which is answered from the session's stored replies.
         add(1, "10"),
         Command::Write { data: Bytes::from_static(b"no number") },
     ];
@@ -71,7 +71,7 @@ struct Bench {
     /// The machine of the old cluster.
     old: Machine,
     restoration: Restoration,
-    /// Removed last.
+    /// Declared last, so that it is dropped last.
     _folder: TempDir,
 }
 
@@ -111,7 +111,7 @@ impl Bench {
         Self { store, backends, genesis, old, restoration, _folder: folder }
     }
 
-    /// Makes a backup that claims this hash chain.
+    /// Creates a backup that claims this hash chain.
     fn backup(&self, chain: HashChain, with_snapshot: bool) -> Vec<u8> {
         let log = log();
         let header = BackupHeader {

@@ -1,11 +1,12 @@
-//! The time that a node gives to new entries: its own clock, as long as that is plausible.
+//! Chooses the time that a node assigns to new entries: its own clock, as long as that is plausible.
 //!
-//! Time in a log never goes back, so a clock that is a month ahead for a minute would stop the time of its clusters for
-//! a month. Nodes therefore tell each other the time every few seconds, and a node whose clock is far from the
-//! majority's uses the majority's time. Without a majority, a clock that is behind does less harm than one that is ahead:
-//! the node uses the earliest clock that can be right, and follows it through a jump ahead only after some minutes.
+//! Time in a log never goes backwards, so a clock that is a month ahead for one minute would freeze its clusters' time
+//! for a month. Nodes therefore exchange their time every few seconds, and a node whose clock is far from the
+//! majority's uses the majority's time. Without a majority, a slow clock does less harm than a fast one, so the node
+//! uses the earliest plausible clock. If that clock jumps forward, the node accepts the new time only after five
+//! minutes.
 //!
-//! A cluster that has no peer on another node does not wait for other nodes to confirm the clock ([`Clocks`]).
+//! A cluster without peers on other nodes does not wait for other nodes to confirm the clock ([`Clocks`]).
 //!
 //! All clocks are compared by their *offset*: how far a wall clock is ahead of this node's monotonic clock.
 
@@ -17,32 +18,32 @@ use crate::types::NodeAddr;
 /// Clocks that differ by at most this much agree.
 const MAX_DIFFERENCE_MS: u64 = 10_000;
 
-/// The own clock is not compared again until it has moved by this much.
+/// The local clock is only compared again once it has drifted by this much.
 const DRIFT_MS: u64 = 1_000;
 
-/// Time between two frames that tell other nodes the time.
+/// Interval at which the time is sent to other nodes.
 const SEND_INTERVAL_MS: u64 = 5_000;
 
-/// How long the time of another node counts after it was received.
+/// How long another node's reported time remains valid.
 const FORGET_AFTER_MS: u64 = 30_000;
 
-/// How long a clock must stay ahead to be believed when no other confirms it.
+/// How long an unconfirmed clock must stay ahead before it is trusted.
 const BELIEVE_AFTER_MS: u64 = 300_000;
 
-/// 2025: an earlier time is that of a machine whose clock is not set yet.
+/// The start of 2025. An earlier time means that the host's clock has not been set yet.
 const EARLIEST_MS: u64 = 1_735_689_600_000;
 
-/// Nodes whose clocks are remembered.
+/// Maximum number of nodes whose clocks are tracked.
 const MAX_NODES: usize = 1024;
 
 /// How far a wall clock is ahead of this node's monotonic clock, in milliseconds.
 type Offset = i128;
 
-/// The clocks from which the clusters of a node take their time.
+/// The clocks that a node's clusters take their time from.
 pub(in crate::node) struct Clocks {
     /// For clusters with peers on other nodes.
     pub(in crate::node) compared: Clock,
-    /// For the other clusters, while no other node confirms a time. Like the clock of a lone node, it hears nobody.
+    /// For single-node clusters, while no other node confirms a time. It never receives the times of other nodes.
     lone: Clock,
 }
 
@@ -51,23 +52,23 @@ pub(in crate::node) struct Clocks {
 pub(in crate::node) struct Times {
     /// The time of clusters with peers on other nodes.
     pub(in crate::node) compared: Now,
-    /// The time of the other clusters.
+    /// The time of single-node clusters.
     pub(in crate::node) lone: Now,
 }
 
 impl Clocks {
-    /// `logged_ms` is as in [`Clock::new`].
+    /// See [`Clock::new`] for `logged_ms`.
     pub(in crate::node) fn new(node: &NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
         Self { compared: Clock::new(node.clone(), clocks, logged_ms), lone: Clock::new(node.clone(), clocks, None) }
     }
 
-    /// The times to use, given what this node's clocks show.
+    /// Returns the times to use, given the readings of this node's clocks.
     pub(in crate::node) fn correct(&mut self, clocks: Now) -> Times {
         let (compared, lone) = (self.compared.correct(clocks), self.lone.correct(clocks));
         Times { compared, lone: if self.compared.is_agreed { compared } else { lone } }
     }
 
-    /// As [`Clock::find_wrong`]. That the logs are older than the own clock does not show that the clock is wrong.
+    /// Like [`Clock::find_wrong`], but logs that are older than the local clock are not enough to report it as wrong.
     pub(in crate::node) fn find_wrong(&mut self, monotonic_ms: u64) -> Vec<(NodeAddr, Option<Offset>)> {
         let trusted = if self.compared.others.is_empty() { self.lone.trusted } else { self.compared.trusted };
         self.compared.find_wrong(monotonic_ms, trusted)
@@ -77,18 +78,17 @@ impl Clocks {
 /// This node's clock, compared with those of other nodes.
 pub(in crate::node) struct Clock {
     node: NodeAddr,
-    /// The offset of this node's own clock.
+    /// The offset of the local clock.
     own: Offset,
-    /// The offset that is used.
+    /// The offset in use.
     trusted: Offset,
-    /// The offset on which clocks have last agreed, or that of the logs at the start. A clock behind it is wrong.
+    /// The offset on which the clocks last agreed, or that of the logs at startup. A clock that is behind it is wrong.
     confirmed: Option<Offset>,
     /// Whether another node confirmed the trusted offset when the clocks were last compared.
     is_agreed: bool,
-    /// The own offset when it was last found to be right. Comparing all clocks in each round of events would cost too
-    /// much.
+    /// The local offset when it was last verified. Comparing all clocks in every round would be too expensive.
     checked: Option<Offset>,
-    /// A clock that is ahead of the trusted time and is not believed yet, as it was first read.
+    /// The first reading of a clock that is ahead of the trusted time and not yet accepted.
     doubted: Option<Reading>,
     others: BTreeMap<NodeAddr, Reading>,
     /// When the time was last sent to other nodes.
@@ -97,16 +97,16 @@ pub(in crate::node) struct Clock {
     wrong: BTreeMap<NodeAddr, Offset>,
 }
 
-/// A clock at one moment.
+/// One reading of a clock.
 struct Reading {
     offset: Offset,
     at_ms: u64,
 }
 
 impl Clock {
-    /// `logged_ms` is the newest time in the logs of clusters whose other nodes will soon tell their time. If the own
-    /// clock is far ahead of it, the node was away, or its clock is wrong: until another node confirms the clock, time
-    /// goes on from the log's.
+    /// `logged_ms` is the newest time in the logs of clusters whose other nodes will soon report their time. If the
+    /// local clock is far ahead of it, either the node was down for long or its clock is wrong. Time then continues
+    /// from the logged time until another node confirms the clock.
     fn new(node: NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
         let own = offset(clocks.wall_ms, clocks.monotonic_ms);
         let confirmed = logged_ms.map(|logged_ms| offset(logged_ms, clocks.monotonic_ms));
@@ -126,7 +126,7 @@ impl Clock {
         }
     }
 
-    /// The time to use, given what this node's clocks show.
+    /// Returns the time to use, given the readings of this node's clocks.
     fn correct(&mut self, clocks: Now) -> Now {
         let Now { wall_ms, monotonic_ms } = clocks;
         self.own = offset(wall_ms, monotonic_ms);
@@ -144,17 +144,17 @@ impl Clock {
         Now { wall_ms, monotonic_ms }
     }
 
-    /// The offset of the majority, or else the own one if another clock agrees with it.
+    /// Returns the majority's offset, or else the local one if another clock agrees with it.
     fn agreed(&self, monotonic_ms: u64) -> Option<Offset> {
         let agreed = match self.majority(monotonic_ms) {
             Some(majority) => Some(if differ(majority, self.own) { majority } else { self.own }),
             None => self.recent(monotonic_ms).any(|other| !differ(other, self.own)).then_some(self.own),
         };
-        // Machines that have lost power together may all begin at 1970.
+        // Hosts that lost power together might all restart in 1970.
         agreed.filter(|agreed| is_set(*agreed, monotonic_ms))
     }
 
-    /// The offset of the earliest clock that can be right, unless that has only just jumped ahead.
+    /// Returns the offset of the earliest plausible clock, unless that clock has only just jumped forward.
     fn earliest_plausible(&mut self, monotonic_ms: u64) -> Option<Offset> {
         let is_behind = |offset: Offset| self.confirmed.is_some_and(|confirmed| is_ahead(confirmed, offset));
         let all = self.recent(monotonic_ms).chain([self.own]);
@@ -172,7 +172,7 @@ impl Clock {
         (!is_ahead(earliest, known) || monotonic_ms - doubted.at_ms >= BELIEVE_AFTER_MS).then_some(earliest)
     }
 
-    /// The offset of most clocks, including the own one, if there are more than two and most of them agree.
+    /// Returns the median offset, if there are more than two clocks including the local one, and most agree with it.
     fn majority(&self, monotonic_ms: u64) -> Option<Offset> {
         let mut offsets: Vec<_> = self.recent(monotonic_ms).chain([self.own]).collect();
         offsets.sort_unstable();
@@ -181,13 +181,14 @@ impl Clock {
         (offsets.len() > 2 && agreeing > offsets.len() / 2).then_some(median)
     }
 
-    /// The offsets of the other nodes that have told their time lately.
+    /// Returns the offsets of the other nodes that have reported their time recently.
     fn recent(&self, monotonic_ms: u64) -> impl Iterator<Item = Offset> {
         let is_recent = move |reading: &&Reading| monotonic_ms.saturating_sub(reading.at_ms) < FORGET_AFTER_MS;
         self.others.values().filter(is_recent).map(|reading| reading.offset)
     }
 
-    /// A node has told its time. That may be this one: it connects to itself if it has hosted two peers of a cluster.
+    /// Records a node's reported time. Reports from this node are ignored: it connects to itself if it has hosted two
+    /// peers of a cluster.
     pub(in crate::node) fn received(&mut self, node: &NodeAddr, wall_ms: u64, monotonic_ms: u64) {
         self.checked = None;
         if *node != self.node && (self.others.len() < MAX_NODES || self.others.contains_key(node)) {
@@ -195,7 +196,7 @@ impl Clock {
         }
     }
 
-    /// Whether the other nodes are to be told the time now.
+    /// Whether it is time to send the time to other nodes. If so, also restarts the interval.
     pub(in crate::node) fn is_send_due(&mut self, monotonic_ms: u64) -> bool {
         let is_due = self.sent_at_ms.is_none_or(|at_ms| monotonic_ms.saturating_sub(at_ms) >= SEND_INTERVAL_MS);
         if is_due {
@@ -205,8 +206,8 @@ impl Clock {
         is_due
     }
 
-    /// Finds the nodes whose clocks are wrong. Returns those that are wrong since the last call, with how far they are
-    /// ahead, and those that no longer are. Without a majority, `trusted` is taken to be right.
+    /// Updates the set of nodes with wrong clocks, and returns the changes: newly wrong nodes with how far they are
+    /// ahead, and corrected ones with `None`. Without a majority, `trusted` is taken as the correct offset.
     fn find_wrong(&mut self, monotonic_ms: u64, trusted: Offset) -> Vec<(NodeAddr, Option<Offset>)> {
         let right = self.majority(monotonic_ms).unwrap_or(trusted);
         let all = self.others.iter().map(|(node, reading)| (node, reading.offset)).chain([(&self.node, self.own)]);
@@ -219,7 +220,7 @@ impl Clock {
         new.chain(set_right).collect()
     }
 
-    /// How far the own clock is ahead of most clocks, in milliseconds; none if too few nodes have told their time.
+    /// Returns how far the local clock is ahead of the majority, in milliseconds, or `None` if there is no majority.
     pub(in crate::node) fn ahead_of_majority_ms(&self, monotonic_ms: u64) -> Option<i64> {
         let ahead = self.own - self.majority(monotonic_ms)?;
         Some(i64::try_from(ahead).unwrap_or(if ahead > 0 { i64::MAX } else { i64::MIN }))
@@ -231,7 +232,7 @@ impl Clock {
     }
 }
 
-/// The warning about a node whose clock is ahead by so many milliseconds, or behind if that is negative.
+/// Formats the warning for a node whose clock is `ahead` milliseconds fast, or slow if that is negative.
 pub(in crate::node) fn warning(node: &NodeAddr, ahead: Offset) -> String {
     let direction = if ahead > 0 { "ahead" } else { "behind" };
     format!(
@@ -326,7 +327,7 @@ mod tests {
         }
     }
 
-    /// The time since the start that a node uses at each of these minutes, with its clock and the others so far ahead.
+    /// Returns the time since the start that a node uses at each of these minutes, given how far each clock is ahead.
     fn times(clock: &mut Clock, minutes: [u64; 3], own_ahead_ms: u64, others_ahead_ms: &[i64]) -> [u64; 3] {
         minutes.map(|minute| {
             let now_ms = minute * MINUTE_MS;
@@ -399,7 +400,7 @@ mod tests {
         let receive = |clock: &mut Clock, now_ms, number| clock.received(&node(number), START_MS + now_ms, now_ms);
         receive(&mut clock, 0, 2);
         receive(&mut clock, 0, 3);
-        // Also when it was wrong from the start.
+        // This also holds if it was wrong from the start.
         assert_eq!(time(&mut clock, 1_000, MONTH_MS), 1_000);
         assert_eq!(clock.find_wrong(1_000, clock.trusted), [(node(1), Some(Offset::from(MONTH_MS)))]);
         assert_eq!(clock.find_wrong(1_000, clock.trusted), [], "it is known");
@@ -409,11 +410,11 @@ mod tests {
         clock.received(&node(3), START_MS + MONTH_MS, 3_000);
         assert_eq!(time(&mut clock, 3_000, 0), 3_000, "another node is wrong");
         assert_eq!(clock.find_wrong(3_000, clock.trusted), [(node(3), Some(Offset::from(MONTH_MS) - 3_000))]);
-        // The majority has moved: this machine was suspended.
+        // The majority has jumped: this host was suspended.
         clock.received(&node(2), START_MS + MONTH_MS + 4_000, 4_000);
         clock.received(&node(3), START_MS + MONTH_MS + 4_000, 4_000);
         assert_eq!(time(&mut clock, 4_000, MONTH_MS), 4_000 + MONTH_MS);
-        // The other nodes were silent for long.
+        // The other nodes have been silent for a long time.
         assert_eq!(clock.majority(4_000 + FORGET_AFTER_MS), None);
     }
 }

@@ -1,14 +1,14 @@
-//! Full disks: when writes are refused, and who leads then.
+//! Full disks: when writes are refused, and which peer leads in the meantime.
 //!
-//! A disk counts as full while some space is left on it, so accepted writes, votes and membership changes still fit:
-//! the cluster keeps a leader and serves reads. Every message between nodes says whether the sender's disk is full. A
-//! leader thus knows whether a quorum could store a write, and refuses it if not. If a quorum could but the leader's
-//! own disk is full, the leader transfers leadership to a voter with free space.
+//! A disk counts as full while it still has some free space, so that accepted writes, votes and membership changes
+//! still fit. The cluster therefore keeps a leader and serves reads. Every message between nodes says whether the
+//! sender's disk is full. A leader thus knows whether a quorum could store a write, and refuses the write if not. If a
+//! quorum could, but the leader's own disk is full, the leader transfers leadership to a voter with free space.
 //!
-//! The log's file keeps the largest size that it ever had. So before writes are refused, and as long as they are, the
-//! store is told to return the space that it no longer needs.
+//! The log's file does not shrink by itself. Shortly before writes are refused, and for as long as they are, the store
+//! is therefore asked to release unused space.
 //!
-//! If a disk runs out of space all the same, the store waits for some, which looks like a slow disk to Raft.
+//! If a disk runs out of space regardless, the store blocks until there is some, which Raft sees as a slow disk.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,10 +23,10 @@ use crate::types::{Incarnation, NodeAddr, PeerId};
 /// How often the free space is measured.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Tells the event loop when the disk becomes full and when it has space again, until the event loop has ended.
+/// Notifies the event loop whenever the disk becomes full or has space again. Runs until the event loop has ended.
 ///
-/// The disk is full with less than `min_free_bytes` left, or with less than a write needs. It has space again with a
-/// quarter more than `min_free_bytes`, so the answer does not change with every write.
+/// The disk is full when less than `min_free_bytes` is left, or when a write does not fit. It only counts as free again
+/// with a quarter more than `min_free_bytes`, so that the state does not flap.
 pub(in crate::node) async fn watch(store: Store, min_free_bytes: u64, events: mpsc::Sender<Event>) {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let mut was_full = false;
@@ -35,7 +35,7 @@ pub(in crate::node) async fn watch(store: Store, min_free_bytes: u64, events: mp
         let measured = store.clone();
         let is_full = match tokio::task::spawn_blocking(move || measured.space()).await {
             Ok(Ok(space)) => {
-                // While the store's writer waits for space itself, it can return none.
+                // The store's writer cannot release space while it is itself waiting for some.
                 if !space.is_exhausted && is_full(space, min_free_bytes, true) {
                     store.reclaim();
                 }
@@ -66,8 +66,8 @@ pub(in crate::node) struct FullDisks {
 }
 
 impl FullDisks {
-    /// Remembers what a node says of its disk. Only nodes that share a cluster with this one may be passed here, which
-    /// bounds the set.
+    /// Records a node's report about its disk. Only pass nodes that share a cluster with this one, which bounds the
+    /// set.
     pub(in crate::node) fn set(&mut self, node: &NodeAddr, is_full: bool) {
         if !is_full {
             self.nodes.remove(node);
@@ -76,17 +76,17 @@ impl FullDisks {
         }
     }
 
-    /// Whether no disk is full, as far as known.
+    /// Whether no disk is known to be full.
     pub(in crate::node) fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// Whether the disk of a node is full, as far as known.
+    /// Whether a node's disk is known to be full.
     pub(in crate::node) fn contains(&self, node: &NodeAddr) -> bool {
         self.nodes.contains(node)
     }
 
-    /// The voters' nodes with full disks, if these keep a quorum from storing writes.
+    /// Returns the voters' nodes with full disks, if they prevent a quorum from storing writes.
     pub(in crate::node) fn blocking_writes(&self, configuration: &Configuration) -> Option<Vec<NodeAddr>> {
         let has_space = |voter| configuration.address(voter).is_none_or(|peer| !self.contains(peer.node()));
         if configuration.has_quorum(has_space) {
@@ -98,8 +98,8 @@ impl FullDisks {
         Some(full.into_iter().collect())
     }
 
-    /// The voter that should lead in place of this leader, if writes are possible there and not here: of those with
-    /// free space, the one that has most of the log.
+    /// Picks a successor for a leader whose own disk is full while a quorum has space: the most up-to-date voter with
+    /// free space.
     pub(in crate::node) fn successor(&self, node: &NodeAddr, raft: &Raft) -> Option<Incarnation> {
         let configuration = raft.configuration();
         if !raft.is_leader() || !self.contains(node) || self.blocking_writes(configuration).is_some() {

@@ -1,5 +1,5 @@
-//! Looks for damage in the states of services, slowly and in the background, and tells a peer's machine of any that is found
-//! on this node (`workers::machine::lost_state`).
+//! Scrubs the states of services for damage, slowly and in the background. Any damage found on this node is reported to
+//! the peer's machine (`workers::service::lost_state`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,18 +11,18 @@ use crate::node::workers::job::MachineJob;
 use crate::node::workers::pool::WorkerPool;
 use crate::store::{Scrub, Snapshots};
 
-/// How fast the scrub reads, for all states together. Most reads are of 4 KiB.
+/// The scrub's read rate, across all states. Most reads are 4 KiB.
 const BYTES_PER_SECOND: u32 = 2 << 20;
 
 /// A step counts as at least this many bytes, since it opens a file.
 const MIN_STEP_BYTES: u64 = 64 << 10;
 
-/// The pause after a pass is this many times as long as the pass, within the bounds below.
+/// The pause after a pass is this multiple of the pass's duration, within the bounds below.
 const PAUSE_FACTOR: u32 = 9;
 const MIN_PAUSE: Duration = Duration::from_secs(30);
 const MAX_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Has each peer's machine notified as soon as anybody finds its state damaged, and scrubs, until the task is aborted.
+/// Scrubs until the task is aborted. Also notifies a peer's machine whenever any reader finds its state damaged.
 pub(in crate::node) async fn run(snapshots: Snapshots, workers: WorkerPool) {
     // The machines in the pool own the store, so the store must not own the pool.
     let workers = Arc::new(workers);

@@ -1,28 +1,29 @@
-//! Decides which processes may speak for other nodes: only those that still have what they promised.
+//! Decides which processes may represent other nodes: only those whose files still hold everything that they promised.
 //!
-//! A certificate proves a node's address, but not that its files are the newest. So each connection between nodes
-//! begins with the [`History`] of the sender's store, which is compared with what was seen of that node before
-//! (`store::rollback_detection`). These cases differ:
+//! A certificate proves a node's address, but not that its files are current. Each connection between nodes therefore
+//! starts with the [`History`] of the sender's store, which the receiver compares with what it has seen of that node
+//! before (`store::rollback_detection`). There are four cases:
 //!
-//! - *The files were put back to an older copy.* Its messages do not count. It is told of an opening that its files
-//!   lack, which proves itself. Its peers then vote no more and are replaced, its store begins a new history, and its
-//!   messages count again.
-//! - *The files are a copy, and the original still runs.* The original counts and the copy does not, whichever was
-//!   opened last, since the original has kept what it promised after the copy was made. The original is asked for a
-//!   sign of life on its connection, which only that process can answer; a node that was restarted has no process left
-//!   there.
-//! - *The copy was accepted while the original was cut off or stood still, and then the original is heard again.* Each
-//!   has forgotten what the other promised, so neither counts, until an operator gives one of them an empty folder.
-//! - *The folder is new.* This is allowed: the node has no peers yet, or they know what became of them. Operators are
-//!   told.
+//! - *The files were rolled back to an older copy.* The node's messages are ignored. It is sent an opening that its
+//!   files lack, which it can verify. Its peers then stop voting and are replaced, its store starts a new history, and
+//!   its messages are accepted again.
+//! - *The files are a copy, and the original is still running.* The original is accepted and the copy is not, whichever
+//!   was opened last, since only the original has kept the promises made after the copy was taken. The original is
+//!   probed on its existing connection, where only that process can respond. After an ordinary restart, no process is
+//!   left there.
+//! - *The copy was accepted while the original was partitioned or paused, and the original then reappears.* Each has
+//!   missed the other's promises, so neither is accepted until an operator restarts one with an empty directory.
+//! - *The directory is new.* This is allowed: either the node has no peers yet, or their clusters know what happened to
+//!   them. Operators get a warning.
 //!
-//! Two cases cannot be detected: a process whose memory was copied together with its files, and older files when no
-//! node is reached that has seen newer ones.
+//! Two cases cannot be detected: a process whose memory was copied together with its files, and older files while no
+//! node that has seen newer ones is reachable.
 //!
-//! In the second case a majority still protects the peers that have others. But a peer that is alone by its files needs
-//! nobody. If its cluster has grown since, it leads and answers from its old state until another node reaches it. So
-//! the event loop tells the nodes that these files know of its start, and such peers wait a little for an answer
-//! (`event_loop::store_histories`). Nothing helps if the files know no node.
+//! In the latter case, the need for a majority still protects clusters with several members. But a peer that is alone
+//! according to its files needs no votes. If its cluster has grown since, it leads and serves its old state until
+//! another node reaches it. The event loop therefore announces its startup to all nodes that the files know, and such
+//! peers briefly wait for a reply (`event_loop::store_histories`). There is no protection if the files know no other
+//! node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,13 +35,13 @@ use crate::store::{History, HistoryCheck, RollbackDetector, Seeds, SeenOpening, 
 use crate::transport::{CloseCode, Connection, PeerReceiver};
 use crate::types::{Incarnation, NodeAddr};
 
-/// How long a process may take to give a sign of life before another takes its place.
+/// How long a process has to respond to a probe before another may take its place.
 const SIGN_OF_LIFE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Nodes with a warning.
+/// Maximum number of nodes with a warning.
 const MAX_WARNINGS: usize = 64;
 
-/// This node's own history, and the processes that speak for other nodes. Clones share it.
+/// This node's own history, and the processes that represent other nodes. Clones share the state.
 #[derive(Clone)]
 pub(in crate::node) struct StoreHistories {
     node: NodeAddr,
@@ -50,13 +51,13 @@ pub(in crate::node) struct StoreHistories {
 
 #[derive(Default)]
 struct HistoriesState {
-    /// The processes whose connections count, by the number of their [`Admission`].
+    /// The processes of the admitted connections, keyed by the number of their [`Admission`].
     processes: BTreeMap<u64, Process>,
     next_number: u64,
     warnings: BTreeMap<NodeAddr, Warning>,
 }
 
-/// A process of another node, as one of its connections shows it.
+/// A process of another node, as seen through one of its connections.
 #[derive(Clone)]
 struct Process {
     node: NodeAddr,
@@ -66,24 +67,24 @@ struct Process {
 }
 
 impl Process {
-    /// Whether another connection comes from the same socket. Two processes never share one: it is the same process, or
-    /// one of them has ended.
+    /// Whether another connection comes from the same socket. Two live processes never share a socket, so either it is
+    /// the same process, or one of them has exited.
     fn has_socket_of(&self, other: &Self) -> bool {
         self.connection.remote() == other.connection.remote()
     }
 }
 
-/// What an operator should know of a node.
+/// A warning about a node, for the operator.
 struct Warning {
     text: String,
     at: Instant,
 }
 
-/// The messages of a connection count while this exists.
+/// A connection's messages are accepted while this exists.
 pub(in crate::node) struct Admission {
     state: Arc<Mutex<HistoriesState>>,
     number: u64,
-    /// Whether the node has another store than before, so that its former peers may be lost.
+    /// Whether the node has a different store than before, in which case its former peers might be lost.
     pub(in crate::node) has_begun_anew: bool,
 }
 
@@ -93,7 +94,7 @@ impl Drop for Admission {
     }
 }
 
-/// Why the messages of a connection do not count.
+/// Why a connection was not admitted.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::node) enum Declined {
     #[error("its history is invalid")]
@@ -123,7 +124,7 @@ impl StoreHistories {
         Self { node, rollback_detector, state: Arc::default() }
     }
 
-    /// The history of this node's store, which it sends first on each connection.
+    /// Encodes the history of this node's store, which is sent first on each connection.
     pub(in crate::node) fn greeting(&self) -> Vec<u8> {
         codec::encode(&self.rollback_detector.history())
     }
@@ -138,13 +139,14 @@ impl StoreHistories {
         self.rollback_detector.was_alone(peer)
     }
 
-    /// Decides whether the messages of a new connection count. What must be remembered for that is durable on return.
-    /// The messages of nodes that send no history always count.
+    /// Decides whether to accept the messages of a new connection. Any state that the decision depends on is durable
+    /// when this returns. Nodes that send no history are always accepted.
     pub(in crate::node) async fn admit(&self, receiver: &PeerReceiver) -> Result<Option<Admission>, Declined> {
         let (node, connection) = (receiver.sender(), receiver.connection());
         let Some(greeting) = receiver.greeting().filter(|greeting| !greeting.is_empty()) else { return Ok(None) };
-        // While a peer is replaced on its own node, two members of a cluster live there, and the node dials itself. It
-        // must not judge its own history: to remember that of a copy would make its own look outdated.
+        // While a peer is being replaced on its own node, two members of a cluster live there, and the node dials
+        // itself. It must not check that history like another node's: recording a copy's history would make its own
+        // look outdated.
         if *node == self.node {
             return if greeting[..] == self.greeting()[..] { Ok(None) } else { Err(Declined::Namesake) };
         }
@@ -163,8 +165,7 @@ impl StoreHistories {
         Ok(Some(Admission { state: Arc::clone(&self.state), number, has_begun_anew }))
     }
 
-    /// Compares the history of a process with those that were seen before, and returns what was found if its messages
-    /// count.
+    /// Compares a process's history with those seen before. Returns the result if the process is accepted.
     async fn check(&self, process: &Process) -> Result<HistoryCheck, Declined> {
         let Process { node, history, connection, .. } = process;
         match self.rollback_detector.judge(node, history) {
@@ -186,7 +187,7 @@ impl StoreHistories {
             HistoryCheck::Superseded if self.has_reconnected(process) => Err(Declined::Gone),
             HistoryCheck::Superseded if !connection.answers(SIGN_OF_LIFE_TIMEOUT).await => Err(Declined::Gone),
             HistoryCheck::Superseded => {
-                // Two processes have used the store since this opening: neither of them counts.
+                // Two processes have used the store since this opening, so neither is accepted.
                 self.persist(process, RollbackDetector::refuse).await?;
                 self.disconnect(node, history.store());
                 Err(Declined::Split)
@@ -202,8 +203,8 @@ impl StoreHistories {
         }
     }
 
-    /// Returns [`Declined::Copy`] if another process is alive that speaks for the same store. Closes the connections of
-    /// processes that are not.
+    /// Returns [`Declined::Copy`] if another live process represents the same store. Closes the connections of dead
+    /// ones.
     async fn find_live_original(&self, process: &Process) -> Option<Declined> {
         for other in self.processes(&process.node, process.history.store()) {
             if other.history == process.history || other.has_socket_of(process) {
@@ -218,7 +219,7 @@ impl StoreHistories {
         None
     }
 
-    /// Whether the process of a connection has made another one since, with a later history.
+    /// Whether a connection's process has since opened another one, with a later history.
     fn has_reconnected(&self, process: &Process) -> bool {
         self.processes(&process.node, process.history.store()).iter().any(|other| other.has_socket_of(process))
     }
@@ -235,7 +236,7 @@ impl StoreHistories {
         state.processes.values().filter(uses_store).cloned().collect()
     }
 
-    /// Remembers or refuses the history of a process durably.
+    /// Durably records a process's history as accepted or refused.
     async fn persist(
         &self,
         process: &Process,
@@ -247,7 +248,7 @@ impl StoreHistories {
         Ok(changed.map_err(|_| Declined::Stopping)??)
     }
 
-    /// Adds a warning about a node for `zraft status`, in place of an earlier one.
+    /// Sets the warning about a node for `zraft status`, replacing any earlier one.
     pub(in crate::node) fn warn(&self, node: &NodeAddr, text: String) {
         let mut state = lock(&self.state);
         if state.warnings.len() < MAX_WARNINGS || state.warnings.contains_key(node) {
@@ -328,7 +329,7 @@ mod tests {
             alive.push((link, receiver, admitted.unwrap_or_else(|declined| panic!("{declined}"))));
             other.rollback_detector.add_opening(7, Incarnation(1)).unwrap();
         }
-        // The first history arrives once more, late.
+        // The first history arrives again, late.
         let (_link, receiver) = connect(&other_endpoint, (&node, &endpoint), first).await;
         assert!(matches!(own.admit(&receiver).await, Err(Declined::Gone)));
         let (_link, receiver) = connect(&other_endpoint, (&node, &endpoint), other.greeting()).await;

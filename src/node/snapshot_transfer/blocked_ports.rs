@@ -1,5 +1,5 @@
-//! Nodes that answer, but not at their port for snapshots, for the warnings of `zraft status`. A firewall that opens only
-//! the port of `listen` has this effect, and new peers then never get their state.
+//! Tracks nodes that respond, but not on their snapshot port, for the warnings of `zraft status`. This happens when a
+//! firewall only opens the `listen` port, and it prevents new peers from ever receiving their state.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,20 +7,20 @@ use std::time::{Duration, Instant};
 
 use crate::types::NodeAddr;
 
-/// How long a warning stays after the last attempt. While the snapshot is needed, attempts follow each other sooner.
+/// How long a warning lasts after the last attempt. While a snapshot is needed, attempts are more frequent than this.
 const WARN_FOR: Duration = Duration::from_secs(60);
 
-/// The most nodes with a warning.
+/// Maximum number of nodes with a warning.
 const MAX_NODES: usize = 64;
 
-/// The blocked ports, with the time of the last attempt. Clones share them.
+/// The blocked ports, with the time of the last attempt. Clones share the state.
 #[derive(Clone, Default)]
 pub(super) struct BlockedPorts {
     by_node: Arc<Mutex<BTreeMap<NodeAddr, (NodeAddr, Instant)>>>,
 }
 
 impl BlockedPorts {
-    /// Records whether a node answers at its port for snapshots.
+    /// Records whether a node responds on its snapshot port.
     pub(super) fn record(&self, node: &NodeAddr, port: &NodeAddr, is_blocked: bool, now: Instant) {
         let mut by_node = self.by_node.lock().unwrap_or_else(PoisonError::into_inner);
         by_node.retain(|_, (_, at)| now.saturating_duration_since(*at) < WARN_FOR);
@@ -38,7 +38,7 @@ impl BlockedPorts {
     }
 }
 
-/// What to do about a blocked port.
+/// Formats the warning for a blocked port.
 pub(super) fn warning(node: &NodeAddr, port: &NodeAddr) -> String {
     format!(
         "{node} cannot receive snapshots: it does not answer at its port for them, {port}/udp; open that port in the \

@@ -16,7 +16,7 @@ use crate::types::NodeAddr;
 pub(super) struct Context {
     pub(super) endpoint: Endpoint,
     pub(super) snapshots: Snapshots,
-    /// The space in bytes that received snapshots must leave free.
+    /// Disk space that received snapshots must leave free, in bytes.
     pub(super) min_free_bytes: u64,
     pub(super) refusal_log: RefusalLog,
     pub(super) events: mpsc::Sender<Event>,

@@ -1,7 +1,7 @@
-//! Lets a peer receive one snapshot at a time.
+//! Ensures that a peer receives only one snapshot at a time.
 //!
-//! A later offer replaces an earlier one, whose connection may be dead without this node knowing it. But an earlier
-//! leader's snapshot does not replace a later leader's.
+//! A later offer replaces an earlier one, whose connection might be dead without this node knowing. However, a snapshot
+//! from an earlier term never replaces one from a later term.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,31 +15,31 @@ use crate::types::{Incarnation, Term};
 /// How long a replaced transfer may take to release its file.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The locks of all peers of a node that receive a snapshot.
+/// The per-peer locks for receiving snapshots.
 #[derive(Default)]
 pub(super) struct ReceiveLocks {
     holders: Mutex<BTreeMap<Incarnation, LockHolder>>,
 }
 
-/// The right of one transfer to receive a snapshot for a peer.
+/// A transfer's exclusive right to receive a snapshot for a peer.
 pub(super) struct ReceiveLock<'a> {
     locks: &'a ReceiveLocks,
     peer: Incarnation,
     cancelled: oneshot::Receiver<()>,
 }
 
-/// The transfer that has a lock.
+/// The transfer that holds a lock.
 struct LockHolder {
     /// The term of the leader that sends the snapshot.
     term: Term,
-    /// None once the transfer was told to release the lock.
+    /// `None` once the transfer has been asked to release the lock.
     cancel: Option<oneshot::Sender<()>>,
     /// Closed once the lock is released.
     released: Arc<Semaphore>,
 }
 
 impl ReceiveLocks {
-    /// Waits for the lock of a peer. A transfer that holds it is told to release it, unless it is of a later term.
+    /// Acquires a peer's lock. Asks the current holder to release it, or fails if the holder has a later term.
     pub(super) async fn take(&self, peer: Incarnation, term: Term) -> Result<ReceiveLock<'_>, &'static str> {
         loop {
             let released = match self.try_take(peer, term)? {
@@ -53,14 +53,14 @@ impl ReceiveLocks {
         }
     }
 
-    /// Takes the lock, or returns the semaphore that the present holder closes when it releases the lock.
+    /// Takes the lock, or returns the semaphore that the current holder closes when it releases the lock.
     fn try_take(&self, peer: Incarnation, term: Term) -> Result<Result<ReceiveLock<'_>, Arc<Semaphore>>, &'static str> {
         let mut holders = self.lock();
         if let Some(holder) = holders.get_mut(&peer) {
             if term < holder.term {
                 return Err("a later leader's snapshot is being received");
             }
-            // An error means that the transfer is ending by itself.
+            // Sending only fails if the transfer is already ending.
             holder.cancel.take().map(|cancel| cancel.send(()));
             return Ok(Err(Arc::clone(&holder.released)));
         }

@@ -1,13 +1,14 @@
-//! Sends snapshots to other nodes and receives theirs, with a QUIC endpoint and a thread of its own: encrypting and
-//! writing gigabytes must not delay a heartbeat.
+//! Sends and receives snapshots on a dedicated QUIC endpoint and thread, so that encrypting and writing gigabytes
+//! cannot delay a heartbeat.
 //!
-//! For each attempt, the sender asks the other node where it receives snapshots, since that port may change with a
-//! restart. Only nodes are admitted there, and the other node must show its certificate again. The sender offers one
-//! file, by its position, size and checksum, and the receiver answers with the first byte that it needs. So an
-//! interrupted transfer resumes, even after a restart of either node, or from another peer that has the same snapshot.
+//! Before each attempt, the sender asks the other node for its snapshot address, since the port can change with a
+//! restart. That endpoint only admits nodes, and the other node must present its certificate again. The sender offers
+//! one file, identified by its position, size and checksum, and the receiver replies with the first byte that it needs.
+//! An interrupted transfer can therefore resume, even after either node restarts, or from another peer that has the
+//! same snapshot.
 //!
-//! The sender reads the file ahead of the network ([`sending`]), and the receiver checks and writes it behind the
-//! network ([`receiving`]).
+//! The sender uses read-ahead ([`sending`]), and the receiver verifies and writes the file in the background
+//! ([`receiving`]), so disk and network work in parallel.
 
 pub(super) mod blocked_ports;
 pub(super) mod context;
@@ -38,26 +39,26 @@ use crate::store::Snapshots;
 use crate::transport::{Credentials, Endpoint, Incoming, Limits, Role, bind};
 use crate::types::{Incarnation, NodeAddr};
 
-/// Snapshots that a node sends at a time, for all its peers. Others wait.
+/// Maximum number of concurrent outgoing snapshots, across all peers. Further ones wait.
 const MAX_SENDING: usize = 4;
 
-/// Snapshots that a node receives at a time. Others wait a little, and then are refused and offered again.
+/// Maximum number of concurrent incoming snapshots. Further ones wait briefly, and are then refused and offered again.
 const MAX_RECEIVING: usize = 16;
 
-/// Snapshots that wait to be sent.
+/// Capacity of the queue of outgoing snapshots.
 const MAX_QUEUED: usize = 1024;
 
 /// What the thread needs.
 pub(super) struct SnapshotTransferParts {
     pub(super) node: NodeAddr,
     pub(super) listen: Listen,
-    /// Where other nodes reach the endpoint, if not on this node's host at the port on which it listens.
+    /// The address at which other nodes reach the endpoint. Defaults to this node's host and the listening port.
     pub(super) advertised: Option<NodeAddr>,
     pub(super) credentials: Credentials,
     pub(super) snapshots: Snapshots,
     pub(super) refusal_log: RefusalLog,
     pub(super) events: mpsc::Sender<Event>,
-    /// The space in bytes that received snapshots must leave free: other nodes must not be able to fill the disk.
+    /// Disk space that received snapshots must leave free, in bytes. Other nodes must not be able to fill the disk.
     pub(super) min_free_bytes: u64,
     /// The rate limit for all snapshots that this node sends together. 0 means no limit.
     pub(super) bytes_per_second: u64,
@@ -78,7 +79,7 @@ pub(super) struct SnapshotTransferThread {
     /// Where other nodes reach the endpoint.
     pub(super) address: NodeAddr,
     stop: oneshot::Sender<()>,
-    /// Returns an error once the thread has ended.
+    /// Resolves with an error once the thread has ended.
     ended: oneshot::Receiver<()>,
 }
 
@@ -86,7 +87,7 @@ impl SnapshotTransfers {
     /// Starts the thread, and returns once its endpoint accepts connections.
     ///
     /// # Errors
-    /// [`NodeError`] when the address cannot be used, or the system refuses a thread.
+    /// [`NodeError`] if the address cannot be used, or the thread cannot be spawned.
     pub(super) fn start(parts: SnapshotTransferParts) -> Result<(Self, SnapshotTransferThread), NodeError> {
         let (queue, outgoing) = mpsc::channel(MAX_QUEUED);
         let (progress, blocked_ports) = (ProgressTable::default(), BlockedPorts::default());
@@ -127,7 +128,7 @@ impl SnapshotTransfers {
                 };
                 run(Arc::new(context), outgoing, stopped).await;
             });
-            // File work that hangs must not keep the node from stopping.
+            // Hung file I/O must not prevent the node from stopping.
             runtime.shutdown_background();
             drop(has_ended);
         })?;
@@ -139,7 +140,7 @@ impl SnapshotTransfers {
         Ok((transfers, SnapshotTransferThread { endpoint, address, stop, ended }))
     }
 
-    /// Sends a snapshot together with its Raft message. [`Event::SnapshotSent`] reports the end.
+    /// Sends a snapshot together with its Raft message. [`Event::SnapshotSent`] reports the result.
     pub(super) fn send(&self, to: NodeAddr, frame: PeerFrame) {
         let Err(error) = self.queue.try_send(OutgoingSnapshot { to, frame }) else { return };
         let (mpsc::error::TrySendError::Full(snapshot) | mpsc::error::TrySendError::Closed(snapshot)) = error;
@@ -166,7 +167,7 @@ impl SnapshotTransfers {
 }
 
 impl SnapshotTransferThread {
-    /// Closes the endpoint and waits for the end of the thread.
+    /// Closes the endpoint and waits for the thread to end.
     pub(super) async fn stop(self) {
         drop(self.endpoint);
         // An error means that the thread has ended already.

@@ -1,20 +1,20 @@
-//! Limits the rate at which a node sends snapshots. At the default of `snapshot_bytes_per_second`, writes hardly slow
-//! down on two processors.
+//! Limits the rate at which a node sends snapshots. With the default `snapshot_bytes_per_second`, a transfer barely
+//! slows down writes on two CPUs.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// After a pause, as many bytes may be sent at once as the rate allows for this time. Timers tick in milliseconds, and
-/// would lower the rate if this were less.
+/// The burst allowance after a pause, as a duration at the configured rate. Timers have millisecond resolution, so a
+/// smaller value would lower the effective rate.
 const BURST: Duration = Duration::from_millis(4);
 
 /// A limit in bytes per second, which all transfers of a node share.
 pub(crate) struct RateLimiter {
     /// 0 means no limit.
     bytes_per_second: u64,
-    /// When the bytes that were admitted so far will have been sent at this rate.
+    /// The time at which all bytes admitted so far will have been sent at this rate.
     busy_until: Mutex<Instant>,
 }
 
@@ -34,7 +34,7 @@ impl RateLimiter {
         }
     }
 
-    /// Counts bytes as sent, and returns when they may be.
+    /// Reserves bandwidth for `bytes`, and returns the time at which they may be sent.
     fn reserve(&self, bytes: usize, now: Instant) -> Instant {
         let duration = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
         let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
 //! Receives snapshots from other nodes.
 //!
-//! A snapshot's Raft message comes with the offer, and goes to the peer once the file is durable. Before any of the
-//! file is received, the event loop checks that the peer is here and accepts messages from the sender.
+//! A snapshot's Raft message arrives with the offer, and is delivered to the peer once the file is durable. Before any
+//! of the file is received, the event loop checks that the peer exists and accepts messages from the sender.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,11 +24,10 @@ use crate::store::{SnapshotReceiver, StoreError};
 use crate::transport::{BulkError, Connection, Download, IncomingUpload, accept_upload};
 use crate::types::NodeAddr;
 
-/// Batches of received bytes that wait for the disk. Each has a quarter of a megabyte or little more.
+/// Maximum number of received batches queued for the disk. Each holds 256 KiB or slightly more.
 const MAX_WAITING_BATCHES: usize = 4;
 
-/// How long an offer may wait until the node can receive another snapshot. The sender waits a little longer for the
-/// answer.
+/// How long an offer may wait for a free receive slot. The sender waits slightly longer for the reply.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a snapshot was not received.
@@ -87,7 +86,7 @@ async fn receive(context: &Context, from: &NodeAddr, mut upload: IncomingUpload)
         Ok(()) => BulkReply::Done,
         Err(error) => BulkReply::Refused(error.to_string()),
     };
-    // After an interrupted transfer, there is nobody to answer.
+    // An interrupted transfer has no connection left to reply on.
     if !matches!(received, Err(ReceiveError::Bulk(_))) {
         reply.send(&codec::encode(&answer)).await?;
     }
@@ -97,7 +96,7 @@ async fn receive(context: &Context, from: &NodeAddr, mut upload: IncomingUpload)
 /// A snapshot that is being received.
 struct IncomingSnapshot<'a> {
     offer: SnapshotOffer,
-    /// The bytes that were here before.
+    /// The number of bytes that earlier attempts have already delivered.
     began_at_bytes: u64,
     receiver: Option<SnapshotReceiver>,
     lock: ReceiveLock<'a>,
@@ -137,7 +136,7 @@ async fn prepare<'a>(
     Ok(IncomingSnapshot { offer, began_at_bytes, receiver: Some(receiver), lock, _slot: slot })
 }
 
-/// Whether so many bytes fit on the disk and leave free what the log may need.
+/// Whether `wanted_bytes` fit on the disk while leaving `min_free_bytes` for the log.
 pub(super) fn has_room(wanted_bytes: u64, free_bytes: u64, min_free_bytes: u64) -> bool {
     wanted_bytes <= free_bytes.saturating_sub(min_free_bytes)
 }
@@ -167,7 +166,7 @@ impl IncomingSnapshot<'_> {
             read = read_batches(download, batches, &progress) => read,
             () = self.lock.cancelled() => Err(ReceiveError::Refused("a later transfer has taken its place")),
         };
-        // All received bytes must be in the file before another transfer resumes it, also after an interruption.
+        // Even after an interruption, all received bytes must be in the file before another transfer resumes it.
         let receiver = writing.await.map_err(|_| STOPPING)??;
         read?;
         blocking(move || receiver.finish()).await?;
@@ -196,7 +195,7 @@ async fn read_batches(
     Ok(())
 }
 
-/// Starts a thread that checks and writes the batches that it gets.
+/// Starts a thread that verifies and writes the batches sent to it.
 fn write_behind(
     mut receiver: SnapshotReceiver,
 ) -> (mpsc::Sender<Vec<Bytes>>, JoinHandle<Result<SnapshotReceiver, StoreError>>) {
@@ -210,7 +209,7 @@ fn write_behind(
     (sender, writing)
 }
 
-/// Does file work off the network's thread.
+/// Runs file I/O off the network thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, ReceiveError> {

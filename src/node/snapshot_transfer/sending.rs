@@ -24,23 +24,23 @@ use crate::store::SnapshotIdentity;
 use crate::transport::{BulkError, CloseCode, ConnectError, Protocol, Upload, UploadResponse, start_upload};
 use crate::types::NodeAddr;
 
-/// How long after its last sent byte an interrupted transfer may still resume. After that, Raft learns that it has
-/// failed, and begins again with its latest snapshot once the receiver shows a sign of life.
+/// How long after its last sent byte an interrupted transfer may still resume. After that, the failure is reported to
+/// Raft, which starts over with its latest snapshot once the receiver responds again.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Bytes that are read from the file at a time.
+/// Size of each read from the file, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
 
-/// Chunks that are read ahead of the network.
+/// Number of chunks that are read ahead of the network.
 const CHUNKS_AHEAD: usize = 4;
 
-/// Bytes that are sent at a time if the rate is limited. A heartbeat on the same link may have to wait for them.
+/// Size of each send when the rate is limited, in bytes. A heartbeat on the same link might have to wait behind one.
 const RATE_LIMITED_BYTES: usize = 64 << 10;
 
-/// Sends a snapshot, and reports the end to the event loop.
+/// Sends a snapshot, and reports the result to the event loop.
 pub(super) async fn send(context: Arc<Context>, snapshot: OutgoingSnapshot) {
     let Event::SnapshotSent { from, to, .. } = snapshot.failed() else { return };
     let result = transfer(&context, &snapshot).await;
@@ -52,7 +52,7 @@ pub(super) async fn send(context: Arc<Context>, snapshot: OutgoingSnapshot) {
     let _ = context.events.send(Event::SnapshotSent { from, to, ok: result.is_ok() }).await;
 }
 
-/// Opens the snapshot's file and sends it, in several attempts if the transfer is interrupted.
+/// Opens the snapshot's file and sends it, retrying if the transfer is interrupted.
 async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), NodeCallError> {
     let Message::Snapshot { meta } = &snapshot.frame.message.envelope.message else {
         return Err(NodeCallError::Refused("the message to send names no snapshot".to_owned()));
@@ -60,7 +60,7 @@ async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), 
     let _slot = context.send_slots.acquire().await.expect("the semaphore is never closed");
     let (snapshots, peer, position) = (context.snapshots.clone(), snapshot.frame.message.envelope.from, meta.position);
     let min_free_bytes = context.min_free_bytes;
-    // An open file can be read to its end even if it is removed meanwhile.
+    // An open file can be read to its end even if it is deleted in the meantime.
     let opened = tokio::task::spawn_blocking(move || {
         let export_bytes = snapshots.export_bytes(peer, position)?;
         if export_bytes > 0 && !has_room(export_bytes, snapshots.free_bytes()?, min_free_bytes) {
@@ -88,7 +88,7 @@ async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), 
     }
 }
 
-/// Removes the file if it was written for this transfer. Another one that uses it has it open.
+/// Deletes the file if it was exported for this transfer. Any other transfer that uses it already has it open.
 fn remove_export(context: &Context, snapshot: &OutgoingSnapshot) {
     let Message::Snapshot { meta } = &snapshot.frame.message.envelope.message else { return };
     let (snapshots, peer, position) = (context.snapshots.clone(), snapshot.frame.message.envelope.from, meta.position);
@@ -99,13 +99,13 @@ fn remove_export(context: &Context, snapshot: &OutgoingSnapshot) {
     });
 }
 
-/// A snapshot on its way to one peer.
+/// A snapshot transfer to one peer.
 struct Transfer<'a> {
     context: &'a Context,
     snapshot: &'a OutgoingSnapshot,
     file: Arc<File>,
     identity: SnapshotIdentity,
-    /// When bytes were sent last.
+    /// When bytes were last sent.
     last_sent: Option<Instant>,
 }
 
@@ -115,7 +115,7 @@ impl Transfer<'_> {
         let (endpoint, to) = (&self.context.endpoint, &self.snapshot.to);
         let address = snapshot_address(self.context, to).await?;
         let connected = endpoint.connect_at(to, &address, Protocol::Snapshot).await;
-        // The node has just answered at its other port.
+        // The node has just responded on its main port, so a timeout means that this port is blocked.
         let is_blocked = matches!(connected, Err(ConnectError::Timeout { .. }));
         self.context.blocked_ports.record(to, &address, is_blocked, Instant::now());
         if is_blocked {
@@ -165,7 +165,7 @@ impl Transfer<'_> {
         Ok(reply)
     }
 
-    /// Sends the file from a byte on. Returns false if the receiver has stopped the transfer.
+    /// Sends the file starting at offset `from`. Returns false if the receiver has stopped the transfer.
     async fn send_from(
         &mut self,
         from: u64,
@@ -210,7 +210,7 @@ fn unexpected_reply() -> NodeCallError {
     NodeCallError::Refused("it sent the reply of another request".to_owned())
 }
 
-/// Reads a file from a byte on to its end, ahead of the receiver of the chunks, on a thread that may wait for the disk.
+/// Reads a file from offset `from` to its end on a blocking thread, staying a few chunks ahead of the consumer.
 fn read_ahead(file: Arc<File>, from: u64, size_bytes: u64) -> mpsc::Receiver<io::Result<Bytes>> {
     let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
     tokio::task::spawn_blocking(move || {

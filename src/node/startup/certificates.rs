@@ -11,8 +11,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the same problem with the certificate is logged.
 const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 
-/// Renews the credentials of the endpoints, and of the HTTP listener if there is one, whenever their files change, until
-/// the node stops.
+/// Renews the credentials of the endpoints and the HTTP listener, if any, whenever their files change. Runs until the
+/// node stops.
 pub(in crate::node) async fn watch(endpoints: [Endpoint; 2], http: Option<HttpControl>, mut credentials: Credentials) {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let (mut last_failure, mut warned) = (None, None);
@@ -29,7 +29,7 @@ pub(in crate::node) async fn watch(endpoints: [Endpoint; 2], http: Option<HttpCo
             }),
             Err(error) => Err(error.to_string()),
         };
-        // Each reason is logged once. While the files are replaced one by one, they do not fit together for a moment.
+        // Log each reason only once. While the files are being replaced one by one, they briefly do not match.
         if let Err(reason) = &renewed
             && last_failure.as_ref() != Some(reason)
         {
@@ -39,8 +39,8 @@ pub(in crate::node) async fn watch(endpoints: [Endpoint; 2], http: Option<HttpCo
     }
 }
 
-/// Logs what an operator should do about the certificate, at most once in `WARNING_INTERVAL`. Takes and returns when it
-/// last did.
+/// Logs the certificate's warnings, at most once per `WARNING_INTERVAL`. Takes and returns the time at which it last
+/// did.
 fn warn(credentials: &Credentials, warned: Option<Instant>) -> Option<Instant> {
     if warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
         return warned;

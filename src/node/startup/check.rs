@@ -1,4 +1,4 @@
-//! Tries what a node needs to start, for `zraft config check`, and changes nothing.
+//! Checks that a node could start, without changing anything. This implements `zraft config check`.
 
 use std::io::ErrorKind;
 
@@ -10,7 +10,7 @@ use crate::store::check_folders;
 use crate::transport::{self, TransportError};
 use crate::wasm::WasmError;
 
-/// Returns whether the node runs: then its log cannot be checked.
+/// Runs all checks. Returns whether the node is already running, in which case its log cannot be checked.
 pub(in crate::node) fn run(config: &Config) -> Result<bool, NodeError> {
     let is_running = check_folders(&config.log_dir, &config.snapshot_dir, &config.node)?;
     check_addresses(config, is_running)?;
@@ -19,7 +19,7 @@ pub(in crate::node) fn run(config: &Config) -> Result<bool, NodeError> {
     Ok(is_running)
 }
 
-/// Binds both addresses at once, as the node does. A node that runs has them already.
+/// Binds both addresses at the same time, as the node does. A running node already holds them.
 fn check_addresses(config: &Config, is_running: bool) -> Result<(), TransportError> {
     let mut bound = Vec::new();
     for listen in [&config.listen, &config.snapshot_listener] {
@@ -38,21 +38,21 @@ fn check_addresses(config: &Config, is_running: bool) -> Result<(), TransportErr
 
 fn check_http(config: &Config, is_running: bool) -> Result<(), NodeError> {
     match config.http.as_ref().map(|http| server::bind(http.listen)) {
-        // A node that runs has it already.
+        // A running node already holds the address.
         Some(Err(NodeError::Http { source, .. })) if is_running && source.kind() == ErrorKind::AddrInUse => Ok(()),
         Some(Err(error)) => Err(error),
         Some(Ok(_)) | None => Ok(()),
     }
 }
 
-/// Tries to run components, with a cache that is removed again.
+/// Checks that components can run, using a temporary cache directory.
 fn check_engine(config: &Config) -> Result<(), WasmError> {
     let cache = std::env::temp_dir().join(format!("zraft-check-{}", std::process::id()));
     let opened = open_wasm(config, &cache);
-    // Only a folder that is still empty is removed.
+    // This only removes the directory if it is still empty.
     let _ = std::fs::remove_dir(&cache);
     match opened {
-        // The node has its cache elsewhere.
+        // The real node keeps its cache elsewhere.
         Ok(_) | Err(WasmError::Cache { .. }) => Ok(()),
         Err(error) => Err(error),
     }

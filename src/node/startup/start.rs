@@ -1,8 +1,8 @@
 //! Starts a node, runs its event loop, and stops the threads afterwards.
 //!
-//! The order matters. The node binds its ports and then locks its folders before anything else, so a second process
+//! The order matters. The node binds its ports and then locks its directories before anything else, so a second process
 //! with the same configuration changes nothing. It reads the store's history before it sends anything, since each
-//! connection begins with that (`store_histories`).
+//! connection starts with it (`safety::store_histories`).
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -48,7 +48,7 @@ use crate::transport::{Endpoint, Limits, TransportError};
 use crate::types::NodeAddr;
 use crate::wasm::{CompileLimits, Wasm, WasmError};
 
-/// How often a node whose disk is full at its start tries again to open the store.
+/// Interval between attempts to open the store when the disk is full at startup.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// Starts the node's parts, runs its event loop, and stops the parts again.
@@ -99,7 +99,7 @@ pub(in crate::node) async fn run(
     log_end(&node, ended)
 }
 
-/// Starts all that the event loop uses: the endpoints for QUIC, the engine for components, and their threads.
+/// Starts everything that the event loop uses: the QUIC endpoints, the WebAssembly engine, and their threads.
 fn start_parts(
     config: Config,
     store: Store,
@@ -166,13 +166,13 @@ fn start_parts(
 
 fn start_workers(threads: usize, events: mpsc::Sender<Event>) -> std::io::Result<(WorkerPool, WorkerThreads)> {
     let sink = move |incarnation, event| {
-        // An event loop that has ended needs no results.
+        // Sending only fails if the event loop has ended.
         drop(events.blocking_send(Event::Machine { incarnation, event: Box::new(event) }));
     };
     WorkerPool::start(threads, Box::new(sink))
 }
 
-/// Logs why a node has ended, and returns it.
+/// Logs why the node has stopped, and converts the reason into a result.
 fn log_end(node: &NodeAddr, ended: Ended) -> Result<(), NodeError> {
     match ended {
         Ended::Stopped => {
@@ -193,7 +193,7 @@ fn bind(listen: Listen) -> Result<UdpSocket, TransportError> {
     }
 }
 
-/// Starts the engine, which keeps compiled code in the folder `cache`, and checks that components can run here.
+/// Starts the engine, which caches compiled code in the directory `cache`, and checks that components can run here.
 pub(in crate::node) fn open_wasm(config: &Config, cache: &Path) -> Result<Wasm, WasmError> {
     let tuning = &config.tuning;
     let limits = CompileLimits { memory_bytes: tuning.compile_memory_bytes, deadline_ms: tuning.compile_deadline_ms };
@@ -206,7 +206,7 @@ pub(in crate::node) fn open_wasm(config: &Config, cache: &Path) -> Result<Wasm, 
     Ok(wasm)
 }
 
-/// Opens the store. While the disk is full it retries, since there may be nobody to restart the node.
+/// Opens the store. Retries while the disk is full, since there might be no supervisor to restart the node.
 async fn open_store_when_space(
     config: &Config,
     events: &mpsc::Sender<Event>,
@@ -242,9 +242,9 @@ fn open_store(config: &Config, sink: StoreEvents) -> Result<(Store, Vec<Restored
         let unreadable =
             |source| NodeError::Record { incarnation: stored.incarnation, log_dir: log_dir.clone(), source };
         let record = PeerRecord::read(&stored).map_err(unreadable)?;
-        // An upgrade may have replaced the component that the cluster was created with.
+        // An upgrade might have replaced the component that the cluster was created with.
         let base_component = match &stored.restored.snapshot {
-            // A snapshot that cannot be opened stops its peer later, when its machine is made.
+            // A snapshot that cannot be opened stops its peer later, when its machine is restored.
             Some(meta) => {
                 let opened = store.snapshots().open(stored.incarnation, meta.position);
                 opened.ok().map(|reader| reader.header().backend)
@@ -257,11 +257,11 @@ fn open_store(config: &Config, sink: StoreEvents) -> Result<(Store, Vec<Restored
     Ok((store, peers))
 }
 
-/// Deletes the components that no peer runs. Some may be left of a cluster that was being created or deleted when the
-/// node was killed.
+/// Deletes the components that no peer runs. They can be left over from a cluster that was being created or deleted
+/// when the node was killed.
 fn open_backends(backends: Backends, peers: &[RestoredPeer]) -> Arc<Backends> {
     let in_use = peers.iter().flat_map(RestoredPeer::components).collect();
-    // While the component of any peer is unknown, all are kept.
+    // If any peer's component is unknown, keep them all.
     let is_known = peers.iter().all(|peer| peer.base_component.is_some());
     if is_known && let Err(error) = backends.keep_only(&in_use) {
         tracing::warn!(%error, "could not delete components that no peer runs");
@@ -280,7 +280,7 @@ fn raft_config(quiesce: bool) -> raft::Config {
     raft::Config::new(values).expect("the constants are a valid configuration")
 }
 
-/// Calls a function for each item, on as many threads as there are processors. The results keep the order of the items.
+/// Maps the items in parallel, with one thread per CPU. The results keep the order of the items.
 fn map_in_parallel<T: Send, R: Send>(items: Vec<T>, map: impl Fn(T) -> R + Sync) -> Vec<R> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let items_per_thread = items.len().div_ceil(threads).max(1);

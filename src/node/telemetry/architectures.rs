@@ -1,30 +1,31 @@
-//! The processors of the nodes that share clusters with this one.
+//! The CPU architectures of the nodes that share clusters with this one.
 //!
-//! A function that recurses without using linear memory ends where the native stack does (`wasm::GUEST_STACK_BYTES`),
-//! and so at another depth on another architecture. A command between the two succeeds on one replica and kills the
-//! backend of the next, which then needs a snapshot. Operators are told of clusters where that can happen.
+//! A function that recurses without using linear memory traps when it exhausts the native stack
+//! (`wasm::GUEST_STACK_BYTES`), which happens at a different depth on each architecture. A command whose depth lies in
+//! between succeeds on one replica and faults on another, which then needs a snapshot. Operators are warned about
+//! clusters where this can happen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::NodeAddr;
 
-/// The architecture of this node's processor.
+/// This node's CPU architecture.
 pub(in crate::node) const OWN: &str = std::env::consts::ARCH;
 
-/// The most nodes whose architecture is remembered.
+/// Maximum number of nodes whose architecture is tracked.
 const MAX_NODES: usize = 1024;
 
-/// The longest name of an architecture, in characters.
+/// Maximum length of an architecture's name, in characters.
 const MAX_NAME_CHARS: usize = 32;
 
-/// The architectures that other nodes have named.
+/// The architectures that other nodes have announced.
 #[derive(Default)]
 pub(in crate::node) struct Architectures {
     others: BTreeMap<NodeAddr, String>,
 }
 
 impl Architectures {
-    /// Another node has named its architecture.
+    /// Records the architecture that another node has announced.
     pub(in crate::node) fn received(&mut self, node: &NodeAddr, name: &str) {
         if self.others.len() < MAX_NODES || self.others.contains_key(node) {
             let is_allowed = |c: &char| c.is_ascii_alphanumeric() || *c == '_';
@@ -32,7 +33,7 @@ impl Architectures {
         }
     }
 
-    /// A warning for each of these nodes, which share clusters with this one, that has another architecture.
+    /// Returns a warning for each node in `sharing` whose architecture differs from this node's.
     pub(in crate::node) fn warnings(&self, sharing: &BTreeSet<&NodeAddr>) -> Vec<String> {
         let others = self.others.iter().filter(|(node, name)| sharing.contains(node) && *name != OWN);
         others

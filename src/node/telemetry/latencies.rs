@@ -1,7 +1,8 @@
-//! The latencies of what a node does, over all its clusters, and how many requests have failed.
+//! A node's latencies and failed requests, across all its clusters.
 //!
-//! The layers up to `replica` measure no time, so the event loop does it for them. It takes the time at the beginning of
-//! each round: a latency is that from the round in which a request has come to the one in which it is answered.
+//! The layers up to `replica` do not read clocks, so the event loop measures for them. It reads the time once at the
+//! start of each round, so a latency runs from the round in which a request arrived to the round in which it was
+//! answered.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,14 +12,14 @@ use std::time::Duration;
 use crate::protocol::RequestError;
 use crate::util::histogram::{Histogram, HistogramCounts};
 
-/// Shared by the threads that count, and by those who ask. Cheap to clone.
+/// The histograms, shared between the threads that record and read them. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::node) struct Latencies(Arc<Shared>);
 
 struct Shared {
-    /// The store counts here how long it takes to write and sync a commit batch.
+    /// Time to write and sync a commit batch, recorded by the store.
     syncs: Arc<Histogram>,
-    /// The wasm workers count here how long it takes to apply a batch of entries.
+    /// Time to apply a batch of entries, recorded by the workers.
     applies: Arc<Histogram>,
     commits: Histogram,
     writes: Requests,
@@ -32,14 +33,14 @@ struct Requests {
     failed: AtomicU64,
 }
 
-/// The kinds of requests that are counted apart.
+/// The kinds of request that are counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum Counted {
     Write,
     Query,
 }
 
-/// All counts at one moment.
+/// A snapshot of all counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::node) struct LatencyCounts {
     pub(in crate::node) syncs: HistogramCounts,
@@ -57,13 +58,12 @@ impl Latencies {
         Self(Arc::new(Shared { syncs, applies, commits, writes, queries }))
     }
 
-    /// A leader has proposed entries, and they were committed so many microseconds later.
+    /// Records the time from a leader's proposal of entries to their commit.
     pub(in crate::node) fn committed(&self, latency_us: u64) {
         self.0.commits.observe(Duration::from_micros(latency_us));
     }
 
-    /// A request was answered after so many microseconds, or has failed. One that the client has to send to the leader
-    /// instead is counted there.
+    /// Records a request's latency or failure. A request that is redirected to the leader is counted there instead.
     pub(in crate::node) fn ended<T>(&self, kind: Counted, latency_us: u64, result: Result<T, &RequestError>) {
         let requests = match kind {
             Counted::Write => &self.0.writes,
@@ -92,16 +92,16 @@ impl Latencies {
     }
 }
 
-/// Requests of one session stream whose time is remembered. A replica lets fewer wait.
+/// Maximum number of timed requests per session stream. A replica allows fewer open requests than this.
 const MAX_OPEN_REQUESTS: usize = 1 << 16;
 
-/// When the unanswered requests of a session stream have come, oldest first.
+/// The arrival times of a session stream's open requests, oldest first.
 #[derive(Default)]
 pub(in crate::node) struct OpenRequests(VecDeque<OpenRequest>);
 
 struct OpenRequest {
     kind: Counted,
-    /// The client's number for the request. Writes and queries are numbered apart.
+    /// The client's number for the request. Writes and queries are numbered separately.
     number: u64,
     since_us: u64,
 }
@@ -113,9 +113,9 @@ impl OpenRequests {
         }
     }
 
-    /// A request is answered. Returns when it came.
+    /// Removes an answered request, and returns its arrival time.
     pub(in crate::node) fn end(&mut self, kind: Counted, number: u64) -> Option<u64> {
-        // Answers come nearly in the order of the requests, so this looks at few.
+        // Replies come almost in request order, so this scan is short.
         let at = self.0.iter().position(|open| open.kind == kind && open.number == number)?;
         self.0.remove(at).map(|open| open.since_us)
     }

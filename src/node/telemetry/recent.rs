@@ -1,4 +1,4 @@
-//! The load and the events of the last minutes, for those who look at a node now and then.
+//! A node's recent load and events, for the console.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,27 +10,27 @@ use tokio::time::MissedTickBehavior;
 use crate::node::telemetry::latencies::{Latencies, LatencyCounts};
 use crate::node::timing::wall_clock_ms;
 
-/// The time that a [`LoadSample`] covers.
+/// The interval that a [`LoadSample`] covers.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Samples that are kept: those of ten minutes.
+/// Number of samples to keep: ten minutes' worth.
 const MAX_SAMPLES: usize = 120;
 
-/// Events that are kept.
+/// Number of events to keep.
 const MAX_EVENTS: usize = 256;
 
-/// The longest text of an event, in bytes. Some contain what a component has said.
+/// Maximum size of an event's text, in bytes. Some events quote a component.
 const MAX_TEXT_BYTES: usize = 1024;
 
-/// The node's load in a few seconds, over all its clusters.
+/// The node's load during one interval, across all its clusters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::node) struct LoadSample {
-    /// The end of the interval, in milliseconds since 1970.
+    /// The end of the interval, in milliseconds since the Unix epoch.
     pub(in crate::node) at_ms: u64,
-    /// Answered writes of clients per second, those of sessions included.
+    /// Completed client writes per second, including those of sessions.
     pub(in crate::node) writes_per_second: f64,
     pub(in crate::node) queries_per_second: f64,
-    /// Latencies in milliseconds; none if there was nothing to measure.
+    /// Latencies in milliseconds; `None` if there was nothing to measure.
     pub(in crate::node) write_p50_ms: Option<f64>,
     pub(in crate::node) write_p99_ms: Option<f64>,
     pub(in crate::node) query_p50_ms: Option<f64>,
@@ -38,13 +38,13 @@ pub(in crate::node) struct LoadSample {
     pub(in crate::node) fsync_p99_ms: Option<f64>,
 }
 
-/// Something that an operator may want to know of.
+/// An event of interest to an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::node) struct RecentEvent {
-    /// In milliseconds since 1970.
+    /// In milliseconds since the Unix epoch.
     pub(in crate::node) at_ms: u64,
     pub(in crate::node) severity: Severity,
-    /// The name of the cluster's peer on this node; none if it concerns the node.
+    /// The name of the cluster's peer on this node; `None` if the event concerns the node itself.
     pub(in crate::node) cluster: Option<String>,
     pub(in crate::node) text: String,
 }
@@ -57,7 +57,7 @@ pub(in crate::node) enum Severity {
     Error,
 }
 
-/// What a node remembers of the last minutes. Cheap to clone.
+/// The recent load samples and events. Cheap to clone.
 #[derive(Clone, Default)]
 pub(in crate::node) struct Recent(Arc<Shared>);
 
@@ -78,7 +78,7 @@ impl Recent {
         lock(&self.0.events).iter().cloned().collect()
     }
 
-    /// Something has happened to the node, or to its peer of this cluster.
+    /// Records an event of the node, or of its peer in `cluster`.
     pub(in crate::node) fn add(&self, severity: Severity, cluster: Option<&str>, text: impl Into<String>) {
         let mut text = text.into();
         text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
@@ -117,7 +117,7 @@ impl LoadSample {
     }
 }
 
-/// Adds an item, and forgets the oldest if there are too many.
+/// Appends an item, and drops the oldest if the queue is full.
 fn push<T>(kept: &mut VecDeque<T>, item: T, most: usize) {
     if kept.len() >= most {
         kept.pop_front();

@@ -1,8 +1,8 @@
-//! What a node refuses from other nodes, and how often the log says so.
+//! What a node refuses from other nodes, and the rate limit for logging it.
 //!
-//! A node's certificate proves its address and nothing else. So each message for a peer is checked before the peer gets
-//! it, and each snapshot before its file is received: it must be for a peer here, of its cluster, and from the node of
-//! its sender.
+//! A node's certificate proves its address and nothing else. Each message is therefore checked before it is delivered,
+//! and each snapshot before its file is received. It must be addressed to a local peer, belong to that peer's cluster,
+//! and come from the node on which its sender lives.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -11,7 +11,7 @@ use crate::node::timing::to_ms;
 use crate::types::NodeAddr;
 use crate::util::log_rate_limit::LogRateLimit;
 
-/// Why a message or a snapshot for a peer is refused. The node that sends it is at fault, and nothing has changed here.
+/// Why a message or snapshot for a peer is refused. The sending node is at fault, and nothing has changed here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(in crate::node) enum Refusal {
     /// Usually the peer has just left its cluster.
@@ -23,16 +23,16 @@ pub(in crate::node) enum Refusal {
     ForeignSender,
 }
 
-/// The kind of what was refused.
+/// The category of a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum Refused {
     Message(Refusal),
-    /// Bytes that are no message, or a snapshot's message without the snapshot.
+    /// Bytes that do not decode as a message, or a snapshot's message without the snapshot.
     Malformed,
     Snapshot,
     /// A bulk transfer.
     Transfer,
-    /// A connection: the node's files are a copy, or were rolled back (`store_histories`).
+    /// A connection from a node whose files are a copy, or were rolled back (`safety::store_histories`).
     History,
 }
 
@@ -48,7 +48,8 @@ impl RefusalLog {
         Self { limit: Arc::default(), epoch: Instant::now() }
     }
 
-    /// Returns none if this refusal is not to be logged, else how many like it were not logged since the last one.
+    /// Returns `None` if this refusal should not be logged, or else the number of similar ones suppressed since the
+    /// last log line.
     pub(in crate::node) fn admit(&self, from: &NodeAddr, refused: Refused) -> Option<u64> {
         let mut limit = self.limit.lock().unwrap_or_else(PoisonError::into_inner);
         limit.admit((from.clone(), refused), to_ms(self.epoch.elapsed()))

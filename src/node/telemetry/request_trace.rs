@@ -1,8 +1,8 @@
-//! Traces of writes in the log of the leader's node.
+//! Traces writes in the log output of the leader's node.
 //!
-//! With `ZRAFT_LOG=zraft::request=debug` each step of a write is a line with the same request ID: received, proposed,
-//! committed, applied and answered. Without it a write costs one comparison. The replica knows nothing of traces: the
-//! event loop looks at it after each round.
+//! With `ZRAFT_LOG=zraft::request=debug`, each step of a write is logged with the same request ID: received, proposed,
+//! committed, applied and answered. Otherwise tracing costs one comparison per write. The replica is unaware of traces:
+//! the event loop inspects it after each round.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -16,24 +16,25 @@ use crate::types::{Incarnation, Index, LogPosition};
 
 const TARGET: &str = "zraft::request";
 
-/// Writes that are traced at a time, since each round looks at all of them. Of others only the first step is logged.
+/// Maximum number of writes traced at a time, since each round scans all of them. For further writes, only the first
+/// step is logged.
 const MAX_TRACES: usize = 1024;
 
-/// How far a write has come.
+/// The progress of one write.
 pub(in crate::node) struct RequestTrace {
     span: Span,
     received_at: Instant,
-    /// Where its entry is in the log, once it is proposed.
+    /// The position of its entry, once it is proposed.
     position: Option<LogPosition>,
     is_committed: bool,
-    /// Whether the last step is logged.
+    /// Whether the last step has been logged.
     is_over: bool,
 }
 
 impl RequestTrace {
-    /// Begins the trace of a write, if the log shows traces.
+    /// Starts tracing a write, if tracing is enabled.
     pub(in crate::node) fn begin(identity: &dyn Display, to: &dyn Display, data: &[u8]) -> Option<Box<Self>> {
-        /// IDs are unique while the process runs.
+        /// IDs are unique within the process.
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         if !tracing::enabled!(target: TARGET, Level::DEBUG) {
             return None;
@@ -44,7 +45,7 @@ impl RequestTrace {
         Some(Box::new(Self { span, received_at: Instant::now(), position: None, is_committed: false, is_over: false }))
     }
 
-    /// Logs the steps that the write has made in its replica.
+    /// Logs the write's progress in its replica.
     fn update(&mut self, key: TraceKey, replica: &Replica) {
         if self.is_committed {
             return;
@@ -56,7 +57,7 @@ impl RequestTrace {
                 tracing::debug!(target: TARGET, %index, %term, "proposed");
             }
         }
-        // While the leader that proposed the entry leads, no other entry can be there.
+        // As long as the proposing leader still leads, no other entry can be at that index.
         let raft = replica.raft();
         if self.position.is_some_and(|at| raft.is_leader() && raft.term() == at.term && raft.commit() >= at.index) {
             self.is_committed = true;
@@ -91,12 +92,12 @@ impl TraceKey {
     }
 }
 
-/// The writes of all peers that are traced.
+/// The traced writes of all peers.
 #[derive(Default)]
 pub(in crate::node) struct RequestTraces(BTreeMap<(Incarnation, TraceKey), Box<RequestTrace>>);
 
 impl RequestTraces {
-    /// A write was passed to its replica.
+    /// Tracks a write that was passed to its replica.
     pub(in crate::node) fn add(&mut self, peer: Incarnation, key: TraceKey, trace: Option<Box<RequestTrace>>) {
         let Some(mut trace) = trace else { return };
         if self.0.len() < MAX_TRACES {
@@ -107,14 +108,14 @@ impl RequestTraces {
         }
     }
 
-    /// Logs the steps that a peer's writes have made.
+    /// Logs the progress of a peer's writes.
     pub(in crate::node) fn update(&mut self, peer: Incarnation, replica: &Replica) {
         for ((_, key), trace) in self.0.iter_mut().filter(|((of, _), _)| *of == peer) {
             trace.update(*key, replica);
         }
     }
 
-    /// A write is answered, with the index of its entry or an error.
+    /// Ends a write's trace with the index of its entry, or an error.
     pub(in crate::node) fn end<E: Display>(&mut self, peer: Incarnation, key: TraceKey, result: Result<Index, &E>) {
         let Some(mut trace) = self.0.remove(&(peer, key)) else { return };
         trace.is_over = true;
@@ -125,12 +126,12 @@ impl RequestTraces {
         });
     }
 
-    /// A session stream has ended: its writes will not be answered on it.
+    /// Drops the traces of a session stream that has ended.
     pub(in crate::node) fn forget_stream(&mut self, stream: SessionStreamId) {
         self.0.retain(|(_, key), _| !matches!(key, TraceKey::Session(of, _) if *of == stream));
     }
 
-    /// A peer was removed or has stopped.
+    /// Drops the traces of a peer that was removed or has stopped.
     pub(in crate::node) fn forget_peer(&mut self, peer: Incarnation) {
         self.0.retain(|(of, _), _| *of != peer);
     }

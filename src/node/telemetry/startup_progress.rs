@@ -1,17 +1,16 @@
-//! How many machines a node has made since it was started, for its log and `zraft status`.
+//! Tracks how many machines are still starting after the node's startup, for the log and `zraft status`.
 //!
-//! A node with many peers takes a while for that: the wasm workers make as many machines at a time as there are
-//! threads.
+//! This takes a while on a node with many peers, since each worker thread builds one machine at a time.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::types::Incarnation;
 
-/// Time between two lines about it in the log.
+/// Minimum time between two progress lines in the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The peers that the node found at its start and whose machines are not made yet.
+/// The peers found at startup whose machines are not ready yet.
 pub(in crate::node) struct StartupProgress {
     waiting: BTreeSet<Incarnation>,
     total: usize,
@@ -25,17 +24,17 @@ impl StartupProgress {
         Self { total: waiting.len(), waiting, started_at: now, logged_at: now }
     }
 
-    /// How many machines are still to be made.
+    /// Returns how many machines are still starting.
     pub(in crate::node) fn waiting(&self) -> u64 {
         self.waiting.len() as u64
     }
 
-    /// Whether the machine of this peer is still to be made.
+    /// Whether this peer's machine is still starting.
     pub(in crate::node) fn is_waiting(&self, incarnation: Incarnation) -> bool {
         self.waiting.contains(&incarnation)
     }
 
-    /// The machine of a peer is made, or never will be.
+    /// Records that a peer's machine has started, or never will.
     pub(in crate::node) fn done(&mut self, incarnation: Incarnation, now: Instant) {
         if !self.waiting.remove(&incarnation) {
             return;

@@ -1,7 +1,7 @@
-//! The settings of a node as an operator gives them: flags, environment variables and a TOML file, in this order of
-//! precedence. [`Settings::into_config`] checks them and makes a [`Config`].
+//! A node's settings as an operator provides them: flags, environment variables and a TOML file, in that order of
+//! precedence. [`Settings::into_config`] validates them and builds a [`Config`].
 //!
-//! A new setting also goes into `docs/reference/settings.md` and `docs/zraft.toml`; a test compares them.
+//! Add each new setting to `docs/reference/settings.md` and `docs/zraft.toml` too; a test checks both.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -25,15 +25,15 @@ use crate::util::permission;
 use crate::util::text_file;
 use crate::wasm::Compiler;
 
-/// How similar an unknown key must be to a setting to be taken for a misspelling of it: from 0 to 1.
+/// Minimum similarity, from 0 to 1, at which an unknown key counts as a misspelled setting.
 const MIN_SIMILARITY: f64 = 0.6;
 
-/// The settings of a node, each optional here. `docs/reference/settings.md` explains them, with units and defaults. The name of a
-/// field is the key in the file; the flag and the environment variable (`ZRAFT_`) follow from it.
+/// The settings of a node, all optional at this stage. `docs/reference/settings.md` explains them, with units and
+/// defaults. A field's name is its key in the file, and also determines its flag and its `ZRAFT_` environment variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct Settings {
-    /// The advertised address: other nodes and clients dial it, and the certificate is for it.
+    /// The advertised address: other nodes and clients dial it, and the certificate must be issued for it.
     #[arg(long, env = "ZRAFT_NODE", value_name = "HOST:PORT", value_parser = crate::node::config::written::parsed::<NodeAddr>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub node: Option<NodeAddr>,
@@ -41,11 +41,11 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_LISTEN", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub listen: Option<String>,
-    /// The folder for the log and components.
+    /// The directory for the log and components.
     #[arg(long, env = "ZRAFT_LOG_DIR", value_name = "DIR", value_parser = path_parser())]
     #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
     pub log_dir: Option<PathBuf>,
-    /// The folder for snapshots [default: `snapshots` in the log folder].
+    /// The directory for snapshots [default: `snapshots` in the log directory].
     #[arg(long, env = "ZRAFT_SNAPSHOT_DIR", value_name = "DIR", value_parser = path_parser())]
     #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
     pub snapshot_dir: Option<PathBuf>,
@@ -53,45 +53,45 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_SNAPSHOT_LISTENER_ADDR", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub snapshot_listener_addr: Option<String>,
-    /// Where other nodes reach that address, if not on the advertised host.
+    /// The address at which other nodes reach the snapshot listener, if it is not on the advertised host.
     #[arg(long, env = "ZRAFT_SNAPSHOT_ADVERTISED_ADDR", value_name = "HOST:PORT",
         value_parser = crate::node::config::written::parsed::<NodeAddr>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub snapshot_advertised_addr: Option<NodeAddr>,
-    /// The TCP address for HTTP: probes, metrics and the console [default: none].
+    /// The TCP address for HTTP: service calls, probes, metrics and the console [default: none].
     #[arg(long, env = "ZRAFT_HTTP_ADDR", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub http_addr: Option<String>,
-    /// When HTTP uses TLS: `auto`, except on loopback; `on`; or `proxy`, never, because a proxy stands before the node
+    /// When HTTP uses TLS: `auto` (except on loopback), `on` (always) or `proxy` (never, for a node behind a proxy)
     /// [default: auto].
     #[arg(long, env = "ZRAFT_HTTP_TLS", value_name = "WHEN", value_parser = crate::node::config::written::parsed::<HttpTls>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub http_tls: Option<HttpTls>,
-    /// The public keys that sign clients' bearer tokens for HTTP: a JSON Web Key Set, or PEM [default: none].
+    /// The public keys that verify bearer tokens for HTTP, as a JSON Web Key Set or PEM [default: none].
     #[arg(long, env = "ZRAFT_HTTP_TOKEN_KEYS", value_name = "FILE", value_parser = path_parser())]
     #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
     pub http_token_keys: Option<PathBuf>,
-    /// The issuer that these tokens must have [default: any].
+    /// The issuer that bearer tokens must have [default: any].
     #[arg(long, env = "ZRAFT_HTTP_TOKEN_ISSUER", value_name = "TEXT", value_parser = crate::node::config::written::parsed::<String>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub http_token_issuer: Option<String>,
-    /// The audience that they must have [default: none].
+    /// The audience that bearer tokens must have [default: none].
     #[arg(long, env = "ZRAFT_HTTP_TOKEN_AUDIENCE", value_name = "TEXT", value_parser = crate::node::config::written::parsed::<String>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub http_token_audience: Option<String>,
-    /// Further issuers of tokens, such as identity providers, as a TOML table by their names:
+    /// Additional token issuers, such as identity providers, as a TOML table keyed by name:
     /// `{ login = { issuer = "https://login.example", audiences = ["zraft"] } }` [default: none].
     #[arg(long, env = "ZRAFT_HTTP_ISSUERS", value_name = "TABLE", value_parser = crate::node::config::written::parsed::<Issuers>)]
     pub http_issuers: Option<Issuers>,
-    /// The origins whose pages may call services, such as `https://app.example`, with spaces between them [default: none].
+    /// Space-separated origins whose pages may call services, such as `https://app.example` [default: none].
     #[arg(long, env = "ZRAFT_HTTP_ORIGINS", value_name = "ORIGINS", value_parser = crate::node::config::written::parsed::<Origins>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub http_origins: Option<Origins>,
-    /// HTTP connections that the node keeps open, if the process may open so many files [default: 20000].
+    /// Maximum number of open HTTP connections; the open file limit can lower it [default: 20000].
     #[arg(long, env = "ZRAFT_HTTP_MAX_CONNECTIONS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
     pub http_max_connections: Option<usize>,
-    /// How the log's lines are written, `text` or `json` [default: text].
+    /// The format of log lines, `text` or `json` [default: text].
     #[arg(long, env = "ZRAFT_LOG_FORMAT", value_name = "FORMAT", value_parser = crate::node::config::written::parsed::<LogFormat>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
     pub log_format: Option<LogFormat>,
@@ -115,21 +115,21 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_ELECTION_TIMEOUT_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
     pub election_timeout_ms: Option<u64>,
-    /// Whether unused clusters become quiescent [default: true].
+    /// Whether idle clusters become quiescent [default: true].
     #[arg(long, env = "ZRAFT_QUIESCE", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
         value_parser = crate::node::config::written::switch)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
     pub quiesce: Option<bool>,
-    /// How long a cluster is quiescent before its component leaves the memory, 0 for never [default: 600000].
+    /// How long a cluster stays quiescent before its component is unloaded, 0 for never [default: 600000].
     #[arg(long, env = "ZRAFT_DROP_IDLE_AFTER_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
     pub drop_idle_after_ms: Option<u64>,
-    /// Whether the node spends processor time to answer lone clients sooner [default: true].
+    /// Whether the node spends CPU time to lower the latency of sequential requests [default: true].
     #[arg(long, env = "ZRAFT_BUSY_POLL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
         value_parser = crate::node::config::written::switch)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
     pub busy_poll: Option<bool>,
-    /// How many threads run components [default: the number of processors].
+    /// How many threads run components [default: the number of CPUs].
     #[arg(long, env = "ZRAFT_GUEST_THREADS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
     pub guest_threads: Option<usize>,
@@ -142,23 +142,23 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_FEATURE_LEVEL", value_name = "LEVEL", value_parser = crate::node::config::written::number::<u16>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
     pub feature_level: Option<u16>,
-    /// Memory for the database's cache, in bytes [default: 67108864].
+    /// Size of the database cache, in bytes [default: 67108864].
     #[arg(long, env = "ZRAFT_CACHE_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<usize>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
     pub cache_bytes: Option<usize>,
-    /// The largest commit batch of the log, in bytes [default: 4190208].
+    /// Maximum size of one commit batch of the log, in bytes [default: 4190208].
     #[arg(long, env = "ZRAFT_MAX_SEGMENT_SIZE", value_name = "BYTES", value_parser = crate::node::config::written::size::<usize>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
     pub max_segment_size: Option<usize>,
-    /// With less free space on the log's disk, in bytes, the node refuses writes [default: 67108864].
+    /// The node refuses writes when the log's disk has less free space than this, in bytes [default: 67108864].
     #[arg(long, env = "ZRAFT_MIN_FREE_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
     pub min_free_bytes: Option<u64>,
-    /// Rate of all snapshot transfers to other nodes, in bytes per second, 0 for no limit [default: 33554432].
+    /// Combined rate limit of outgoing snapshot transfers, in bytes per second, 0 for no limit [default: 33554432].
     #[arg(long, env = "ZRAFT_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
     pub snapshot_bytes_per_second: Option<u64>,
-    /// Whether each snapshot is also copied to `archive` in the snapshot folder [default: false].
+    /// Whether each snapshot is also copied to `archive` in the snapshot directory [default: false].
     #[arg(long, env = "ZRAFT_SNAPSHOT_BACKUP", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
         value_parser = crate::node::config::written::switch)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
@@ -167,29 +167,29 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_SNAPSHOT_BACKUP_COUNT", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
     pub snapshot_backup_count: Option<usize>,
-    /// Connections that the node accepts from all clients together [default: 4096].
+    /// Maximum number of connections from all clients together [default: 4096].
     #[arg(long, env = "ZRAFT_MAX_CONNECTIONS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
     pub max_connections: Option<usize>,
-    /// Connections that the node accepts from one client, by its certificate's name [default: 256].
+    /// Maximum number of connections per client, identified by the name in its certificate [default: 256].
     #[arg(long, env = "ZRAFT_MAX_CONNECTIONS_PER_CLIENT", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
     pub max_connections_per_client: Option<usize>,
-    /// Address space of the process that compiles a component, in bytes [default: 2147483648].
+    /// Address space limit of the process that compiles a component, in bytes [default: 2147483648].
     #[arg(long, env = "ZRAFT_COMPILE_MEMORY_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
     pub compile_memory_bytes: Option<u64>,
-    /// How long compiling a component may take, in milliseconds [default: 120000].
+    /// Time limit for compiling a component, in milliseconds [default: 120000].
     #[arg(long, env = "ZRAFT_COMPILE_DEADLINE_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
     pub compile_deadline_ms: Option<u64>,
 }
 
 impl Settings {
-    /// Reads a TOML file. Relative paths in it are relative to its folder.
+    /// Reads a TOML file. Relative paths in it are resolved against its directory.
     ///
     /// # Errors
-    /// [`ConfigError`] when the file cannot be read, is no TOML, or has a key that is no setting.
+    /// [`ConfigError`] if the file cannot be read, is not valid TOML, or has an unknown key.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let unreadable =
             |source| ConfigError::Read { path: path.to_owned(), source: permission::explain(path, source) };
@@ -206,7 +206,7 @@ impl Settings {
             let (path, key) = (path.to_owned(), key.clone());
             return Err(ConfigError::UnknownKey { path, suggestion: most_similar(&key, known), key });
         }
-        // Parsed from the text and not from the table: these errors name the line.
+        // Parse the text again instead of converting the table, so that errors have line numbers.
         let mut settings: Self =
             toml::from_str(&text).map_err(|error| invalid(error.to_string().trim_end().to_owned()))?;
         let folder = path.parent().unwrap_or(Path::new(""));
@@ -238,7 +238,7 @@ impl Settings {
         flags.get_arguments().map(|flag| flag.get_id().to_string()).collect()
     }
 
-    /// These settings, and those of `fallback` where these are not set.
+    /// Fills in the settings that are not set from `fallback`.
     #[must_use]
     pub fn or(self, fallback: Self) -> Self {
         Self {
@@ -281,7 +281,7 @@ impl Settings {
         }
     }
 
-    /// Checks the settings and makes a configuration of them. `compiler` compiles the node's components.
+    /// Validates the settings and builds a configuration from them. `compiler` compiles the node's components.
     ///
     /// # Errors
     /// [`ConfigError`] names the setting that is missing or wrong.
@@ -292,7 +292,7 @@ impl Settings {
             None => match resolve("node", node.as_str()) {
                 Ok(addresses) => listen_address(node.host(), &addresses),
                 Err(error) => {
-                    // Some name servers know a node only once it is up.
+                    // Some DNS servers resolve a node's name only once the node is up.
                     tracing::warn!(%error, "this machine does not know the node's name: listening on all interfaces");
                     (Ipv6Addr::UNSPECIFIED, node.port()).into()
                 }
@@ -358,7 +358,7 @@ impl Settings {
     }
 }
 
-/// The right form of the line at this position, which is no TOML. Mostly its value lacks quotes, or has others.
+/// Suggests a correction for the invalid TOML line at `position`. Usually its value has no quotes, or the wrong kind.
 fn right_form(text: &str, position: usize, known: &[String]) -> Option<String> {
     let begin = text.get(..position)?.rfind('\n').map_or(0, |line_feed| line_feed + 1);
     let line = text[begin..].lines().next().filter(|line| toml::from_str::<toml::Table>(line).is_err())?;
@@ -367,12 +367,12 @@ fn right_form(text: &str, position: usize, known: &[String]) -> Option<String> {
     let is_around =
         |c: char| c.is_whitespace() || "\"'`\u{201c}\u{201d}\u{201e}\u{2018}\u{2019}\u{ab}\u{bb},;".contains(c);
     let value = value.trim_matches(is_around);
-    // Single quotes take backslashes as they are.
+    // Backslashes are literal inside single quotes.
     let quote = if value.contains('\\') { '\'' } else { '"' };
     known.iter().any(|known| known == key).then(|| format!("\nwrite it like this: {key} = {quote}{value}{quote}"))
 }
 
-/// The setting that an unknown key most likely means.
+/// Returns the setting that an unknown key most likely means.
 fn most_similar(key: &str, known: Vec<String>) -> Option<String> {
     let similarity = |setting: &String| strsim::normalized_damerau_levenshtein(key, setting);
     let best = known.into_iter().max_by(|one, other| similarity(one).total_cmp(&similarity(other)))?;
@@ -386,8 +386,10 @@ fn resolve(setting: &'static str, address: &str) -> Result<Vec<SocketAddr>, Conf
     if addresses.is_empty() { Err(invalid("the name has no address".to_owned())) } else { Ok(addresses) }
 }
 
-/// Chooses where to listen for a node whose advertised host has these addresses: at least one. Other nodes may find others
-/// than this machine does, whose hosts file often maps its own name to 127.0.1.1; and they may use any of several.
+/// Chooses the listen address, given the non-empty list of addresses that the advertised host resolves to.
+///
+/// Other nodes might resolve the name differently, since a hosts file often maps the local name to 127.0.1.1. They can
+/// also use any of several addresses. In both cases the node listens on all interfaces.
 fn listen_address(host: &str, addresses: &[SocketAddr]) -> SocketAddr {
     let first = addresses[0];
     let is_local = host == "localhost" || host.ends_with(".localhost") || host.parse::<IpAddr>().is_ok();

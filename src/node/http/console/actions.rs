@@ -1,8 +1,8 @@
-//! What an administrator can do on the page: transfer leadership of a cluster, and delete one.
+//! The console's administrative actions: transferring leadership of a cluster, and deleting a cluster.
 //!
-//! The owner of the connection's client certificate must be an administrator. The listener refuses requests that pages
-//! of other origins send, and the type of the body must be JSON, which such a page could not even try unasked. If
-//! another node leads the cluster, this node asks it in the administrator's place.
+//! Both require an administrator's client certificate. The listener refuses cross-origin requests, and the body must be
+//! JSON, which a cross-origin page cannot send without a CORS preflight. If another node leads the cluster, this node
+//! forwards the request on the administrator's behalf.
 
 use std::time::Duration;
 
@@ -23,13 +23,13 @@ use crate::node::http::state::HttpState;
 use crate::protocol::{Reply, Request, RequestError};
 use crate::types::PeerId;
 
-/// How long a new leader may take.
+/// Time limit for a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long deleting a cluster may take.
+/// Time limit for deleting a cluster.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How much longer this node waits than another one may take, so that it hears why nothing came of it.
+/// Extra time to wait for a forwarded request, so that the other node's own timeout error arrives first.
 const MARGIN: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
@@ -42,7 +42,7 @@ struct Transfer {
 #[derive(Deserialize)]
 struct Deletion {
     cluster: String,
-    /// The cluster's name, which the user has typed.
+    /// The cluster's name, as the user typed it to confirm.
     name: String,
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn delete(
     }
 }
 
-/// Reads the body of a request. Only an administrator may have the node wait for one.
+/// Reads the body of a request. Call this only after authorization, so that only administrators can make the node wait.
 async fn read<T: DeserializeOwned>(request: HttpRequest) -> Result<T, Problem> {
     let headers = request.headers().clone();
     let body = Bytes::from_request(request, &()).await;
@@ -101,9 +101,9 @@ fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &Bytes) -> Result<T, Pr
     serde_json::from_slice(body).map_err(|error| Problem::new(StatusCode::BAD_REQUEST, format!("the body: {error}")))
 }
 
-/// The cluster's name, and the peer that leads it.
+/// Returns the cluster's name and its leader.
 async fn leader_of(http: &HttpState, collector: &Collector, cluster: &str) -> Result<(String, PeerId), Problem> {
-    // Another peer may lead since the page was drawn.
+    // The leader might have changed since the page was rendered.
     let overview = collector.overview(http, Duration::ZERO).await?;
     let Some(found) = overview.cluster(cluster) else {
         return Err(Problem::new(StatusCode::NOT_FOUND, format!("there is no cluster {cluster} any more")));
@@ -112,7 +112,7 @@ async fn leader_of(http: &HttpState, collector: &Collector, cluster: &str) -> Re
     Ok((found.name().to_owned(), leader.clone()))
 }
 
-/// Has the leader's node carry out a request.
+/// Executes a request on the leader's node.
 async fn ask(
     http: &HttpState,
     caller: &Caller,
@@ -155,7 +155,7 @@ mod tests {
             parse::<Deletion>(&headers, &body).map(|deletion| deletion.name).map_err(|problem| problem.status)
         };
         assert_eq!(parsed("application/json; charset=utf-8"), Ok("kv".to_owned()));
-        // What forms of other sites can send without asking first.
+        // The content types that forms on other sites can send without a preflight.
         for content_type in ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x"] {
             assert_eq!(parsed(content_type), Err(StatusCode::UNSUPPORTED_MEDIA_TYPE));
         }

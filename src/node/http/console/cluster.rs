@@ -1,4 +1,4 @@
-//! A cluster as the page shows it, put together from what the nodes say of its peers, and what is wrong with it.
+//! The console's view of a cluster, assembled from its peers' reports, with a diagnosis of its problems.
 
 use std::collections::BTreeSet;
 
@@ -7,27 +7,27 @@ use serde::Serialize;
 use crate::protocol::{FollowerStatus, PeerStatus, ServiceUsage, SnapshotProgress, UpgradeStatus};
 use crate::types::{ClusterId, Index, NodeAddr, PeerId, RoleName};
 
-/// How a node or a cluster is, from the best to the worst.
+/// The health of a node or a cluster, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Condition {
-    /// All is as it should be.
+    /// Healthy.
     Fine,
-    /// Something is in progress that ends by itself.
+    /// An operation is in progress that will finish on its own.
     Changing,
-    /// It works, and somebody should look at it.
+    /// Available, but needs attention.
     Degraded,
-    /// It does not work.
+    /// Unavailable.
     Down,
 }
 
-/// What a node says of its peer.
+/// A node's report about one of its peers.
 #[derive(Clone, Copy)]
 pub(super) struct PeerReport<'a> {
     pub(super) status: &'a PeerStatus,
     /// Set if the peer runs a service.
     pub(super) service: Option<ServiceUsage>,
-    /// Whether the node still answers.
+    /// Whether the node is still responding.
     pub(super) is_current: bool,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct ClusterView {
     id: String,
     name: String,
     condition: Condition,
-    /// The worst first, a sentence each.
+    /// One sentence per problem, worst first.
     problems: Vec<String>,
     term: u64,
     committed: u64,
@@ -63,12 +63,12 @@ struct SnapshotView {
 struct PeerView {
     peer: PeerId,
     role: PeerRole,
-    /// How many entries of the leader it is not known to have.
+    /// How many of the leader's entries the peer is not known to have.
     #[serde(skip_serializing_if = "is_zero")]
     behind: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<Change>,
-    /// What it has of a snapshot that it is being sent.
+    /// The progress of a snapshot transfer to the peer.
     #[serde(skip_serializing_if = "Option::is_none")]
     snapshot: Option<ProgressView>,
 }
@@ -79,11 +79,11 @@ enum PeerRole {
     Leader,
     Follower,
     Candidate,
-    /// Its node does not answer.
+    /// Its node does not respond.
     Silent,
-    /// Its node answers, and does not have it.
+    /// Its node responds, but does not have the peer.
     Missing,
-    /// Its node was not asked yet.
+    /// Its node has not been polled yet.
     Unknown,
 }
 
@@ -105,14 +105,14 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl ClusterView {
-    /// Puts together the reports of a cluster's peers, of which there is at least one.
+    /// Combines the reports of a cluster's peers. There must be at least one.
     pub(super) fn new(
         id: ClusterId,
         reports: &[PeerReport<'_>],
         answering: &BTreeSet<&NodeAddr>,
         silent: &BTreeSet<&NodeAddr>,
     ) -> Self {
-        // The leader knows best, and after it the peer that has seen the latest term.
+        // Prefer the leader's report, then that of the peer with the latest term.
         let rank = |report: &&PeerReport<'_>| {
             let PeerReport { status, is_current, .. } = report;
             (*is_current, *is_current && status.role == RoleName::Leader, status.term, status.commit)
@@ -127,7 +127,7 @@ impl ClusterView {
                 let report = reports.iter().find(|report| report.status.peer == **peer);
                 let role = match report {
                     Some(PeerReport { status, is_current: true, .. }) => match status.role {
-                        // Who was deposed may not know it yet.
+                        // A deposed leader might not have noticed yet.
                         RoleName::Leader if **peer != best.peer => PeerRole::Follower,
                         RoleName::Leader => PeerRole::Leader,
                         RoleName::Follower => PeerRole::Follower,
@@ -176,7 +176,7 @@ impl PeerView {
     fn new(peer: &PeerId, role: PeerRole, best: &PeerStatus, own: Option<&PeerStatus>) -> Self {
         let follower = best.followers.iter().find(|follower| follower.peer == *peer);
         let behind = match (follower, own) {
-            // What its leader remembers of it is old.
+            // The leader's information about this peer is stale.
             _ if matches!(role, PeerRole::Silent | PeerRole::Missing) => 0,
             (Some(follower), _) => follower.behind,
             (None, Some(own)) => best.last.0.saturating_sub(own.last.0),
@@ -193,7 +193,7 @@ impl PeerView {
     }
 }
 
-/// The condition of a cluster, and the reasons for it, the worst first.
+/// Returns the condition of a cluster and its problems, worst first.
 fn diagnose(
     best: &PeerStatus,
     service: Option<ServiceUsage>,
@@ -239,13 +239,13 @@ fn diagnose(
         };
         found.push((Condition::Changing, text));
     }
-    // Stable, so that the order of problems does not change from one look to the next.
+    // The sort is stable, so the order of problems does not change between refreshes.
     found.sort_by_key(|(condition, _)| std::cmp::Reverse(*condition));
     let worst = found.first().map_or(Condition::Fine, |(condition, _)| *condition);
     (worst, found.into_iter().map(|(_, text)| text).collect())
 }
 
-/// What a peer says is wrong with itself.
+/// Returns the problems that a peer reports about itself.
 fn problems_of(status: &PeerStatus) -> Vec<(Condition, String)> {
     let peer = &status.peer;
     let mut found = Vec::new();
@@ -259,7 +259,7 @@ fn problems_of(status: &PeerStatus) -> Vec<(Condition, String)> {
     if let Some(UpgradeStatus { index, result: Err(refusal) }) = &status.upgrade
         && status.role == RoleName::Leader
     {
-        // The cluster goes on with the backend that it had.
+        // The cluster keeps running its previous component.
         found.push((Condition::Fine, format!("the upgrade at entry {index} was refused: {refusal}")));
     }
     found
@@ -329,7 +329,7 @@ pub(super) mod tests {
         peers
     }
 
-    /// The view while the nodes at these places are silent.
+    /// Builds the view with the nodes at these indices silent.
     fn view(peers: &[PeerStatus], silent: &[usize]) -> ClusterView {
         let nodes: Vec<NodeAddr> = NAMES.map(|name| name.parse::<PeerId>().unwrap().node().clone()).into();
         let (mut answering, mut gone) = (BTreeSet::new(), BTreeSet::new());

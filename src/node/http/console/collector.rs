@@ -1,7 +1,7 @@
-//! Asks all nodes how they are while somebody looks at the console, and nobody otherwise.
+//! Polls all nodes for their status, but only while the console is open.
 //!
-//! One task owns what is known, so that any number of pages costs the nodes no more than one. A node that is silent
-//! delays nobody: it is asked again in the background.
+//! One task owns the collected data, so any number of open pages costs the nodes no more than one. A silent node does
+//! not delay the page: it is polled again in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -20,35 +20,35 @@ use crate::protocol::{PeerStatus, RequestError};
 use crate::transport::{Connection, Endpoint};
 use crate::types::NodeAddr;
 
-/// What a page looks at may be so old: all that look at the same time share one answer.
+/// Maximum age of the data that a page gets. Pages that refresh within this time share one overview.
 pub(super) const MAX_AGE: Duration = Duration::from_millis(900);
 
-/// How long a page waits for nodes that have answered before.
+/// How long a page waits for nodes that are not known to be silent.
 const PATIENCE: Duration = Duration::from_millis(700);
 
-/// A node that has not answered for so long is shown as silent.
+/// A node that does not respond within this time is shown as silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// With nobody looking for so long, the connections to the other nodes are closed.
+/// The connections to other nodes are closed after this long without a request from a page.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most other nodes that are asked and shown.
+/// Maximum number of other nodes that are polled and shown.
 const MAX_OTHER_NODES: usize = 127;
 
-/// Pages that may wait for an answer. More wait for a place.
+/// Capacity of the queue of requests from pages. Further requests wait to enter it.
 const MAX_WAITING_PAGES: usize = 64;
 
-/// How old the answer may be, and where it goes.
+/// A page's request: the maximum age of the overview, and the reply channel.
 type Page = (Duration, oneshot::Sender<Result<Arc<Overview>, Problem>>);
 
-/// The way to the task that asks the nodes. It starts with the first page.
+/// A handle to the task that polls the nodes. The first request starts the task.
 #[derive(Clone, Default)]
 pub(super) struct Collector {
     pages: Arc<OnceLock<mpsc::Sender<Page>>>,
 }
 
 impl Collector {
-    /// What is known of all nodes that answer, at most `max_age` old.
+    /// Returns an overview of all nodes that is at most `max_age` old.
     pub(super) async fn overview(&self, http: &HttpState, max_age: Duration) -> Result<Arc<Overview>, Problem> {
         let pages = self.pages.get_or_init(|| {
             let (pages, waiting) = mpsc::channel(MAX_WAITING_PAGES);
@@ -62,7 +62,7 @@ impl Collector {
     }
 }
 
-/// An answer of another node, with the connection that it came on.
+/// Another node's response, with the connection that it arrived on.
 type Answered = (NodeAddr, Result<(Connection, NodeAnswer), AskError>);
 
 struct Nodes {
@@ -76,9 +76,9 @@ struct Nodes {
 struct OtherNode {
     connection: Option<Connection>,
     is_being_asked: bool,
-    /// The last answer, and when it came, in milliseconds since 1970.
+    /// The last response and its arrival time, in milliseconds since the Unix epoch.
     answer: Option<(u64, NodeAnswer)>,
-    /// Why the node does not answer any more.
+    /// The error from the last poll, if it failed.
     silence: Option<String>,
 }
 
@@ -97,7 +97,7 @@ impl Nodes {
                 }
             };
             let Some((max_age, page)) = page else { return };
-            // An error means that the page is gone.
+            // Sending only fails if the page has disconnected.
             let _ = page.send(self.overview(max_age).await);
         }
     }
@@ -133,11 +133,11 @@ impl Nodes {
         Ok(overview)
     }
 
-    /// Asks the nodes that share clusters with this one, and those that share clusters with them.
+    /// Polls the nodes that share clusters with this one, directly or transitively.
     async fn ask_others(&mut self, endpoint: &Endpoint, own_peers: &[PeerStatus]) {
         let deadline = Instant::now() + PATIENCE;
         let mut asked = BTreeSet::new();
-        // Nobody waits for silent nodes, so their answers may have come since.
+        // Earlier calls did not wait for silent nodes, so their responses might have arrived since.
         while let Some(answered) = self.asking.try_join_next() {
             if let Ok(answered) = answered {
                 self.keep(answered);
@@ -156,15 +156,15 @@ impl Nodes {
             }
             match timeout_at(deadline, self.asking.join_next()).await {
                 Ok(Some(Ok(answered))) => self.keep(answered),
-                // A task has panicked. Nobody knows which, so all may be asked again.
+                // A task panicked. It is not known which one, so allow all nodes to be polled again.
                 Ok(Some(Err(_))) => self.others.values_mut().for_each(|node| node.is_being_asked = false),
                 Ok(None) | Err(_) => return,
             }
         }
     }
 
-    /// Adds the nodes that this one names as members of its clusters, and those that they name. Forgets the rest: a node
-    /// that is gone would go on naming itself.
+    /// Adds the nodes that are reachable through cluster memberships, starting from this node's peers, and forgets all
+    /// others. Otherwise a removed node would stay forever, because its last response names itself.
     fn find_others(&mut self, own_peers: &[PeerStatus]) {
         let (mut nodes, mut answers) = (BTreeSet::new(), vec![own_peers]);
         while let Some(peers) = answers.pop() {

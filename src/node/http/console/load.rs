@@ -1,14 +1,14 @@
-//! The load of all nodes together.
+//! The combined load of all nodes.
 
 use serde::Serialize;
 
 use crate::node::telemetry::recent::LoadSample;
 
-/// Samples of another node that are further away than this are not those of the same time.
+/// Maximum time difference at which samples from different nodes are combined.
 const MAX_DISTANCE_MS: u64 = 10_000;
 
-/// The load over time, oldest first. All lists have the same length. Rates are sums; latencies are those of the slowest
-/// node.
+/// The load over time, oldest first. All lists have the same length. Rates are summed; latencies are those of the
+/// slowest node.
 #[derive(Debug, Default, PartialEq, Serialize)]
 pub(super) struct Load {
     at_ms: Vec<u64>,
@@ -21,7 +21,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Adds up the samples of all nodes at the times of the first one's.
+    /// Combines the samples of all nodes, at the first node's sample times.
     pub(super) fn of_all(nodes: &[&[LoadSample]]) -> Self {
         let Some((own, _)) = nodes.split_first() else { return Self::default() };
         let mut load = Self::default();
@@ -43,7 +43,7 @@ impl Load {
     }
 }
 
-/// The sample that was taken nearest to this time. The samples are in order.
+/// Returns the sample nearest to this time. `samples` must be sorted.
 fn nearest(samples: &[LoadSample], at_ms: u64) -> Option<&LoadSample> {
     let distance = |sample: &&LoadSample| sample.at_ms.abs_diff(at_ms);
     let after = samples.partition_point(|sample| sample.at_ms < at_ms);
@@ -51,7 +51,7 @@ fn nearest(samples: &[LoadSample], at_ms: u64) -> Option<&LoadSample> {
     neighbours.min_by_key(distance).filter(|sample| distance(sample) <= MAX_DISTANCE_MS)
 }
 
-/// Keeps three decimals: more would only make the answer longer.
+/// Rounds to three decimals, to keep the response short.
 pub(super) fn rounded(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }

@@ -1,10 +1,11 @@
 //! The console: one page at `/console` that shows all nodes and clusters, whichever node serves it.
 //!
-//! The page (`page/`) has no build step: the binary contains its files as they are. It asks `/console/data` every few
-//! seconds for what has changed. For that the node asks the other nodes as `zraft status` would ([`collector`]), puts
-//! together what they say ([`overview`], [`cluster`], [`load`]), and shares the result among all pages.
+//! The page (`page/`) has no build step: the binary embeds its files unchanged. It polls `/console/data` for changes
+//! every few seconds. To respond, the node queries the other nodes as `zraft status` would ([`collector`]), combines
+//! their reports ([`overview`], [`cluster`], [`load`]), and shares the result among all open pages.
 //!
-//! Whoever reaches the port may look, as at `/metrics`. To act takes an administrator ([`actions`]).
+//! Like `/metrics`, the console can be read by any client that reaches the port. Actions require an administrator
+//! ([`actions`]).
 
 mod actions;
 mod cluster;
@@ -57,7 +58,7 @@ const fn script(name: &'static str, text: &'static str) -> (&'static str, &'stat
 pub(super) fn routes() -> Router<HttpState> {
     Router::new()
         .route("/console", get(|| async { file("text/html; charset=utf-8", PAGE) }))
-        // The page names its files relative to `/console`.
+        // The page's URLs are relative to `/console`.
         .route("/console/", get(|| async { Redirect::permanent("/console") }))
         .route("/console/data", get(data))
         .route("/console/transfer", post(actions::transfer))
@@ -68,7 +69,7 @@ pub(super) fn routes() -> Router<HttpState> {
 }
 
 fn file(content_type: &'static str, content: &'static str) -> Response {
-    // After an update of the node, no page may mix old and new files.
+    // A page must not mix old and new files after the node is upgraded.
     let headers = [(header::CONTENT_TYPE, content_type), (header::CACHE_CONTROL, "no-cache")];
     (headers, content).into_response()
 }
@@ -94,7 +95,7 @@ async fn protect(request: Request, next: Next) -> Response {
     response
 }
 
-/// What the page shows. `?since=VERSION` leaves out the clusters that have not changed since that version.
+/// Serves the page's data. `?since=VERSION` omits the clusters that have not changed since that version.
 async fn data(
     State(http): State<HttpState>,
     Extension(collector): Extension<Collector>,

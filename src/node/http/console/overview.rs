@@ -1,7 +1,7 @@
-//! All nodes, clusters and events, put together for the page.
+//! The console's combined view of all nodes, clusters and events.
 //!
-//! An [`Overview`] has a version. The page names the one that it has and gets what has changed since then, because a
-//! thousand clusters are hundreds of kilobytes, and most of them are idle.
+//! An [`Overview`] has a version. The page sends the version that it has and only receives the changes since then,
+//! because a thousand clusters take hundreds of kilobytes and most of them are idle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,31 +13,32 @@ use crate::node::telemetry::recent::{LoadSample, RecentEvent, Severity};
 use crate::protocol::{NodeReport, NodeStatus};
 use crate::types::{ClusterId, NodeAddr, RoleName};
 
-/// The events that the page gets.
+/// Maximum number of events sent to the page.
 const MAX_EVENTS: usize = 500;
 
-/// What different nodes note within this time may be the same event.
+/// Identical events that different nodes record within this time are merged.
 const SAME_EVENT_MS: u64 = 10_000;
 
-/// What is known of one node.
+/// The latest information about one node.
 pub(super) struct NodeSeen<'a> {
     pub(super) node: &'a NodeAddr,
-    /// When its last answer came, in milliseconds since 1970.
+    /// When its last response arrived, in milliseconds since the Unix epoch.
     pub(super) answered_ms: Option<u64>,
-    /// Why it does not answer any more.
+    /// The reason why it has stopped responding, if it has.
     pub(super) silence: Option<&'a str>,
-    /// What it last said, as is the rest.
+    /// This field and the following ones come from its last response.
     pub(super) status: Option<&'a NodeStatus>,
     pub(super) report: &'a NodeReport,
     pub(super) load: &'a [LoadSample],
     pub(super) events: &'a [RecentEvent],
 }
 
-/// What the page shows, at one moment.
+/// What the page shows at one point in time.
 pub(super) struct Overview {
-    /// The time in milliseconds since 1970, or one more than the last version. So no version repeats after a restart.
+    /// The time in milliseconds since the Unix epoch, or the previous version plus one if that is higher. Versions
+    /// therefore do not repeat after a restart.
     version: u64,
-    /// The first version since which no cluster was removed.
+    /// The earliest version since which no cluster has been removed. Pages with an older version need a full update.
     whole_since: u64,
     time_ms: u64,
     served_by: NodeAddr,
@@ -72,14 +73,14 @@ struct NodeView {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct EventView {
     at_ms: u64,
-    /// Those that have noted it.
+    /// The nodes that recorded the event.
     nodes: BTreeSet<NodeAddr>,
     severity: Severity,
     cluster: Option<String>,
     text: String,
 }
 
-/// What has changed since a version.
+/// The changes since a version.
 #[derive(Serialize)]
 pub(super) struct Changes<'a> {
     version: u64,
@@ -94,7 +95,7 @@ pub(super) struct Changes<'a> {
 }
 
 impl Overview {
-    /// Puts together what the nodes say. The first one is that which serves the page.
+    /// Combines the nodes' reports. The first node is the one that serves the page.
     pub(super) fn new(before: Option<&Self>, now_ms: u64, nodes: &[NodeSeen<'_>]) -> Self {
         let version = before.map_or(now_ms, |before| now_ms.max(before.version + 1));
         let clusters: BTreeMap<_, _> = clusters(nodes)
@@ -120,7 +121,7 @@ impl Overview {
         }
     }
 
-    /// What has changed since a version; everything if it is not known what the reader has.
+    /// Returns the changes since a version, or everything if no delta can be computed from that version.
     pub(super) fn since(&self, version: u64) -> Changes<'_> {
         let is_whole = version < self.whole_since || version > self.version;
         let is_news = |since: u64| is_whole || since > version;
@@ -166,10 +167,10 @@ fn clusters(nodes: &[NodeSeen<'_>]) -> BTreeMap<ClusterId, ClusterView> {
     reports.into_iter().map(|(id, reports)| (id, ClusterView::new(id, &reports, &answering, &silent))).collect()
 }
 
-/// The latest events of all nodes, newest first. What several nodes have noted is one event.
+/// Returns the latest events of all nodes, newest first. An event that several nodes recorded appears once.
 fn events(nodes: &[NodeSeen<'_>]) -> Vec<EventView> {
     let mut found: Vec<_> = nodes.iter().flat_map(|node| node.events.iter().map(|event| (node.node, event))).collect();
-    // The sort is stable, so a node's events of one moment keep their order.
+    // The sort is stable, so a node's events with equal timestamps keep their order.
     found.reverse();
     found.sort_by_key(|(_, event)| std::cmp::Reverse(event.at_ms));
     let mut events: Vec<EventView> = Vec::new();
@@ -218,7 +219,7 @@ impl NodeView {
             condition = Condition::Changing;
         }
         if let Some(reason) = silence {
-            // What it said before is old.
+            // Its earlier warnings are stale.
             (condition, problems) = (Condition::Down, vec![(*reason).to_owned()]);
         }
         let peers = status.map_or(&[][..], |status| &status.peers);
@@ -273,7 +274,7 @@ mod tests {
         let event =
             |text: &str| RecentEvent { at_ms: 1, severity: Severity::Info, cluster: None, text: text.to_owned() };
         let events = [event("one"), event("two")];
-        // The clock has gone back, and the version has not.
+        // The clock has gone backwards, but the version still increases.
         let second = Overview::new(Some(&first), 900, &[seen(&node, &report, &events)]);
         let changes = second.since(first.version);
         assert_eq!((changes.version, changes.is_whole, names(&changes)), (1001, false, vec!["b".to_owned()]));

@@ -1,4 +1,4 @@
-//! Asks other nodes over QUIC, as a client would, with this node's certificate.
+//! Queries other nodes over QUIC like a client, using this node's certificate.
 
 use std::time::Duration;
 
@@ -11,16 +11,17 @@ use crate::protocol::{MAX_FRAME_BYTES, NodeReport, NodeStatus, Reply, Request, R
 use crate::transport::{Connection, Endpoint, FrameError, FrameReader, FrameWriter, Protocol};
 use crate::types::NodeAddr;
 
-/// A node that has sent nothing for so long when a connection is opened is down.
+/// A node counts as down if it sends nothing for this long during the handshake.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a node says of itself.
+/// A node's status and report.
 pub(super) struct NodeAnswer {
     pub(super) status: NodeStatus,
     pub(super) report: FullReport,
 }
 
-/// What one node reports to another: more than to clients. Nodes of earlier versions leave out what they do not know.
+/// The report that nodes send each other, which has more than the one for clients. Older versions omit the fields that
+/// they do not know.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct FullReport {
@@ -30,7 +31,7 @@ pub(super) struct FullReport {
     pub(super) events: Vec<RecentEvent>,
 }
 
-/// Why a node has not answered.
+/// Why a request to another node failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AskError {
     #[error(transparent)]
@@ -54,13 +55,13 @@ pub(super) async fn connect(endpoint: &Endpoint, node: &NodeAddr) -> Result<Conn
     Ok(endpoint.connect_unless_silent(node, Protocol::Client, SILENCE_TIMEOUT).await?)
 }
 
-/// Asks a node how it is.
+/// Fetches a node's status and report.
 pub(super) async fn how_is(connection: &Connection) -> Result<NodeAnswer, AskError> {
     let (status, report) = tokio::join!(request(connection, &Request::Status), request(connection, &Request::Report));
     let Reply::Status(status) = status? else { return Err(AskError::Mismatched) };
     let report = match report {
         Ok(Reply::Report(report)) => serde_json::from_str(&report)?,
-        // It is of a version without reports.
+        // The node runs a version without reports.
         Err(AskError::Refused(RequestError::Invalid { .. })) => FullReport::default(),
         Ok(_) => return Err(AskError::Mismatched),
         Err(error) => return Err(error),
@@ -68,7 +69,7 @@ pub(super) async fn how_is(connection: &Connection) -> Result<NodeAnswer, AskErr
     Ok(NodeAnswer { status, report })
 }
 
-/// Has another node carry out a request.
+/// Connects to another node and executes a request there.
 pub(super) async fn order(
     endpoint: &Endpoint,
     node: &NodeAddr,
@@ -79,7 +80,7 @@ pub(super) async fn order(
     timeout(within, ordering).await.unwrap_or(Err(AskError::Timeout(within)))
 }
 
-/// Sends a request on a stream of its own, and returns the answer.
+/// Sends a request on its own stream, and returns the reply.
 async fn request(connection: &Connection, request: &Request) -> Result<Reply, AskError> {
     let (send, recv) = connection.open_bi().await.map_err(FrameError::from)?;
     let mut writer = FrameWriter::new(send, MAX_FRAME_BYTES);

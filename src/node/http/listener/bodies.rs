@@ -1,4 +1,4 @@
-//! Bodies of requests and answers that tell their [`Connection`] whether it is in use.
+//! Request and response bodies that report to their [`Connection`] whether it is in use.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -8,7 +8,7 @@ use hyper::body::{Frame, SizeHint};
 
 use crate::node::http::listener::connections::{Connection, OpenRequest, StalledRequest};
 
-/// The body of a request, which gives up the connection's place while it waits for the client.
+/// A request body that marks its connection as idle while it waits for the client.
 pub(in crate::node::http) struct RequestBody<B> {
     body: B,
     connection: Connection,
@@ -49,7 +49,7 @@ impl<B: HttpBody + Unpin> HttpBody for RequestBody<B> {
     }
 }
 
-/// The body of an answer, which keeps its request open until it is sent.
+/// A response body that keeps its request open until it has been sent.
 pub(in crate::node::http) struct ResponseBody {
     body: Body,
     _request: OpenRequest,

@@ -1,11 +1,11 @@
-//! The open connections: how many there may be, and which of them are in use.
+//! Tracks open connections and their use, and enforces the connection limit.
 //!
-//! When the limit is reached, a new connection replaces the one that has been idle for longest, so idle connections keep nobody
-//! out. A connection counts as idle too while its requests wait for the client to send their bodies.
+//! At the limit, a new connection evicts the one that has been idle longest, so idle connections cannot lock clients
+//! out. A connection also counts as idle while its requests wait for the client to send their bodies.
 //!
-//! Connections in use are never replaced. Instead, each kind of use may take only a share of the limit: live queries and
-//! WebSockets, which last for hours, leave room for calls, and calls, which may wait for a cluster, leave room for probes and
-//! metrics.
+//! Connections in use are never evicted. Instead, each kind of use is limited to a share of the connections. Long-lived
+//! streams (live queries and WebSockets) leave room for calls. Calls, which can wait for a cluster, leave room for
+//! probes and metrics.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,31 +19,32 @@ use tokio::time::{Instant, sleep};
 use crate::node::http::problem::Problem;
 use crate::node::http::problem_type::ProblemType;
 
-/// Live queries and WebSockets leave one in this many connections to short requests.
+/// One in this many connections is reserved for short requests, and unavailable to live queries and WebSockets.
 const SHORT_REQUEST_SHARE: usize = 8;
 
-/// Requests to clusters leave one in this many connections to probes, metrics and the console.
+/// One in this many connections is reserved for probes, metrics and the console.
 const PROBE_SHARE: usize = 64;
 
-/// Live queries and WebSockets on one connection. Chromium sends at most 256 requests at a time over HTTP/2, whatever the
-/// server allows, and queues the others instead of opening a second connection. The difference is left for its calls.
+/// Maximum number of live queries and WebSockets on one connection. Chromium sends at most 256 concurrent requests over
+/// HTTP/2, whatever the server allows, and queues the rest instead of opening a second connection. The difference is
+/// left for calls.
 pub(in crate::node::http) const MAX_STREAMS_OF_CONNECTION: usize = 200;
 
-/// How long a new connection has for its first request, and a request for its body, before another connection may replace it.
+/// Grace period in which a connection is not evicted, for its first request and for each request's body.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
 
-/// How often a connection that waits for that looks for a place.
+/// How often a new connection checks for a slot while it waits for a grace period to end.
 const GRACE_PAUSE: Duration = Duration::from_millis(1);
 
-/// Counts the connections. Cheap to clone.
+/// The set of open connections. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::node::http) struct Connections(Arc<Open>);
 
 struct Open {
     max: usize,
-    /// Connections with live queries or WebSockets.
+    /// Maximum number of connections with live queries or WebSockets.
     max_streaming: usize,
-    /// Connections in use, above which requests to clusters are refused.
+    /// Requests to clusters are refused when more connections than this are in use.
     max_busy: usize,
     count: watch::Sender<usize>,
     places: Mutex<Places>,
@@ -51,25 +52,26 @@ struct Open {
 
 #[derive(Default)]
 struct Places {
-    /// Counts connections, and when they became idle.
+    /// A counter that numbers the connections, and orders the times at which they become idle.
     last: u64,
     by_number: BTreeMap<u64, PlaceState>,
-    /// The numbers of the idle connections, by when they became idle.
+    /// The numbers of the idle connections, in the order in which they became idle.
     idle: BTreeMap<u64, u64>,
-    /// How many connections have an answer that lasts.
+    /// Number of connections with a long-lived stream.
     streaming: usize,
 }
 
 struct PlaceState {
-    /// Requests without a complete answer, and answers that last.
+    /// Number of unfinished requests, plus long-lived streams.
     requests: usize,
-    /// Those of the requests that wait for the next part of their body.
+    /// Number of those requests that are waiting for more of their body.
     stalled: usize,
-    /// Its key in [`Places::idle`], while it is idle.
+    /// The connection's key in [`Slots::idle`], while it is idle.
     idle: u64,
-    /// Until then it should not be replaced, because its first request or a body may just not have been read.
+    /// The connection should not be evicted before this time: its first request or a body might simply not have been
+    /// read yet.
     grace_until: Option<Instant>,
-    /// Tells the connection that it must make room. None once it was told.
+    /// Signals the connection to close. `None` once it has been signalled.
     displace: Option<oneshot::Sender<()>>,
 }
 
@@ -84,22 +86,22 @@ impl Places {
         (number, displaced)
     }
 
-    /// Whether the connection that would make room next is so new that its request may just not have been read.
+    /// Whether the next connection to be evicted is still in its grace period.
     fn is_next_in_grace(&self) -> bool {
         let next = self.idle.first_key_value().and_then(|(_, number)| self.by_number.get(number));
         next.and_then(|place| place.grace_until).is_some_and(|until| Instant::now() < until)
     }
 
-    /// Tells a connection to make room. Returns none if all others are in use.
+    /// Evicts the connection that has been idle longest. Returns `None` if all are in use.
     fn displace(&mut self) -> Option<()> {
         let (_, number) = self.idle.pop_first()?;
         let displace = self.by_number.get_mut(&number)?.displace.take()?;
-        // Otherwise it is ending.
+        // Sending only fails if the connection is already closing.
         let _ = displace.send(());
         Some(())
     }
 
-    /// Changes the requests of a connection, which may make it idle or busy.
+    /// Updates a connection's request counts, which can make it idle or busy.
     fn change(&mut self, number: u64, change: impl FnOnce(&mut PlaceState)) {
         let Some(place) = self.by_number.get_mut(&number) else { return };
         change(place);
@@ -132,19 +134,19 @@ impl Connections {
         *self.0.count.borrow()
     }
 
-    /// Waits while [`admit`](Self::admit) would replace a connection that has just come. In a burst, connections would
-    /// otherwise replace each other without an answer, those of probes too.
+    /// Waits while [`admit`](Self::admit) would evict a connection that is in its grace period. Otherwise a burst of
+    /// connections, including those of probes, would evict each other before any got a response.
     pub(in crate::node::http) async fn after_grace(&self) {
         while self.count() >= self.0.max && self.places().is_next_in_grace() {
             sleep(GRACE_PAUSE).await;
         }
     }
 
-    /// Admits a new connection, and tells it when it must make room. None if all others are in use.
+    /// Admits a new connection, and returns it with its eviction signal. Returns `None` if all slots are in use.
     pub(in crate::node::http) fn admit(&self) -> Option<(Connection, oneshot::Receiver<()>)> {
         let mut places = self.places();
         if self.count() >= self.0.max {
-            // The one that makes room still counts until it has ended.
+            // The evicted connection still counts until it has closed.
             places.displace()?;
         }
         let (number, displaced) = places.add();
@@ -160,9 +162,9 @@ impl Connections {
         Some((Connection(Arc::new(shared)), displaced))
     }
 
-    /// Waits until all have ended.
+    /// Waits until all connections have closed.
     pub(in crate::node::http) async fn all_ended(&self) {
-        // The sender is in `self`.
+        // Cannot fail: `self` holds the sender.
         let _ = self.0.count.subscribe().wait_for(|count| *count == 0).await;
     }
 
@@ -172,7 +174,7 @@ impl Connections {
     }
 }
 
-/// An open connection, as the answers on it see it. Each request carries a clone.
+/// A handle to an open connection. Each request carries a clone.
 #[derive(Clone)]
 pub(in crate::node) struct Connection(Arc<Shared>);
 
@@ -181,7 +183,7 @@ struct Shared {
     has_new_request: AtomicBool,
     /// Wraps around.
     received_bytes: AtomicUsize,
-    /// Answers that last, such as live queries, and WebSockets.
+    /// Number of long-lived streams: live queries and WebSockets.
     streams: watch::Sender<usize>,
     is_ending: watch::Sender<bool>,
 }
@@ -205,13 +207,13 @@ impl Drop for Place {
     }
 }
 
-/// Keeps the connection open while an answer lasts.
+/// Keeps the connection open for a long-lived stream.
 pub(in crate::node) struct OpenStream {
     connection: Connection,
     _request: OpenRequest,
 }
 
-/// A request whose answer is not complete. Until this is dropped, the connection keeps its place.
+/// A request whose response is not complete. The connection is not evicted until this is dropped.
 pub(in crate::node::http) struct OpenRequest(Connection);
 
 impl Drop for OpenRequest {
@@ -220,7 +222,8 @@ impl Drop for OpenRequest {
     }
 }
 
-/// A request that waits for the client. Until this is dropped, it does not keep the connection's place.
+/// A request that is waiting for the client. While this exists, the request does not protect its connection from
+/// eviction.
 pub(in crate::node::http) struct StalledRequest(Connection);
 
 impl Drop for StalledRequest {
@@ -230,8 +233,8 @@ impl Drop for StalledRequest {
 }
 
 impl Connection {
-    /// Notes that a request waits for the next part of its body. Only its first wait has a grace period, or a client that
-    /// sends a byte at a time could hold up all new connections.
+    /// Records that a request is waiting for more of its body. Only the first wait gets a grace period; otherwise a
+    /// client that sends one byte at a time could hold up all new connections.
     pub(in crate::node::http) fn request_stalls(&self, is_first_wait: bool) -> StalledRequest {
         self.0.place.change(|state| {
             state.stalled += 1;
@@ -242,7 +245,7 @@ impl Connection {
         StalledRequest(self.clone())
     }
 
-    /// Notes a request.
+    /// Records the start of a request.
     pub(in crate::node::http) fn request_begins(&self) -> OpenRequest {
         self.0.has_new_request.store(true, Ordering::Relaxed);
         self.keep_place()
@@ -265,13 +268,13 @@ impl Connection {
         self.0.received_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether there was a request since the last call, or an answer lasts.
+    /// Whether a request has started since the last call, or a long-lived stream is open.
     pub(in crate::node::http) fn was_used(&self) -> bool {
         let had_request = self.0.has_new_request.swap(false, Ordering::Relaxed);
         had_request || *self.0.streams.borrow() > 0
     }
 
-    /// Checks that the request that has begun may wait for a cluster without taking the room of probes.
+    /// Checks that the current request can wait for a cluster without using a slot that is reserved for probes.
     pub(in crate::node::http) fn check_room(&self) -> Result<(), Problem> {
         let Place { connections, number } = &self.0.place;
         let places = connections.places();
@@ -282,7 +285,7 @@ impl Connection {
         Err(no_room())
     }
 
-    /// Begins an answer that lasts, unless this connection has too many, or too many other connections have one.
+    /// Opens a long-lived stream, unless this connection has too many, or too many other connections have one.
     pub(in crate::node::http) fn open_stream(&self) -> Result<OpenStream, Problem> {
         let Shared { place, streams, .. } = &*self.0;
         let (mut places, max) = (place.connections.places(), place.connections.0.max_streaming);
@@ -307,19 +310,19 @@ impl Connection {
         Ok(OpenStream { connection: self.clone(), _request: self.keep_place() })
     }
 
-    /// Waits until no such answer is left.
+    /// Waits until all long-lived streams have ended.
     pub(in crate::node::http) async fn streams_ended(&self) {
-        // The sender is in `self`.
+        // Cannot fail: `self` holds the sender.
         let _ = self.0.streams.subscribe().wait_for(|count| *count == 0).await;
     }
 
-    /// Tells the answers that last to end.
+    /// Signals the long-lived streams to end.
     pub(in crate::node::http) fn end(&self) {
         self.0.is_ending.send_replace(true);
     }
 }
 
-/// The problem of a client for which no connection is left.
+/// The error for a client that arrives when all connections are in use.
 pub(in crate::node::http) fn no_room() -> Problem {
     let detail =
         "this node's connections are all in use; use another node, or raise the setting `http_max_connections`";
@@ -327,7 +330,7 @@ pub(in crate::node::http) fn no_room() -> Problem {
 }
 
 impl OpenStream {
-    /// Waits until the answer should end, because the node stops or its certificates were replaced.
+    /// Resolves when the stream should end, because the node is stopping or its certificates were replaced.
     pub(in crate::node) fn ending(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut is_ending = self.connection.0.is_ending.subscribe();
         // An error means that the connection is gone.

@@ -1,4 +1,4 @@
-//! A stream that counts the bytes it receives, which shows that a client is alive while a large message is still arriving.
+//! A stream that counts received bytes, which shows that a client is alive while a large message arrives.
 
 use std::io::{IoSlice, Result};
 use std::pin::Pin;

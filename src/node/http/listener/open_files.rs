@@ -1,14 +1,14 @@
-//! How many connections the process's limit of open files allows.
+//! Derives the maximum number of connections from the process's open file limit.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The most files that are kept for the rest of the node: logs, snapshots, and a database for each service.
+/// Upper bound on the file descriptors reserved for the rest of the node: logs, snapshots, and a database per service.
 const MAX_RESERVED_FILES: u64 = 4_096;
 
-/// The soft limit to ask for if there is no hard one. It is the default of Linux's `fs.nr_open`.
+/// The soft limit to request if there is no hard limit. This is the default of Linux's `fs.nr_open`.
 const UNLIMITED_FILES: u64 = 1 << 20;
 
-/// Raises the soft limit of open files to the hard one, and returns how many of the `wanted` connections fit.
+/// Raises the soft open file limit to the hard limit, and returns how many of the `wanted` connections fit.
 pub(in crate::node::http) fn allowed_connections(wanted: usize) -> usize {
     let Some(max_files) = raise_limit() else { return wanted };
     let allowed = connections_within(max_files);
@@ -29,7 +29,7 @@ pub(crate) fn possible_connections(wanted: usize) -> usize {
     raise_limit().map_or(wanted, connections_within).min(wanted)
 }
 
-/// Returns the soft limit afterwards, if there is one.
+/// Returns the resulting soft limit, or `None` if it is unlimited.
 fn raise_limit() -> Option<u64> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let (current, highest) = (current?, maximum.unwrap_or(UNLIMITED_FILES));

@@ -1,9 +1,9 @@
-//! The HTTP listener: accepts connections on a thread of its own, and ends those that only take room.
+//! The HTTP listener: accepts connections on its own thread, and closes those that are idle or stalled.
 //!
-//! Who sends no request, does not read the answer, or sends a body at a trickle loses its connection after some seconds.
-//! Once the certificates are replaced, connections end after the requests that they carry, so that the next ones are opened
-//! with the new certificates and checked against the new list of revoked ones. Answers that last, and WebSockets, are told
-//! to end then ([`Connection`]).
+//! A connection is closed after a timeout if the client sends no request, does not read the response, or stalls while
+//! sending a body. When the certificates are replaced, connections close after their open requests, so that new ones
+//! use the new certificates and revocation list. Long-lived streams and WebSockets are signalled to end at that point
+//! ([`Connection`]).
 
 use std::convert::Infallible;
 use std::io::{self, Write as _};
@@ -43,43 +43,45 @@ use crate::node::timing::to_ms;
 use crate::transport::{Credentials, TransportError, identity_of};
 use crate::util::log_rate_limit::LogRateLimit;
 
-/// How long a client may take for the TLS handshake, and then for its first request.
+/// Time limit for the TLS handshake, and again for the first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a connection may be idle: longer than with most proxies, which then never use one that is about to close.
+/// How long a connection may be idle. This exceeds the timeout of most proxies, so they never reuse a connection that
+/// is about to close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// How long a client may leave an answer unread.
+/// How long a client may leave a response unread.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most bytes of a request's line and headers.
+/// Maximum size of a request's line and headers, in bytes.
 const MAX_HEADER_BYTES: usize = 16 << 10;
 
-/// The most requests at a time on a connection of HTTP/2: its live queries, and calls beside them.
+/// Maximum number of concurrent requests on an HTTP/2 connection: its live queries, plus calls.
 const MAX_STREAMS: u32 = MAX_STREAMS_OF_CONNECTION as u32 + 100;
 
-/// How many unsent bytes a socket, or a stream of HTTP/2, buffers before it takes no more. A live query's answer that waits
-/// outside these buffers is replaced by a newer one, so a slow client does not have to read through megabytes of old answers.
+/// Maximum number of unsent bytes that a socket or an HTTP/2 stream buffers. A live query's result that is still
+/// outside these buffers is replaced by a newer one, so a slow client does not have to read through megabytes of stale
+/// results.
 const MAX_UNSENT_BYTES: u32 = 16 << 10;
 
-/// Connections that wait to be accepted. When another node stops, all its clients arrive at once. The system may allow fewer
-/// (`net.core.somaxconn`).
+/// Length of the accept queue. When another node stops, all its clients arrive at the same time. The kernel can impose
+/// a lower limit (`net.core.somaxconn`).
 const ACCEPT_BACKLOG: i32 = 4_096;
 
 /// How long the listener waits for open requests when the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause after the system has refused a connection, mostly because too many files are open.
+/// The pause after `accept` fails, which usually means that too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The thread that serves HTTP. It ends when this is dropped.
+/// The thread that serves HTTP. Dropping this stops it.
 pub(in crate::node) struct HttpServer {
     state: HttpState,
     control: HttpControl,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Changes how the listener serves. Cheap to clone.
+/// Reconfigures the running listener. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::node) struct HttpControl {
     mode: Arc<watch::Sender<Mode>>,
@@ -88,12 +90,12 @@ pub(in crate::node) struct HttpControl {
 
 #[derive(Clone)]
 struct Mode {
-    /// None for plain HTTP.
+    /// `None` for plain HTTP.
     tls: Option<Arc<ServerConfig>>,
     is_stopping: bool,
 }
 
-/// What a connection needs to answer requests.
+/// What a connection needs to handle requests.
 #[derive(Clone)]
 struct Routes {
     router: Router,
@@ -120,13 +122,14 @@ impl HttpServer {
             if let Err(error) = runtime.block_on(serve(listener, router, serving, mode)) {
                 tracing::error!(%address, %error, "HTTP is not served any more");
             }
-            // A disk that does not answer must not keep the node from ending.
+            // A hung disk must not prevent the node from exiting.
             runtime.shutdown_background();
         })?;
         Ok(Self { state, control, thread: Some(thread) })
     }
 
-    /// The node has started. Until then requests are answered with that. Must be called on the node's runtime.
+    /// Marks the node as started. Until then, requests get a response saying that it is starting. Must be called on the
+    /// node's runtime.
     pub(in crate::node) fn node_started(&self, listener: &Listener, latencies: &Latencies) {
         let runtime = Handle::current();
         self.state.started(NodeParts { listener: listener.clone(), latencies: latencies.clone(), runtime });
@@ -136,7 +139,7 @@ impl HttpServer {
         self.control.clone()
     }
 
-    /// Answers the open requests, and ends.
+    /// Completes the open requests, and stops the listener.
     pub(in crate::node) async fn stop(mut self) {
         let thread = self.thread.take();
         drop(self);
@@ -154,7 +157,7 @@ impl Drop for HttpServer {
 }
 
 impl HttpControl {
-    /// Uses other credentials for new connections, and ends the others after their open requests.
+    /// Uses these credentials for new connections, and closes existing ones after their open requests.
     pub(in crate::node) fn renew(&self, credentials: &Credentials) -> Result<(), TransportError> {
         if self.mode.borrow().tls.is_some() {
             let tls = tls_config(credentials)?;
@@ -206,7 +209,7 @@ async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: wa
                 None => {
                     state.status_counts().count(StatusCode::SERVICE_UNAVAILABLE);
                     if mode.borrow().tls.is_none() {
-                        // Whoever does not read this sees the connection end.
+                        // Best effort: otherwise the client just sees the connection close.
                         let _ = refuse(stream);
                     }
                     "there are too many connections".to_owned()
@@ -221,12 +224,12 @@ async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: wa
             tracing::warn!(reason = refusal, unlogged, "refused an HTTP connection");
         }
     }
-    // What is still open then ends with the runtime.
+    // Connections that are still open after this are dropped with the runtime.
     let _ = timeout(STOP_TIMEOUT, state.connections().all_ended()).await;
     Ok(())
 }
 
-/// Answers a plain connection for which there is no room, without waiting for its request.
+/// Sends a 503 on a plaintext connection that exceeds the limit, without waiting for its request.
 fn refuse(stream: TcpStream) -> io::Result<()> {
     let body = no_room().into_json().to_string();
     let response = format!(
@@ -237,14 +240,14 @@ fn refuse(stream: TcpStream) -> io::Result<()> {
     stream.into_std()?.write_all(response.as_bytes())
 }
 
-/// Serves a connection, unless it has to make room for another while it is idle.
+/// Serves a connection until it closes or is evicted.
 async fn serve_connection(
     stream: TcpStream,
     routes: Routes,
     mut mode: watch::Receiver<Mode>,
     (connection, displaced): (Connection, oneshot::Receiver<()>),
 ) {
-    // Without it, small answers may wait for an acknowledgement.
+    // Disable Nagle's algorithm, which can delay small responses until the previous packet is acknowledged.
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
@@ -253,7 +256,7 @@ async fn serve_connection(
     let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.clone());
     let serving = async {
         let Some(tls) = tls else { return serve_requests(stream, (Caller::default(), connection), routes, mode).await };
-        // Boxed, since this task would otherwise keep several copies of the state of TLS.
+        // Boxed, since this task would otherwise hold several copies of the TLS state.
         let handshake = Box::pin(async { TlsAcceptor::from(tls).accept(stream).await.map(Box::new) });
         match timeout(FIRST_REQUEST_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => {
@@ -300,7 +303,7 @@ async fn serve_requests(
                 }
                 break;
             }
-            // Also when the listener stops.
+            // The certificates were replaced, or the listener is stopping.
             _ = mode.changed(), if !is_ending => {
                 is_ending = true;
                 this.end();
@@ -308,7 +311,7 @@ async fn serve_requests(
             }
             () = sleep(if is_first { FIRST_REQUEST_TIMEOUT } else { IDLE_TIMEOUT }) => {
                 let was_used = this.was_used();
-                // A client that reads nothing would never end it.
+                // A graceful shutdown would never finish with a client that reads nothing.
                 if !was_used && (is_ending || is_first) {
                     return;
                 }
@@ -320,9 +323,9 @@ async fn serve_requests(
             }
         }
     }
-    // It may still have answers that last, though it broke.
+    // A broken connection can still hold long-lived streams, so drop it before waiting for them.
     drop(connection);
-    // A WebSocket goes on, and keeps the place of the connection.
+    // A WebSocket outlives the HTTP connection, and keeps its slot.
     tokio::select! {
         () = this.streams_ended() => {}
         _ = mode.changed(), if !is_ending => {
@@ -337,7 +340,7 @@ fn connection_builder() -> auto::Builder<TokioExecutor> {
     builder
         .http1()
         .timer(TokioTimer::new())
-        // The time between two requests counts as well.
+        // This timeout also covers the time between two requests.
         .header_read_timeout(IDLE_TIMEOUT)
         .max_buf_size(MAX_HEADER_BYTES);
     builder

@@ -1,7 +1,7 @@
-//! Prometheus' text format, version 0.0.4.
+//! The Prometheus text exposition format, version 0.0.4.
 //!
-//! Written here because the crates do not fit: `prometheus-client` writes OpenMetrics only, which `promtool check metrics`
-//! does not read, and `prometheus` makes several objects of each of the many samples.
+//! The existing crates do not fit: `prometheus-client` only writes OpenMetrics, which `promtool check metrics` cannot
+//! read, and `prometheus` allocates several objects for each of the many samples.
 
 use std::fmt::Write as _;
 
@@ -10,7 +10,7 @@ use crate::util::histogram::{BOUNDS_US, HistogramCounts};
 /// The content type of the text.
 pub(in crate::node::http) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Up to here each whole number has a value of its own.
+/// An `f64` represents every integer up to this value exactly.
 const MAX_WHOLE: f64 = (1_u64 << 53) as f64;
 
 /// A metric, with all its samples.
@@ -18,7 +18,7 @@ const MAX_WHOLE: f64 = (1_u64 << 53) as f64;
 pub(in crate::node::http) struct Family {
     pub(in crate::node::http) name: &'static str,
     pub(in crate::node::http) kind: Kind,
-    /// One line, also for `docs/operating/monitoring.md`.
+    /// A single line. `docs/operating/monitoring.md` repeats it.
     pub(in crate::node::http) help: &'static str,
 }
 
@@ -32,7 +32,7 @@ pub(in crate::node::http) enum Kind {
 /// A label and its value.
 pub(in crate::node::http) type Label<'a> = (&'static str, &'a str);
 
-/// A text with metrics.
+/// A buffer of metrics in the text format.
 pub(in crate::node::http) struct Exposition(String);
 
 impl Exposition {
@@ -54,7 +54,7 @@ impl Exposition {
         self.write(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
 
-    /// A metric with one sample, which has no labels.
+    /// Writes a metric with a single unlabelled sample.
     pub(in crate::node::http) fn single(&mut self, family: &Family, value: f64) {
         self.begin(family);
         self.sample(family.name, &[], value);
@@ -62,7 +62,7 @@ impl Exposition {
 
     pub(in crate::node::http) fn sample(&mut self, name: &str, labels: &[Label<'_>], value: f64) {
         self.series(name, "", labels);
-        // Most values are whole, and such numbers are written faster.
+        // Most values are integers, which are faster to format.
         if value.fract() == 0.0 && value.abs() < MAX_WHOLE {
             self.write(format_args!(" {}\n", value as i64));
         } else {
@@ -70,7 +70,7 @@ impl Exposition {
         }
     }
 
-    /// The samples of a histogram, in seconds.
+    /// Writes the samples of a histogram, in seconds.
     pub(in crate::node::http) fn histogram(&mut self, name: &str, label: Option<Label<'_>>, counts: &HistogramCounts) {
         let mut below = 0;
         for (at, in_bucket) in counts.buckets.iter().enumerate() {

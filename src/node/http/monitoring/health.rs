@@ -1,7 +1,7 @@
 //! `/livez` and `/readyz`, for probes.
 //!
-//! A node is alive while its event loop answers, also while it starts: restarting it helps nobody then. It is ready while it
-//! serves each of its clusters. `/readyz/NAME` asks for one cluster, by the name of its peer here.
+//! A node is live while its event loop responds, and also during startup, when a restart would not help. It is ready
+//! while it serves all of its clusters. `/readyz/NAME` checks one cluster, by the name of its local peer.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -15,7 +15,7 @@ use crate::node::http::state::HttpState;
 use crate::node::telemetry::metrics::{ClusterMetrics, NodeMetrics};
 use crate::protocol::RequestError;
 
-/// Clusters whose reasons are in the text of a problem. The object lists all.
+/// Maximum number of clusters named in a problem's `detail`. Its `clusters` object lists all of them.
 const MAX_NAMED: usize = 3;
 
 pub(in crate::node::http) fn routes() -> Router<HttpState> {
@@ -42,7 +42,7 @@ async fn cluster_ready(State(http): State<HttpState>, Path(name): Path<String>) 
     readiness(&metrics, |cluster| cluster.peer.name() == name)
 }
 
-/// The answer about those of the clusters that are asked for.
+/// Builds the readiness response for the selected clusters.
 fn readiness(node: &NodeMetrics, is_asked: impl Fn(&ClusterMetrics) -> bool) -> Result<Response, Problem> {
     let asked: Vec<_> = node.clusters.iter().filter(|cluster| is_asked(cluster)).collect();
     let state = |cluster: &&ClusterMetrics| match &cluster.not_ready {

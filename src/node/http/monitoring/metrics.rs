@@ -1,8 +1,8 @@
-//! `/metrics`: what the node counts, in Prometheus' text format.
+//! `/metrics`: the node's metrics in the Prometheus text format.
 //!
-//! A new metric goes into the table of `docs/operating/monitoring.md` as well; a test compares them. Only the name of a cluster may
-//! make many samples of one metric: a node can have thousands of clusters, and each sample takes a place in the memory of
-//! whoever collects them.
+//! Add each new metric to the table in `docs/operating/monitoring.md` too; a test compares them. The cluster name is
+//! the only high-cardinality label allowed: a node can have thousands of clusters, and each sample costs memory in the
+//! collector.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::node::telemetry::latencies::LatencyCounts;
 use crate::node::telemetry::metrics::{ClusterMetrics, NodeMetrics};
 use crate::wasm;
 
-/// What a scrape shows.
+/// The data for one scrape.
 #[derive(Default)]
 struct Scrape {
     node: Arc<NodeMetrics>,
@@ -34,7 +34,7 @@ struct Scrape {
     /// Responses by status.
     http_requests: BTreeMap<u16, u64>,
     refused_connections: u64,
-    /// The disk of each folder.
+    /// The disk of each data directory.
     disks: [(&'static str, Option<DiskSize>); 2],
     min_free_bytes: u64,
     started_ms: u64,
@@ -89,10 +89,10 @@ const FAILED: Family = counter(
     "Clients' requests that failed, by kind, without those sent on to the leader.",
 );
 
-/// Reads a value; `None` if this node does not know it.
+/// Reads a metric's value, or returns `None` if this node does not know it.
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
-/// The metrics by cluster, each with its value. Those that only the leader knows are missing on other nodes.
+/// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
 const BY_CLUSTER: [(Family, ClusterValue); 22] = [
     (gauge("zraft_cluster_ready", "1 if the cluster is served here, as `/readyz` says."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
@@ -151,7 +151,7 @@ const BY_CLUSTER: [(Family, ClusterValue); 22] = [
     ),
 ];
 
-/// Memory to begin with for the metrics of each cluster, and for those of the node.
+/// Initial buffer capacity for each cluster's metrics, and for the node's.
 const CLUSTER_BYTES: usize = 1750;
 const NODE_BYTES: usize = 16 << 10;
 
@@ -260,7 +260,7 @@ fn write_latencies(text: &mut Exposition, latencies: &LatencyCounts) {
     text.sample(FAILED.name, &[QUERY], latencies.failed_queries as f64);
 }
 
-/// A metric whose value may be unknown.
+/// Writes a metric that has no sample if its value is unknown.
 fn optional(text: &mut Exposition, family: &Family, value: Option<f64>) {
     text.begin(family);
     if let Some(value) = value {
@@ -290,10 +290,10 @@ pub(in crate::node::http) mod tests {
     use crate::protocol::ServiceUsage;
     use crate::types::PeerId;
 
-    /// The most that a scrape of a thousand clusters may have.
+    /// Maximum size of a scrape with a thousand clusters.
     const MAX_BYTES: usize = 2_500_000;
 
-    /// A cluster of which all is well and known.
+    /// A healthy cluster that has a value for every metric.
     pub(in crate::node::http) fn cluster(name: &str) -> ClusterMetrics {
         ClusterMetrics {
             peer: PeerId::new(name, "127.0.0.1:7400".parse().unwrap()).unwrap(),
@@ -355,7 +355,7 @@ pub(in crate::node::http) mod tests {
         let documented: BTreeMap<_, _> =
             rows.filter(|(_, (kind, _))| ["counter", "gauge", "histogram"].contains(kind)).collect();
         assert_eq!(documented, served);
-        // Each sample belongs to a metric that was begun before it.
+        // Each sample belongs to a declared metric.
         let names: BTreeSet<_> = samples(&text).map(|(name, _)| name).collect();
         assert_eq!(names.len(), served.len(), "a metric without a sample, or a sample without a metric: {names:?}");
     }

@@ -1,4 +1,4 @@
-//! What the system knows of this process and of the node's disks. Linux tells it in `/proc`.
+//! Resource usage of this process and the node's disks. Linux reports the former in `/proc`.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-/// What this process uses. What the system does not tell is none.
+/// The resource usage of this process. Values that the system does not report are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(in crate::node::http) struct ProcessUse {
     pub(in crate::node::http) resident_bytes: Option<u64>,
@@ -16,7 +16,7 @@ pub(in crate::node::http) struct ProcessUse {
     pub(in crate::node::http) max_files: Option<u64>,
 }
 
-/// The size of a disk, and what is free on it.
+/// The total and free space of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node::http) struct DiskSize {
     pub(in crate::node::http) size_bytes: u64,
@@ -42,7 +42,8 @@ fn resident_bytes(status: &str) -> Option<u64> {
     Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? << 10)
 }
 
-/// The disk that has this folder; none if its file system reports no size. Blocks while a network file system is silent.
+/// Measures the disk that holds `dir`. Returns `None` if its file system reports no size. Blocks while a network file
+/// system is unresponsive.
 pub(in crate::node::http) fn disk_size(folder: &Path) -> Option<DiskSize> {
     let stats = rustix::fs::statvfs(folder).ok().filter(|stats| stats.f_blocks > 0)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);

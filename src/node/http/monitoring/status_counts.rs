@@ -6,13 +6,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use axum::http::StatusCode;
 use axum::response::Response;
 
-/// These have a sample from the start, because Prometheus sees no increase in a counter that begins at 1.
+/// These statuses are exported as 0 from the start, because Prometheus sees no increase in a counter that first appears
+/// at 1.
 const USUAL: [u16; 15] = [101, 200, 400, 401, 403, 404, 408, 409, 413, 422, 429, 500, 503, 504, 507];
 
 /// How many responses had each status.
 pub(in crate::node::http) struct StatusCounts(Mutex<BTreeMap<u16, u64>>);
 
-/// An extension of a response that reports an error under status 200. The response is counted under the error's status.
+/// Marks a response that reports an error with status 200, so that it is counted under the error's status.
 #[derive(Clone, Copy)]
 pub(in crate::node::http) struct CountedAs(pub(in crate::node::http) StatusCode);
 

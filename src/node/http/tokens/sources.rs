@@ -1,7 +1,7 @@
 //! Keeps the keys of one issuer up to date, from its file or from its URL.
 //!
-//! The two fail differently. The operator controls a file, so one that is missing or broken stops the issuer's tokens. A
-//! provider that is down has revoked nothing, so its last keys stay in use.
+//! The two sources fail differently. The operator controls a file, so a missing or broken file invalidates the issuer's
+//! tokens. A provider that is down has not revoked anything, so its last keys stay in use.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -17,22 +17,23 @@ use crate::transport::token::{KeySet, RemoteKeys, TokenKeys, TokenKeysError, rea
 /// How often a key file is read.
 const READ_INTERVAL: Duration = Duration::from_millis(400);
 
-/// How many reads in a row must find a file unusable before its keys are dropped. It may just be being written.
+/// Number of consecutive failed reads after which a file's keys are dropped. A single one might have raced with a
+/// write.
 pub(super) const MAX_BAD_READS: u32 = 3;
 
-/// The shortest time from one fetch to the next that tokens can cause: anybody can send one with an unknown key ID.
+/// Minimum interval between fetches that tokens can trigger, since any client can send a token with an unknown key ID.
 pub(super) const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How soon a failed fetch is retried if no token asks for it.
+/// Delay before a failed fetch is retried, unless a token triggers it earlier.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long a request waits for a fetch. Less than clients wait for an answer.
+/// How long a request waits for a fetch. This is shorter than the clients' timeout.
 const MAX_WAIT: Duration = Duration::from_secs(8);
 
-/// Requests that wait for a fetch of one issuer's keys.
+/// Maximum number of requests that wait for a fetch of one issuer's keys.
 const MAX_WAITING: usize = 256;
 
-/// The place of one issuer's keys among those of the listener.
+/// A handle to one issuer's entry in the listener's key set.
 #[derive(Clone)]
 pub(super) struct IssuerKeys {
     pub(super) name: String,
@@ -41,7 +42,7 @@ pub(super) struct IssuerKeys {
 }
 
 impl IssuerKeys {
-    /// Open streams wake only if the keys have changed.
+    /// Replaces the issuer's keys. Open streams are only woken if the keys have changed.
     fn replace(&self, keys: KeySet) {
         let count = keys.count();
         if !self.all.send_if_modified(|all| all.replace_keys(self.position, keys)) {
@@ -56,7 +57,7 @@ impl IssuerKeys {
     }
 }
 
-/// Follows the changes of a key file.
+/// Polls a key file for changes.
 pub(super) async fn watch_file(path: PathBuf, keys: IssuerKeys) {
     let mut file = KeyFile::new(path, keys);
     loop {
@@ -67,7 +68,7 @@ pub(super) async fn watch_file(path: PathBuf, keys: IssuerKeys) {
     }
 }
 
-/// What the last reads of a key file have found.
+/// The state of a key file across reads.
 pub(super) struct KeyFile {
     path: PathBuf,
     keys: IssuerKeys,
@@ -81,7 +82,7 @@ impl KeyFile {
         Self { path, keys, bad_reads: 0, logged: None }
     }
 
-    /// Acts on one read of the file.
+    /// Processes the result of one read.
     pub(super) fn note(&mut self, read: std::io::Result<Vec<u8>>) {
         let parsed = match read {
             Ok(bytes) => KeySet::from_file(&bytes),
@@ -116,7 +117,7 @@ fn is_about_file(error: &std::io::Error) -> bool {
         || Errno::from_io_error(error) == Some(Errno::LOOP)
 }
 
-/// Fetches the keys that an issuer publishes: regularly, and when a token needs it.
+/// Fetches the keys that an issuer publishes, both periodically and on demand.
 pub(super) struct Fetcher {
     remote: RemoteKeys,
     keys: IssuerKeys,
@@ -125,7 +126,7 @@ pub(super) struct Fetcher {
     waiting: Semaphore,
 }
 
-/// A fetch that has ended.
+/// A completed fetch.
 #[derive(Clone, Copy)]
 struct Fetch {
     started_at: Instant,
@@ -142,8 +143,8 @@ impl Fetcher {
         &self.keys.name
     }
 
-    /// Asks for a fetch, and waits until the keys are newer than this call or `has_key` holds. Returns false if neither
-    /// happens in time. A fetch that is running already may bring the key, but it cannot show that there is none.
+    /// Requests a fetch, and waits until the keys are newer than this call or `has_key` holds. Returns false if neither
+    /// happens in time. A fetch that is already running can deliver the key, but cannot prove that it does not exist.
     pub(super) async fn refresh(&self, has_key: impl Fn() -> bool) -> bool {
         let (asked_at, mut last) = (Instant::now(), self.last.subscribe());
         self.demand.notify_one();

@@ -17,7 +17,7 @@ fn tokens(source: KeySource) -> Tokens {
     Tokens::new(TokenKeys::of_issuers(None, vec![issuer]))
 }
 
-/// Tokens with these keys, and their file, whose reads the test makes up.
+/// Returns a verifier with these keys, and its key file, whose reads the test simulates.
 fn with_file(keys: &[&TestKey]) -> (Tokens, KeyFile) {
     let tokens = tokens(KeySource::File(PathBuf::new()));
     let Source::File(path, of_issuer) = &tokens.0.as_ref().unwrap().sources[0] else { unreachable!() };
@@ -35,7 +35,7 @@ async fn with_provider(keys: &[&TestKey], refresh: Duration) -> (Tokens, Provide
     (tokens, provider)
 }
 
-/// Checks a token as a client would, which retries after 503.
+/// Checks a token like a client that retries after a 503.
 async fn check_patiently(tokens: &Tokens, token: &str) -> Result<ValidToken, Refusal> {
     for _ in 0..5 {
         match tokens.check(token).await {
