@@ -168,13 +168,14 @@ impl FromStr for LogFormat {
 /// Timeouts, sizes and switches of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tuning {
-    /// The shortest time that a follower waits for its leader before an election, in milliseconds. Each wait is random,
-    /// up to twice as long. A leader sends five heartbeats in this time.
+    /// The election timeout, in milliseconds: the longest that a follower waits for a silent leader before it considers
+    /// the leader lost. It waits less if heartbeats have been arriving regularly. Candidates, and followers that know
+    /// no leader, wait a random time between one and two election timeouts. A leader sends five heartbeats per timeout.
     pub election_timeout_ms: u64,
     /// Number of worker threads that run components. A few spare threads stand in for those that are busy with a long
     /// call.
     pub guest_threads: usize,
-    /// Whether queries and snapshots have component instances of their own.
+    /// Whether a backend's queries and snapshots run on separate instances. Services ignore this setting.
     pub isolation: Isolation,
     /// The highest feature level that the node supports.
     pub feature_level: FeatureLevel,
@@ -327,7 +328,7 @@ impl Default for Tuning {
     }
 }
 
-/// Whether queries and snapshots have component instances of their own.
+/// Whether a backend's queries and snapshots run on separate instances. Services ignore this setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Isolation {

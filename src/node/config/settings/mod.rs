@@ -111,7 +111,7 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_CRL", value_name = "FILE", value_parser = path_parser())]
     #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
     pub crl: Option<PathBuf>,
-    /// The shortest wait for the leader before an election [default: 500].
+    /// The longest that a follower waits for a silent leader before it considers the leader lost [default: 500].
     #[arg(long, env = "ZRAFT_ELECTION_TIMEOUT_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
     pub election_timeout_ms: Option<u64>,
@@ -133,7 +133,7 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_GUEST_THREADS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
     pub guest_threads: Option<usize>,
-    /// Whether queries and snapshots have component instances of their own [default: separate].
+    /// Whether a backend's queries and snapshots run on separate instances; services ignore it [default: separate].
     #[arg(long, env = "ZRAFT_ISOLATION", value_name = "HOW", value_parser = crate::node::config::written::isolation)]
     #[serde(deserialize_with = "crate::node::config::written::in_file::isolation")]
     pub isolation: Option<Isolation>,
