@@ -6,24 +6,30 @@
 //!
 //! # Threads
 //!
-//! | thread | what it owns | what it waits for |
-//! |---|---|---|
-//! | `zraft-node` | all replicas (`event_loop`), all connections (`server`, `network`) | events and packets |
-//! | `zraft-transfer` | the QUIC endpoint for snapshots (`snapshot_transfer`) | snapshots to send or to receive |
-//! | `zraft-http` | the TCP listener (`http`), if there is one | requests of probes, monitoring and browsers |
-//! | `store-writer` | the write-ahead log (`crate::store`) | commit batches |
-//! | `store-database` | the database behind the write-ahead log (`crate::store`) | the writer |
-//! | `zraft-guest-N` | one peer's machine at a time (`workers::pool`) | jobs, fair among peers |
-//! | `zraft-read` | a large snapshot that a machine restores (`workers::read_ahead`) | room for the next blocks |
-//! | `zraft-snapshot` | the machine that writes a snapshot (`workers::snapshot`) | snapshots that are due |
-//! | `zraft-canary` | a canary's machine (`workers::canary`) | what the peer's machine has applied |
-//! | `zraft-restore` | the machine of a cluster that is created from a backup (`restoration`) | the client's upload |
-//! | `zraft-prepare` | a component that was sent here (`coordinator`) | the child process that compiles it |
-//! | `zraft-free` | the large state of a service that nobody needs any more (`service_state`) | nothing |
-//! | tokio's blocking pool | one read of old log entries, or of a file, each | the disk |
+//! | thread | job |
+//! |---|---|
+//! | `zraft-node` | runs the event loop, and the QUIC connections of clients and other nodes (`server`, `network`) |
+//! | `zraft-http` | serves service calls over HTTP and WebSockets, probes, metrics and the console (`http`) |
+//! | `zraft-transfer` | sends and receives snapshots on a separate QUIC endpoint (`snapshot_transfer`) |
+//! | `store-writer` | writes and syncs the write-ahead log (`crate::store`) |
+//! | `store-database` | moves entries from the write-ahead log into the database (`crate::store`) |
+//! | `zraft-guest-N` | applies entries and runs queries, taking the peers in turn (`workers::pool`) |
+//! | `zraft-snapshot` | writes the snapshots of backends, at the lowest priority (`workers::pool`) |
+//! | `zraft-commit-N` | commits the states of services to their databases (`workers::pool`) |
+//! | tokio's blocking pool | reads old log entries, and does other file I/O |
 //!
-//! They communicate through bounded queues. The event loop never blocks on the store or on a worker, while both may
-//! block on the event loop, so there is no deadlock. No lock is held across an await.
+//! Other threads exist only for the duration of one task:
+//!
+//! | thread | task |
+//! |---|---|
+//! | `zraft-prepare` | compiles an uploaded component in a child process, and test-starts it (`coordinator`) |
+//! | `zraft-restore` | restores a new cluster's state from an uploaded backup (`restoration`) |
+//! | `zraft-canary` | runs a canary (`workers::canary`) |
+//! | `zraft-read` | reads ahead in a large snapshot while a backend restores it (`workers::backend::read_ahead`) |
+//! | `zraft-free` | frees a large service state that is no longer needed (`service_state`) |
+//!
+//! The threads communicate through bounded queues. The store and the workers can block on the event loop, but it never
+//! blocks on them, so they cannot deadlock. No lock is held across an await.
 //!
 //! # The life of a write
 //!
@@ -35,34 +41,21 @@
 //!
 //! # Where to look
 //!
-//! | subject | files |
+//! | directory | subject |
 //! |---|---|
-//! | how the node starts | `start`, `startup_progress` |
-//! | who stops the node | [`Stopper`] asks for it, `event_loop::shutdown` drains the node, `EventLoop::close` ends it |
-//! | how far a follower lags, and when it was heard | `HostedPeer::followers` in `peer::status`, `event_loop::status` |
-//! | what a peer is, and what it knows of its cluster | `peer` |
-//! | creating and deleting clusters | `coordinator::{create, delete}`, `reservations`, `event_loop::hosting` |
-//! | changing a cluster's members | `coordinator::members`, `event_loop::membership`, `peer::membership` |
-//! | peers that have left their cluster | `peer::removal_check`, `event_loop::removal_check` |
-//! | recovery without a majority, and changed addresses | `offline`, `event_loop::recovery` |
-//! | leader transfer | `event_loop::leader_transfer` |
-//! | upgrades, canaries and missing components | `coordinator`, then `event_loop::{upgrade, canary, components}` |
-//! | backups | `server::backups`, `event_loop::backup`; restored by `coordinator::restore`, `restoration` |
-//! | session streams | `event_loop::sessions`, `session_events` |
-//! | live queries | `event_loop::live_queries`, `peer::live_clients`, `workers::live_queries` |
-//! | clusters that nobody uses | `event_loop::quiescence`, `liveness`, `wakes` |
-//! | files that were put back to an older copy | `store_histories`, `event_loop::replacement` |
-//! | damage in the states of services | `scrub`, `workers::machine::lost_state` |
-//! | full disks, wrong clocks, renewed certificates | `disk_space`, `clock`, `certificates` |
-//! | clusters that mix processor architectures | `architectures` |
-//! | what monitoring is told | `event_loop::metrics`, `peer::metrics`, `latencies`; `http::metrics` makes text of it |
-//! | what nodes send each other | `wire`; `formats` tests the bytes |
+//! | `config`, `startup` | the settings, and starting a node |
+//! | `server`, `http` | incoming connections, over QUIC and over HTTP |
+//! | `messages` | what the parts of a node send to each other and to other nodes |
+//! | `event_loop`, `peer` | the event loop, with one file per subject, and its state for each peer |
+//! | `workers` | the machines of backends and services, and the threads that run them |
+//! | `coordinator` | operations that span nodes: creating, restoring, changing, upgrading and deleting clusters |
+//! | `snapshot_transfer` | sending snapshots to other nodes |
+//! | `safety` | guards against wrong clocks, full disks, rolled-back files and damaged data |
+//! | `telemetry` | latencies, recent events and traces |
+//! | `offline` | inspecting and repairing the files of a stopped node |
 //!
-//! # How the files depend on each other
-//!
-//! `event`, `plan`, `replies` and `wire` define what the parts say to each other, and import no handler. The state of
-//! the event loop is in `event_loop::state`; the other files of that folder add methods to it, one subject each.
-//! `tests/tidy` fails when more than a few files import each other in a circle.
+//! A subject that spans directories usually has a file of the same name in each: an upgrade, for example, is in
+//! `coordinator::upgrade` and `event_loop::upgrade`.
 
 mod components;
 mod config;
