@@ -177,23 +177,23 @@ mod tests {
         Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() }
     }
 
-    fn backends(folder: &std::path::Path) -> Backends {
+    fn backends(dir: &std::path::Path) -> Backends {
         let options = StoreOptions {
-            log_dir: folder.join("log"),
-            snapshot_dir: folder.join("snapshots"),
+            log_dir: dir.join("log"),
+            snapshot_dir: dir.join("snapshots"),
             node: "127.0.0.1:7400".parse().unwrap(),
             cache_bytes: 1 << 20,
             max_segment_bytes: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,
             snapshot_backup_count: 0,
         };
         let (store, _) = Store::open(options, Box::new(Ignore)).unwrap();
-        Backends::new(Wasm::in_process(&folder.join("compiled")).unwrap(), store.components())
+        Backends::new(Wasm::in_process(&dir.join("compiled")).unwrap(), store.components())
     }
 
     #[test]
     fn a_component_is_stored_only_under_its_own_digest() {
-        let folder = tempfile::tempdir().unwrap();
-        let backends = backends(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let backends = backends(dir.path());
         let other = genesis(Digest::of(b"another component"));
         let error = backends.prepare(&other, &Bytes::from_static(KV)).err().expect("it has another digest");
         assert!(matches!(error, BackendError::Store(StoreError::WrongDigest { .. })), "{error}");
@@ -203,8 +203,8 @@ mod tests {
 
     #[test]
     fn a_backend_cannot_have_the_memory_of_a_service() {
-        let folder = tempfile::tempdir().unwrap();
-        let backends = backends(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let backends = backends(dir.path());
         let mut kv = genesis(Digest::of(KV));
         kv.settings.budgets.memory_bytes = 2 << 30;
         let error = backends.prepare(&kv, &Bytes::from_static(KV)).err().expect("it has 1 GiB at most");
@@ -217,11 +217,11 @@ mod tests {
 
     #[test]
     fn clusters_with_the_same_component_share_its_machine_code() {
-        let folder = tempfile::tempdir().unwrap();
-        let backends = backends(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let backends = backends(dir.path());
         let kv = genesis(Digest::of(KV));
         backends.prepare(&kv, &Bytes::from_static(KV)).unwrap();
-        let compiled = || folder.path().join("compiled").read_dir().unwrap().map(|file| file.unwrap().path());
+        let compiled = || dir.path().join("compiled").read_dir().unwrap().map(|file| file.unwrap().path());
         compiled().for_each(|file| std::fs::remove_file(file).unwrap());
         backends.prepare(&Genesis { cluster: ClusterId(2), ..kv }, &Bytes::from_static(KV)).unwrap();
         assert_eq!(compiled().count(), 0, "it was not compiled again");
@@ -229,14 +229,14 @@ mod tests {
 
     #[test]
     fn components_that_no_peer_runs_are_deleted() {
-        let folder = tempfile::tempdir().unwrap();
-        let backends = backends(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let backends = backends(dir.path());
         let kv = genesis(Digest::of(KV));
         backends.prepare(&kv, &Bytes::from_static(KV)).unwrap();
         backends.keep_only(&BTreeSet::from([kv.component])).unwrap();
         backends.load(&kv, &Arc::default()).unwrap();
         backends.keep_only(&BTreeSet::new()).unwrap();
         assert!(backends.load(&kv, &Arc::default()).is_err());
-        assert_eq!(folder.path().join("compiled").read_dir().unwrap().count(), 0);
+        assert_eq!(dir.path().join("compiled").read_dir().unwrap().count(), 0);
     }
 }

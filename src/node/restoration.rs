@@ -82,7 +82,13 @@ pub(super) enum RestorationError {
 }
 
 /// The machine at the start of the backup's log.
-type Begun = (Machine, Option<Arc<Checkpoint>>, Option<BackupPart>);
+struct ReplayStart {
+    machine: Machine,
+    /// The state on disk, if the machine runs a service and was restored from a snapshot.
+    checkpoint: Option<Arc<Checkpoint>>,
+    /// The first part of the backup that has not been consumed.
+    next: Option<BackupPart>,
+}
 
 impl Restoration {
     /// Restores the state from a backup as it is uploaded, and writes it to disk. This runs components, so the calling
@@ -93,7 +99,7 @@ impl Restoration {
         self.check(&header)?;
         let mut components =
             Components { backends: &self.backends, genesis: &header.genesis, uploaded: BTreeMap::new() };
-        let (mut machine, mut checkpoint, mut next) = self.begin(&mut components, &mut backup)?;
+        let ReplayStart { mut machine, mut checkpoint, mut next } = self.begin(&mut components, &mut backup)?;
         let rulings = Rulings { budget: Budget::Unlimited, rulings: header.rulings.clone() };
         while let Some(part) = next {
             match part {
@@ -174,7 +180,7 @@ impl Restoration {
         &self,
         components: &mut Components<'_>,
         backup: &mut BackupReader<S>,
-    ) -> Result<Begun, RestorationError> {
+    ) -> Result<ReplayStart, RestorationError> {
         let Some(BackupPart::Component(component)) = backup.next()? else {
             return Err(RestorationError::Invalid("it has no component".to_owned()));
         };
@@ -184,18 +190,19 @@ impl Restoration {
             next => {
                 let factory = components.add(component, components.genesis.settings.budgets)?;
                 let genesis = Genesis { component: digest, ..components.genesis.clone() };
-                return Ok((Machine::start(genesis, &factory)?, None, next));
+                return Ok(ReplayStart { machine: Machine::start(genesis, &factory)?, checkpoint: None, next });
             }
         };
         let head = components.head(snapshot, digest)?;
         let factory = components.add(component, head.host.settings.budgets)?;
-        let (mut behind, mut failure, mut is_over) = (None, None, false);
+        let (mut after_state, mut failure, mut is_over) = (None, None, false);
         let mut chunks = || match is_over {
             true => Ok(None),
             false => match backup.next() {
                 Ok(Some(BackupPart::State(chunk))) => Ok(Some(chunk)),
                 Ok(next) => {
-                    (behind, is_over) = (next, true);
+                    after_state = next;
+                    is_over = true;
                     Ok(None)
                 }
                 Err(error) => Err(failure.insert(error).to_string()),
@@ -212,7 +219,8 @@ impl Restoration {
             return Err(error.into());
         }
         let (machine, checkpoint) = restored?;
-        Ok((machine, checkpoint, if is_over { behind } else { backup.next()? }))
+        let next = if is_over { after_state } else { backup.next()? };
+        Ok(ReplayStart { machine, checkpoint, next })
     }
 }
 

@@ -13,8 +13,8 @@ pub(super) const QUIESCE_TICKS: u32 = 5 * ELECTION_TICKS;
 
 /// Returns the system time in milliseconds since the Unix epoch.
 pub(super) fn wall_clock_ms() -> u64 {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
 pub(super) fn to_ms(duration: Duration) -> u64 {

@@ -66,9 +66,9 @@ impl FromStr for Issuers {
 
 impl Issuers {
     /// Resolves the paths against the directory of the configuration file.
-    pub(super) fn resolve_paths(&mut self, folder: &Path) -> Result<(), String> {
+    pub(super) fn resolve_paths(&mut self, dir: &Path) -> Result<(), String> {
         for path in self.0.values_mut().flat_map(|issuer| [&mut issuer.keys, &mut issuer.ca]).flatten() {
-            *path = written::path_in(folder, path)?;
+            *path = written::path_in(dir, path)?;
         }
         Ok(())
     }

@@ -238,11 +238,11 @@ impl Tuning {
             });
         }
         if self.compile_memory_bytes < CompileLimits::MIN_MEMORY_BYTES {
-            let (value, least) = (self.compile_memory_bytes.to_string(), CompileLimits::MIN_MEMORY_BYTES);
-            let reason = format!("it must be at least {least} bytes");
+            let (value, min) = (self.compile_memory_bytes.to_string(), CompileLimits::MIN_MEMORY_BYTES);
+            let reason = format!("it must be at least {min} bytes");
             return Err(ConfigError::Invalid { setting: "compile_memory_bytes", value, reason });
         }
-        for (setting, value, least) in [
+        for (setting, value, min) in [
             ("guest_threads", self.guest_threads, 1),
             ("max_segment_size", self.max_segment_size, 1),
             ("snapshot_backup_count", self.snapshot_backup_count, 1),
@@ -250,8 +250,8 @@ impl Tuning {
             ("max_connections_per_client", self.max_connections_per_client, 1),
             ("http_max_connections", self.http_max_connections, Self::MIN_HTTP_CONNECTIONS),
         ] {
-            if value < least {
-                let reason = format!("it must be at least {least}");
+            if value < min {
+                let reason = format!("it must be at least {min}");
                 return Err(ConfigError::Invalid { setting, value: value.to_string(), reason });
             }
         }

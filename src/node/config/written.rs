@@ -112,8 +112,8 @@ fn may_be_grouped(number: &str) -> bool {
 ///
 /// # Errors
 /// Fails if a variable is not set.
-fn path(folder: &Path, written: &Path, variable: impl Fn(&str) -> Option<String>) -> Result<PathBuf, String> {
-    let literal = folder.join(written);
+fn path(dir: &Path, written: &Path, variable: impl Fn(&str) -> Option<String>) -> Result<PathBuf, String> {
+    let literal = dir.join(written);
     let Some(text) = written.to_str() else { return Ok(literal) };
     let is_plain = plain(text) == text && !text.starts_with('~') && !text.contains('$');
     if is_plain || literal.exists() {
@@ -137,12 +137,12 @@ fn path(folder: &Path, written: &Path, variable: impl Fn(&str) -> Option<String>
         rest = behind;
     }
     path.push_str(rest);
-    Ok(folder.join(path))
+    Ok(dir.join(path))
 }
 
 /// Resolves a path that appears in a configuration file in the given directory.
-pub(super) fn path_in(folder: &Path, written: &Path) -> Result<PathBuf, String> {
-    path(folder, written, |name| std::env::var(name).ok())
+pub(super) fn path_in(dir: &Path, written: &Path) -> Result<PathBuf, String> {
+    path(dir, written, |name| std::env::var(name).ok())
 }
 
 /// Reads a path from a flag or the environment.
@@ -236,20 +236,17 @@ mod tests {
 
     #[test]
     fn paths_are_read_as_by_a_shell_unless_they_exist() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let variable = |name: &str| (name == "HOME").then(|| "/home/ann".to_owned());
-        let read = |written: &str| path(folder.path(), Path::new(written), variable);
+        let read = |written: &str| path(dir.path(), Path::new(written), variable);
         let home = |rest: &str| Ok(PathBuf::from("/home/ann").join(rest));
         assert_eq!(read("~/zr"), home("zr"));
         assert_eq!((read("$HOME/zr"), read("${HOME}/a/$HOME")), (home("zr"), home("a//home/ann")));
-        assert_eq!(
-            (read(" data "), read("\"data\"")),
-            (Ok(folder.path().join("data")), Ok(folder.path().join("data")))
-        );
-        assert_eq!(read("a b/c~"), Ok(folder.path().join("a b/c~")));
+        assert_eq!((read(" data "), read("\"data\"")), (Ok(dir.path().join("data")), Ok(dir.path().join("data"))));
+        assert_eq!(read("a b/c~"), Ok(dir.path().join("a b/c~")));
         assert!(read("$DATA/zr").unwrap_err().contains("DATA, which is not set"));
         // An earlier version did not expand variables, and stored its data under the literal name.
-        std::fs::create_dir(folder.path().join("$HOME")).unwrap();
-        assert_eq!(read("$HOME"), Ok(folder.path().join("$HOME")));
+        std::fs::create_dir(dir.path().join("$HOME")).unwrap();
+        assert_eq!(read("$HOME"), Ok(dir.path().join("$HOME")));
     }
 }

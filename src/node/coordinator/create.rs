@@ -30,7 +30,7 @@ impl Coordinator {
         let failures = self.create_peers(&spec, component).await;
         if failures.is_empty() {
             if let Some(incarnation) = spec.id() {
-                self.begin_to_serve(incarnation).await;
+                self.start_serving(incarnation).await;
             }
             tracing::info!(cluster = %spec.cluster, component = %spec.component, "created a cluster");
             return Ok(spec.cluster);
@@ -42,7 +42,7 @@ impl Coordinator {
     /// Makes the first peer of a new cluster campaign, and waits until the cluster has reached its feature level. A
     /// leader raises the level only after it has heard from all members, so a node that failed right after creation
     /// would otherwise leave the cluster without the features of higher levels.
-    pub(super) async fn begin_to_serve(&self, first: Incarnation) {
+    pub(super) async fn start_serving(&self, first: Incarnation) {
         // If the event loop has ended, the node is stopping and need not lead.
         let _ = self.events.send(Event::Campaign { peers: vec![first] }).await;
         let has_level = async {

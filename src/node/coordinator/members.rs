@@ -28,7 +28,7 @@ use crate::protocol::{ChangeMembers, ChangeRefusal, MAX_PEERS, PeerFailure, Requ
 use crate::types::{Digest, Incarnation, PeerId};
 
 /// Time for a leader to hear from all live peers: enough to reconnect and exchange a few heartbeats.
-const HEARING_TIME: Duration = Duration::from_secs(1);
+const CONTACT_WAIT: Duration = Duration::from_secs(1);
 
 /// How long the reply to the client waits for unneeded peers to be discarded.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ impl Coordinator {
             return Ok(first);
         }
         loop {
-            tokio::time::sleep(HEARING_TIME.min(time_left(deadline))).await;
+            tokio::time::sleep(CONTACT_WAIT.min(time_left(deadline))).await;
             let members = self.ask_loop(|reply| Event::Members { peer: peer.to_owned(), reply }).await??;
             // The leader might already be replacing a lost peer. Setting the current peers now would cancel that.
             if members.is_stable() {
@@ -131,8 +131,8 @@ impl Coordinator {
         new: &BTreeSet<PeerId>,
         deadline: Instant,
     ) -> Result<ClusterSpec, RequestError> {
-        let present: BTreeSet<_> = plan.intact_voters().map(|(_, peer)| peer).collect();
-        let missing = new.iter().filter(|peer| !present.contains(peer)).cloned().collect();
+        let current: BTreeSet<_> = plan.intact_voters().map(|(_, peer)| peer).collect();
+        let missing = new.iter().filter(|peer| !current.contains(peer)).cloned().collect();
         let joining = joining_spec(plan, assign_incarnations(missing)?);
         if joining.peers.is_empty() {
             return Ok(joining);
@@ -140,7 +140,7 @@ impl Coordinator {
         let component = self.read_component(plan.genesis.component).await?;
         let creating = async {
             let failures = self.create_peers(&joining, component).await;
-            if failures.is_empty() { self.send_present_component(plan, &joining).await } else { Ok(failures) }
+            if failures.is_empty() { self.send_current_component(plan, &joining).await } else { Ok(failures) }
         };
         let refusal = match tokio::time::timeout_at(deadline, creating).await {
             Ok(Err(error)) => return Err(error),
@@ -155,7 +155,7 @@ impl Coordinator {
     /// Sends the cluster's current component to the nodes of the joining peers. They already have the original
     /// component, which the start of the log might need. Returns the peers whose nodes cannot run the current one;
     /// these must not join.
-    async fn send_present_component(
+    async fn send_current_component(
         &self,
         plan: &MembershipPlan,
         joining: &ClusterSpec,

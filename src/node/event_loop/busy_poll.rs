@@ -36,20 +36,20 @@ impl BusyPoll {
     /// Returns when an event arrives or the window has passed, or immediately during a pause. The thread's other tasks
     /// keep running. `requests` is the number of requests that the last round passed to the store and the workers.
     pub(in crate::node) async fn wait(&mut self, requests: usize, has_event: impl Fn() -> bool) {
-        let begun = Instant::now();
-        if !self.begin(begun, requests) || has_event() {
+        let started_at = Instant::now();
+        if !self.begin(started_at, requests) || has_event() {
             return;
         }
         loop {
             // This also polls the sockets.
             tokio::task::yield_now().await;
-            if has_event() || begun.elapsed() >= WINDOW {
+            if has_event() || started_at.elapsed() >= WINDOW {
                 break;
             }
             // The thread that will send the event might be waiting for this CPU.
             std::thread::yield_now();
         }
-        self.end(begun, Instant::now());
+        self.end(started_at, Instant::now());
     }
 
     /// Whether to poll now.
@@ -62,8 +62,8 @@ impl BusyPoll {
 
     /// Records the result of a poll. It was useless if it saw no event within the window, even if the thread was
     /// preempted.
-    fn end(&mut self, begun: Instant, now: Instant) {
-        if now - begun >= WINDOW {
+    fn end(&mut self, started_at: Instant, now: Instant) {
+        if now - started_at >= WINDOW {
             self.resumes_at = now + self.next_pause;
             self.next_pause = MAX_PAUSE.min(2 * self.next_pause);
         } else {
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn it_polls_only_while_lone_requests_follow_each_other() {
+    fn polling_only_happens_while_single_requests_arrive_in_quick_succession() {
         let mut now = Instant::now();
         let mut poll = BusyPoll::new(now);
         let mut percent = |rounds: &[_]| polled_percent(&mut poll, &mut now, rounds);
@@ -115,10 +115,10 @@ mod tests {
     async fn a_poll_lets_other_tasks_run_and_ends_without_an_event() {
         let mut poll = BusyPoll::new(Instant::now());
         let other = tokio::spawn(async {});
-        let begun = Instant::now();
+        let started_at = Instant::now();
         poll.wait(1, || false).await;
         assert!(other.is_finished());
-        assert!(poll.resumes_at >= begun + WINDOW + MIN_PAUSE, "it was useless");
+        assert!(poll.resumes_at >= started_at + WINDOW + MIN_PAUSE, "it was useless");
     }
 
     #[tokio::test]

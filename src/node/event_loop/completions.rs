@@ -68,9 +68,9 @@ impl EventLoop {
             MachineEvent::Answered(answers) => peer.replica.answered(answers),
             MachineEvent::Declined(queries) => peer.replica.declined(queries),
             MachineEvent::Applied(applied) => {
-                applied.iter().for_each(|applied| note_outcome(peer, applied, &self.parts.recent));
+                applied.iter().for_each(|applied| record_outcome(peer, applied, &self.parts.recent));
                 peer.replica.applied(applied);
-                peer.live_clients.show(peer.replica.machine().0);
+                peer.live_clients.make_visible(peer.replica.machine().0);
                 match peer.replica.only_answers() {
                     Some(answers) => answers.into_iter().for_each(|answer| self.answer_client(answer)),
                     None => drop(self.touched.insert(incarnation)),
@@ -111,7 +111,7 @@ impl EventLoop {
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::Deadline(next_ms) => {
                 peer.replica.deadline_changed(next_ms);
-                self.note_wake(incarnation);
+                self.schedule_wake(incarnation);
             }
             MachineEvent::StateLost(reason) => self.state_lost(incarnation, reason),
             MachineEvent::LacksSpace(reason) => self.machine_lacks_space(incarnation, reason),
@@ -168,7 +168,7 @@ impl EventLoop {
 }
 
 /// Records the effects of an applied entry other than its reply: upgrades, changed settings and faults.
-fn note_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &Applied, recent: &Recent) {
+fn record_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &Applied, recent: &Recent) {
     let (name, index) = (peer.record.peer.name(), position.index);
     let fault = match outcome {
         Outcome::Upgraded { component, version } => {

@@ -25,7 +25,7 @@ impl EventLoop {
         let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none()) else { return false };
         let effects = peer.replica.effects(now);
         let has_more = peer.replica.has_effects();
-        peer.live_clients.show(peer.replica.machine().0);
+        peer.live_clients.make_visible(peer.replica.machine().0);
         let is_disk_full = self.full_disks.contains(&self.parts.node);
         let Effects { write, messages, log_reads, snapshots, jobs, component, answers, events, status, stop } = effects;
         time_commits(peer, write.as_ref(), self.round_us, &self.parts.latencies);

@@ -13,7 +13,7 @@ use crate::node::messages::event::Event;
 use crate::types::{Incarnation, NodeAddr};
 
 /// Time for all other nodes to notice the exit. A candidate that campaigns earlier gets no votes.
-const NOTICED_EVERYWHERE: Duration = Duration::from_millis(40);
+const DETECTION_DELAY: Duration = Duration::from_millis(40);
 
 /// Voters campaign in turns of this length, to avoid split votes. An election takes less than one turn.
 const TURN: Duration = Duration::from_millis(150);
@@ -37,7 +37,7 @@ impl EventLoop {
         for (turn, peers) in candidates_by_turn {
             let events = self.parts.events.clone();
             tokio::spawn(async move {
-                tokio::time::sleep(NOTICED_EVERYWHERE + TURN * turn).await;
+                tokio::time::sleep(DETECTION_DELAY + TURN * turn).await;
                 // If the event loop has ended, the node is stopping.
                 let _ = events.send(Event::Campaign { peers }).await;
             });

@@ -102,7 +102,7 @@ impl EventLoop {
         let here = spec.peers.iter().filter(|(_, peer)| *peer.node() == self.parts.node);
         let taken = here.filter(|(_, peer)| self.is_name_taken(peer.name()) || self.reservations.has_peer(peer));
         let failures: Vec<_> = taken
-            .map(|(_, peer)| PeerFailure { peer: peer.clone(), reason: self.describe_namesake(peer.name()) })
+            .map(|(_, peer)| PeerFailure { peer: peer.clone(), reason: self.describe_name_conflict(peer.name()) })
             .collect();
         if failures.is_empty() && self.full_disks.contains(&self.parts.node) {
             return spec.failures_on(&self.parts.node, "the disk of the node is full: make room there");
@@ -208,9 +208,9 @@ impl EventLoop {
     }
 
     /// Explains why a new peer cannot have a name that is taken.
-    fn describe_namesake(&self, name: &str) -> String {
-        let namesake = self.by_name.get(name).and_then(|peer| self.peers.get(peer));
-        let excluded = namesake.filter(|peer| peer.replica.raft().is_excluded()).and_then(HostedPeer::limitation);
+    fn describe_name_conflict(&self, name: &str) -> String {
+        let holder = self.by_name.get(name).and_then(|peer| self.peers.get(peer));
+        let excluded = holder.filter(|peer| peer.replica.raft().is_excluded()).and_then(HostedPeer::limitation);
         let excluded = excluded.map_or(String::new(), |reason| format!(": {reason}"));
         format!("a peer named '{name}' is already present on this node{excluded}")
     }

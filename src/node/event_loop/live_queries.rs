@@ -28,23 +28,23 @@ impl EventLoop {
         if peer.stopped.is_some() {
             return;
         }
-        let place = match peer.live_clients.admit(client) {
-            Ok(place) => place,
+        let permit = match peer.live_clients.admit(client) {
+            Ok(permit) => permit,
             Err(reason) => {
                 // A new channel has room.
                 let _ = updates.try_send(LiveUpdate { index: Index::ZERO, reply: Err(reason) });
                 return;
             }
         };
-        peer.live_clients.show(peer.replica.machine().0);
+        peer.live_clients.make_visible(peer.replica.machine().0);
         peer.has_machine = true;
-        let (shown, workers) = (peer.live_clients.shown(), self.parts.workers.clone());
+        let (visible, workers) = (peer.live_clients.visible(), self.parts.workers.clone());
         let (latest, answers) = watch::channel(None);
         self.next_ticket += 1;
         self.jobs.push((incarnation, MachineJob::Live(LiveJob::Watch(LiveQuery { id, caller, request, latest }))));
         tokio::spawn(async move {
-            forward(answers, shown, known, updates).await;
-            drop(place);
+            forward(answers, visible, known, updates).await;
+            drop(permit);
             workers.give(incarnation, MachineJob::Live(LiveJob::End(id)));
         });
     }
@@ -65,18 +65,18 @@ impl EventLoop {
 /// client only gets the latest result.
 async fn forward(
     mut answers: watch::Receiver<Option<LiveUpdate>>,
-    mut shown: watch::Receiver<Index>,
+    mut visible: watch::Receiver<Index>,
     known: Option<Bytes>,
     updates: mpsc::Sender<LiveUpdate>,
 ) {
-    let mut told = known.map(Ok);
+    let mut last_sent = known.map(Ok);
     loop {
-        let is_new = |answer: &LiveUpdate| told.as_ref() != Some(&answer.reply);
+        let is_new = |answer: &LiveUpdate| last_sent.as_ref() != Some(&answer.reply);
         let next = answers.borrow_and_update().clone().filter(is_new);
-        let last_shown = *shown.borrow_and_update();
+        let last_visible = *visible.borrow_and_update();
         let is_held = match next {
-            Some(answer) if answer.index <= last_shown => {
-                told = Some(answer.reply.clone());
+            Some(answer) if answer.index <= last_visible => {
+                last_sent = Some(answer.reply.clone());
                 if updates.send(answer).await.is_err() {
                     return;
                 }
@@ -87,7 +87,7 @@ async fn forward(
         let has_ended = tokio::select! {
             () = updates.closed() => true,
             changed = answers.changed() => changed.is_err(),
-            changed = shown.changed(), if is_held => changed.is_err(),
+            changed = visible.changed(), if is_held => changed.is_err(),
         };
         if has_ended {
             return;
@@ -104,21 +104,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_other_answers_are_passed_on_and_none_before_its_entry_is_shown() {
+    async fn only_changed_results_are_forwarded_and_only_once_their_entry_is_visible() {
         let (latest, answers) = watch::channel(answer(4, "a"));
-        let (show, shown) = watch::channel(Index(4));
+        let (make_visible, visible) = watch::channel(Index(4));
         let (updates, mut client) = mpsc::channel(1);
-        let task = tokio::spawn(forward(answers, shown, Some(Bytes::from_static(b"a")), updates));
+        let task = tokio::spawn(forward(answers, visible, Some(Bytes::from_static(b"a")), updates));
         latest.send_replace(answer(5, "b"));
         tokio::task::yield_now().await;
         // The entry is rolled back, and the next one becomes visible.
         latest.send_replace(None);
-        show.send_replace(Index(5));
+        make_visible.send_replace(Index(5));
         tokio::task::yield_now().await;
         latest.send_replace(answer(6, "c"));
         tokio::task::yield_now().await;
         assert!(client.try_recv().is_err());
-        show.send_replace(Index(6));
+        make_visible.send_replace(Index(6));
         assert_eq!(client.recv().await, answer(6, "c"));
         latest.send_replace(answer(6, "d"));
         drop(latest);
@@ -128,11 +128,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_client_gets_the_latest_answer_and_one_that_goes_ends_the_query() {
+    async fn a_slow_client_gets_the_latest_result_and_a_disconnect_ends_the_query() {
         let (latest, answers) = watch::channel(None);
-        let (_show, shown) = watch::channel(Index(9));
+        let (_make_visible, visible) = watch::channel(Index(9));
         let (updates, mut client) = mpsc::channel(1);
-        let task = tokio::spawn(forward(answers, shown, None, updates));
+        let task = tokio::spawn(forward(answers, visible, None, updates));
         for reply in ["a", "b", "c", "d"] {
             latest.send_replace(answer(1, reply));
             tokio::task::yield_now().await;

@@ -29,7 +29,7 @@ impl EventLoop {
             }
             Err(Refusal::UnknownPeer) => {
                 let former = frame.message.envelope.to;
-                if !self.tell_of_recovery(from, frame.cluster, sender, former) {
+                if !self.reply_if_recovered(from, frame.cluster, sender, former) {
                     self.answer_for_missing_peer(from, &frame);
                 }
             }

@@ -50,7 +50,7 @@ impl EventLoop {
             self.quiescence.quiescent.remove(&incarnation);
             self.quiescence.active.insert(incarnation);
             self.quiescence.wakes.set(incarnation, None);
-            self.take_over_contacts(incarnation);
+            self.seed_contacts(incarnation);
             return;
         }
         for node in peer.other_nodes(&self.parts.node) {
@@ -61,11 +61,11 @@ impl EventLoop {
         let now_ms = self.now().monotonic_ms;
         self.quiescence.active.remove(&incarnation);
         self.quiescence.quiescent.insert(incarnation, now_ms);
-        self.note_wake(incarnation);
+        self.schedule_wake(incarnation);
     }
 
     /// Schedules the wake-up of a quiescent peer for its next deadline.
-    pub(super) fn note_wake(&mut self, incarnation: Incarnation) {
+    pub(super) fn schedule_wake(&mut self, incarnation: Incarnation) {
         if let Some(peer) =
             self.peers.get(&incarnation).filter(|_| self.quiescence.quiescent.contains_key(&incarnation))
         {
@@ -84,7 +84,7 @@ impl EventLoop {
 
     /// Seeds the contact times of a cluster that has become active from the times at which its nodes were last heard
     /// from.
-    fn take_over_contacts(&mut self, incarnation: Incarnation) {
+    fn seed_contacts(&mut self, incarnation: Incarnation) {
         let now_ms = self.now().monotonic_ms;
         let Some(raft) = self.peers.get(&incarnation).map(|peer| peer.replica.raft()) else { return };
         let heard = raft.configuration().members().into_iter().filter_map(|member| {

@@ -18,7 +18,7 @@ const READ_BYTES: usize = 64 << 10;
 
 impl EventLoop {
     /// Replies to a message that is addressed to the old ID of a recovered peer. Returns whether it was such a message.
-    pub(super) fn tell_of_recovery(
+    pub(super) fn reply_if_recovered(
         &mut self,
         node: &NodeAddr,
         cluster: ClusterId,

@@ -61,7 +61,7 @@ impl EventLoop {
         };
         let Some(peer) = self.peers.get_mut(&this).filter(|peer| peer.cluster() == cluster) else {
             if let RemovalCheck::OpenRequest = content {
-                self.tell_of_recovery(from, cluster, other, this);
+                self.reply_if_recovered(from, cluster, other, this);
             }
             return;
         };

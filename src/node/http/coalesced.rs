@@ -13,9 +13,9 @@ use tokio::time::Instant;
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 
 /// A computation that concurrent callers share.
-pub(super) struct Coalesced<T>(Arc<Mutex<Asked<T>>>);
+pub(super) struct Coalesced<T>(Arc<Mutex<Pending<T>>>);
 
-struct Asked<T> {
+struct Pending<T> {
     /// The callers that are waiting for the computation in progress. Empty if there is none.
     waiting: Vec<oneshot::Sender<T>>,
     may_begin_at: Option<Instant>,
@@ -23,53 +23,53 @@ struct Asked<T> {
 
 impl<T> Default for Coalesced<T> {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(Asked { waiting: Vec::new(), may_begin_at: None })))
+        Self(Arc::new(Mutex::new(Pending { waiting: Vec::new(), may_begin_at: None })))
     }
 }
 
 impl<T: Clone + Send + 'static> Coalesced<T> {
-    /// Joins the computation in progress, or starts `make` if there is none. Returns `None` if it panicked.
-    pub(super) async fn get<F>(&self, make: F) -> Option<T>
+    /// Joins the computation in progress, or starts `compute` if there is none. Returns `None` if it panicked.
+    pub(super) async fn get<F>(&self, compute: F) -> Option<T>
     where
         F: Future<Output = T> + Send + 'static,
     {
         let (reply, answer) = oneshot::channel();
         let begin_at = {
-            let mut asked = lock(&self.0);
-            asked.waiting.push(reply);
-            (asked.waiting.len() == 1).then_some(asked.may_begin_at)
+            let mut pending = lock(&self.0);
+            pending.waiting.push(reply);
+            (pending.waiting.len() == 1).then_some(pending.may_begin_at)
         };
         if let Some(begin_at) = begin_at {
             // Use a separate task, so that the others still get their result if the first caller is cancelled.
-            tokio::spawn(Self::answer_all(Arc::clone(&self.0), begin_at, make));
+            tokio::spawn(Self::compute_for_all(Arc::clone(&self.0), begin_at, compute));
         }
         answer.await.ok()
     }
 
-    async fn answer_all(
-        asked: Arc<Mutex<Asked<T>>>,
+    async fn compute_for_all(
+        pending: Arc<Mutex<Pending<T>>>,
         begin_at: Option<Instant>,
-        make: impl Future<Output = T> + Send + 'static,
+        compute: impl Future<Output = T> + Send + 'static,
     ) {
         if let Some(begin_at) = begin_at {
             tokio::time::sleep_until(begin_at).await;
         }
-        let made = tokio::spawn(make).await;
+        let computed = tokio::spawn(compute).await;
         let waiting = {
-            let mut asked = lock(&asked);
-            asked.may_begin_at = Some(Instant::now() + MIN_PAUSE);
-            std::mem::take(&mut asked.waiting)
+            let mut pending = lock(&pending);
+            pending.may_begin_at = Some(Instant::now() + MIN_PAUSE);
+            std::mem::take(&mut pending.waiting)
         };
-        if let Ok(answer) = made {
+        if let Ok(answer) = computed {
             // Sending fails for callers that were cancelled, which is fine.
             waiting.into_iter().for_each(|reply| drop(reply.send(answer.clone())));
         }
     }
 }
 
-fn lock<T>(asked: &Mutex<Asked<T>>) -> MutexGuard<'_, Asked<T>> {
+fn lock<T>(pending: &Mutex<Pending<T>>) -> MutexGuard<'_, Pending<T>> {
     // Each change is a single step, so a panic cannot leave it half done.
-    asked.lock().unwrap_or_else(PoisonError::into_inner)
+    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -85,26 +85,26 @@ mod tests {
     }
 
     #[test]
-    fn those_who_ask_together_get_one_answer_also_when_the_first_is_gone() {
-        let (coalesced, made) = (Coalesced::default(), Arc::new(AtomicU32::new(0)));
-        let make = || {
-            let made = Arc::clone(&made);
+    fn concurrent_callers_share_one_result_even_if_the_first_is_cancelled() {
+        let (coalesced, computed) = (Coalesced::default(), Arc::new(AtomicU32::new(0)));
+        let compute = || {
+            let computed = Arc::clone(&computed);
             async move {
                 tokio::task::yield_now().await;
-                made.fetch_add(1, Ordering::Relaxed) + 1
+                computed.fetch_add(1, Ordering::Relaxed) + 1
             }
         };
         runtime().block_on(async {
-            let mut first = Box::pin(coalesced.get(make()));
+            let mut first = Box::pin(coalesced.get(compute()));
             assert!(poll_fn(|context| Poll::Ready(first.as_mut().poll(context).is_pending())).await);
             drop(first);
-            assert_eq!(tokio::join!(coalesced.get(make()), coalesced.get(make())), (Some(1), Some(1)));
-            assert_eq!(coalesced.get(make()).await, Some(2));
+            assert_eq!(tokio::join!(coalesced.get(compute()), coalesced.get(compute())), (Some(1), Some(1)));
+            assert_eq!(coalesced.get(compute()).await, Some(2));
         });
     }
 
     #[test]
-    fn a_panic_ends_the_answer_and_not_the_next() {
+    fn a_panic_does_not_affect_the_next_computation() {
         let coalesced = Coalesced::default();
         runtime().block_on(async {
             assert_eq!(coalesced.get(async { panic!("on purpose") }).await, None::<u32>);

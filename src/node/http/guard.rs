@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn on_loopback_only_hosts_that_nobody_else_controls_are_answered() {
+    fn on_loopback_only_local_host_names_are_accepted() {
         let status =
             |host: &str| check_host(&request("GET", &[("host", host)]), "db1").map_err(|problem| problem.status);
         for host in ["localhost:7480", "127.0.0.1:7480", "[::1]:7480", "10.0.0.1", "db1:7480", "zraft.localhost"] {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_something_must_not_come_from_another_page() {
+    fn state_changing_requests_must_not_come_from_another_page() {
         let is_allowed = |method, headers: &[(&str, &str)]| check_origin(&request(method, headers), &[]).is_ok();
         let (host, own, other) = (("host", "h:1"), ("origin", "https://h:1"), ("origin", "https://evil.example"));
         assert!(is_allowed("GET", &[host, other, ("sec-fetch-site", "cross-site")]));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_host_is_told_the_setting_for_proxies() {
+    fn the_error_for_a_refused_host_names_the_proxy_setting() {
         let problem = check_host(&request("GET", &[("host", "upstream")]), "db1").unwrap_err();
         assert!(problem.detail.contains(r#"http_tls = "proxy""#), "{}", problem.detail);
     }

@@ -72,8 +72,8 @@ pub(super) fn start(config: &Config) -> Result<Option<HttpServer>, NodeError> {
     let state = HttpState::new(config, http, is_plain_on_loopback);
     let credentials = http.has_tls().then_some(&config.credentials);
     // A page under development is only served on loopback.
-    let folder = http.page.clone().filter(|_| http.listen.ip().is_loopback());
-    let page = folder.map_or_else(Router::new, |folder| page::routes(folder, &http.origins));
+    let dir = http.page.clone().filter(|_| http.listen.ip().is_loopback());
+    let page = dir.map_or_else(Router::new, |dir| page::routes(dir, &http.origins));
     HttpServer::start(http.listen, credentials, state.clone(), router(state, page)).map(Some)
 }
 

@@ -35,13 +35,13 @@ const TYPES: [(&str, &str); 14] = [
 ];
 
 struct Page {
-    folder: PathBuf,
+    dir: PathBuf,
     content_security_policy: String,
 }
 
 /// Serves a directory. `origins` are the nodes that its page may call.
-pub(super) fn routes<S: Clone + Send + Sync + 'static>(folder: PathBuf, origins: &[String]) -> Router<S> {
-    let page = Page { folder, content_security_policy: content_security_policy(origins) };
+pub(super) fn routes<S: Clone + Send + Sync + 'static>(dir: PathBuf, origins: &[String]) -> Router<S> {
+    let page = Page { dir, content_security_policy: content_security_policy(origins) };
     Router::new()
         .route("/app", get(|| async { Redirect::permanent("/app/") }))
         .route("/app/", get(|State(page): State<Arc<Page>>| async move { page.file("index.html").await }))
@@ -65,7 +65,7 @@ fn content_security_policy(origins: &[String]) -> String {
 impl Page {
     async fn file(&self, path: &str) -> Result<Response, Problem> {
         let missing = |reason: &str| {
-            let detail = format!("there is no file '{path}' in {}: {reason}", self.folder.display());
+            let detail = format!("there is no file '{path}' in {}: {reason}", self.dir.display());
             Problem::new(StatusCode::NOT_FOUND, detail)
         };
         let content = self.read(Path::new(path)).await.map_err(|error| missing(&error.to_string()))?;
@@ -89,8 +89,8 @@ impl Page {
         if !path.components().all(is_plain) {
             return Err(std::io::Error::other("it is hidden or outside"));
         }
-        let file = tokio::fs::canonicalize(self.folder.join(path)).await?;
-        if !file.starts_with(tokio::fs::canonicalize(&self.folder).await?) {
+        let file = tokio::fs::canonicalize(self.dir.join(path)).await?;
+        if !file.starts_with(tokio::fs::canonicalize(&self.dir).await?) {
             return Err(std::io::Error::other("it is a link to the outside"));
         }
         let about = tokio::fs::metadata(&file).await?;
@@ -106,16 +106,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_files_of_the_folder_are_served() {
+    fn only_files_inside_the_directory_are_served() {
         let outside = tempfile::tempdir().unwrap();
-        let folder = outside.path().join("page");
-        std::fs::create_dir_all(folder.join("parts")).unwrap();
+        let dir = outside.path().join("page");
+        std::fs::create_dir_all(dir.join("parts")).unwrap();
         for file in ["secret", "page/index.html", "page/parts/a.js", "page/.env"] {
             std::fs::write(outside.path().join(file), file).unwrap();
         }
-        std::os::unix::fs::symlink("../secret", folder.join("link")).unwrap();
-        let page =
-            Page { folder, content_security_policy: content_security_policy(&["http://127.0.0.1:1".to_owned()]) };
+        std::os::unix::fs::symlink("../secret", dir.join("link")).unwrap();
+        let page = Page { dir, content_security_policy: content_security_policy(&["http://127.0.0.1:1".to_owned()]) };
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let content_type = |path: &str| {
             let response = runtime.block_on(page.file(path)).map_err(|problem| problem.status)?;

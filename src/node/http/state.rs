@@ -32,7 +32,7 @@ use crate::types::NodeAddr;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a reply from the event loop counts as proof of liveness.
-const SIGN_OF_LIFE_TTL: Duration = Duration::from_secs(1);
+const LIVENESS_TTL: Duration = Duration::from_secs(1);
 
 /// How often the disks are measured.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ struct Shared {
     /// The node's own credentials, which can be renewed.
     credentials: watch::Sender<Credentials>,
     /// The node's data directories, each with the name of its setting.
-    folders: [(&'static str, PathBuf); 2],
+    dirs: [(&'static str, PathBuf); 2],
     /// The disks of those directories, as last measured.
     disks: Mutex<[Option<DiskSize>; 2]>,
     parts: OnceLock<NodeParts>,
@@ -78,7 +78,7 @@ pub(super) struct NodeParts {
 impl HttpState {
     /// `is_plain_on_loopback` says whether the listener serves plain HTTP to the local host only.
     pub(super) fn new(config: &Config, http: &HttpConfig, is_plain_on_loopback: bool) -> Self {
-        let folders = [("log_dir", config.log_dir.clone()), ("snapshot_dir", config.snapshot_dir.clone())];
+        let dirs = [("log_dir", config.log_dir.clone()), ("snapshot_dir", config.snapshot_dir.clone())];
         Self(Arc::new(Shared {
             node: config.node.clone(),
             is_plain_on_loopback,
@@ -90,7 +90,7 @@ impl HttpState {
             tokens: Tokens::new(http.tokens.clone()),
             origins: http.origins.clone(),
             credentials: watch::Sender::new(config.credentials.clone()),
-            folders,
+            dirs,
             disks: Mutex::default(),
             parts: OnceLock::new(),
             status: Coalesced::default(),
@@ -151,7 +151,7 @@ impl HttpState {
     /// for the pause between two computations of [`Coalesced`].
     pub(super) async fn check_alive(&self) -> Result<(), Problem> {
         let alive_at = || self.0.alive_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_recent = alive_at().is_some_and(|at| at.elapsed() < SIGN_OF_LIFE_TTL);
+        let is_recent = alive_at().is_some_and(|at| at.elapsed() < LIVENESS_TTL);
         if !is_recent {
             self.metrics().await?;
             *alive_at() = Some(Instant::now());
@@ -200,7 +200,7 @@ impl HttpState {
     /// Returns the disks of the node's data directories, with `None` where the size is unknown.
     pub(super) fn disks(&self) -> [(&'static str, Option<DiskSize>); 2] {
         let disks = *self.0.disks.lock().unwrap_or_else(PoisonError::into_inner);
-        std::array::from_fn(|at| (self.0.folders[at].0, disks[at]))
+        std::array::from_fn(|at| (self.0.dirs[at].0, disks[at]))
     }
 
     /// Measures the disks periodically until the listener stops, so that no request has to wait for a slow disk.
@@ -209,7 +209,7 @@ impl HttpState {
         loop {
             ticks.tick().await;
             let this = self.clone();
-            let measure = move || this.0.folders.each_ref().map(|(_, folder)| disk_size(folder));
+            let measure = move || this.0.dirs.each_ref().map(|(_, dir)| disk_size(dir));
             if let Ok(measured) = tokio::task::spawn_blocking(measure).await {
                 *self.0.disks.lock().unwrap_or_else(PoisonError::into_inner) = measured;
             }

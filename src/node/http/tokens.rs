@@ -18,7 +18,7 @@ use sources::{Fetcher, IssuerKeys};
 
 /// Capacity of the cache of verified tokens. Verifying a signature costs more than everything else that the listener
 /// does for a request.
-const MAX_REMEMBERED: usize = 4_096;
+const MAX_CACHED_TOKENS: usize = 4_096;
 
 /// Verifies tokens. Cheap to clone.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ struct Shared {
     /// One for each issuer, in the order of `keys`.
     sources: Vec<Source>,
     /// Keyed by digest, since tokens can be long.
-    remembered: Mutex<HashMap<Digest, ValidToken>>,
+    cache: Mutex<HashMap<Digest, ValidToken>>,
 }
 
 enum Source {
@@ -77,7 +77,7 @@ impl Tokens {
                     KeySource::Remote(remote) => Source::Remote(Arc::new(Fetcher::new(remote.clone(), keys))),
                 }
             });
-            Arc::new(Shared { sources: sources.collect(), keys, remembered: Mutex::default() })
+            Arc::new(Shared { sources: sources.collect(), keys, cache: Mutex::default() })
         }))
     }
 
@@ -111,9 +111,8 @@ impl Tokens {
 impl Shared {
     fn check(&self, token: &str, now_s: u64) -> Result<ValidToken, TokenError> {
         let (digest, keys) = (Digest::of(token.as_bytes()), self.keys.borrow());
-        if let Some(known) = self.remembered().get(&digest).filter(|known| now_s < known.ends_s && keys.has(known.key))
-        {
-            return Ok(known.clone());
+        if let Some(cached) = self.cache().get(&digest).filter(|cached| now_s < cached.ends_s && keys.has(cached.key)) {
+            return Ok(cached.clone());
         }
         let Verified { owner, key } = keys.verify(token)?;
         drop(keys);
@@ -122,12 +121,12 @@ impl Shared {
             return Err(TokenError::Expired);
         }
         let valid = ValidToken { role: Arc::new(Role::Client(owner.client)), ends_s, key, keys: self.keys.subscribe() };
-        let mut remembered = self.remembered();
-        if remembered.len() >= MAX_REMEMBERED {
+        let mut cache = self.cache();
+        if cache.len() >= MAX_CACHED_TOKENS {
             // This is rare, and tokens that are still in use are cached again on their next request.
-            remembered.clear();
+            cache.clear();
         }
-        remembered.insert(digest, valid.clone());
+        cache.insert(digest, valid.clone());
         Ok(valid)
     }
 
@@ -142,15 +141,15 @@ impl Shared {
         }
     }
 
-    fn remembered(&self) -> MutexGuard<'_, HashMap<Digest, ValidToken>> {
-        self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, HashMap<Digest, ValidToken>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ValidToken {
     /// Waits until the token is no longer valid, and returns the reason.
     pub(super) async fn expiry(mut self) -> &'static str {
-        let left = Duration::from_secs(self.ends_s).saturating_sub(since_1970());
+        let left = Duration::from_secs(self.ends_s).saturating_sub(since_epoch());
         tokio::select! {
             () = tokio::time::sleep(left) => "the token has expired",
             Ok(_) = self.keys.wait_for(|keys| !keys.has(self.key)) => "the key that signed the token is no longer accepted",
@@ -159,10 +158,10 @@ impl ValidToken {
 }
 
 fn now_s() -> u64 {
-    since_1970().as_secs()
+    since_epoch().as_secs()
 }
 
-fn since_1970() -> Duration {
+fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 

@@ -138,10 +138,10 @@ mod tests {
 
     /// Like [`files`], with a snapshot that `component` wrote.
     fn files_with_snapshot_by(records: [Bytes; 2], snapshot_cluster: u128, component: &[u8]) -> TempDir {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let options = StoreOptions {
-            log_dir: folder.path().to_owned(),
-            snapshot_dir: default_snapshot_dir(folder.path()),
+            log_dir: dir.path().to_owned(),
+            snapshot_dir: default_snapshot_dir(dir.path()),
             node: "127.0.0.1:7400".parse().unwrap(),
             cache_bytes: 1 << 20,
             max_segment_bytes: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,
@@ -160,58 +160,58 @@ mod tests {
         store.snapshots().create(Incarnation(2), &header).unwrap().finish().unwrap();
         store.write(Incarnation(2), Write { snapshot: Some(meta.into()), ..Write::new(WriteToken(1)) });
         store.close();
-        folder
+        dir
     }
 
-    fn check(folder: &TempDir) -> NodeCheck {
-        NodeCheck::run(folder.path(), &default_snapshot_dir(folder.path())).unwrap()
+    fn check(dir: &TempDir) -> NodeCheck {
+        NodeCheck::run(dir.path(), &default_snapshot_dir(dir.path())).unwrap()
     }
 
-    fn only_damage(folder: &TempDir) -> (PathBuf, String) {
-        let NodeCheck { store: StoreCheck { damage, .. }, .. } = check(folder);
+    fn only_damage(dir: &TempDir) -> (PathBuf, String) {
+        let NodeCheck { store: StoreCheck { damage, .. }, .. } = check(dir);
         let [damaged] = damage.as_slice() else { panic!("{damage:?}") };
         (damaged.path.clone(), damaged.error.to_string())
     }
 
     #[test]
     fn intact_files_have_the_records_of_all_peers() {
-        let folder = files([record(1).encode(), record(2).encode()], 2);
-        let checked = check(&folder);
+        let dir = files([record(1).encode(), record(2).encode()], 2);
+        let checked = check(&dir);
         assert!(checked.store.damage.is_empty(), "{:?}", checked.store.damage);
         assert_eq!(checked.records, [(Incarnation(1), record(1)), (Incarnation(2), record(2))].into());
-        let log = NodeLog::open(folder.path()).unwrap();
+        let log = NodeLog::open(dir.path()).unwrap();
         assert_eq!(log.peers.iter().map(|(_, record)| record.clone()).collect::<Vec<_>>(), [record(1), record(2)]);
     }
 
     #[test]
-    fn a_snapshot_by_the_component_of_an_upgrade_is_no_damage() {
-        let folder = files_with_snapshot_by([record(1).encode(), record(2).encode()], 2, b"its successor");
-        let checked = check(&folder);
+    fn a_snapshot_written_by_an_upgraded_component_is_not_damage() {
+        let dir = files_with_snapshot_by([record(1).encode(), record(2).encode()], 2, b"its successor");
+        let checked = check(&dir);
         assert!(checked.store.damage.is_empty(), "{:?}", checked.store.damage);
         assert_eq!(checked.store.snapshots.len(), 1);
     }
 
     #[test]
-    fn a_record_that_cannot_be_read_is_damage_of_the_log() {
-        let folder = files([Bytes::from_static(b"\xff"), record(2).encode()], 2);
-        let (path, error) = only_damage(&folder);
-        assert_eq!(path, folder.path().join("log.redb"));
+    fn an_unreadable_record_counts_as_damage_to_the_log() {
+        let dir = files([Bytes::from_static(b"\xff"), record(2).encode()], 2);
+        let (path, error) = only_damage(&dir);
+        assert_eq!(path, dir.path().join("log.redb"));
         assert!(error.contains("the record of peer 1 cannot be read"), "{error}");
-        assert_eq!(check(&folder).records.len(), 1);
-        assert!(matches!(NodeLog::open(folder.path()), Err(StoreError::Corrupt { .. })));
+        assert_eq!(check(&dir).records.len(), 1);
+        assert!(matches!(NodeLog::open(dir.path()), Err(StoreError::Corrupt { .. })));
     }
 
     #[test]
     fn a_missing_component_and_a_snapshot_of_another_cluster_are_reported() {
-        let folder = files([record(1).encode(), record(2).encode()], 1);
-        let (path, error) = only_damage(&folder);
+        let dir = files([record(1).encode(), record(2).encode()], 1);
+        let (path, error) = only_damage(&dir);
         assert!(path.ends_with("snapshots/0000000000000002/1-1.snap"), "{}", path.display());
         assert!(error.contains(&format!("it is of cluster {}", ClusterId(1))), "{error}");
 
-        let folder = files([record(1).encode(), record(2).encode()], 2);
-        let component = Components::path_in(folder.path(), Digest::of(COMPONENT));
+        let dir = files([record(1).encode(), record(2).encode()], 2);
+        let component = Components::path_in(dir.path(), Digest::of(COMPONENT));
         std::fs::remove_file(&component).unwrap();
-        let (path, error) = only_damage(&folder);
+        let (path, error) = only_damage(&dir);
         assert_eq!(path, component);
         assert!(error.contains("there is no component"), "{error}");
     }

@@ -28,9 +28,9 @@ const MAX_LEADERLESS_TICKS: u32 = 3 * ELECTION_TICKS;
 pub(in crate::node) struct LiveClients {
     /// The last entry whose effects are visible to clients. The machine can be ahead by entries that are later rolled
     /// back.
-    shown: watch::Sender<Index>,
+    visible: watch::Sender<Index>,
     /// A reference count per client. Each live query holds a clone of its client's.
-    places: BTreeMap<Option<String>, Arc<()>>,
+    counts: BTreeMap<Option<String>, Arc<()>>,
     /// A reference count of all live queries.
     all: Arc<()>,
     leaderless_ticks: u32,
@@ -38,28 +38,28 @@ pub(in crate::node) struct LiveClients {
 
 /// Counts a live query against the limits until it is dropped.
 #[derive(Debug)]
-pub(in crate::node) struct Place {
+pub(in crate::node) struct LiveQueryPermit {
     _of_client: Arc<()>,
     _of_all: Arc<()>,
 }
 
 impl LiveClients {
     /// Admits one more live query, unless that would exceed a limit.
-    pub(in crate::node) fn admit(&mut self, client: Option<String>) -> Result<Place, String> {
-        if self.places.len().is_multiple_of(PRUNE_INTERVAL) {
-            self.places.retain(|_, place| Arc::strong_count(place) > 1);
+    pub(in crate::node) fn admit(&mut self, client: Option<String>) -> Result<LiveQueryPermit, String> {
+        if self.counts.len().is_multiple_of(PRUNE_INTERVAL) {
+            self.counts.retain(|_, count| Arc::strong_count(count) > 1);
         }
         if self.count() >= MAX_LIVE_QUERIES {
             return Err(format!(
                 "{TOO_MANY_LIVE_QUERIES}: a peer answers {MAX_LIVE_QUERIES} at a time: try another peer"
             ));
         }
-        let place = self.places.entry(client).or_default();
-        if Arc::strong_count(place) > MAX_LIVE_QUERIES_OF_CLIENT {
-            let most = MAX_LIVE_QUERIES_OF_CLIENT;
-            return Err(format!("{TOO_MANY_LIVE_QUERIES}: a client may have {most} at a peer: end one of them first"));
+        let count = self.counts.entry(client).or_default();
+        if Arc::strong_count(count) > MAX_LIVE_QUERIES_OF_CLIENT {
+            let limit = MAX_LIVE_QUERIES_OF_CLIENT;
+            return Err(format!("{TOO_MANY_LIVE_QUERIES}: a client may have {limit} at a peer: end one of them first"));
         }
-        Ok(Place { _of_client: Arc::clone(place), _of_all: Arc::clone(&self.all) })
+        Ok(LiveQueryPermit { _of_client: Arc::clone(count), _of_all: Arc::clone(&self.all) })
     }
 
     /// How many live queries there are.
@@ -68,21 +68,21 @@ impl LiveClients {
     }
 
     /// Makes the effects of the entries up to `index` visible to clients.
-    pub(in crate::node) fn show(&self, index: Index) {
+    pub(in crate::node) fn make_visible(&self, index: Index) {
         if self.count() > 0 {
-            self.shown.send_if_modified(|shown| std::mem::replace(shown, index) != index);
+            self.visible.send_if_modified(|visible| std::mem::replace(visible, index) != index);
         }
     }
 
     /// Subscribes to the index of the last visible entry.
-    pub(in crate::node) fn shown(&self) -> watch::Receiver<Index> {
-        self.shown.subscribe()
+    pub(in crate::node) fn visible(&self) -> watch::Receiver<Index> {
+        self.visible.subscribe()
     }
 
     /// Counts a tick. Returns whether the live queries must end because this peer might be stale.
     pub(in crate::node) fn tick(&mut self, has_leader: bool, is_in_quarantine: bool) -> bool {
         if self.count() == 0 {
-            self.places.clear();
+            self.counts.clear();
         }
         self.leaderless_ticks = if has_leader { 0 } else { self.leaderless_ticks.saturating_add(1) };
         self.count() > 0 && (is_in_quarantine || self.leaderless_ticks >= MAX_LEADERLESS_TICKS)
@@ -94,28 +94,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_limited_by_client_and_by_peer() {
+    fn live_queries_are_limited_per_client_and_per_peer() {
         let mut clients = LiveClients::default();
         let ann = Some("ann".to_owned());
-        let mut places: Vec<_> = (0..MAX_LIVE_QUERIES_OF_CLIENT).map(|_| clients.admit(ann.clone()).unwrap()).collect();
+        let mut permits: Vec<_> =
+            (0..MAX_LIVE_QUERIES_OF_CLIENT).map(|_| clients.admit(ann.clone()).unwrap()).collect();
         assert!(clients.admit(ann.clone()).unwrap_err().contains("end one of them"));
-        places.extend((places.len()..MAX_LIVE_QUERIES).map(|number| clients.admit(Some(number.to_string())).unwrap()));
+        permits
+            .extend((permits.len()..MAX_LIVE_QUERIES).map(|number| clients.admit(Some(number.to_string())).unwrap()));
         assert!(clients.admit(None).unwrap_err().contains("another peer"));
-        places.remove(0);
+        permits.remove(0);
         assert_eq!(clients.count(), MAX_LIVE_QUERIES - 1);
-        places.push(clients.admit(ann).unwrap());
-        drop(places);
+        permits.push(clients.admit(ann).unwrap());
+        drop(permits);
         clients.tick(true, false);
         let last = clients.admit(None).unwrap();
-        assert_eq!((clients.count(), clients.places.len()), (1, 1));
+        assert_eq!((clients.count(), clients.counts.len()), (1, 1));
         drop(last);
     }
 
     #[test]
-    fn live_queries_end_at_a_peer_that_may_know_less_than_others() {
+    fn live_queries_end_at_a_peer_that_might_be_stale() {
         let mut clients = LiveClients::default();
         assert!(!clients.tick(true, true), "there is none");
-        let _place = clients.admit(None).unwrap();
+        let _permit = clients.admit(None).unwrap();
         assert!(clients.tick(true, true));
         let ended = (1..=MAX_LEADERLESS_TICKS).find(|_| clients.tick(false, false));
         assert_eq!(ended, Some(MAX_LEADERLESS_TICKS));

@@ -160,7 +160,7 @@ impl HostedPeer {
         let loss = self.lost_state.as_ref()?;
         let raft = self.replica.raft();
         let is_alone = raft.configuration().members().iter().all(|member| *member == raft.id());
-        let cure = if is_alone {
+        let advice = if is_alone {
             format!(
                 "no other peer has the state: check the disk and start the node again; if that does not help, {FROM_BACKUP}"
             )
@@ -169,7 +169,7 @@ impl HostedPeer {
         } else {
             format!("the peer gets the state anew once another one leads; if none has it any more, {FROM_BACKUP}")
         };
-        Some(format!("{loss}; {cure}"))
+        Some(format!("{loss}; {advice}"))
     }
 }
 

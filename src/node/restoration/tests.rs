@@ -64,7 +64,7 @@ fn log() -> Vec<Entry> {
     commands.iter().enumerate().map(entry).collect()
 }
 
-struct Bench {
+struct Fixture {
     store: Store,
     backends: Arc<Backends>,
     genesis: Genesis,
@@ -72,22 +72,22 @@ struct Bench {
     old: Machine,
     restoration: Restoration,
     /// Declared last, so that it is dropped last.
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
-        let folder = TempDir::new().unwrap();
+        let dir = TempDir::new().unwrap();
         let options = StoreOptions {
-            log_dir: folder.path().join("log"),
-            snapshot_dir: folder.path().join("snapshots"),
+            log_dir: dir.path().join("log"),
+            snapshot_dir: dir.path().join("snapshots"),
             node: "127.0.0.1:7400".parse().unwrap(),
             cache_bytes: 1 << 20,
             max_segment_bytes: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,
             snapshot_backup_count: 0,
         };
         let (store, _) = Store::open(options, Box::new(Ignore)).unwrap();
-        let wasm = Wasm::in_process(&folder.path().join("compiled")).unwrap();
+        let wasm = Wasm::in_process(&dir.path().join("compiled")).unwrap();
         let backends = Arc::new(Backends::new(wasm, store.components()));
         let component = Digest::of(COUNTER);
         let genesis = Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() };
@@ -108,7 +108,7 @@ impl Bench {
             first: NEW_PEER,
             configuration: Configuration::of([(NEW_PEER, "kv@h:1".parse().unwrap())].into()),
         };
-        Self { store, backends, genesis, old, restoration, _folder: folder }
+        Self { store, backends, genesis, old, restoration, _dir: dir }
     }
 
     /// Creates a backup that claims this hash chain.
@@ -153,33 +153,33 @@ fn apply_to(machine: &mut Machine, entries: &[Entry]) {
 
 #[test]
 fn a_new_cluster_continues_with_the_state_and_the_hash_chain_of_the_old_one() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for with_snapshot in [true, false] {
-        let restored = bench.restore(&bench.backup(bench.old.chain(), with_snapshot)).unwrap();
-        assert_eq!((restored.meta.position, restored.genesis.cluster), (bench.old.applied(), ClusterId(2)));
-        let mut snapshot = bench.store.snapshots().open(NEW_PEER, restored.meta.position).unwrap();
+        let restored = fixture.restore(&fixture.backup(fixture.old.chain(), with_snapshot)).unwrap();
+        assert_eq!((restored.meta.position, restored.genesis.cluster), (fixture.old.applied(), ClusterId(2)));
+        let mut snapshot = fixture.store.snapshots().open(NEW_PEER, restored.meta.position).unwrap();
         let SnapshotHeader { cluster, meta, backend, chain, host } = snapshot.header().clone();
-        assert_eq!((cluster, &meta, chain), (ClusterId(2), &restored.meta, bench.old.chain()));
-        assert_eq!(host, bench.old.encode_host_part(), "sessions, access list and settings");
+        assert_eq!((cluster, &meta, chain), (ClusterId(2), &restored.meta, fixture.old.chain()));
+        assert_eq!(host, fixture.old.encode_host_part(), "sessions, access list and settings");
         let head = SnapshotHead { meta, cluster, backend, chain, host: HostPart::decode(&host).unwrap() };
-        let factory = bench.backends.prepare(&restored.genesis, &restored.component).unwrap();
+        let factory = fixture.backends.prepare(&restored.genesis, &restored.component).unwrap();
         let mut new = Machine::restore(head, &factory, &mut || snapshot.next().map_err(|e| e.to_string())).unwrap();
-        assert_eq!(new.query(b"null").unwrap(), bench.old.query(b"null").unwrap());
-        bench.store.snapshots().remove(NEW_PEER).unwrap();
+        assert_eq!(new.query(b"null").unwrap(), fixture.old.query(b"null").unwrap());
+        fixture.store.snapshots().remove(NEW_PEER).unwrap();
     }
 }
 
 #[test]
-fn a_state_that_differs_and_a_backup_that_was_cut_leave_nothing() {
-    let bench = Bench::new();
-    let wrong = bench.restore(&bench.backup(HashChain(1), true)).err().expect("another chain");
+fn a_diverged_state_or_a_truncated_backup_leaves_no_snapshot() {
+    let fixture = Fixture::new();
+    let wrong = fixture.restore(&fixture.backup(HashChain(1), true)).err().expect("another chain");
     assert!(matches!(wrong, RestorationError::Diverged(Index(6))), "{wrong}");
-    let backup = bench.backup(bench.old.chain(), true);
+    let backup = fixture.backup(fixture.old.chain(), true);
     for length in [0, 100, backup.len() / 2, backup.len() - 1] {
-        let cut = bench.restore(&backup[..length]).err().expect("a part is missing");
+        let cut = fixture.restore(&backup[..length]).err().expect("a part is missing");
         assert!(matches!(cut, RestorationError::Backup(BackupError::CutShort)), "{length}: {cut}");
     }
     let altered = [&backup[..backup.len() - 5], b"12345"].concat();
-    assert!(matches!(bench.restore(&altered), Err(RestorationError::Backup(BackupError::Damaged(_)))));
-    assert!(bench.store.snapshots().open(NEW_PEER, bench.old.applied()).is_err());
+    assert!(matches!(fixture.restore(&altered), Err(RestorationError::Backup(BackupError::Damaged(_)))));
+    assert!(fixture.store.snapshots().open(NEW_PEER, fixture.old.applied()).is_err());
 }

@@ -28,7 +28,7 @@ const SEND_INTERVAL_MS: u64 = 5_000;
 const FORGET_AFTER_MS: u64 = 30_000;
 
 /// How long an unconfirmed clock must stay ahead before it is trusted.
-const BELIEVE_AFTER_MS: u64 = 300_000;
+const ACCEPT_JUMP_AFTER_MS: u64 = 300_000;
 
 /// The start of 2025. An earlier time means that the host's clock has not been set yet.
 const EARLIEST_MS: u64 = 1_735_689_600_000;
@@ -169,7 +169,7 @@ impl Clock {
         }
         self.doubted.take_if(|doubted| differ(doubted.offset, earliest));
         let doubted = self.doubted.get_or_insert(Reading { offset: earliest, at_ms: monotonic_ms });
-        (!is_ahead(earliest, known) || monotonic_ms - doubted.at_ms >= BELIEVE_AFTER_MS).then_some(earliest)
+        (!is_ahead(earliest, known) || monotonic_ms - doubted.at_ms >= ACCEPT_JUMP_AFTER_MS).then_some(earliest)
     }
 
     /// Returns the median offset, if there are more than two clocks including the local one, and most agree with it.
@@ -216,8 +216,8 @@ impl Clock {
         let before = std::mem::replace(&mut self.wrong, wrong.collect());
         let new = self.wrong.iter().filter(|(node, _)| !before.contains_key(*node));
         let new = new.map(|(node, ahead)| (node.clone(), Some(*ahead)));
-        let set_right = before.keys().filter(|node| !self.wrong.contains_key(*node)).map(|node| (node.clone(), None));
-        new.chain(set_right).collect()
+        let corrected = before.keys().filter(|node| !self.wrong.contains_key(*node)).map(|node| (node.clone(), None));
+        new.chain(corrected).collect()
     }
 
     /// Returns how far the local clock is ahead of the majority, in milliseconds, or `None` if there is no majority.
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_node_believes_a_jump_ahead_only_after_some_minutes() {
+    fn a_single_node_accepts_a_forward_jump_only_after_five_minutes() {
         let mut clock = clock();
         assert_eq!(time(&mut clock, 1_000, MAX_DIFFERENCE_MS), 1_000 + MAX_DIFFERENCE_MS, "a small correction");
         for second in 2..60 {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_whose_clock_was_not_set_believes_the_first_plausible_time() {
+    fn a_host_whose_clock_was_not_set_accepts_the_first_plausible_time() {
         let mut clock = Clock::new(node(1), Now { wall_ms: 5_000, monotonic_ms: 0 }, None);
         assert_eq!(clock.correct(Now { wall_ms: 6_000, monotonic_ms: 1_000 }).wall_ms, 6_000);
         assert_eq!(clock.correct(Now { wall_ms: START_MS, monotonic_ms: 2_000 }).wall_ms, START_MS);
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_of_one_uses_the_own_clock_unless_a_majority_contradicts_it() {
+    fn a_single_node_cluster_uses_the_local_clock_unless_a_majority_contradicts_it() {
         for others_ahead_ms in [0, MONTH_MS] {
             let own = |monotonic_ms| Now { wall_ms: START_MS + MONTH_MS + monotonic_ms, monotonic_ms };
             let mut clocks = Clocks::new(&node(1), own(0), Some(START_MS));
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_away_believes_one_clock_that_agrees_at_once_and_the_earliest_later() {
+    fn after_downtime_an_agreeing_clock_is_trusted_immediately_and_the_earliest_one_later() {
         let back =
             |ahead_ms| Clock::new(node(1), Now { wall_ms: START_MS + ahead_ms, monotonic_ms: 0 }, Some(START_MS));
         let hour_ms = 60 * MINUTE_MS;
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_believed_alone_is_given_up_when_another_is_heard() {
+    fn an_unconfirmed_clock_is_abandoned_when_another_node_disagrees() {
         let mut clock = Clock::new(node(1), Now { wall_ms: START_MS + MONTH_MS, monotonic_ms: 0 }, Some(START_MS));
         assert_eq!(times(&mut clock, [0, 4, 5], MONTH_MS, &[]), [0, 4, 5 + MONTH_MS / MINUTE_MS]);
         assert_eq!(times(&mut clock, [6, 7, 60], MONTH_MS, &[0]), [6, 7, 60]);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_jumps_again_is_doubted_anew() {
+    fn a_second_jump_restarts_the_waiting_period() {
         let mut clock = clock();
         assert_eq!(times(&mut clock, [0, 1, 4], 60 * MINUTE_MS, &[]), [0, 1, 4]);
         assert_eq!(times(&mut clock, [5, 9, 10], MONTH_MS, &[]), [5, 9, 10 + MONTH_MS / MINUTE_MS]);

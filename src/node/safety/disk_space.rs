@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_word_of_a_node_counts() {
+    fn the_latest_report_of_a_node_wins() {
         let mut disks = full([1]);
         disks.set(&node(2), true);
         disks.set(&node(1), false);

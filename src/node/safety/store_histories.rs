@@ -36,7 +36,7 @@ use crate::transport::{CloseCode, Connection, PeerReceiver};
 use crate::types::{Incarnation, NodeAddr};
 
 /// How long a process has to respond to a probe before another may take its place.
-const SIGN_OF_LIFE_TIMEOUT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of nodes with a warning.
 const MAX_WARNINGS: usize = 64;
@@ -185,7 +185,7 @@ impl StoreHistories {
                 Ok(found)
             }
             HistoryCheck::Superseded if self.has_reconnected(process) => Err(Declined::Gone),
-            HistoryCheck::Superseded if !connection.answers(SIGN_OF_LIFE_TIMEOUT).await => Err(Declined::Gone),
+            HistoryCheck::Superseded if !connection.answers(PROBE_TIMEOUT).await => Err(Declined::Gone),
             HistoryCheck::Superseded => {
                 // Two processes have used the store since this opening, so neither is accepted.
                 self.persist(process, RollbackDetector::refuse).await?;
@@ -210,7 +210,7 @@ impl StoreHistories {
             if other.history == process.history || other.has_socket_of(process) {
                 continue;
             }
-            if other.connection.answers(SIGN_OF_LIFE_TIMEOUT).await {
+            if other.connection.answers(PROBE_TIMEOUT).await {
                 let connected = other.connected_at.elapsed();
                 return Some(Declined::Copy { original: other.connection.remote(), connected });
             }
@@ -302,10 +302,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_listens_to_itself_and_to_no_other_process_of_its_name() {
+    async fn a_node_admits_itself_but_no_other_process_with_its_address() {
         let (node, endpoint) = endpoint(&CertificateAuthority::create("test CA", 1).unwrap());
-        let [folder, other_folder] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let (own, other) = (histories(&node, folder.path()), histories(&node, other_folder.path()));
+        let [dir, other_dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, other) = (histories(&node, dir.path()), histories(&node, other_dir.path()));
         for (greeting, is_own) in [(own.greeting(), true), (other.greeting(), false), (own.greeting(), true)] {
             let (_link, receiver) = connect(&endpoint, (&node, &endpoint), greeting).await;
             match own.admit(&receiver).await {
@@ -317,11 +317,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_may_connect_anew_with_a_later_history_before_its_old_connection_has_ended() {
+    async fn a_node_may_reconnect_with_a_later_history_before_its_old_connection_has_ended() {
         let ca = CertificateAuthority::create("test CA", 1).unwrap();
         let ((node, endpoint), (other_node, other_endpoint)) = (endpoint(&ca), endpoint(&ca));
-        let [folder, other_folder] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let (own, other) = (histories(&node, folder.path()), histories(&other_node, other_folder.path()));
+        let [dir, other_dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, other) = (histories(&node, dir.path()), histories(&other_node, other_dir.path()));
         let (first, mut alive) = (other.greeting(), Vec::new());
         for _ in 0..2 {
             let (link, receiver) = connect(&other_endpoint, (&node, &endpoint), other.greeting()).await;

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_warning_names_the_port_and_goes_once_it_answers_or_nobody_tries() {
+    fn a_warning_names_the_port_and_clears_when_it_responds_or_attempts_stop() {
         let (ports, start) = (BlockedPorts::default(), Instant::now());
         let [node, port] = ["h:7400", "h:41234"].map(|address| address.parse().unwrap());
         ports.record(&node, &port, true, start);

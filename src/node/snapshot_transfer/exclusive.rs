@@ -98,7 +98,7 @@ mod tests {
     const PEER: Incarnation = Incarnation(1);
 
     #[tokio::test]
-    async fn a_later_offer_replaces_an_earlier_one_but_not_of_a_later_leader() {
+    async fn a_later_offer_replaces_an_earlier_one_unless_its_term_is_lower() {
         let locks = ReceiveLocks::default();
         let mut first = locks.take(PEER, Term(2)).await.unwrap();
         let other = locks.take(Incarnation(2), Term(1)).await.unwrap();

@@ -61,7 +61,7 @@ pub(in crate::node) async fn run(
     config.listen = Listen::Socket(bind(config.listen)?);
     config.snapshot_listener = Listen::Socket(bind(config.snapshot_listener)?);
     let http = http::start(&config)?;
-    let (store, peers) = open_store_when_space(&config, &events).await?;
+    let (store, peers) = open_store_with_retry(&config, &events).await?;
     let (node, credentials) = (config.node.clone(), config.credentials.clone());
     let watching_disk = disk_space::watch(store.clone(), config.tuning.min_free_bytes, events.clone());
     let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, events)?;
@@ -207,7 +207,7 @@ pub(in crate::node) fn open_wasm(config: &Config, cache: &Path) -> Result<Wasm, 
 }
 
 /// Opens the store. Retries while the disk is full, since there might be no supervisor to restart the node.
-async fn open_store_when_space(
+async fn open_store_with_retry(
     config: &Config,
     events: &mpsc::Sender<Event>,
 ) -> Result<(Store, Vec<RestoredPeer>), NodeError> {

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_that_belongs_to_the_leader_is_neither_answered_nor_failed() {
+    fn a_redirected_request_counts_as_neither_answered_nor_failed() {
         let latencies = Latencies::new(Arc::default(), Arc::default());
         latencies.ended(Counted::Write, 10, Ok(()));
         for error in [RequestError::NotLeader { leader: None }, RequestError::NoLeader] {

@@ -118,8 +118,8 @@ impl LoadSample {
 }
 
 /// Appends an item, and drops the oldest if the queue is full.
-fn push<T>(kept: &mut VecDeque<T>, item: T, most: usize) {
-    if kept.len() >= most {
+fn push<T>(kept: &mut VecDeque<T>, item: T, capacity: usize) {
+    if kept.len() >= capacity {
         kept.pop_front();
     }
     kept.push_back(item);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_latest_events_are_kept_and_long_texts_are_cut() {
+    fn only_the_latest_events_are_kept_and_long_ones_are_truncated() {
         let recent = Recent::default();
         (0..=MAX_EVENTS).for_each(|number| recent.add(Severity::Info, Some("kv"), number.to_string()));
         let events = recent.events();

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn startup_is_over_once_every_machine_is_made() {
+    fn startup_is_complete_once_every_machine_has_started() {
         let now = Instant::now();
         let mut progress = StartupProgress::new([1, 2].map(Incarnation), now);
         progress.done(Incarnation(1), now);

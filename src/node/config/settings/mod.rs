@@ -198,8 +198,9 @@ impl Settings {
         let text = text_file::decode(&bytes).map_err(|reason| invalid(reason.to_owned()))?;
         let known = Self::keys();
         let parse_error = |error: toml::de::Error| {
-            let right_form = error.span().and_then(|span| right_form(&text, span.start, &known)).unwrap_or_default();
-            invalid(format!("{}{right_form}", error.to_string().trim_end()))
+            let correction =
+                error.span().and_then(|span| suggest_correction(&text, span.start, &known)).unwrap_or_default();
+            invalid(format!("{}{correction}", error.to_string().trim_end()))
         };
         let table: toml::Table = toml::from_str(&text).map_err(parse_error)?;
         if let Some(key) = table.keys().find(|key| !known.contains(key)) {
@@ -209,7 +210,7 @@ impl Settings {
         // Parse the text again instead of converting the table, so that errors have line numbers.
         let mut settings: Self =
             toml::from_str(&text).map_err(|error| invalid(error.to_string().trim_end().to_owned()))?;
-        let folder = path.parent().unwrap_or(Path::new(""));
+        let dir = path.parent().unwrap_or(Path::new(""));
         let paths = [
             ("log_dir", &mut settings.log_dir),
             ("snapshot_dir", &mut settings.snapshot_dir),
@@ -221,12 +222,12 @@ impl Settings {
         ];
         for (key, path) in paths {
             if let Some(path) = path {
-                *path = crate::node::config::written::path_in(folder, path)
+                *path = crate::node::config::written::path_in(dir, path)
                     .map_err(|reason| invalid(format!("{key}: {reason}")))?;
             }
         }
         if let Some(issuers) = &mut settings.http_issuers {
-            issuers.resolve_paths(folder).map_err(|reason| invalid(format!("http_issuers: {reason}")))?;
+            issuers.resolve_paths(dir).map_err(|reason| invalid(format!("http_issuers: {reason}")))?;
         }
         Ok(settings)
     }
@@ -359,7 +360,7 @@ impl Settings {
 }
 
 /// Suggests a correction for the invalid TOML line at `position`. Usually its value has no quotes, or the wrong kind.
-fn right_form(text: &str, position: usize, known: &[String]) -> Option<String> {
+fn suggest_correction(text: &str, position: usize, known: &[String]) -> Option<String> {
     let begin = text.get(..position)?.rfind('\n').map_or(0, |line_feed| line_feed + 1);
     let line = text[begin..].lines().next().filter(|line| toml::from_str::<toml::Table>(line).is_err())?;
     let (key, value) = line.split_once(['=', ':'])?;
@@ -407,17 +408,17 @@ mod tests {
     use super::*;
 
     fn load(text: &str) -> Result<Settings, ConfigError> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("zraft.toml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("zraft.toml");
         std::fs::write(&path, text).unwrap();
         Settings::load(&path).map(|mut settings| {
-            settings.log_dir = settings.log_dir.map(|dir| dir.strip_prefix(folder.path()).unwrap().to_owned());
+            settings.log_dir = settings.log_dir.map(|log_dir| log_dir.strip_prefix(dir.path()).unwrap().to_owned());
             settings
         })
     }
 
     #[test]
-    fn flags_come_before_the_file_and_paths_are_relative_to_it() {
+    fn flags_override_the_file_and_paths_are_relative_to_it() {
         let text = "node = \"h:7400\"\nlog_dir = \"data\"\nelection_timeout_ms = 100\nsnapshot_backup = true\n\
                     snapshot_backup_count = 2\nisolation = \"shared\"";
         let file = load(text).unwrap();
@@ -440,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_taken_as_people_write_them() {
+    fn values_may_have_units_quotes_and_spaces() {
         let settings = load(
             "node = ' h:7400 '\nelection_timeout_ms = \"500ms\"\ncache_bytes = \"64MiB\"\nguest_threads = \"4\"\n\
              quiesce = \"no\"\nisolation = \"Shared\"\ncrl = \"\"\nlisten = \"\"\nlog_dir = \" data\"",
@@ -459,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_line_key_and_right_form() {
+    fn errors_name_the_line_the_key_and_the_correct_form() {
         for (line, right) in [
             ("election_timeout_ms = 500ms", "election_timeout_ms = \"500ms\""),
             ("cache_bytes = 64MiB # much", "cache_bytes = \"64MiB\""),

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::node::http::caller::Caller;
 use crate::node::http::console::collector::Collector;
-use crate::node::http::console::remote::{self, AskError};
+use crate::node::http::console::remote::{self, RemoteError};
 use crate::node::http::problem::{self, Problem};
 use crate::node::http::state::HttpState;
 use crate::protocol::{Reply, Request, RequestError};
@@ -58,7 +58,7 @@ pub(super) async fn transfer(
     let timeout_ms = u64::try_from(TRANSFER_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
     let request = Request::Transfer { peer: leader.name().to_owned(), to: Some(to), timeout_ms };
     tracing::info!(%admin, %leader, "an administrator transfers leadership on the console");
-    match ask(&http, &caller, &leader, request, TRANSFER_TIMEOUT).await? {
+    match execute_on_leader(&http, &caller, &leader, request, TRANSFER_TIMEOUT).await? {
         Reply::Transferred { leader } => Ok(problem::json(&json!({ "leader": leader.to_string() }))),
         _ => Err(mismatched()),
     }
@@ -79,7 +79,7 @@ pub(super) async fn delete(
     }
     let request = Request::Delete { peer: leader.name().to_owned(), is_forced: false };
     tracing::info!(%admin, %leader, cluster, "an administrator deletes a cluster on the console");
-    match ask(&http, &caller, &leader, request, DELETE_TIMEOUT).await? {
+    match execute_on_leader(&http, &caller, &leader, request, DELETE_TIMEOUT).await? {
         Reply::Deleted => Ok(problem::json(&json!({ "deleted": cluster }))),
         _ => Err(mismatched()),
     }
@@ -113,7 +113,7 @@ async fn leader_of(http: &HttpState, collector: &Collector, cluster: &str) -> Re
 }
 
 /// Executes a request on the leader's node.
-async fn ask(
+async fn execute_on_leader(
     http: &HttpState,
     caller: &Caller,
     leader: &PeerId,
@@ -123,16 +123,16 @@ async fn ask(
     if leader.node() == http.node() {
         return http.request(caller, request).await;
     }
-    let asked = remote::order(http.endpoint()?, leader.node(), &request, within + MARGIN).await;
-    asked.map_err(|error| match error {
-        AskError::Refused(RequestError::PermissionDenied { .. }) => Problem::new(
+    let result = remote::execute(http.endpoint()?, leader.node(), &request, within + MARGIN).await;
+    result.map_err(|error| match error {
+        RemoteError::Refused(RequestError::PermissionDenied { .. }) => Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             format!(
                 "{} runs an earlier version and takes this only from you: use its own console, or `zraft`",
                 leader.node()
             ),
         ),
-        AskError::Refused(error) => error.into(),
+        RemoteError::Refused(error) => error.into(),
         error => {
             Problem::new(StatusCode::GATEWAY_TIMEOUT, format!("{}: {error}; look what has become of it", leader.node()))
         }
@@ -140,7 +140,7 @@ async fn ask(
 }
 
 fn mismatched() -> Problem {
-    Problem::new(StatusCode::BAD_GATEWAY, AskError::Mismatched.to_string())
+    Problem::new(StatusCode::BAD_GATEWAY, RemoteError::Mismatched.to_string())
 }
 
 #[cfg(test)]
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_json_is_taken() {
+    fn only_json_is_accepted() {
         let body = Bytes::from_static(br#"{"cluster":"c","name":"kv"}"#);
         let parsed = |content_type: &str| {
             let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, content_type.parse().unwrap())]);

@@ -11,8 +11,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::node::http::console::overview::{NodeSeen, Overview};
-use crate::node::http::console::remote::{self, AskError, FullReport, NodeAnswer};
+use crate::node::http::console::overview::{NodeInfo, Overview};
+use crate::node::http::console::remote::{self, FullReport, NodeAnswer, RemoteError};
 use crate::node::http::problem::Problem;
 use crate::node::http::state::HttpState;
 use crate::node::timing::wall_clock_ms;
@@ -24,7 +24,7 @@ use crate::types::NodeAddr;
 pub(super) const MAX_AGE: Duration = Duration::from_millis(900);
 
 /// How long a page waits for nodes that are not known to be silent.
-const PATIENCE: Duration = Duration::from_millis(700);
+const POLL_WAIT: Duration = Duration::from_millis(700);
 
 /// A node that does not respond within this time is shown as silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,12 +39,12 @@ const MAX_OTHER_NODES: usize = 127;
 const MAX_WAITING_PAGES: usize = 64;
 
 /// A page's request: the maximum age of the overview, and the reply channel.
-type Page = (Duration, oneshot::Sender<Result<Arc<Overview>, Problem>>);
+type PageRequest = (Duration, oneshot::Sender<Result<Arc<Overview>, Problem>>);
 
 /// A handle to the task that polls the nodes. The first request starts the task.
 #[derive(Clone, Default)]
 pub(super) struct Collector {
-    pages: Arc<OnceLock<mpsc::Sender<Page>>>,
+    pages: Arc<OnceLock<mpsc::Sender<PageRequest>>>,
 }
 
 impl Collector {
@@ -63,19 +63,19 @@ impl Collector {
 }
 
 /// Another node's response, with the connection that it arrived on.
-type Answered = (NodeAddr, Result<(Connection, NodeAnswer), AskError>);
+type PollResult = (NodeAddr, Result<(Connection, NodeAnswer), RemoteError>);
 
 struct Nodes {
     http: HttpState,
     others: BTreeMap<NodeAddr, OtherNode>,
-    asking: JoinSet<Answered>,
+    polls: JoinSet<PollResult>,
     latest: Option<(Instant, Arc<Overview>)>,
 }
 
 #[derive(Default)]
 struct OtherNode {
     connection: Option<Connection>,
-    is_being_asked: bool,
+    is_being_polled: bool,
     /// The last response and its arrival time, in milliseconds since the Unix epoch.
     answer: Option<(u64, NodeAnswer)>,
     /// The error from the last poll, if it failed.
@@ -84,10 +84,10 @@ struct OtherNode {
 
 impl Nodes {
     fn new(http: HttpState) -> Self {
-        Self { http, others: BTreeMap::new(), asking: JoinSet::new(), latest: None }
+        Self { http, others: BTreeMap::new(), polls: JoinSet::new(), latest: None }
     }
 
-    async fn serve(mut self, mut waiting: mpsc::Receiver<Page>) {
+    async fn serve(mut self, mut waiting: mpsc::Receiver<PageRequest>) {
         loop {
             let page = match timeout(IDLE_TIMEOUT, waiting.recv()).await {
                 Ok(page) => page,
@@ -111,11 +111,11 @@ impl Nodes {
         let (status, report) = tokio::join!(self.http.status(), self.http.report());
         let (status, report) = (status?, report?);
         let endpoint = self.http.endpoint()?.clone();
-        self.ask_others(&endpoint, &status.peers).await;
+        self.poll_others(&endpoint, &status.peers).await;
 
         let (load, events) = (self.http.recent_load(), self.http.recent_events());
         let now_ms = wall_clock_ms();
-        let own = NodeSeen {
+        let own = NodeInfo {
             node: self.http.node(),
             answered_ms: Some(now_ms),
             silence: None,
@@ -124,8 +124,8 @@ impl Nodes {
             load: &load,
             events: &events,
         };
-        let nothing = FullReport::default();
-        let others = self.others.iter().map(|(node, seen)| seen.describe(node, &nothing));
+        let empty = FullReport::default();
+        let others = self.others.iter().map(|(node, seen)| seen.describe(node, &empty));
         let seen: Vec<_> = std::iter::once(own).chain(others).collect();
         let before = self.latest.as_ref().map(|(_, overview)| &**overview);
         let overview = Arc::new(Overview::new(before, now_ms, &seen));
@@ -134,30 +134,30 @@ impl Nodes {
     }
 
     /// Polls the nodes that share clusters with this one, directly or transitively.
-    async fn ask_others(&mut self, endpoint: &Endpoint, own_peers: &[PeerStatus]) {
-        let deadline = Instant::now() + PATIENCE;
-        let mut asked = BTreeSet::new();
+    async fn poll_others(&mut self, endpoint: &Endpoint, own_peers: &[PeerStatus]) {
+        let deadline = Instant::now() + POLL_WAIT;
+        let mut started = BTreeSet::new();
         // Earlier calls did not wait for silent nodes, so their responses might have arrived since.
-        while let Some(answered) = self.asking.try_join_next() {
-            if let Ok(answered) = answered {
-                self.keep(answered);
+        while let Some(polled) = self.polls.try_join_next() {
+            if let Ok(polled) = polled {
+                self.record(polled);
             }
         }
         loop {
             self.find_others(own_peers);
             for (node, seen) in &mut self.others {
-                if !seen.is_being_asked && asked.insert(node.clone()) {
-                    seen.is_being_asked = true;
-                    self.asking.spawn(ask(endpoint.clone(), node.clone(), seen.connection.take()));
+                if !seen.is_being_polled && started.insert(node.clone()) {
+                    seen.is_being_polled = true;
+                    self.polls.spawn(poll(endpoint.clone(), node.clone(), seen.connection.take()));
                 }
             }
-            if !self.others.values().any(|node| node.is_being_asked && node.silence.is_none()) {
+            if !self.others.values().any(|node| node.is_being_polled && node.silence.is_none()) {
                 return;
             }
-            match timeout_at(deadline, self.asking.join_next()).await {
-                Ok(Some(Ok(answered))) => self.keep(answered),
+            match timeout_at(deadline, self.polls.join_next()).await {
+                Ok(Some(Ok(polled))) => self.record(polled),
                 // A task panicked. It is not known which one, so allow all nodes to be polled again.
-                Ok(Some(Err(_))) => self.others.values_mut().for_each(|node| node.is_being_asked = false),
+                Ok(Some(Err(_))) => self.others.values_mut().for_each(|node| node.is_being_polled = false),
                 Ok(None) | Err(_) => return,
             }
         }
@@ -183,9 +183,9 @@ impl Nodes {
         }
     }
 
-    fn keep(&mut self, (node, answer): Answered) {
+    fn record(&mut self, (node, answer): PollResult) {
         let Some(seen) = self.others.get_mut(&node) else { return };
-        seen.is_being_asked = false;
+        seen.is_being_polled = false;
         match answer {
             Ok((connection, answer)) => {
                 seen.connection = Some(connection);
@@ -198,25 +198,25 @@ impl Nodes {
 }
 
 impl OtherNode {
-    fn describe<'a>(&'a self, node: &'a NodeAddr, nothing: &'a FullReport) -> NodeSeen<'a> {
+    fn describe<'a>(&'a self, node: &'a NodeAddr, empty: &'a FullReport) -> NodeInfo<'a> {
         let (answered_ms, status, full) = match &self.answer {
             Some((at_ms, answer)) => (Some(*at_ms), Some(&answer.status), &answer.report),
-            None => (None, None, nothing),
+            None => (None, None, empty),
         };
         let FullReport { report, load, events } = full;
-        NodeSeen { node, answered_ms, silence: self.silence.as_deref(), status, report, load, events }
+        NodeInfo { node, answered_ms, silence: self.silence.as_deref(), status, report, load, events }
     }
 }
 
-async fn ask(endpoint: Endpoint, node: NodeAddr, connection: Option<Connection>) -> Answered {
-    let asking = async {
+async fn poll(endpoint: Endpoint, node: NodeAddr, connection: Option<Connection>) -> PollResult {
+    let request = async {
         let connection = match connection {
             Some(connection) => connection,
             None => remote::connect(&endpoint, &node).await?,
         };
-        let answer = remote::how_is(&connection).await?;
+        let answer = remote::fetch_status(&connection).await?;
         Ok((connection, answer))
     };
-    let answer = timeout(ANSWER_TIMEOUT, asking).await.unwrap_or(Err(AskError::Timeout(ANSWER_TIMEOUT)));
+    let answer = timeout(ANSWER_TIMEOUT, request).await.unwrap_or(Err(RemoteError::Timeout(ANSWER_TIMEOUT)));
     (node, answer)
 }

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_counts_only_at_times_of_which_it_has_samples() {
+    fn a_node_only_counts_at_times_for_which_it_has_samples() {
         let own = [sample(100_000, 1.0, None), sample(200_000, 1.0, None)];
         let since_stopped = [sample(100_000, 5.0, None)];
         assert_eq!(Load::of_all(&[&own, &since_stopped, &[]]).writes, [6.0, 1.0]);

@@ -123,8 +123,8 @@ mod tests {
 
     #[test]
     fn the_binary_has_every_file_of_the_page() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/http/console/page");
-        let names = folder.read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/http/console/page");
+        let names = dir.read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let served: BTreeSet<_> = FILES.iter().map(|(name, ..)| (*name).to_owned()).collect();
         assert_eq!(names.filter(|name| name != "index.html").collect::<BTreeSet<_>>(), served);
     }

@@ -20,7 +20,7 @@ const MAX_EVENTS: usize = 500;
 const SAME_EVENT_MS: u64 = 10_000;
 
 /// The latest information about one node.
-pub(super) struct NodeSeen<'a> {
+pub(super) struct NodeInfo<'a> {
     pub(super) node: &'a NodeAddr,
     /// When its last response arrived, in milliseconds since the Unix epoch.
     pub(super) answered_ms: Option<u64>,
@@ -96,7 +96,7 @@ pub(super) struct Changes<'a> {
 
 impl Overview {
     /// Combines the nodes' reports. The first node is the one that serves the page.
-    pub(super) fn new(before: Option<&Self>, now_ms: u64, nodes: &[NodeSeen<'_>]) -> Self {
+    pub(super) fn new(before: Option<&Self>, now_ms: u64, nodes: &[NodeInfo<'_>]) -> Self {
         let version = before.map_or(now_ms, |before| now_ms.max(before.version + 1));
         let clusters: BTreeMap<_, _> = clusters(nodes)
             .into_iter()
@@ -124,8 +124,8 @@ impl Overview {
     /// Returns the changes since a version, or everything if no delta can be computed from that version.
     pub(super) fn since(&self, version: u64) -> Changes<'_> {
         let is_whole = version < self.whole_since || version > self.version;
-        let is_news = |since: u64| is_whole || since > version;
-        let changed = self.clusters.values().filter(|cluster| is_news(cluster.since));
+        let is_changed = |since: u64| is_whole || since > version;
+        let changed = self.clusters.values().filter(|cluster| is_changed(cluster.since));
         Changes {
             version: self.version,
             is_whole,
@@ -134,7 +134,7 @@ impl Overview {
             nodes: &self.nodes,
             load: &self.load,
             clusters: changed.map(|cluster| &cluster.value).collect(),
-            events: is_news(self.events.since).then_some(&self.events.value),
+            events: is_changed(self.events.since).then_some(&self.events.value),
         }
     }
 
@@ -152,7 +152,7 @@ impl<T: PartialEq> Versioned<T> {
     }
 }
 
-fn clusters(nodes: &[NodeSeen<'_>]) -> BTreeMap<ClusterId, ClusterView> {
+fn clusters(nodes: &[NodeInfo<'_>]) -> BTreeMap<ClusterId, ClusterView> {
     let silent: BTreeSet<_> = nodes.iter().filter(|node| node.silence.is_some()).map(|node| node.node).collect();
     let mut reports: BTreeMap<ClusterId, Vec<PeerReport<'_>>> = BTreeMap::new();
     for node in nodes {
@@ -168,25 +168,25 @@ fn clusters(nodes: &[NodeSeen<'_>]) -> BTreeMap<ClusterId, ClusterView> {
 }
 
 /// Returns the latest events of all nodes, newest first. An event that several nodes recorded appears once.
-fn events(nodes: &[NodeSeen<'_>]) -> Vec<EventView> {
+fn events(nodes: &[NodeInfo<'_>]) -> Vec<EventView> {
     let mut found: Vec<_> = nodes.iter().flat_map(|node| node.events.iter().map(|event| (node.node, event))).collect();
     // The sort is stable, so a node's events with equal timestamps keep their order.
     found.reverse();
     found.sort_by_key(|(_, event)| std::cmp::Reverse(event.at_ms));
     let mut events: Vec<EventView> = Vec::new();
-    let mut places = BTreeMap::new();
+    let mut positions = BTreeMap::new();
     for (node, RecentEvent { at_ms, severity, cluster, text }) in found {
         let is_same = |at: &usize| {
             let EventView { at_ms: latest_ms, nodes, .. } = &events[*at];
             latest_ms - at_ms <= SAME_EVENT_MS && !nodes.contains(node)
         };
-        match places.get(&(cluster, text)).copied().filter(is_same) {
+        match positions.get(&(cluster, text)).copied().filter(is_same) {
             Some(at) => {
                 events[at].nodes.insert(node.clone());
             }
             None if events.len() == MAX_EVENTS => break,
             None => {
-                places.insert((cluster, text), events.len());
+                positions.insert((cluster, text), events.len());
                 events.push(EventView {
                     at_ms: *at_ms,
                     nodes: BTreeSet::from([node.clone()]),
@@ -201,8 +201,8 @@ fn events(nodes: &[NodeSeen<'_>]) -> Vec<EventView> {
 }
 
 impl NodeView {
-    fn new(seen: &NodeSeen<'_>) -> Self {
-        let NodeSeen { node, answered_ms, silence, status, report, load, .. } = seen;
+    fn new(seen: &NodeInfo<'_>) -> Self {
+        let NodeInfo { node, answered_ms, silence, status, report, load, .. } = seen;
         let mut problems = report.warnings.clone();
         let mut condition = if problems.is_empty() { Condition::Fine } else { Condition::Degraded };
         if let Some(status) = status {
@@ -253,9 +253,9 @@ mod tests {
         NodeStatus { node: node.parse().unwrap(), version, engine, is_disk_full: false, starting: 0, peers }
     }
 
-    fn seen<'a>(status: &'a NodeStatus, report: &'a NodeReport, events: &'a [RecentEvent]) -> NodeSeen<'a> {
+    fn seen<'a>(status: &'a NodeStatus, report: &'a NodeReport, events: &'a [RecentEvent]) -> NodeInfo<'a> {
         let node = &status.node;
-        NodeSeen { node, answered_ms: Some(5), silence: None, status: Some(status), report, load: &[], events }
+        NodeInfo { node, answered_ms: Some(5), silence: None, status: Some(status), report, load: &[], events }
     }
 
     fn names(changes: &Changes<'_>) -> Vec<String> {
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_nodes_note_is_one_event() {
+    fn an_event_that_several_nodes_record_appears_once() {
         let report = NodeReport::default();
         let nodes = ["h:1", "h:2"].map(|node| status(node, Vec::new()));
         let leads = |at_ms| RecentEvent {
@@ -307,10 +307,10 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_is_down_and_what_it_said_before_is_kept() {
+    fn a_silent_node_is_down_and_its_last_report_is_kept() {
         let report = NodeReport::default();
         let (one, two) = (status("h:1", Vec::new()), status("h:2", vec![peer(1, "a@h:2", RoleName::Leader)]));
-        let silent = NodeSeen { silence: Some("it did not answer"), ..seen(&two, &report, &[]) };
+        let silent = NodeInfo { silence: Some("it did not answer"), ..seen(&two, &report, &[]) };
         let overview = Overview::new(None, 1000, &[seen(&one, &report, &[]), silent]);
         let changes: Value = json!(overview.since(0));
         assert_eq!(changes["served_by"], "h:1");

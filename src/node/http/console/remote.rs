@@ -33,7 +33,7 @@ pub(super) struct FullReport {
 
 /// Why a request to another node failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AskError {
+pub(super) enum RemoteError {
     #[error(transparent)]
     Connect(#[from] crate::transport::ConnectError),
     #[error("the connection was lost: {0}")]
@@ -51,44 +51,44 @@ pub(super) enum AskError {
 }
 
 /// Opens a connection to another node.
-pub(super) async fn connect(endpoint: &Endpoint, node: &NodeAddr) -> Result<Connection, AskError> {
+pub(super) async fn connect(endpoint: &Endpoint, node: &NodeAddr) -> Result<Connection, RemoteError> {
     Ok(endpoint.connect_unless_silent(node, Protocol::Client, SILENCE_TIMEOUT).await?)
 }
 
 /// Fetches a node's status and report.
-pub(super) async fn how_is(connection: &Connection) -> Result<NodeAnswer, AskError> {
+pub(super) async fn fetch_status(connection: &Connection) -> Result<NodeAnswer, RemoteError> {
     let (status, report) = tokio::join!(request(connection, &Request::Status), request(connection, &Request::Report));
-    let Reply::Status(status) = status? else { return Err(AskError::Mismatched) };
+    let Reply::Status(status) = status? else { return Err(RemoteError::Mismatched) };
     let report = match report {
         Ok(Reply::Report(report)) => serde_json::from_str(&report)?,
         // The node runs a version without reports.
-        Err(AskError::Refused(RequestError::Invalid { .. })) => FullReport::default(),
-        Ok(_) => return Err(AskError::Mismatched),
+        Err(RemoteError::Refused(RequestError::Invalid { .. })) => FullReport::default(),
+        Ok(_) => return Err(RemoteError::Mismatched),
         Err(error) => return Err(error),
     };
     Ok(NodeAnswer { status, report })
 }
 
 /// Connects to another node and executes a request there.
-pub(super) async fn order(
+pub(super) async fn execute(
     endpoint: &Endpoint,
     node: &NodeAddr,
-    order: &Request,
+    command: &Request,
     within: Duration,
-) -> Result<Reply, AskError> {
-    let ordering = async { request(&connect(endpoint, node).await?, order).await };
-    timeout(within, ordering).await.unwrap_or(Err(AskError::Timeout(within)))
+) -> Result<Reply, RemoteError> {
+    let executing = async { request(&connect(endpoint, node).await?, command).await };
+    timeout(within, executing).await.unwrap_or(Err(RemoteError::Timeout(within)))
 }
 
 /// Sends a request on its own stream, and returns the reply.
-async fn request(connection: &Connection, request: &Request) -> Result<Reply, AskError> {
+async fn request(connection: &Connection, request: &Request) -> Result<Reply, RemoteError> {
     let (send, recv) = connection.open_bi().await.map_err(FrameError::from)?;
     let mut writer = FrameWriter::new(send, MAX_FRAME_BYTES);
     writer.write(&codec::encode(request)).await?;
     writer.finish();
     let answer = FrameReader::new(recv, MAX_FRAME_BYTES).next().await?.ok_or(FrameError::Finished)?;
     match codec::decode(&answer)? {
-        Reply::Failed(error) => Err(AskError::Refused(error)),
+        Reply::Failed(error) => Err(RemoteError::Refused(error)),
         reply => Ok(reply),
     }
 }

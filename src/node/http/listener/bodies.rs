@@ -95,19 +95,18 @@ mod tests {
     #[test]
     fn an_answer_keeps_its_connection_in_use_until_it_is_sent() {
         let connections = Connections::new(1);
-        let (connection, mut displaced) = connections.admit().unwrap();
+        let (connection, mut evicted) = connections.admit().unwrap();
         let answer = ResponseBody::new(Body::from("answer"), connection.request_begins());
         assert_eq!(answer.size_hint().exact(), Some(6));
         assert!(connections.admit().is_none());
         drop(answer);
-        assert!(connections.admit().is_some() && displaced.try_recv() == Ok(()));
+        assert!(connections.admit().is_some() && evicted.try_recv() == Ok(()));
     }
 
     #[test]
     fn a_request_that_waits_for_its_body_takes_no_room_from_calls() {
         let connections = Connections::new(2);
-        let [(uploading, mut displaced), (calling, _calling_displaced)] =
-            [(); 2].map(|()| connections.admit().unwrap());
+        let [(uploading, mut evicted), (calling, _calling_evicted)] = [(); 2].map(|()| connections.admit().unwrap());
         let _requests = [uploading.request_begins(), calling.request_begins()];
         let (client, mut parts) = mpsc::unbounded_channel::<Result<Bytes, Infallible>>();
         let parts = stream::poll_fn(move |context| parts.poll_recv(context));
@@ -118,6 +117,6 @@ mod tests {
         client.send(Ok(Bytes::from("["))).unwrap();
         assert!(has_part() && calling.check_room().is_err() && connections.admit().is_none());
         assert!(!has_part() && connections.admit().is_some());
-        assert_eq!(displaced.try_recv(), Ok(()));
+        assert_eq!(evicted.try_recv(), Ok(()));
     }
 }

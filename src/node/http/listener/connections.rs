@@ -47,21 +47,21 @@ struct Open {
     /// Requests to clusters are refused when more connections than this are in use.
     max_busy: usize,
     count: watch::Sender<usize>,
-    places: Mutex<Places>,
+    slots: Mutex<Slots>,
 }
 
 #[derive(Default)]
-struct Places {
+struct Slots {
     /// A counter that numbers the connections, and orders the times at which they become idle.
     last: u64,
-    by_number: BTreeMap<u64, PlaceState>,
+    by_number: BTreeMap<u64, SlotState>,
     /// The numbers of the idle connections, in the order in which they became idle.
     idle: BTreeMap<u64, u64>,
     /// Number of connections with a long-lived stream.
     streaming: usize,
 }
 
-struct PlaceState {
+struct SlotState {
     /// Number of unfinished requests, plus long-lived streams.
     requests: usize,
     /// Number of those requests that are waiting for more of their body.
@@ -72,50 +72,50 @@ struct PlaceState {
     /// read yet.
     grace_until: Option<Instant>,
     /// Signals the connection to close. `None` once it has been signalled.
-    displace: Option<oneshot::Sender<()>>,
+    evict: Option<oneshot::Sender<()>>,
 }
 
-impl Places {
+impl Slots {
     fn add(&mut self) -> (u64, oneshot::Receiver<()>) {
         self.last += 1;
-        let (number, (displace, displaced)) = (self.last, oneshot::channel());
+        let (number, (evict, evicted)) = (self.last, oneshot::channel());
         self.idle.insert(number, number);
         let grace_until = Some(Instant::now() + FIRST_REQUEST_GRACE);
-        let place = PlaceState { requests: 0, stalled: 0, idle: number, grace_until, displace: Some(displace) };
-        self.by_number.insert(number, place);
-        (number, displaced)
+        let slot = SlotState { requests: 0, stalled: 0, idle: number, grace_until, evict: Some(evict) };
+        self.by_number.insert(number, slot);
+        (number, evicted)
     }
 
     /// Whether the next connection to be evicted is still in its grace period.
     fn is_next_in_grace(&self) -> bool {
         let next = self.idle.first_key_value().and_then(|(_, number)| self.by_number.get(number));
-        next.and_then(|place| place.grace_until).is_some_and(|until| Instant::now() < until)
+        next.and_then(|slot| slot.grace_until).is_some_and(|until| Instant::now() < until)
     }
 
     /// Evicts the connection that has been idle longest. Returns `None` if all are in use.
-    fn displace(&mut self) -> Option<()> {
+    fn evict(&mut self) -> Option<()> {
         let (_, number) = self.idle.pop_first()?;
-        let displace = self.by_number.get_mut(&number)?.displace.take()?;
+        let evict = self.by_number.get_mut(&number)?.evict.take()?;
         // Sending only fails if the connection is already closing.
-        let _ = displace.send(());
+        let _ = evict.send(());
         Some(())
     }
 
     /// Updates a connection's request counts, which can make it idle or busy.
-    fn change(&mut self, number: u64, change: impl FnOnce(&mut PlaceState)) {
-        let Some(place) = self.by_number.get_mut(&number) else { return };
-        change(place);
-        self.idle.remove(&place.idle);
-        if place.requests <= place.stalled && place.displace.is_some() {
+    fn change(&mut self, number: u64, change: impl FnOnce(&mut SlotState)) {
+        let Some(slot) = self.by_number.get_mut(&number) else { return };
+        change(slot);
+        self.idle.remove(&slot.idle);
+        if slot.requests <= slot.stalled && slot.evict.is_some() {
             self.last += 1;
-            place.idle = self.last;
-            self.idle.insert(place.idle, number);
+            slot.idle = self.last;
+            self.idle.insert(slot.idle, number);
         }
     }
 
     fn remove(&mut self, number: u64) {
-        if let Some(place) = self.by_number.remove(&number) {
-            self.idle.remove(&place.idle);
+        if let Some(slot) = self.by_number.remove(&number) {
+            self.idle.remove(&slot.idle);
         }
     }
 }
@@ -123,7 +123,7 @@ impl Places {
 impl Connections {
     pub(in crate::node::http) fn new(max: usize) -> Self {
         let (max_streaming, max_busy) = (max - max.div_ceil(SHORT_REQUEST_SHARE), max - max.div_ceil(PROBE_SHARE));
-        Self(Arc::new(Open { max, max_streaming, max_busy, count: watch::Sender::new(0), places: Mutex::default() }))
+        Self(Arc::new(Open { max, max_streaming, max_busy, count: watch::Sender::new(0), slots: Mutex::default() }))
     }
 
     pub(in crate::node::http) fn max(&self) -> usize {
@@ -137,29 +137,29 @@ impl Connections {
     /// Waits while [`admit`](Self::admit) would evict a connection that is in its grace period. Otherwise a burst of
     /// connections, including those of probes, would evict each other before any got a response.
     pub(in crate::node::http) async fn after_grace(&self) {
-        while self.count() >= self.0.max && self.places().is_next_in_grace() {
+        while self.count() >= self.0.max && self.slots().is_next_in_grace() {
             sleep(GRACE_PAUSE).await;
         }
     }
 
     /// Admits a new connection, and returns it with its eviction signal. Returns `None` if all slots are in use.
     pub(in crate::node::http) fn admit(&self) -> Option<(Connection, oneshot::Receiver<()>)> {
-        let mut places = self.places();
+        let mut slots = self.slots();
         if self.count() >= self.0.max {
             // The evicted connection still counts until it has closed.
-            places.displace()?;
+            slots.evict()?;
         }
-        let (number, displaced) = places.add();
-        drop(places);
+        let (number, evicted) = slots.add();
+        drop(slots);
         self.0.count.send_modify(|count| *count += 1);
         let shared = Shared {
-            place: Place { connections: self.clone(), number },
+            slot: Slot { connections: self.clone(), number },
             has_new_request: AtomicBool::new(false),
             received_bytes: AtomicUsize::new(0),
             streams: watch::Sender::new(0),
             is_ending: watch::Sender::new(false),
         };
-        Some((Connection(Arc::new(shared)), displaced))
+        Some((Connection(Arc::new(shared)), evicted))
     }
 
     /// Waits until all connections have closed.
@@ -168,9 +168,9 @@ impl Connections {
         let _ = self.0.count.subscribe().wait_for(|count| *count == 0).await;
     }
 
-    fn places(&self) -> MutexGuard<'_, Places> {
+    fn slots(&self) -> MutexGuard<'_, Slots> {
         // Each change is complete before anything can panic.
-        self.0.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -179,7 +179,7 @@ impl Connections {
 pub(in crate::node) struct Connection(Arc<Shared>);
 
 struct Shared {
-    place: Place,
+    slot: Slot,
     has_new_request: AtomicBool,
     /// Wraps around.
     received_bytes: AtomicUsize,
@@ -189,20 +189,20 @@ struct Shared {
 }
 
 /// Counts a connection until this is dropped.
-struct Place {
+struct Slot {
     connections: Connections,
     number: u64,
 }
 
-impl Place {
-    fn change(&self, change: impl FnOnce(&mut PlaceState)) {
-        self.connections.places().change(self.number, change);
+impl Slot {
+    fn change(&self, change: impl FnOnce(&mut SlotState)) {
+        self.connections.slots().change(self.number, change);
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        self.connections.places().remove(self.number);
+        self.connections.slots().remove(self.number);
         self.connections.0.count.send_modify(|count| *count -= 1);
     }
 }
@@ -218,7 +218,7 @@ pub(in crate::node::http) struct OpenRequest(Connection);
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        self.0.0.place.change(|state| state.requests -= 1);
+        self.0.0.slot.change(|state| state.requests -= 1);
     }
 }
 
@@ -228,7 +228,7 @@ pub(in crate::node::http) struct StalledRequest(Connection);
 
 impl Drop for StalledRequest {
     fn drop(&mut self) {
-        self.0.0.place.change(|state| state.stalled -= 1);
+        self.0.0.slot.change(|state| state.stalled -= 1);
     }
 }
 
@@ -236,7 +236,7 @@ impl Connection {
     /// Records that a request is waiting for more of its body. Only the first wait gets a grace period; otherwise a
     /// client that sends one byte at a time could hold up all new connections.
     pub(in crate::node::http) fn request_stalls(&self, is_first_wait: bool) -> StalledRequest {
-        self.0.place.change(|state| {
+        self.0.slot.change(|state| {
             state.stalled += 1;
             if is_first_wait {
                 state.grace_until = Some(Instant::now() + FIRST_REQUEST_GRACE);
@@ -248,11 +248,11 @@ impl Connection {
     /// Records the start of a request.
     pub(in crate::node::http) fn request_begins(&self) -> OpenRequest {
         self.0.has_new_request.store(true, Ordering::Relaxed);
-        self.keep_place()
+        self.hold_slot()
     }
 
-    fn keep_place(&self) -> OpenRequest {
-        self.0.place.change(|state| {
+    fn hold_slot(&self) -> OpenRequest {
+        self.0.slot.change(|state| {
             state.requests += 1;
             state.grace_until = None;
         });
@@ -276,10 +276,10 @@ impl Connection {
 
     /// Checks that the current request can wait for a cluster without using a slot that is reserved for probes.
     pub(in crate::node::http) fn check_room(&self) -> Result<(), Problem> {
-        let Place { connections, number } = &self.0.place;
-        let places = connections.places();
-        let is_shared = places.by_number.get(number).is_some_and(|place| place.requests > 1);
-        if is_shared || places.by_number.len() - places.idle.len() <= connections.0.max_busy {
+        let Slot { connections, number } = &self.0.slot;
+        let slots = connections.slots();
+        let is_shared = slots.by_number.get(number).is_some_and(|slot| slot.requests > 1);
+        if is_shared || slots.by_number.len() - slots.idle.len() <= connections.0.max_busy {
             return Ok(());
         }
         Err(no_room())
@@ -287,8 +287,8 @@ impl Connection {
 
     /// Opens a long-lived stream, unless this connection has too many, or too many other connections have one.
     pub(in crate::node::http) fn open_stream(&self) -> Result<OpenStream, Problem> {
-        let Shared { place, streams, .. } = &*self.0;
-        let (mut places, max) = (place.connections.places(), place.connections.0.max_streaming);
+        let Shared { slot, streams, .. } = &*self.0;
+        let (mut slots, max) = (slot.connections.slots(), slot.connections.0.max_streaming);
         let count = *streams.borrow();
         if count >= MAX_STREAMS_OF_CONNECTION {
             let detail = format!(
@@ -297,17 +297,17 @@ impl Connection {
             return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).with_type(ProblemType::TooManyStreams));
         }
         let is_first = count == 0;
-        if is_first && places.streaming >= max {
+        if is_first && slots.streaming >= max {
             let detail = format!(
                 "this node has {max} connections with live queries or WebSockets, which is its limit; use another node, \
                  share a connection by HTTP/2 or a WebSocket, or raise the setting `http_max_connections`"
             );
             return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).with_type(ProblemType::TooManyStreams));
         }
-        places.streaming += usize::from(is_first);
+        slots.streaming += usize::from(is_first);
         streams.send_modify(|count| *count += 1);
-        drop(places);
-        Ok(OpenStream { connection: self.clone(), _request: self.keep_place() })
+        drop(slots);
+        Ok(OpenStream { connection: self.clone(), _request: self.hold_slot() })
     }
 
     /// Waits until all long-lived streams have ended.
@@ -340,10 +340,10 @@ impl OpenStream {
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
-        let Shared { place, streams, .. } = &*self.connection.0;
-        let mut places = place.connections.places();
+        let Shared { slot, streams, .. } = &*self.connection.0;
+        let mut slots = slot.connections.slots();
         streams.send_modify(|count| *count -= 1);
-        places.streaming -= usize::from(*streams.borrow() == 0);
+        slots.streaming -= usize::from(*streams.borrow() == 0);
     }
 }
 
@@ -352,35 +352,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_without_requests_make_room_for_new_ones_and_those_in_use_stay() {
+    fn new_connections_evict_idle_ones_but_not_those_in_use() {
         let connections = Connections::new(2);
-        let (first, mut first_displaced) = connections.admit().unwrap();
+        let (first, mut first_evicted) = connections.admit().unwrap();
         let of_first = first.request_begins();
-        let (second, mut second_displaced) = connections.admit().unwrap();
-        let (third, mut third_displaced) = connections.admit().unwrap();
-        assert!(first_displaced.try_recv().is_err() && third_displaced.try_recv().is_err());
-        assert_eq!(second_displaced.try_recv(), Ok(()));
+        let (second, mut second_evicted) = connections.admit().unwrap();
+        let (third, mut third_evicted) = connections.admit().unwrap();
+        assert!(first_evicted.try_recv().is_err() && third_evicted.try_recv().is_err());
+        assert_eq!(second_evicted.try_recv(), Ok(()));
         let of_third = third.request_begins();
         assert!(connections.admit().is_none(), "all are in use");
         drop((second, of_third, third));
         assert_eq!(connections.count(), 1);
-        let (fourth, mut fourth_displaced) = connections.admit().unwrap();
+        let (fourth, mut fourth_evicted) = connections.admit().unwrap();
         drop(of_first);
-        let (fifth, _fifth_displaced) = connections.admit().unwrap();
-        assert_eq!(fourth_displaced.try_recv(), Ok(()), "it has been idle for longer");
+        let (fifth, _fifth_evicted) = connections.admit().unwrap();
+        assert_eq!(fourth_evicted.try_recv(), Ok(()), "it has been idle for longer");
         let _stream = fifth.open_stream().unwrap();
         assert!(connections.admit().is_some());
-        assert_eq!(first_displaced.try_recv(), Ok(()), "it is idle again");
+        assert_eq!(first_evicted.try_recv(), Ok(()), "it is idle again");
         assert!(connections.admit().is_none(), "the others are ending or in use");
         drop((first, fourth));
     }
 
     #[test]
-    fn streams_leave_places_for_short_requests() {
+    fn streams_leave_slots_for_short_requests() {
         let connections = Connections::new(2);
-        let (first, _first_displaced) = connections.admit().unwrap();
+        let (first, _first_evicted) = connections.admit().unwrap();
         let streams = [first.open_stream().unwrap(), first.open_stream().unwrap()];
-        let (second, _second_displaced) = connections.admit().unwrap();
+        let (second, _second_evicted) = connections.admit().unwrap();
         let refused = second.open_stream().err().unwrap();
         assert!(refused.status == StatusCode::SERVICE_UNAVAILABLE && refused.detail.contains("live queries"));
         assert!(connections.admit().is_some(), "the refused connection makes room");
@@ -392,13 +392,13 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_has_just_been_accepted_is_the_last_to_make_room() {
+    fn a_newly_accepted_connection_is_evicted_last() {
         let connections = Connections::new(2);
-        let (kept_alive, mut displaced) = connections.admit().unwrap();
+        let (kept_alive, mut evicted) = connections.admit().unwrap();
         drop(kept_alive.request_begins());
-        let (_probe, mut probe_displaced) = connections.admit().unwrap();
+        let (_probe, mut probe_evicted) = connections.admit().unwrap();
         assert!(connections.admit().is_some());
-        assert!(displaced.try_recv().is_ok() && probe_displaced.try_recv().is_err());
+        assert!(evicted.try_recv().is_ok() && probe_evicted.try_recv().is_err());
     }
 
     #[tokio::test]
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_leave_places_for_probes() {
+    fn calls_leave_slots_for_probes() {
         let connections = Connections::new(2);
         let [(first, _), (second, _)] = [(); 2].map(|()| connections.admit().unwrap());
         let waiting = first.request_begins();
@@ -429,8 +429,8 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_in_use_while_an_answer_lasts() {
-        let (connection, _displaced) = Connections::new(2).admit().unwrap();
+    fn a_connection_is_in_use_while_it_has_a_stream() {
+        let (connection, _evicted) = Connections::new(2).admit().unwrap();
         drop(connection.request_begins());
         assert!(connection.was_used() && !connection.was_used());
         let stream = connection.open_stream().unwrap();

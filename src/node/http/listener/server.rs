@@ -245,7 +245,7 @@ async fn serve_connection(
     stream: TcpStream,
     routes: Routes,
     mut mode: watch::Receiver<Mode>,
-    (connection, displaced): (Connection, oneshot::Receiver<()>),
+    (connection, evicted): (Connection, oneshot::Receiver<()>),
 ) {
     // Disable Nagle's algorithm, which can delay small responses until the previous packet is acknowledged.
     let _ = stream.set_nodelay(true);
@@ -269,7 +269,7 @@ async fn serve_connection(
     };
     tokio::select! {
         () = serving => {}
-        Ok(()) = displaced => tracing::debug!("an idle HTTP connection made room for another"),
+        Ok(()) = evicted => tracing::debug!("an idle HTTP connection made room for another"),
     }
 }
 
@@ -279,17 +279,17 @@ async fn serve_requests(
     routes: Routes,
     mut mode: watch::Receiver<Mode>,
 ) {
-    let carrying = this.clone();
+    let tracked = this.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
-        let begun = carrying.request_begins();
+        let open_request = tracked.request_begins();
         request.extensions_mut().insert(caller.clone());
-        request.extensions_mut().insert(carrying.clone());
+        request.extensions_mut().insert(tracked.clone());
         let Routes { mut router, state } = routes.clone();
-        let answering = router.call(request.map(|body| RequestBody::new(body, carrying.clone())));
+        let answering = router.call(request.map(|body| RequestBody::new(body, tracked.clone())));
         async move {
             let response = answering.await?;
             state.status_counts().count_response(&response);
-            Ok::<_, Infallible>(response.map(|answer| ResponseBody::new(answer, begun)))
+            Ok::<_, Infallible>(response.map(|answer| ResponseBody::new(answer, open_request)))
         }
     });
     let builder = connection_builder();

@@ -11,7 +11,7 @@ use crate::util::histogram::{BOUNDS_US, HistogramCounts};
 pub(in crate::node::http) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// An `f64` represents every integer up to this value exactly.
-const MAX_WHOLE: f64 = (1_u64 << 53) as f64;
+const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 
 /// A metric, with all its samples.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +63,7 @@ impl Exposition {
     pub(in crate::node::http) fn sample(&mut self, name: &str, labels: &[Label<'_>], value: f64) {
         self.series(name, "", labels);
         // Most values are integers, which are faster to format.
-        if value.fract() == 0.0 && value.abs() < MAX_WHOLE {
+        if value.fract() == 0.0 && value.abs() < MAX_EXACT_INTEGER {
             self.write(format_args!(" {}\n", value as i64));
         } else {
             self.write(format_args!(" {value}\n"));
@@ -118,7 +118,7 @@ mod tests {
     use crate::util::histogram::Histogram;
 
     #[test]
-    fn values_and_labels_are_written_as_the_format_wants_them() {
+    fn values_and_labels_are_formatted_and_escaped() {
         let mut text = Exposition::with_capacity(0);
         text.single(&Family { name: "a_total", kind: Kind::Counter, help: "What it is." }, 3.0);
         text.sample("b", &[("x", "a\"b\\c\nd"), ("y", "ä")], 0.5);

@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
 use crate::node::http::monitoring::exposition::{CONTENT_TYPE, Exposition, Family, Kind};
-use crate::node::http::monitoring::process::{DiskSize, ProcessUse};
+use crate::node::http::monitoring::process::{DiskSize, ProcessUsage};
 use crate::node::http::problem::Problem;
 use crate::node::http::state::HttpState;
 use crate::node::telemetry::latencies::LatencyCounts;
@@ -38,7 +38,7 @@ struct Scrape {
     disks: [(&'static str, Option<DiskSize>); 2],
     min_free_bytes: u64,
     started_ms: u64,
-    process: ProcessUse,
+    process: ProcessUsage,
 }
 
 const fn counter(name: &'static str, help: &'static str) -> Family {
@@ -169,7 +169,7 @@ async fn scrape(http: &HttpState) -> Result<Scrape, Problem> {
     let parts = http.parts()?;
     let (node, report) = (http.metrics().await?, http.report().await?);
     // Counting the open files takes milliseconds when there are thousands of connections.
-    let process = tokio::task::spawn_blocking(ProcessUse::read).await.unwrap_or_default();
+    let process = tokio::task::spawn_blocking(ProcessUsage::read).await.unwrap_or_default();
     Ok(Scrape {
         node,
         latencies: parts.latencies.counts(),
@@ -228,9 +228,9 @@ fn write_disks(text: &mut Exposition, scrape: &Scrape) {
     let values: [(Family, Value); 2] = [(DISK_SIZE, |disk| disk.size_bytes), (DISK_FREE, |disk| disk.free_bytes)];
     for (family, value) in values {
         text.begin(&family);
-        for (folder, disk) in &scrape.disks {
+        for (dir, disk) in &scrape.disks {
             if let Some(disk) = disk {
-                text.sample(family.name, &[("folder", folder)], value(disk) as f64);
+                text.sample(family.name, &[("folder", dir)], value(disk) as f64);
             }
         }
     }
@@ -238,7 +238,7 @@ fn write_disks(text: &mut Exposition, scrape: &Scrape) {
     text.single(&DISK_FULL, flag(scrape.node.is_disk_full));
 }
 
-fn write_process(text: &mut Exposition, process: &ProcessUse) {
+fn write_process(text: &mut Exposition, process: &ProcessUsage) {
     optional(text, &MEMORY, process.resident_bytes.map(|bytes| bytes as f64));
     text.single(&CPU, process.cpu_seconds);
     optional(text, &FILES, process.open_files.map(|files| files as f64));
@@ -327,7 +327,7 @@ pub(in crate::node::http) mod tests {
         let node = NodeMetrics { clusters, clock_ahead_ms: Some(-3), ..NodeMetrics::default() };
         let disks = [("log_dir", disk), ("snapshot_dir", disk)];
         let certificate_expires_ms = Some(1_800_000_000_000);
-        let process = ProcessUse {
+        let process = ProcessUsage {
             resident_bytes: Some(1 << 30),
             cpu_seconds: 1.5,
             open_files: Some(100),
@@ -376,9 +376,9 @@ pub(in crate::node::http) mod tests {
     fn rules_and_dashboard_use_metrics_that_are_served() {
         let text = render(&scrape(vec![cluster("kv")]));
         let served = families(&text);
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/monitoring");
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/monitoring");
         for name in ["alerts.yml", "alerts-test.yml", "grafana.json"] {
-            let file = std::fs::read_to_string(format!("{folder}/{name}")).unwrap();
+            let file = std::fs::read_to_string(format!("{dir}/{name}")).unwrap();
             let words = file.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             let used: BTreeSet<_> =
                 words.filter(|word| word.starts_with("zraft_") || word.starts_with("process_")).collect();
@@ -401,7 +401,7 @@ pub(in crate::node::http) mod tests {
     }
 
     #[test]
-    fn what_is_unknown_has_no_sample() {
+    fn unknown_values_have_no_sample() {
         let mut follower = cluster("kv");
         (follower.leader, follower.snapshot_time_ms, follower.has_leader) = (None, None, false);
         follower.service = None;

@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// The resource usage of this process. Values that the system does not report are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(in crate::node::http) struct ProcessUse {
+pub(in crate::node::http) struct ProcessUsage {
     pub(in crate::node::http) resident_bytes: Option<u64>,
     pub(in crate::node::http) cpu_seconds: f64,
     pub(in crate::node::http) open_files: Option<u64>,
@@ -23,7 +23,7 @@ pub(in crate::node::http) struct DiskSize {
     pub(in crate::node::http) free_bytes: u64,
 }
 
-impl ProcessUse {
+impl ProcessUsage {
     pub(in crate::node::http) fn read() -> Self {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
@@ -44,8 +44,8 @@ fn resident_bytes(status: &str) -> Option<u64> {
 
 /// Measures the disk that holds `dir`. Returns `None` if its file system reports no size. Blocks while a network file
 /// system is unresponsive.
-pub(in crate::node::http) fn disk_size(folder: &Path) -> Option<DiskSize> {
-    let stats = rustix::fs::statvfs(folder).ok().filter(|stats| stats.f_blocks > 0)?;
+pub(in crate::node::http) fn disk_size(dir: &Path) -> Option<DiskSize> {
+    let stats = rustix::fs::statvfs(dir).ok().filter(|stats| stats.f_blocks > 0)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
     Some(DiskSize { size_bytes: bytes(stats.f_blocks), free_bytes: bytes(stats.f_bavail) })
 }
@@ -55,9 +55,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_system_tells_what_this_process_and_its_disk_have() {
+    fn process_and_disk_usage_are_read_from_the_system() {
         assert_eq!(resident_bytes("VmPeak:\t  9 kB\nVmRSS:\t   2048 kB\n"), Some(2 << 20));
-        let read = ProcessUse::read();
+        let read = ProcessUsage::read();
         assert!(read.resident_bytes.is_some_and(|bytes| bytes > 1 << 20), "{read:?}");
         assert!(read.cpu_seconds > 0.0 && read.open_files.is_some_and(|files| files > 2), "{read:?}");
         let disk = disk_size(&std::env::temp_dir());

@@ -70,7 +70,7 @@ async fn requests_and_streams_end_together_after_the_leeway() {
 }
 
 #[tokio::test]
-async fn a_key_that_is_gone_ends_its_tokens_and_no_others() {
+async fn removing_a_key_invalidates_its_tokens_and_no_others() {
     let (old, new) = (TestKey::new("old"), TestKey::new("new"));
     let (tokens, mut file) = with_file(&[&old, &new]);
     let (of_old, of_new) = (tokens.check(&token(&old)).await.unwrap(), tokens.check(&token(&new)).await.unwrap());
