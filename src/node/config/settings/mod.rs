@@ -13,6 +13,7 @@ use serde::Deserialize;
 use crate::feature_level::FeatureLevel;
 pub use crate::node::config::issuers::Issuers;
 pub use crate::node::config::origins::Origins;
+use crate::node::config::written::{self, in_file};
 pub(crate) use crate::node::config::written::{
     millis as parse_millis, path_parser, size as parse_size, switch as parse_switch,
 };
@@ -34,154 +35,154 @@ const MIN_SIMILARITY: f64 = 0.6;
 #[serde(deny_unknown_fields, default)]
 pub struct Settings {
     /// The advertised address: other nodes and clients dial it, and the certificate must be issued for it.
-    #[arg(long, env = "ZRAFT_NODE", value_name = "HOST:PORT", value_parser = crate::node::config::written::parsed::<NodeAddr>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_NODE", value_name = "HOST:PORT", value_parser = written::parsed::<NodeAddr>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub node: Option<NodeAddr>,
     /// The address to listen on [default: the advertised one].
-    #[arg(long, env = "ZRAFT_LISTEN", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_LISTEN", value_name = "IP:PORT", value_parser = written::parsed::<String>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub listen: Option<String>,
     /// The directory for the log and components.
     #[arg(long, env = "ZRAFT_LOG_DIR", value_name = "DIR", value_parser = path_parser())]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    #[serde(deserialize_with = "in_file::path")]
     pub log_dir: Option<PathBuf>,
     /// The directory for snapshots [default: `snapshots` in the log directory].
     #[arg(long, env = "ZRAFT_SNAPSHOT_DIR", value_name = "DIR", value_parser = path_parser())]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    #[serde(deserialize_with = "in_file::path")]
     pub snapshot_dir: Option<PathBuf>,
     /// The address to listen on for snapshot transfers [default: the IP of `listen`, any port].
-    #[arg(long, env = "ZRAFT_SNAPSHOT_LISTENER_ADDR", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_SNAPSHOT_LISTENER_ADDR", value_name = "IP:PORT", value_parser = written::parsed::<String>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub snapshot_listener_addr: Option<String>,
     /// The address at which other nodes reach the snapshot listener, if it is not on the advertised host.
     #[arg(long, env = "ZRAFT_SNAPSHOT_ADVERTISED_ADDR", value_name = "HOST:PORT",
-        value_parser = crate::node::config::written::parsed::<NodeAddr>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+        value_parser = written::parsed::<NodeAddr>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub snapshot_advertised_addr: Option<NodeAddr>,
     /// The TCP address for HTTP: service calls, probes, metrics and the console [default: none].
-    #[arg(long, env = "ZRAFT_HTTP_ADDR", value_name = "IP:PORT", value_parser = crate::node::config::written::parsed::<String>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_HTTP_ADDR", value_name = "IP:PORT", value_parser = written::parsed::<String>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub http_addr: Option<String>,
     /// When HTTP uses TLS: `auto` (except on loopback), `on` (always) or `proxy` (never, for a node behind a proxy)
     /// [default: auto].
-    #[arg(long, env = "ZRAFT_HTTP_TLS", value_name = "WHEN", value_parser = crate::node::config::written::parsed::<HttpTls>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_HTTP_TLS", value_name = "WHEN", value_parser = written::parsed::<HttpTls>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub http_tls: Option<HttpTls>,
     /// The public keys that verify bearer tokens for HTTP, as a JSON Web Key Set or PEM [default: none].
     #[arg(long, env = "ZRAFT_HTTP_TOKEN_KEYS", value_name = "FILE", value_parser = path_parser())]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    #[serde(deserialize_with = "in_file::path")]
     pub http_token_keys: Option<PathBuf>,
     /// The issuer that bearer tokens must have [default: any].
-    #[arg(long, env = "ZRAFT_HTTP_TOKEN_ISSUER", value_name = "TEXT", value_parser = crate::node::config::written::parsed::<String>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_HTTP_TOKEN_ISSUER", value_name = "TEXT", value_parser = written::parsed::<String>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub http_token_issuer: Option<String>,
     /// The audience that bearer tokens must have [default: none].
-    #[arg(long, env = "ZRAFT_HTTP_TOKEN_AUDIENCE", value_name = "TEXT", value_parser = crate::node::config::written::parsed::<String>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_HTTP_TOKEN_AUDIENCE", value_name = "TEXT", value_parser = written::parsed::<String>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub http_token_audience: Option<String>,
     /// Additional token issuers, such as identity providers, as a TOML table keyed by name:
     /// `{ login = { issuer = "https://login.example", audiences = ["zraft"] } }` [default: none].
-    #[arg(long, env = "ZRAFT_HTTP_ISSUERS", value_name = "TABLE", value_parser = crate::node::config::written::parsed::<Issuers>)]
+    #[arg(long, env = "ZRAFT_HTTP_ISSUERS", value_name = "TABLE", value_parser = written::parsed::<Issuers>)]
     pub http_issuers: Option<Issuers>,
     /// Space-separated origins whose pages may call services, such as `https://app.example` [default: none].
-    #[arg(long, env = "ZRAFT_HTTP_ORIGINS", value_name = "ORIGINS", value_parser = crate::node::config::written::parsed::<Origins>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_HTTP_ORIGINS", value_name = "ORIGINS", value_parser = written::parsed::<Origins>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub http_origins: Option<Origins>,
     /// Maximum number of open HTTP connections; the open file limit can lower it [default: 20000].
-    #[arg(long, env = "ZRAFT_HTTP_MAX_CONNECTIONS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    #[arg(long, env = "ZRAFT_HTTP_MAX_CONNECTIONS", value_name = "N", value_parser = written::number::<usize>)]
+    #[serde(deserialize_with = "in_file::number")]
     pub http_max_connections: Option<usize>,
     /// The format of log lines, `text` or `json` [default: text].
-    #[arg(long, env = "ZRAFT_LOG_FORMAT", value_name = "FORMAT", value_parser = crate::node::config::written::parsed::<LogFormat>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::parsed")]
+    #[arg(long, env = "ZRAFT_LOG_FORMAT", value_name = "FORMAT", value_parser = written::parsed::<LogFormat>)]
+    #[serde(deserialize_with = "in_file::parsed")]
     pub log_format: Option<LogFormat>,
     /// The PEM file with the trusted CAs of nodes and clients.
     #[arg(long, env = "ZRAFT_CA", value_name = "FILE", value_parser = path_parser())]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    #[serde(deserialize_with = "in_file::path")]
     pub ca: Option<PathBuf>,
     /// The PEM file with the node's certificate.
     #[arg(long, env = "ZRAFT_CERT", value_name = "FILE", value_parser = path_parser())]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    #[serde(deserialize_with = "in_file::path")]
     pub cert: Option<PathBuf>,
     /// The PEM file with the node's private key.
     #[arg(long, env = "ZRAFT_KEY", value_name = "FILE", value_parser = path_parser())]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    #[serde(deserialize_with = "in_file::path")]
     pub key: Option<PathBuf>,
     /// The PEM file with revoked certificates, if there are any.
     #[arg(long, env = "ZRAFT_CRL", value_name = "FILE", value_parser = path_parser())]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::path")]
+    #[serde(deserialize_with = "in_file::path")]
     pub crl: Option<PathBuf>,
     /// The longest that a follower waits for a silent leader before it considers the leader lost [default: 500].
-    #[arg(long, env = "ZRAFT_ELECTION_TIMEOUT_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
+    #[arg(long, env = "ZRAFT_ELECTION_TIMEOUT_MS", value_name = "MS", value_parser = written::millis::<u64>)]
+    #[serde(deserialize_with = "in_file::millis")]
     pub election_timeout_ms: Option<u64>,
     /// Whether idle clusters become quiescent [default: true].
     #[arg(long, env = "ZRAFT_QUIESCE", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
-        value_parser = crate::node::config::written::switch)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
+        value_parser = written::switch)]
+    #[serde(deserialize_with = "in_file::switch")]
     pub quiesce: Option<bool>,
     /// How long a cluster stays quiescent before its component is unloaded, 0 for never [default: 600000].
-    #[arg(long, env = "ZRAFT_DROP_IDLE_AFTER_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
+    #[arg(long, env = "ZRAFT_DROP_IDLE_AFTER_MS", value_name = "MS", value_parser = written::millis::<u64>)]
+    #[serde(deserialize_with = "in_file::millis")]
     pub drop_idle_after_ms: Option<u64>,
     /// Whether the node spends CPU time to lower the latency of sequential requests [default: true].
     #[arg(long, env = "ZRAFT_BUSY_POLL", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
-        value_parser = crate::node::config::written::switch)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
+        value_parser = written::switch)]
+    #[serde(deserialize_with = "in_file::switch")]
     pub busy_poll: Option<bool>,
     /// How many threads run components [default: the number of CPUs].
-    #[arg(long, env = "ZRAFT_GUEST_THREADS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    #[arg(long, env = "ZRAFT_GUEST_THREADS", value_name = "N", value_parser = written::number::<usize>)]
+    #[serde(deserialize_with = "in_file::number")]
     pub guest_threads: Option<usize>,
     /// Whether a backend's queries and snapshots run on separate instances; services ignore it [default: separate].
-    #[arg(long, env = "ZRAFT_ISOLATION", value_name = "HOW", value_parser = crate::node::config::written::isolation)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::isolation")]
+    #[arg(long, env = "ZRAFT_ISOLATION", value_name = "HOW", value_parser = written::isolation)]
+    #[serde(deserialize_with = "in_file::isolation")]
     pub isolation: Option<Isolation>,
     /// The highest feature level that the node supports. Keep it low while a downgrade must stay possible [default: the
     /// newest of this version].
-    #[arg(long, env = "ZRAFT_FEATURE_LEVEL", value_name = "LEVEL", value_parser = crate::node::config::written::number::<u16>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    #[arg(long, env = "ZRAFT_FEATURE_LEVEL", value_name = "LEVEL", value_parser = written::number::<u16>)]
+    #[serde(deserialize_with = "in_file::number")]
     pub feature_level: Option<u16>,
     /// Size of the database cache, in bytes [default: 67108864].
-    #[arg(long, env = "ZRAFT_CACHE_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<usize>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    #[arg(long, env = "ZRAFT_CACHE_BYTES", value_name = "BYTES", value_parser = written::size::<usize>)]
+    #[serde(deserialize_with = "in_file::size")]
     pub cache_bytes: Option<usize>,
     /// Maximum size of one commit batch of the log, in bytes [default: 4190208].
-    #[arg(long, env = "ZRAFT_MAX_SEGMENT_SIZE", value_name = "BYTES", value_parser = crate::node::config::written::size::<usize>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    #[arg(long, env = "ZRAFT_MAX_SEGMENT_SIZE", value_name = "BYTES", value_parser = written::size::<usize>)]
+    #[serde(deserialize_with = "in_file::size")]
     pub max_segment_size: Option<usize>,
     /// The node refuses writes when the log's disk has less free space than this, in bytes [default: 67108864].
-    #[arg(long, env = "ZRAFT_MIN_FREE_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    #[arg(long, env = "ZRAFT_MIN_FREE_BYTES", value_name = "BYTES", value_parser = written::size::<u64>)]
+    #[serde(deserialize_with = "in_file::size")]
     pub min_free_bytes: Option<u64>,
     /// Combined rate limit of outgoing snapshot transfers, in bytes per second, 0 for no limit [default: 33554432].
-    #[arg(long, env = "ZRAFT_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    #[arg(long, env = "ZRAFT_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES", value_parser = written::size::<u64>)]
+    #[serde(deserialize_with = "in_file::size")]
     pub snapshot_bytes_per_second: Option<u64>,
     /// Whether each snapshot is also copied to `archive` in the snapshot directory [default: false].
     #[arg(long, env = "ZRAFT_SNAPSHOT_BACKUP", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
-        value_parser = crate::node::config::written::switch)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::switch")]
+        value_parser = written::switch)]
+    #[serde(deserialize_with = "in_file::switch")]
     pub snapshot_backup: Option<bool>,
     /// How many snapshots of each peer the archive keeps [default: 10].
-    #[arg(long, env = "ZRAFT_SNAPSHOT_BACKUP_COUNT", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    #[arg(long, env = "ZRAFT_SNAPSHOT_BACKUP_COUNT", value_name = "N", value_parser = written::number::<usize>)]
+    #[serde(deserialize_with = "in_file::number")]
     pub snapshot_backup_count: Option<usize>,
     /// Maximum number of connections from all clients together [default: 4096].
-    #[arg(long, env = "ZRAFT_MAX_CONNECTIONS", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    #[arg(long, env = "ZRAFT_MAX_CONNECTIONS", value_name = "N", value_parser = written::number::<usize>)]
+    #[serde(deserialize_with = "in_file::number")]
     pub max_connections: Option<usize>,
     /// Maximum number of connections per client, identified by the name in its certificate [default: 256].
-    #[arg(long, env = "ZRAFT_MAX_CONNECTIONS_PER_CLIENT", value_name = "N", value_parser = crate::node::config::written::number::<usize>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::number")]
+    #[arg(long, env = "ZRAFT_MAX_CONNECTIONS_PER_CLIENT", value_name = "N", value_parser = written::number::<usize>)]
+    #[serde(deserialize_with = "in_file::number")]
     pub max_connections_per_client: Option<usize>,
     /// Address space limit of the process that compiles a component, in bytes [default: 2147483648].
-    #[arg(long, env = "ZRAFT_COMPILE_MEMORY_BYTES", value_name = "BYTES", value_parser = crate::node::config::written::size::<u64>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::size")]
+    #[arg(long, env = "ZRAFT_COMPILE_MEMORY_BYTES", value_name = "BYTES", value_parser = written::size::<u64>)]
+    #[serde(deserialize_with = "in_file::size")]
     pub compile_memory_bytes: Option<u64>,
     /// Time limit for compiling a component, in milliseconds [default: 120000].
-    #[arg(long, env = "ZRAFT_COMPILE_DEADLINE_MS", value_name = "MS", value_parser = crate::node::config::written::millis::<u64>)]
-    #[serde(deserialize_with = "crate::node::config::written::in_file::millis")]
+    #[arg(long, env = "ZRAFT_COMPILE_DEADLINE_MS", value_name = "MS", value_parser = written::millis::<u64>)]
+    #[serde(deserialize_with = "in_file::millis")]
     pub compile_deadline_ms: Option<u64>,
 }
 
@@ -222,8 +223,7 @@ impl Settings {
         ];
         for (key, path) in paths {
             if let Some(path) = path {
-                *path = crate::node::config::written::path_in(dir, path)
-                    .map_err(|reason| invalid(format!("{key}: {reason}")))?;
+                *path = written::path_in(dir, path).map_err(|reason| invalid(format!("{key}: {reason}")))?;
             }
         }
         if let Some(issuers) = &mut settings.http_issuers {
