@@ -103,8 +103,12 @@ impl fmt::Display for HttpConfig {
         let rules = self.tokens.as_ref().map(TokenKeys::rules).filter(|rules| **rules != TokenRules::default());
         if let Some(TokenRules { keys, issuer, audience }) = rules {
             write!(f, "\nhttp_token_keys = \"{}\"", keys.display())?;
-            issuer.iter().try_for_each(|issuer| write!(f, "\nhttp_token_issuer = \"{issuer}\""))?;
-            audience.iter().try_for_each(|audience| write!(f, "\nhttp_token_audience = \"{audience}\""))?;
+            if let Some(issuer) = issuer {
+                write!(f, "\nhttp_token_issuer = \"{issuer}\"")?;
+            }
+            if let Some(audience) = audience {
+                write!(f, "\nhttp_token_audience = \"{audience}\"")?;
+            }
         }
         let mut issuers = self.tokens.iter().flat_map(TokenKeys::issuers);
         issuers.try_for_each(|issuer| match rules {

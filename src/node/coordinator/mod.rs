@@ -71,7 +71,8 @@ impl Coordinator {
         endpoint: Endpoint,
         events: mpsc::Sender<Event>,
         backends: Arc<Backends>,
-        (snapshots, min_free_bytes): (Snapshots, u64),
+        snapshots: Snapshots,
+        min_free_bytes: u64,
         feature_level: FeatureLevel,
     ) -> Self {
         let slots = |count| Arc::new(Semaphore::new(count));

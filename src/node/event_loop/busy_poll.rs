@@ -92,7 +92,8 @@ mod tests {
                 poll.end(*now, *now + gap.min(WINDOW));
                 polled += 1;
             }
-            (*now, all) = (*now + gap, all + 1);
+            *now += gap;
+            all += 1;
         }
         100 * polled / all
     }

@@ -59,7 +59,8 @@ impl EventLoop {
         }
         match event {
             MachineEvent::Started => {
-                (peer.missing_component, peer.lacks_space) = (None, None);
+                peer.missing_component = None;
+                peer.lacks_space = None;
                 peer.replica.machine_started();
                 self.startup_progress.done(incarnation, Instant::now());
             }
@@ -80,7 +81,9 @@ impl EventLoop {
             MachineEvent::ApplyPaused(next) => peer.replica.apply_paused(next),
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
             MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings } => {
-                (peer.missing_component, peer.lost_state, peer.lacks_space) = (None, None, None);
+                peer.missing_component = None;
+                peer.lost_state = None;
+                peer.lacks_space = None;
                 peer.base_component = component;
                 // From now on the host requests query machines itself.
                 peer.first_query_machine = None;

@@ -17,7 +17,8 @@ impl EventLoop {
     pub(super) fn watch_live(
         &mut self,
         name: &str,
-        (caller, client): (Caller, Option<String>),
+        caller: Caller,
+        client: Option<String>,
         request: Bytes,
         known: Option<Bytes>,
         updates: mpsc::Sender<LiveUpdate>,

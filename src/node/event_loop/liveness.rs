@@ -60,7 +60,8 @@ impl Quiescence {
     /// Records that a node has sent a frame.
     pub(in crate::node) fn heard_from(&mut self, node: &NodeAddr) {
         if let Some(liveness) = self.nodes.get_mut(node) {
-            (liveness.silent_ticks, liveness.is_lost) = (0, false);
+            liveness.silent_ticks = 0;
+            liveness.is_lost = false;
         }
     }
 

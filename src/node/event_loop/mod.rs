@@ -59,6 +59,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::access::Access;
 use crate::node::event_loop::busy_poll::BusyPoll;
+use crate::node::event_loop::requests::ClientWrite;
 use crate::node::event_loop::state::{EventLoop, Parts, RequestKind};
 use crate::node::messages::event::Event;
 use crate::node::timing::{to_ms, wall_clock_ms};
@@ -200,45 +201,48 @@ impl EventLoop {
         }
     }
 
+    /// Dispatches an event to its handler. Returns why the loop must end, if it must.
     fn handle(&mut self, event: Event) -> Option<Ended> {
         match event {
+            // From clients.
             Event::Write { peer, client, command, has_id, timeout_ms, trace, reply } => {
                 let needed = client.map(|client| (client, Access::Write));
-                let request = if has_id { RequestKind::WriteOnce } else { RequestKind::Write };
-                self.write(&peer, (needed, request), command, timeout_ms, trace, reply);
+                let kind = if has_id { RequestKind::WriteOnce } else { RequestKind::Write };
+                self.write(&peer, ClientWrite { kind, needed, command, trace }, timeout_ms, reply);
             }
             Event::Query { peer, client, request, timeout_ms, reply } => {
-                self.query(&peer, (client, RequestKind::Query), request, timeout_ms, reply);
+                self.query(&peer, client, RequestKind::Query, request, timeout_ms, reply);
             }
             Event::FirstLive { peer, client, request, timeout_ms, reply } => {
-                self.query(&peer, (client, RequestKind::Live), request, timeout_ms, reply);
+                self.query(&peer, client, RequestKind::Live, request, timeout_ms, reply);
             }
             Event::Component { peer, client, reply } => {
                 drop(reply.send(self.component_of(&peer, client.as_deref())));
             }
             Event::WatchLive { peer, caller, client, request, known, updates } => {
-                self.watch_live(&peer, (caller, client), request, known, updates);
+                self.watch_live(&peer, caller, client, request, known, updates);
             }
             Event::Access { peer, client, timeout_ms, reply } => {
-                self.read_from_leader(&peer, (client, RequestKind::Access), Wanted::Access, timeout_ms, reply);
+                self.read_from_leader(&peer, client, RequestKind::Access, Wanted::Access, timeout_ms, reply);
             }
             Event::Settings { peer, client, timeout_ms, reply } => {
-                self.read_from_leader(&peer, (client, RequestKind::Settings), Wanted::Access, timeout_ms, reply);
+                self.read_from_leader(&peer, client, RequestKind::Settings, Wanted::Access, timeout_ms, reply);
             }
             Event::Timers { peer, client, page, timeout_ms, reply } => {
-                self.read_from_leader(&peer, (client, RequestKind::Timers), Wanted::Timers(page), timeout_ms, reply);
+                self.read_from_leader(&peer, client, RequestKind::Timers, Wanted::Timers(page), timeout_ms, reply);
             }
             Event::Signatures { peer, client, function, timeout_ms, reply } => {
                 let wanted = Wanted::Signatures(function);
-                self.read_from_leader(&peer, (client, RequestKind::Query), wanted, timeout_ms, reply);
+                self.read_from_leader(&peer, client, RequestKind::Query, wanted, timeout_ms, reply);
             }
             Event::AdminWrite { peer, kind, command, timeout_ms, reply } => {
-                self.write(&peer, (None, RequestKind::AdminWrite(kind)), command, timeout_ms, None, reply);
+                let write = ClientWrite { kind: RequestKind::AdminWrite(kind), needed: None, command, trace: None };
+                self.write(&peer, write, timeout_ms, reply);
             }
             Event::SetAccess { peer, set, timeout_ms, reply } => self.set_access(&peer, set, timeout_ms, reply),
             Event::Requests(events) => return events.into_iter().find_map(|event| self.handle(event)),
             Event::AttachSession { stream, peer, identity, start, sender } => {
-                self.attach_session(stream, (&peer, &identity), start, sender);
+                self.attach_session(stream, &peer, &identity, start, sender);
             }
             Event::SessionRequest { stream, request, trace } => self.session_request(stream, request, trace),
             Event::EndSessionStream { stream, error } => self.end_session_stream(stream, error),
@@ -248,6 +252,7 @@ impl EventLoop {
             Event::Metrics { reply } => drop(reply.send(self.metrics())),
             Event::Time { reply } => drop(reply.send(self.now().wall_ms)),
 
+            // From other nodes.
             Event::PeerMessage { from, frame } => self.handle_peer_message(from, *frame),
             Event::RemovalCheck { from, frame } => self.handle_removal_check(&from, frame),
             Event::NodeAlive { from, process, is_disk_full } => self.node_alive(&from, process, is_disk_full),
@@ -263,6 +268,7 @@ impl EventLoop {
                 let _ = reply.send(self.receiver_of(&from, cluster, &envelope).map(drop));
             }
 
+            // From the coordinator.
             Event::ReservePeers { spec, reply } => drop(reply.send(self.reserve_peers(*spec))),
             Event::StartPeers { id, reply } => self.start_peers(id, reply),
             Event::DiscardPeers { peers, reply } => {
@@ -282,6 +288,7 @@ impl EventLoop {
             Event::Canary(event) => self.handle_canary_event(event),
             Event::Backup(event) => self.handle_backup_event(event),
 
+            // From this node's other threads.
             Event::Durable(completions) => {
                 completions.into_iter().for_each(|completion| self.store_completed(completion));
             }

@@ -102,7 +102,9 @@ impl EventLoop {
         // Waking a peer early does no harm.
         let latest_ms = self.round_times.compared.wall_ms.max(self.round_times.lone.wall_ms);
         for incarnation in self.quiescence.wakes.take_due(latest_ms) {
-            self.running_peer(incarnation).into_iter().for_each(|peer| peer.replica.wake());
+            if let Some(peer) = self.running_peer(incarnation) {
+                peer.replica.wake();
+            }
         }
         for node in self.quiescence.tick() {
             tracing::warn!(%node, "the node is silent: waking quiescent clusters that it may have led");

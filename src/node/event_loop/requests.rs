@@ -21,30 +21,32 @@ use crate::types::{Digest, Incarnation};
 /// Maximum number of clients waiting for a reply, across all peers of the node.
 const MAX_WAITING_CLIENTS: usize = 1 << 16;
 
+/// A write without a session.
+pub(super) struct ClientWrite {
+    pub(super) kind: RequestKind,
+    /// The client and the access that it must have, or `None` for an administrator.
+    pub(super) needed: Option<(String, Access)>,
+    /// Encoded as a log entry's data.
+    pub(super) command: Bytes,
+    pub(super) trace: Option<Box<RequestTrace>>,
+}
+
 impl EventLoop {
-    /// Passes a write to its replica. `needed` is the client and the access that it must have, or `None` for an
-    /// administrator.
-    pub(super) fn write(
-        &mut self,
-        name: &str,
-        (needed, request): (Option<(String, Access)>, RequestKind),
-        command: Bytes,
-        timeout_ms: u64,
-        trace: Option<Box<RequestTrace>>,
-        reply: ReplyTo,
-    ) {
+    /// Passes a write to its replica, unless the client lacks access or the cluster's disks are full.
+    pub(super) fn write(&mut self, name: &str, write: ClientWrite, timeout_ms: u64, reply: ReplyTo) {
+        let ClientWrite { kind, needed, command, trace } = write;
         let denied = needed.and_then(|(client, access)| self.access_error(name, &client, access));
         let disk_full = || self.nodes_blocking_writes(name).map(|nodes| RequestError::DiskFull { nodes });
         if let Some(error) = denied.or_else(disk_full) {
-            refuse(&self.parts.latencies, request, reply, error);
+            refuse(&self.parts.latencies, kind, reply, error);
             return;
         }
         let deadline_ms = self.now().monotonic_ms + timeout_ms;
-        if let Some((ticket, peer)) = self.register_client(name, request, reply) {
-            match request {
+        if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
+            match kind {
                 RequestKind::WriteOnce => peer.replica.write_once(ticket, command, deadline_ms),
-                RequestKind::AdminWrite(kind) => {
-                    peer.replica.write_at_level(ticket, command, kind.level(), deadline_ms)
+                RequestKind::AdminWrite(change) => {
+                    peer.replica.write_at_level(ticket, command, change.level(), deadline_ms)
                 }
                 RequestKind::SetAccess(level) => peer.replica.write_at_level(ticket, command, level, deadline_ms),
                 _ => peer.replica.write(ticket, command, deadline_ms),
@@ -60,13 +62,14 @@ impl EventLoop {
         let needed = by.clone().map(|client| (client, Access::Admin));
         let kind = RequestKind::SetAccess(list.level());
         let command = Command::SetAccess { by, expected, list }.encode();
-        self.write(name, (needed, kind), command, timeout_ms, None, reply);
+        self.write(name, ClientWrite { kind, needed, command, trace: None }, timeout_ms, reply);
     }
 
     pub(super) fn query(
         &mut self,
         name: &str,
-        (client, kind): (Option<String>, RequestKind),
+        client: Option<String>,
+        kind: RequestKind,
         request: Bytes,
         timeout_ms: u64,
         reply: ReplyTo,
@@ -81,7 +84,8 @@ impl EventLoop {
     pub(super) fn read_from_leader(
         &mut self,
         name: &str,
-        (client, kind): (Option<String>, RequestKind),
+        client: Option<String>,
+        kind: RequestKind,
         wanted: Wanted,
         timeout_ms: u64,
         reply: ReplyTo,

@@ -17,7 +17,8 @@ impl EventLoop {
     pub(super) fn attach_session(
         &mut self,
         stream: SessionStreamId,
-        (name, identity): (&str, &str),
+        name: &str,
+        identity: &str,
         start: SessionStart,
         sender: SessionSender,
     ) {

@@ -226,7 +226,9 @@ impl EventLoop {
             let incarnation = stored.incarnation;
             event_loop.host_peer(incarnation, record, stored.restored, base_component);
             // Starting can take long: after an engine update, each component is recompiled.
-            event_loop.peers.get_mut(&incarnation).into_iter().for_each(|peer| peer.replica.machine_starts());
+            if let Some(peer) = event_loop.peers.get_mut(&incarnation) {
+                peer.replica.machine_starts();
+            }
         }
         event_loop.greet_known_nodes();
         event_loop

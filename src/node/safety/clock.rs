@@ -135,9 +135,11 @@ impl Clock {
             return clocks;
         }
         let agreed = self.agreed(monotonic_ms);
-        (self.is_agreed, self.confirmed) = (agreed.is_some(), agreed.or(self.confirmed));
+        self.is_agreed = agreed.is_some();
+        self.confirmed = agreed.or(self.confirmed);
         if let Some(trusted) = agreed.or_else(|| self.earliest_plausible(monotonic_ms)) {
-            (self.trusted, self.doubted) = (trusted, None);
+            self.trusted = trusted;
+            self.doubted = None;
         }
         self.checked = Some(self.own).filter(|own| *own == self.trusted);
         let wall_ms = u64::try_from(self.trusted + Offset::from(monotonic_ms)).unwrap_or(0);

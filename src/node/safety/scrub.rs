@@ -27,8 +27,11 @@ pub(in crate::node) async fn run(snapshots: Snapshots, workers: WorkerPool) {
     // The machines in the pool own the store, so the store must not own the pool.
     let workers = Arc::new(workers);
     let listening = Arc::downgrade(&workers);
-    snapshots
-        .on_damage(move |peer| listening.upgrade().iter().for_each(|pool| pool.give(peer, MachineJob::CheckDamage)));
+    snapshots.on_damage(move |peer| {
+        if let Some(pool) = listening.upgrade() {
+            pool.give(peer, MachineJob::CheckDamage);
+        }
+    });
     loop {
         let began = Instant::now();
         if let Err(error) = pass(snapshots.clone()).await {

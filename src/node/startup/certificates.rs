@@ -25,7 +25,8 @@ pub(in crate::node) async fn watch(endpoints: [Endpoint; 2], http: Option<HttpCo
             Ok(None) => Ok(()),
             Ok(Some(new)) => renew(&endpoints, http.as_ref(), &new).map_err(|error| error.to_string()).map(|closed| {
                 tracing::info!(closed, "the certificates were replaced, and the new ones are in use");
-                (credentials, warned) = (new, None);
+                credentials = new;
+                warned = None;
             }),
             Err(error) => Err(error.to_string()),
         };

@@ -76,7 +76,9 @@ pub(in crate::node) async fn run(
     let (latencies, recent) = (parts.latencies.clone(), parts.recent.clone());
     let scrubbing = scrub::run(parts.store.snapshots(), parts.workers.clone());
     let event_loop = EventLoop::new(parts, peers);
-    http.iter().for_each(|http| http.node_started(&listener, &latencies));
+    if let Some(http) = &http {
+        http.node_started(&listener, &latencies);
+    }
     let endpoints = [endpoint.clone(), transfer_thread.endpoint.clone()];
     let http_control = http.as_ref().map(HttpServer::control);
     let tasks = [
@@ -134,7 +136,8 @@ fn start_parts(
         endpoint.clone(),
         events.clone(),
         Arc::clone(&backends),
-        (store.snapshots(), tuning.min_free_bytes),
+        store.snapshots(),
+        tuning.min_free_bytes,
         tuning.feature_level,
     );
     let parts = Parts {

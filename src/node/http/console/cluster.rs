@@ -365,7 +365,8 @@ pub(super) mod tests {
         assert_eq!((waiting.condition, waiting.leader()), (Condition::Down, None));
         assert_eq!(roles(&waiting), [PeerRole::Silent, PeerRole::Follower, PeerRole::Follower]);
 
-        (peers[1].role, peers[1].term) = (RoleName::Leader, Term(2));
+        peers[1].role = RoleName::Leader;
+        peers[1].term = Term(2);
         let led = view(&peers, &[0]);
         assert_eq!((led.condition, led.leader().unwrap().node().port()), (Condition::Degraded, 2));
         assert_eq!(led.problems, ["kv@h:1 does not answer"]);

@@ -220,7 +220,8 @@ impl NodeView {
         }
         if let Some(reason) = silence {
             // Its earlier warnings are stale.
-            (condition, problems) = (Condition::Down, vec![(*reason).to_owned()]);
+            condition = Condition::Down;
+            problems = vec![(*reason).to_owned()];
         }
         let peers = status.map_or(&[][..], |status| &status.peers);
         let requests = load.iter().map(|sample| rounded(sample.writes_per_second + sample.queries_per_second));
@@ -330,7 +331,9 @@ mod tests {
         assert_eq!(condition(&node, &report), Condition::Changing);
         report.warnings.push("its certificate expires".to_owned());
         assert_eq!(condition(&node, &report), Condition::Degraded);
-        (report, node.starting, node.is_disk_full) = (NodeReport::default(), 0, true);
+        report = NodeReport::default();
+        node.starting = 0;
+        node.is_disk_full = true;
         assert_eq!(condition(&node, &report), Condition::Degraded);
     }
 }

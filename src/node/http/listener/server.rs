@@ -202,8 +202,8 @@ async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: wa
         state.connections().after_grace().await;
         let refusal = match accepted {
             Ok((stream, _)) => match state.connections().admit() {
-                Some(admitted) => {
-                    tokio::spawn(serve_connection(stream, routes.clone(), mode.clone(), admitted));
+                Some((connection, evicted)) => {
+                    tokio::spawn(serve_connection(stream, routes.clone(), mode.clone(), connection, evicted));
                     continue;
                 }
                 None => {
@@ -245,7 +245,8 @@ async fn serve_connection(
     stream: TcpStream,
     routes: Routes,
     mut mode: watch::Receiver<Mode>,
-    (connection, evicted): (Connection, oneshot::Receiver<()>),
+    connection: Connection,
+    evicted: oneshot::Receiver<()>,
 ) {
     // Disable Nagle's algorithm, which can delay small responses until the previous packet is acknowledged.
     let _ = stream.set_nodelay(true);
@@ -255,13 +256,13 @@ async fn serve_connection(
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
     let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.clone());
     let serving = async {
-        let Some(tls) = tls else { return serve_requests(stream, (Caller::default(), connection), routes, mode).await };
+        let Some(tls) = tls else { return serve_requests(stream, Caller::default(), connection, routes, mode).await };
         // Boxed, since this task would otherwise hold several copies of the TLS state.
         let handshake = Box::pin(async { TlsAcceptor::from(tls).accept(stream).await.map(Box::new) });
         match timeout(FIRST_REQUEST_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => {
                 let caller = Caller::new(identity_of(stream.get_ref().1));
-                serve_requests(stream, (caller, connection), routes, mode).await;
+                serve_requests(stream, caller, connection, routes, mode).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake for HTTP failed"),
             Err(_) => tracing::debug!("a TLS handshake for HTTP took too long"),
@@ -275,7 +276,8 @@ async fn serve_connection(
 
 async fn serve_requests(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    (caller, this): (Caller, Connection),
+    caller: Caller,
+    this: Connection,
     routes: Routes,
     mut mode: watch::Receiver<Mode>,
 ) {

@@ -403,7 +403,9 @@ pub(in crate::node::http) mod tests {
     #[test]
     fn unknown_values_have_no_sample() {
         let mut follower = cluster("kv");
-        (follower.leader, follower.snapshot_time_ms, follower.has_leader) = (None, None, false);
+        follower.leader = None;
+        follower.snapshot_time_ms = None;
+        follower.has_leader = false;
         follower.service = None;
         let text = render(&scrape(vec![follower]));
         let has = |start: &str| text.lines().any(|line| line.starts_with(start));

@@ -92,7 +92,8 @@ impl KeyFile {
         };
         match parsed {
             Ok(keys) => {
-                (self.bad_reads, self.logged) = (0, None);
+                self.bad_reads = 0;
+                self.logged = None;
                 self.keys.replace(keys);
             }
             Err(_) if self.bad_reads + 1 < MAX_BAD_READS => self.bad_reads += 1,
