@@ -36,7 +36,7 @@ pub(super) enum BackendError {
 
 /// A component that this node lacks. Its peer has no machine until the component arrives.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("its machine waits for component {component}, for which the other nodes are asked: {reason}")]
+#[error("its machine waits for component {component}, which is being fetched from the other nodes: {reason}")]
 pub(super) struct MissingComponent {
     pub(super) component: Digest,
     /// What is wrong with its file.

@@ -47,12 +47,12 @@ pub enum NodeError {
         source: codec::DecodeError,
     },
     /// The operating system's random number generator failed.
-    #[error("the system has no randomness: {0}")]
+    #[error("cannot get random numbers from the system: {0}")]
     Randomness(#[from] getrandom::Error),
     /// A thread or runtime could not be created.
-    #[error("the system refused a thread: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),
     /// The node's thread panicked. This is a bug in zraft.
-    #[error("the node panicked: a defect of zraft; its log has the details")]
+    #[error("the node panicked: this is a bug in zraft; its log has the details")]
     Panicked,
 }

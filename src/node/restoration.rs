@@ -71,7 +71,7 @@ pub(super) enum RestorationError {
          again with --to, to end before them"
     )]
     Apply { from: Index, to: Index, fault: Fault },
-    #[error("the restored state differs from that of the old cluster: its hash chain at entry {0} is another one")]
+    #[error("the restored state differs from that of the old cluster: its hash chain at entry {0} does not match")]
     Diverged(Index),
     #[error("there is no room for the state on this node's disk")]
     NoRoom,
@@ -267,7 +267,7 @@ impl Components<'_> {
         let host = HostPart::decode(&host).map_err(|error| RestorationError::Invalid(error.to_string()))?;
         let head = SnapshotHead { meta, cluster, backend, chain, host };
         if backend != component || !head.belongs_to(self.genesis) {
-            return Err(RestorationError::Invalid("its parts are of different clusters".to_owned()));
+            return Err(RestorationError::Invalid("its parts belong to different clusters".to_owned()));
         }
         Ok(head)
     }

@@ -78,10 +78,7 @@ impl Issuers {
     pub(super) fn into_keys(self, rules: Option<TokenRules>) -> Result<Option<TokenKeys>, ConfigError> {
         let invalid = |value, reason| ConfigError::Invalid { setting: "http_issuers", value, reason };
         if self.0.len() > MAX_ISSUERS {
-            return Err(invalid(
-                format!("a table of {} issuers", self.0.len()),
-                format!("it has at most {MAX_ISSUERS}"),
-            ));
+            return Err(invalid(format!("a table of {} issuers", self.0.len()), format!("the limit is {MAX_ISSUERS}")));
         }
         // A token must belong to exactly one issuer, or its client would have two names.
         let mut names_by_iss: BTreeMap<_, _> =

@@ -366,9 +366,9 @@ pub enum ConfigError {
     },
     /// The file has a key that is not a setting.
     #[error(
-        "{path} has a key '{key}', which is no setting{}", match suggestion {
-            Some(suggestion) => format!(": is '{suggestion}' meant?"),
-            None => "; `zraft config example` shows all".to_owned(),
+        "{path} has a key '{key}', which is not a setting{}", match suggestion {
+            Some(suggestion) => format!(": did you mean '{suggestion}'?"),
+            None => "; `zraft config example` shows all settings".to_owned(),
         }
     )]
     UnknownKey {

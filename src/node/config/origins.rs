@@ -25,7 +25,7 @@ fn origin(text: &str) -> Result<String, String> {
         Some((scheme, port, host)) if is_host(host) && host.is_ascii() => {
             Ok(format!("{scheme}{}", host.strip_suffix(port).unwrap_or(host)))
         }
-        _ => Err(format!("'{text}' is no origin: write it like https://app.example or http://localhost:5173")),
+        _ => Err(format!("'{text}' is not an origin: write it like https://app.example or http://localhost:5173")),
     }
 }
 
@@ -42,7 +42,7 @@ mod tests {
         );
         assert_eq!(parsed("").unwrap(), "");
         for wrong in ["*", "app.example", "https://", "https://*.example", "https://a.example/path", "ftp://a"] {
-            assert!(parsed(wrong).unwrap_err().contains("is no origin"), "{wrong}");
+            assert!(parsed(wrong).unwrap_err().contains("is not an origin"), "{wrong}");
         }
     }
 }

@@ -35,17 +35,18 @@ const MAX_ROUNDED: f64 = (1_u64 << 53) as f64;
 
 /// Parses a duration into milliseconds.
 pub(crate) fn millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    scaled(text, TIMES).ok_or_else(|| format!("'{text}' is no time: write milliseconds (500) or a unit (\"500ms\")"))
+    scaled(text, TIMES)
+        .ok_or_else(|| format!("'{text}' is not a duration: write milliseconds (500) or a unit (\"500ms\")"))
 }
 
 /// Parses a size into bytes.
 pub(crate) fn size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    scaled(text, SIZES).ok_or_else(|| format!("'{text}' is no size: write bytes (67108864) or a unit (\"64MiB\")"))
+    scaled(text, SIZES).ok_or_else(|| format!("'{text}' is not a size: write bytes (67108864) or a unit (\"64MiB\")"))
 }
 
 /// Parses a number without a unit.
 pub(super) fn number<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    scaled(text, &[]).ok_or_else(|| format!("'{text}' is no number that is allowed here: write it like 4"))
+    scaled(text, &[]).ok_or_else(|| format!("'{text}' is not a valid number for this setting: write it like 4"))
 }
 
 /// Parses a boolean.
@@ -156,7 +157,7 @@ pub(super) mod in_file {
 
     /// A value in the file.
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected a text, a number, or true or false")]
+    #[serde(untagged, expecting = "expected a string, a number, or true or false")]
     enum Value {
         Switch(bool),
         Number(i64),

@@ -37,7 +37,7 @@ impl Coordinator {
         let invalid = |reason: &str| RequestError::Invalid { reason: reason.to_owned() };
         check_digest(&component, upgrade.component)?;
         let slot = Arc::clone(&self.canary_slots).try_acquire_owned();
-        let slot = slot.map_err(|_| invalid("another canary runs on this node: try again once it has ended"))?;
+        let slot = slot.map_err(|_| invalid("another canary runs on this node: try again when it has finished"))?;
         let CanaryPlan { peer, genesis, applied } = plan;
         let genesis = Genesis { component: upgrade.component, ..genesis };
         if let Err(error) = self.receive_component(genesis, component).await {

@@ -190,7 +190,8 @@ impl Coordinator {
         let thread = std::thread::Builder::new().name("zraft-prepare".to_owned());
         let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(prepare);
         spawned.map_err(|error| format!("this node cannot start a thread to prepare the component: {error}"))?;
-        let prepared = result.await.map_err(|_| "preparing the component panicked: a defect of zraft".to_owned())?;
+        let prepared =
+            result.await.map_err(|_| "preparing the component panicked: this is a bug in zraft".to_owned())?;
         prepared.map_err(|error| error.to_string())
     }
 

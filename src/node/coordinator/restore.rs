@@ -108,7 +108,7 @@ impl Coordinator {
         let thread = std::thread::Builder::new().name("zraft-restore".to_owned());
         let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(restore);
         spawned.map_err(|error| format!("this node cannot start a thread to restore the state: {error}"))?;
-        let restored = result.await.map_err(|_| "restoring the state panicked: a defect of zraft".to_owned())?;
+        let restored = result.await.map_err(|_| "restoring the state panicked: this is a bug in zraft".to_owned())?;
         restored.map_err(|error| error.to_string())
     }
 
@@ -117,7 +117,7 @@ impl Coordinator {
         let (snapshots, Some(first)) = (self.snapshots.clone(), spec.id()) else { return };
         let removed = tokio::task::spawn_blocking(move || snapshots.remove(first)).await;
         if !matches!(removed, Ok(Ok(()))) {
-            tracing::warn!(peer = %first, "cannot remove the snapshot of a cluster that was not created; the next start does");
+            tracing::warn!(peer = %first, "cannot remove the snapshot of a cluster that was not created; the next start will");
         }
     }
 }

@@ -42,7 +42,7 @@ impl EventLoop {
                     tracing::warn!("{warning}");
                     self.parts.recent.add(Severity::Warning, None, warning);
                 }
-                None => tracing::info!(%node, "the node's clock is right again, or the node is silent"),
+                None => tracing::info!(%node, "the node's clock is correct again, or the node is silent"),
             }
         }
     }

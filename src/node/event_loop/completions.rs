@@ -176,7 +176,7 @@ fn record_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &App
     let fault = match outcome {
         Outcome::Upgraded { component, version } => {
             peer.used_components.insert(*component);
-            recent.add(Severity::Info, Some(name), format!("entry {index} has upgraded the backend to {version}"));
+            recent.add(Severity::Info, Some(name), format!("entry {index} has upgraded the component to {version}"));
             return;
         }
         Outcome::SettingsChanged(changes) => {

@@ -36,7 +36,7 @@ impl EventLoop {
             return;
         }
         tracing::error!(peer = %peer.record.peer, %component,
-            "the peer cannot go on without a component that no other node could give: asking them again");
+            "the peer cannot continue without a component that no other node could provide: asking them again");
         if is_missing {
             peer.replica.machine_missing(component);
         } else {
@@ -78,7 +78,7 @@ impl EventLoop {
                 coordinator.notify_event_loop(UpgradeEvent::SnapshotUsable { from, frame, component }).await;
             } else {
                 tracing::error!(peer = %incarnation, %position, %component,
-                    "a received snapshot is not used: no node could give its component; the leader will send another");
+                    "a received snapshot is not used: no node could provide its component; the leader will send another");
             }
         });
     }

@@ -163,7 +163,7 @@ impl EventLoop {
             worker_threads.stop();
         });
         if tokio::time::timeout(WORKERS_STOP_TIMEOUT, workers).await.is_err() {
-            tracing::warn!("a call into a component does not end, and is left behind");
+            tracing::warn!("a call into a component has not returned; stopping without it");
         }
         if tokio::task::spawn_blocking(move || store.close()).await.is_err() {
             tracing::error!("closing the store panicked");

@@ -37,7 +37,7 @@ impl EventLoop {
         let now_ms = self.now().monotonic_ms;
         let Some(shutdown) = &mut self.shutdown else { return false };
         if now_ms >= shutdown.deadline_ms {
-            tracing::warn!("the node stops though some requests are open: their clients may not learn the results");
+            tracing::warn!("the node is stopping with open requests: their clients might not learn the results");
             return true;
         }
         let mut has_leaders = false;

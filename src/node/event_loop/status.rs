@@ -92,7 +92,7 @@ fn silence_warnings(contacts: &[FollowerContact]) -> Vec<String> {
     let warning = |(node, (peers, silent_ms)): (&NodeAddr, (usize, Option<u64>))| {
         let since = silent_ms.map_or("since this node was started".to_owned(), |ms| format!("for {} s", ms / 1000));
         format!(
-            "{node} has been silent {since}: check that it runs, and that nothing on the way blocks UDP (it has peers \
+            "{node} has been silent {since}: check that it runs, and that no firewall blocks UDP (it has peers \
              of clusters that are led here: {peers})"
         )
     };

@@ -31,7 +31,7 @@ impl Caller {
     /// Returns the identity, or fails if the caller has no certificate.
     pub(in crate::node) fn require_identity(&self) -> Result<&Role, Problem> {
         let unknown = || {
-            let detail = "this needs a client certificate: connect by HTTPS with one that `zraft cert client` has made";
+            let detail = "this needs a client certificate: connect over HTTPS with one from `zraft cert client`";
             Problem::new(StatusCode::UNAUTHORIZED, detail)
         };
         self.0.as_deref().ok_or_else(unknown)

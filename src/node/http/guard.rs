@@ -38,7 +38,7 @@ pub(super) async fn guard(State(http): State<HttpState>, request: Request, next:
         return response;
     }
     // The router's 405 response has no body. It adds the `Allow` header after this middleware has run.
-    let detail = format!("{path} does not take {method}; the header Allow has what it takes");
+    let detail = format!("{path} does not accept {method}; the Allow header lists the methods that it accepts");
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail).into_response()
 }
 
@@ -48,7 +48,7 @@ fn authority(request: &Request) -> Option<Result<Authority, Problem>> {
         return Some(Ok(authority.clone()));
     }
     let host = request.headers().get(header::HOST)?;
-    let invalid = || Problem::new(StatusCode::BAD_REQUEST, "the header Host is not a host");
+    let invalid = || Problem::new(StatusCode::BAD_REQUEST, "the Host header is not a valid host");
     Some(host.to_str().ok().and_then(|host| host.parse().ok()).ok_or_else(invalid))
 }
 

@@ -87,15 +87,15 @@ impl Page {
         let is_plain =
             |part: Component<'_>| matches!(part, Component::Normal(name) if !name.as_encoded_bytes().starts_with(b"."));
         if !path.components().all(is_plain) {
-            return Err(std::io::Error::other("it is hidden or outside"));
+            return Err(std::io::Error::other("it is hidden or outside the directory"));
         }
         let file = tokio::fs::canonicalize(self.dir.join(path)).await?;
         if !file.starts_with(tokio::fs::canonicalize(&self.dir).await?) {
-            return Err(std::io::Error::other("it is a link to the outside"));
+            return Err(std::io::Error::other("it is a link that leaves the directory"));
         }
         let about = tokio::fs::metadata(&file).await?;
         if !about.is_file() || about.len() > MAX_FILE_BYTES {
-            return Err(std::io::Error::other(format!("it is no file of up to {MAX_FILE_BYTES} bytes")));
+            return Err(std::io::Error::other(format!("it is not a file of at most {MAX_FILE_BYTES} bytes")));
         }
         tokio::fs::read(file).await
     }

@@ -118,7 +118,7 @@ impl HttpState {
     /// Returns the parts of the node, or an error if it is still starting.
     pub(super) fn parts(&self) -> Result<&NodeParts, Problem> {
         let starting = || {
-            let detail = "the node is starting: it opens its log; if that takes long, its own log says why";
+            let detail = "the node is starting: it is opening its store; if that takes long, its log output says why";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
         };
         self.0.parts.get().ok_or_else(starting)
@@ -275,6 +275,6 @@ fn ask<T: Send + Sync + 'static>(
 }
 
 fn panicked() -> Problem {
-    let detail = "the answer could not be made: a defect of zraft; the node's log has the details";
+    let detail = "the response could not be built: this is a bug in zraft; the node's log has the details";
     Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
 }

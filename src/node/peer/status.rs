@@ -165,9 +165,9 @@ impl HostedPeer {
                 "no other peer has the state: check the disk and start the node again; if that does not help, {FROM_BACKUP}"
             )
         } else if raft.leader().is_some() {
-            "the leader sends the state anew; until then the peer stores entries and votes".to_owned()
+            "the leader sends the state again; until then the peer stores entries and votes".to_owned()
         } else {
-            format!("the peer gets the state anew once another one leads; if none has it any more, {FROM_BACKUP}")
+            format!("the peer gets the state again once another one leads; if none has it any more, {FROM_BACKUP}")
         };
         Some(format!("{loss}; {advice}"))
     }
@@ -181,7 +181,7 @@ const FORKED: &str = "it may hold acknowledged writes that the cluster lacks: it
      copy, which did not name the other peers, and it answered clients alone";
 
 /// The advice for a peer that might hold the last copy of some entries.
-const KEEPS_ENTRIES: &str = ". It does not vote, and keeps its files as they are. Copy its node's folder and look at \
+const KEEPS_ENTRIES: &str = ". It does not vote, and keeps its files as they are. Copy its node's directory and look at \
      the entries with `zraft store dump`; once they are written again, or given up, take this peer out of the cluster \
      and add it again";
 

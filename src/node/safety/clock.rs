@@ -238,7 +238,7 @@ impl Clock {
 pub(in crate::node) fn warning(node: &NodeAddr, ahead: Offset) -> String {
     let direction = if ahead > 0 { "ahead" } else { "behind" };
     format!(
-        "the clock of {node} is {} s {direction}: set it, and have it kept right by NTP",
+        "the clock of {node} is {} s {direction}: set it, and keep it synchronized with NTP",
         ahead.unsigned_abs() / 1000
     )
 }

@@ -103,11 +103,11 @@ pub(in crate::node) enum Declined {
     Outdated(SeenOpening),
     #[error(
         "its files are a copy of those of the node at {original}, which runs and has been connected for {} s: stop it, \
-         or give it a folder and an address of its own",
+         or give it a directory and an address of its own",
         connected.as_secs()
     )]
     Copy { original: SocketAddr, connected: Duration },
-    #[error("its files were in use by two processes at a time: stop it, and start it with an empty folder")]
+    #[error("its files were in use by two processes at a time: stop it, and start it with an empty directory")]
     Split,
     #[error("it has the address and certificate of this node, and other files: stop it, or give it its own")]
     Namesake,

@@ -144,7 +144,7 @@ impl SnapshotTransfers {
     pub(super) fn send(&self, to: NodeAddr, frame: PeerFrame) {
         let Err(error) = self.queue.try_send(OutgoingSnapshot { to, frame }) else { return };
         let (mpsc::error::TrySendError::Full(snapshot) | mpsc::error::TrySendError::Closed(snapshot)) = error;
-        tracing::warn!(node = %snapshot.to, "did not send a snapshot: too many wait to be sent");
+        tracing::warn!(node = %snapshot.to, "did not send a snapshot: the send queue is full");
         let events = self.events.clone();
         // An error means that the event loop has ended.
         tokio::spawn(async move { drop(events.send(snapshot.failed()).await) });

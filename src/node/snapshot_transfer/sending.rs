@@ -138,7 +138,7 @@ impl Transfer<'_> {
     async fn send(&mut self, mut upload: Upload) -> Result<Bytes, NodeCallError> {
         let (from, size_bytes) = (upload.from(), self.identity.size_bytes);
         if from > size_bytes {
-            return Err(NodeCallError::Refused("the receiver wants bytes behind the end of the snapshot".to_owned()));
+            return Err(NodeCallError::Refused("the receiver wants bytes beyond the end of the snapshot".to_owned()));
         }
         let (node, snapshot, start) = (&self.snapshot.to, self.identity.position, Instant::now());
         match from {

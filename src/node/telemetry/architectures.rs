@@ -39,7 +39,7 @@ impl Architectures {
         others
             .map(|(node, name)| {
                 format!(
-                    "{node} has another processor architecture ({name}) than this node ({OWN}), and shares clusters \
+                    "{node} has a different CPU architecture ({name}) than this node ({OWN}), and shares clusters \
                      with it: a command that recurses very deeply may succeed on one of them alone, and take the other \
                      out of service until it has a snapshot; use one architecture for all nodes of a cluster"
                 )
@@ -61,7 +61,7 @@ mod tests {
         architectures.received(&nodes[2], "pdp11");
         let warnings = architectures.warnings(&nodes[..2].iter().collect());
         assert_eq!(warnings.len(), 1, "{warnings:?}");
-        assert!(warnings[0].starts_with("h2:7400 has another processor architecture (pdp11)"), "{warnings:?}");
+        assert!(warnings[0].starts_with("h2:7400 has a different CPU architecture (pdp11)"), "{warnings:?}");
         architectures.received(&nodes[1], OWN);
         assert!(architectures.warnings(&nodes[..2].iter().collect()).is_empty(), "the machine was replaced");
     }

@@ -104,7 +104,7 @@ impl RequestTraces {
             self.0.insert((peer, key), trace);
         } else {
             trace.is_over = true;
-            trace.span.in_scope(|| tracing::debug!(target: TARGET, "not traced: too many writes are"));
+            trace.span.in_scope(|| tracing::debug!(target: TARGET, "not traced: too many writes are being traced"));
         }
     }
 

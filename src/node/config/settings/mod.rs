@@ -294,7 +294,7 @@ impl Settings {
                 Ok(addresses) => listen_address(node.host(), &addresses),
                 Err(error) => {
                     // Some DNS servers resolve a node's name only once the node is up.
-                    tracing::warn!(%error, "this machine does not know the node's name: listening on all interfaces");
+                    tracing::warn!(%error, "cannot resolve the node's name: listening on all interfaces");
                     (Ipv6Addr::UNSPECIFIED, node.port()).into()
                 }
             },
@@ -433,11 +433,14 @@ mod tests {
     #[test]
     fn an_unknown_key_is_an_error_that_suggests_the_setting() {
         let error = load("elction_timeout = 100").unwrap_err().to_string();
-        assert!(error.contains("'elction_timeout', which is no setting: is 'election_timeout_ms' meant?"), "{error}");
+        assert!(
+            error.contains("'elction_timeout', which is not a setting: did you mean 'election_timeout_ms'?"),
+            "{error}"
+        );
         let error = load("color = 100").unwrap_err().to_string();
         assert!(error.contains("'color'") && error.contains("zraft config example"), "{error}");
         let error = load("guest_threads = \"many\"").unwrap_err().to_string();
-        assert!(error.contains("line 1") && error.contains("'many' is no number"), "{error}");
+        assert!(error.contains("line 1") && error.contains("'many' is not a valid number"), "{error}");
     }
 
     #[test]

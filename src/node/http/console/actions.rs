@@ -128,14 +128,15 @@ async fn execute_on_leader(
         RemoteError::Refused(RequestError::PermissionDenied { .. }) => Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             format!(
-                "{} runs an earlier version and takes this only from you: use its own console, or `zraft`",
+                "{} runs an earlier version that does not accept forwarded requests: use its own console, or `zraft`",
                 leader.node()
             ),
         ),
         RemoteError::Refused(error) => error.into(),
-        error => {
-            Problem::new(StatusCode::GATEWAY_TIMEOUT, format!("{}: {error}; look what has become of it", leader.node()))
-        }
+        error => Problem::new(
+            StatusCode::GATEWAY_TIMEOUT,
+            format!("{}: {error}; check whether the request took effect", leader.node()),
+        ),
     })
 }
 

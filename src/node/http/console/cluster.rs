@@ -209,7 +209,7 @@ fn diagnose(
         |peer: &PeerView| peer.role == PeerRole::Unknown && best.leader.as_ref() == Some(&peer.peer);
     if voters > 0 && 2 * lost_voters >= voters {
         let left = voters - lost_voters;
-        found.push((Condition::Down, format!("only {left} of its {voters} peers answer, and it needs most of them")));
+        found.push((Condition::Down, format!("only {left} of its {voters} peers answer, and it needs a majority")));
     } else if !has_leader && !peers.iter().any(is_unasked_leader) {
         found.push((Condition::Down, "it has no leader: an election is due".to_owned()));
     }

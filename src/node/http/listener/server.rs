@@ -120,7 +120,7 @@ impl HttpServer {
         let (mode, serving) = (control.mode.subscribe(), state.clone());
         let thread = std::thread::Builder::new().name("zraft-http".to_owned()).spawn(move || {
             if let Err(error) = runtime.block_on(serve(listener, router, serving, mode)) {
-                tracing::error!(%address, %error, "HTTP is not served any more");
+                tracing::error!(%address, %error, "the HTTP listener has failed");
             }
             // A hung disk must not prevent the node from exiting.
             runtime.shutdown_background();
