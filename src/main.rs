@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use zraft::cli::Arguments;
 
-/// mimalloc rarely requests memory from the kernel. Other allocators do so often, and such a request waits for 60 ms
-/// and more while the kernel frees the gigabyte of a dropped component instance. On the network thread all clients
-/// would wait.
+/// mimalloc rarely requests memory from the kernel. Other allocators do so often, and such a request can block for 60
+/// ms or more while the kernel frees the gigabyte of a dropped component instance. On the network thread, that would
+/// stall all clients.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -25,9 +25,9 @@ fn main() -> ExitCode {
 /// A busy node soon needs freed memory again. Memory that was returned must be cleared by the kernel first, and comes
 /// back as small pages, which are slower to access.
 ///
-/// The allocator reads its options from the environment when a process starts, and the calls that set them later are
-/// unsafe. So this replaces the process by the same program with these options. If that fails, or the environment has
-/// the options already, the program continues unchanged.
+/// The allocator reads its options from the environment at startup, and the calls that set them later are unsafe. This
+/// function therefore re-executes the program with the options in its environment. If that fails, or the options are
+/// already set, the program continues unchanged.
 #[cfg(target_os = "linux")]
 fn allocate_for_nodes() {
     use std::os::unix::process::CommandExt;

@@ -20,8 +20,8 @@ const DEFAULT_TIMEOUT_MS: u64 = 10_000;
 pub(super) struct AccessCommand {
     /// Any peer of the cluster: name@host:port.
     peer: PeerId,
-    /// Give a client access, by the name in its certificate or as ISSUER#SUBJECT: NAME=read, NAME=write (includes read)
-    /// or NAME=admin (includes write). May be repeated.
+    /// Grant a client access: NAME=read, NAME=write (includes read) or NAME=admin (includes write). NAME is the name in
+    /// its certificate, or ISSUER#SUBJECT. May be repeated.
     #[arg(long, value_name = "NAME=ACCESS")]
     grant: Vec<Grant>,
     /// Remove a client from the list, so that it has the default access. May be repeated.
@@ -50,7 +50,7 @@ impl FromStr for Grant {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let malformed = || format!("'{text}' is not NAME=ACCESS, for example alice=write");
-        // A subject may contain '='.
+        // A subject can contain '='.
         let (name, access) = text.rsplit_once('=').ok_or_else(malformed)?;
         if !is_client_name(name) {
             return Err(format!("{}: {}", malformed(), AccessListError::Name(name.to_owned())));
@@ -109,8 +109,8 @@ impl AccessCommand {
     }
 }
 
-/// The list with which a cluster is created that should have `wanted`. Qualified names need a feature level, which a new
-/// cluster has yet to reach. Until they are added, only the clients with plain names on the list have access.
+/// The initial access list of a cluster that should end up with `wanted`. Qualified names need a feature level that a
+/// new cluster has not reached yet. Until they are added, only the listed clients with plain names have access.
 pub(super) fn first_list(wanted: &AccessList) -> AccessList {
     let mut list = wanted.clone();
     list.named.retain(|name, _| is_name(name));

@@ -1,7 +1,7 @@
-//! `zraft backup`: saves all that a cluster is in one file, and checks such files.
+//! `zraft backup`: saves a whole cluster to one file, and checks such files.
 //!
 //! [`files`] reads and writes them, [`contents`] checks and describes them, and [`restore`] is `zraft create --from`.
-//! `zraft store backup` makes them from the files of a stopped node.
+//! `zraft store backup` creates them from the files of a stopped node.
 
 mod archived;
 mod check;
@@ -27,7 +27,7 @@ use crate::client::BackupDownload;
 use crate::node::{RateLimiter, parse_size};
 use crate::types::PeerId;
 
-/// Chunks of at most half a megabyte that wait between the network and the disk.
+/// Maximum number of chunks buffered between the network and the disk. Each holds at most half a megabyte.
 pub(super) const CHUNKS_AHEAD: usize = 4;
 
 /// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.
@@ -38,16 +38,17 @@ const MIN_RATE: u64 = 1 << 20;
 pub(super) struct Backup {
     #[command(subcommand)]
     command: Option<BackupCommand>,
-    /// The peer that makes the backup, best a follower: name@host:port.
+    /// The peer that takes the backup, preferably a follower: name@host:port.
     #[arg(required = true)]
     peer: Option<PeerId>,
-    /// The file. It appears once it is complete, and replaces an older one. `-` is standard output.
+    /// The output file, or `-` for standard output. It replaces an existing file only once it is complete.
     #[arg(required = true)]
     file: Option<PathBuf>,
-    /// Time until the backup must begin, in milliseconds.
+    /// How long to wait for the backup to start, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     timeout_ms: u64,
-    /// Most bytes per second, such as 32MiB: at full speed a backup delays the cluster's clients. 0 is no limit.
+    /// Maximum rate in bytes per second, such as 32MiB, or 0 for no limit. At full speed a backup slows down the
+    /// cluster's clients.
     #[arg(long, value_name = "SIZE", value_parser = parse_rate, default_value = "0")]
     max_rate: u64,
     #[command(flatten)]
@@ -56,7 +57,7 @@ pub(super) struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Check a backup, and print what is in it.
+    /// Verify a backup and print a summary of its contents.
     Check(check::Check),
 }
 
@@ -78,7 +79,7 @@ impl Backup {
                 received = receive(download, RateLimiter::new(self.max_rate), sender) => received,
                 () = signals.received() => Err(Failure::failed("interrupted: no backup was made")),
             };
-            // The writer ends by now, and removes an unfinished file.
+            // The channel is closed now, so the writer ends and removes an unfinished file.
             let written = writing.await.unwrap_or_else(|_| Err(Failure::failed("writing the backup panicked")));
             received.and(written)
         })?;
@@ -87,7 +88,7 @@ impl Backup {
     }
 }
 
-/// Says what was saved, unless standard output has the backup itself.
+/// Prints a summary of the backup, unless the backup itself went to standard output.
 pub(super) fn report(contents: &Contents, file: &Path, output: Output) {
     if file != Path::new("-") {
         output.result(format_args!("{}\nsaved as {}", contents.as_text(), file.display()), &contents.as_json());
@@ -103,9 +104,9 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 
 async fn receive(mut download: BackupDownload, rate: RateLimiter, sender: mpsc::Sender<Bytes>) -> Result<(), Failure> {
     while let Some(chunk) = download.next().await? {
-        // Flow control holds back the node meanwhile.
+        // While this waits, flow control slows down the node.
         rate.take(chunk.len()).await;
-        // An error means that the writer has failed, and has the reason.
+        // The writer has failed, and reports the error itself.
         if sender.send(chunk).await.is_err() {
             break;
         }

@@ -18,7 +18,7 @@ use cluster::{BenchedCluster, Requests};
 use report::LoadStep;
 use service_call::ServiceCall;
 
-/// Most clients: each needs a timer and a pending request.
+/// Maximum number of clients. Each needs a timer and a pending request.
 const MAX_CLIENTS: usize = 1 << 16;
 
 #[derive(Debug, Args)]
@@ -58,14 +58,14 @@ pub(super) struct Bench {
     /// Open a session for each client, so that its writes run exactly once.
     #[arg(long)]
     sessions: bool,
-    /// Write this command, for a backend other than kv. [default: puts to the bundled kv backend]
+    /// Send this command for each write, to a backend other than kv. [default: puts to the bundled kv backend]
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     write: Option<String>,
-    /// Read by this query, for a backend other than kv. [default: gets from the bundled kv backend]
+    /// Send this query for each read, to a backend other than kv. [default: gets from the bundled kv backend]
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     query: Option<String>,
-    /// Write by calling this function of a service. `{}` in an argument becomes the number of a key, from 0: `event-{}`.
-    /// With --reads, the function is called as a query too, unless --service-reads names another.
+    /// Call this function of a service for each write. `{}` in an argument is replaced with the number of a key, from
+    /// 0: `event-{}`. With --reads, the function is also called as a query, unless --service-reads names another.
     #[arg(
         long,
         value_names = ["FUNCTION", "ARGUMENT"],
@@ -74,7 +74,7 @@ pub(super) struct Bench {
         conflicts_with_all = ["write", "query"],
     )]
     service: Vec<String>,
-    /// Read by calling this function of the service.
+    /// Call this function of the service for each read.
     #[arg(
         long,
         value_names = ["FUNCTION", "ARGUMENT"],

@@ -18,11 +18,12 @@ pub(super) struct Call {
     cluster: Cluster,
     /// The function's name.
     function: String,
-    /// Its arguments, each in JSON; `-` reads one from standard input. A text that is no JSON needs no quotes.
+    /// The function's arguments, each as JSON; `-` reads one from standard input. An argument that is not valid JSON is
+    /// passed as a string.
     #[arg(value_name = "ARGUMENT", allow_hyphen_values = true)]
     arguments: Vec<OsString>,
-    /// Run this call once, however often it is sent with this ID: a repeated one prints the first result. The cluster
-    /// remembers IDs for ten minutes, unless its settings say otherwise.
+    /// Run the call exactly once: a retry with the same ID prints the original result. By default, the cluster
+    /// remembers IDs for ten minutes.
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
 }
@@ -39,7 +40,7 @@ impl Call {
     }
 }
 
-/// Prints the answer of a function that is called as a query.
+/// Calls a function as a query and prints its result.
 pub(super) async fn query(
     service: &Service,
     function: &str,
@@ -56,7 +57,7 @@ pub(super) async fn query(
     Ok(())
 }
 
-/// Prints the answer of a function now and whenever it has changed, until a signal arrives or nobody reads it any more.
+/// Prints the result of a function now and after each change, until a signal arrives or the reader closes the pipe.
 pub(super) async fn live(service: &Service, function: &str, arguments: &Value, output: Output) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let mut live = service.live(function, arguments).await?;
@@ -71,11 +72,11 @@ pub(super) async fn live(service: &Service, function: &str, arguments: &Value, o
     }
 }
 
-/// Makes JSON of the arguments on the command line. The function's types are checked later.
+/// Converts command-line arguments to a JSON array. They are checked against the function's types later.
 pub(super) fn parse(arguments: Vec<OsString>) -> Result<Value, Failure> {
     let parsed = arguments.into_iter().map(|argument| {
         let text = String::from_utf8(bytes_of(argument)?)
-            .map_err(|_| Failure::usage("an argument is not UTF-8: bytes are written as a text in base64"))?;
+            .map_err(|_| Failure::usage("an argument is not UTF-8: pass bytes as a base64 string"))?;
         parse_one(text).map_err(Failure::usage)
     });
     parsed.collect::<Result<_, _>>().map(Value::Array)
@@ -84,7 +85,7 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<Value, Failure> {
 pub(super) fn parse_one(text: String) -> Result<Value, String> {
     match serde_json::from_str(&text) {
         Ok(value) => Ok(value),
-        // Whoever begins a list, an object or a quoted text means JSON.
+        // An argument that starts like a list, an object or a quoted string was meant to be JSON.
         Err(error) if text.trim_start().starts_with(['"', '[', '{']) => {
             Err(format!("the argument {text} is invalid JSON: {error}"))
         }
@@ -97,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_texts_unless_they_are_json() {
+    fn arguments_are_strings_unless_they_are_json() {
         let parsed = |text: &str| parse_one(text.to_owned());
         assert_eq!(parsed("rustconf"), Ok(json!("rustconf")));
         assert_eq!(parsed("two words"), Ok(json!("two words")));

@@ -1,5 +1,5 @@
 //! `zraft cert`: creates a certificate authority (CA) and certificates for nodes and clients, as PEM files in one
-//! folder.
+//! directory.
 //!
 //! `NAME.pem` is a certificate and `NAME-key.pem` its private key. `ca.pem` and `ca-key.pem` belong to the CA, and
 //! `crl.pem` is its revocation list. `token.pem` is the public key that belongs to `token-key.pem`, which signs tokens.
@@ -22,17 +22,17 @@ use crate::util::text_file;
 
 /// The name of the CA's files.
 const CA: &str = "ca";
-/// The name of the files with the keys of tokens.
+/// The name of the files that hold the token key pair.
 pub(super) const TOKEN: &str = "token";
 /// The CA's revocation list.
 const CRL_FILE: &str = "crl.pem";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Cert {
-    /// Create a CA. Keep its key secret: it can create nodes, admins and clients.
+    /// Create a CA. Keep its key secret: it can issue certificates for nodes, administrators and clients.
     Ca {
         #[command(flatten)]
-        folder: Folder,
+        dir: CertDir,
         /// Validity in days.
         #[arg(long, default_value_t = 3650)]
         days: u32,
@@ -41,13 +41,13 @@ pub(super) enum Cert {
     Node {
         /// The node's advertised address: host:port.
         node: NodeAddr,
-        /// Another name or IP address of the node. May be repeated.
+        /// An additional host name or IP address of the node. May be repeated.
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
         #[command(flatten)]
         renewal: Renewal,
         #[command(flatten)]
-        folder: Folder,
+        dir: CertDir,
         /// Validity in days.
         #[arg(long, default_value_t = 365)]
         days: u32,
@@ -62,25 +62,25 @@ pub(super) enum Cert {
         #[command(flatten)]
         renewal: Renewal,
         #[command(flatten)]
-        folder: Folder,
+        dir: CertDir,
         /// Validity in days.
         #[arg(long, default_value_t = 365)]
         days: u32,
     },
-    /// Create the key pair of bearer tokens for HTTP: `token-key.pem` signs them (`zraft token`), and nodes need `token.pem`
-    /// (setting `http_token_keys`).
+    /// Create the key pair for HTTP bearer tokens. `zraft token` signs with `token-key.pem`, and nodes verify with
+    /// `token.pem` (setting `http_token_keys`).
     TokenKey {
         #[command(flatten)]
         renewal: Renewal,
         #[command(flatten)]
-        folder: Folder,
+        dir: CertDir,
     },
     /// Revoke a certificate: add it to the revocation list crl.pem. Every node needs that file (setting `crl`).
     Revoke {
         /// The certificate's PEM file.
         cert: PathBuf,
         #[command(flatten)]
-        folder: Folder,
+        dir: CertDir,
     },
 }
 
@@ -95,7 +95,7 @@ pub(super) enum OverwritePolicy {
 
 #[derive(Debug, Args)]
 pub(super) struct Renewal {
-    /// Replace the existing certificate and key. Running nodes load them by themselves.
+    /// Replace the existing certificate and key. Running nodes reload them automatically.
     #[arg(long)]
     replace: bool,
 }
@@ -107,34 +107,34 @@ impl Renewal {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Folder {
-    /// Folder for all certificates and keys.
+pub(super) struct CertDir {
+    /// Directory for all certificates and keys.
     #[arg(long = "certs", env = "ZRAFT_CERTS", value_name = "DIR", default_value = "certs",
         value_parser = path_parser())]
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Cert {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let written = match self {
-            Self::Ca { folder, days } => {
+            Self::Ca { dir, days } => {
                 let authority = CertificateAuthority::create(&new_ca_name()?, days).map_err(refused)?;
-                store(&folder.folder, CA, authority.pem(), OverwritePolicy::Keep)?
+                store(&dir.dir, CA, authority.pem(), OverwritePolicy::Keep)?
             }
-            Self::Node { node, hosts, renewal, folder, days } => {
-                let issued = folder.authority()?.issue_node(&node, &hosts, days).map_err(refused)?;
-                store(&folder.folder, &file_name(&node), &issued, renewal.overwrite())?
+            Self::Node { node, hosts, renewal, dir, days } => {
+                let issued = dir.authority()?.issue_node(&node, &hosts, days).map_err(refused)?;
+                store(&dir.dir, &file_name(&node), &issued, renewal.overwrite())?
             }
-            Self::Client { name, admin, renewal, folder, days } => {
-                let authority = folder.authority()?;
+            Self::Client { name, admin, renewal, dir, days } => {
+                let authority = dir.authority()?;
                 let issue = if admin { CertificateAuthority::issue_admin } else { CertificateAuthority::issue_client };
-                store(&folder.folder, &name, &issue(&authority, &name, days).map_err(refused)?, renewal.overwrite())?
+                store(&dir.dir, &name, &issue(&authority, &name, days).map_err(refused)?, renewal.overwrite())?
             }
-            Self::TokenKey { renewal, folder } => {
+            Self::TokenKey { renewal, dir } => {
                 let pair = SigningKey::create().map_err(Failure::failed)?;
-                store(&folder.folder, TOKEN, &pair, renewal.overwrite())?
+                store(&dir.dir, TOKEN, &pair, renewal.overwrite())?
             }
-            Self::Revoke { cert, folder } => return folder.revoke(&cert, output),
+            Self::Revoke { cert, dir } => return dir.revoke(&cert, output),
         };
         let (cert, key) = (written.cert.display().to_string(), written.key.display().to_string());
         output.result(format_args!("wrote {cert} and {key}"), &json!({ "cert": cert, "key": key }));
@@ -142,14 +142,14 @@ impl Cert {
     }
 }
 
-impl Folder {
+impl CertDir {
     pub(super) fn path(&self) -> &Path {
-        &self.folder
+        &self.dir
     }
 
     /// Adds a certificate to the revocation list.
     fn revoke(&self, cert: &Path, output: Output) -> Result<(), Failure> {
-        let path = self.folder.join(CRL_FILE);
+        let path = self.dir.join(CRL_FILE);
         let list = path.exists().then(|| read_pem(&path)).transpose()?;
         let list = self.authority()?.revoke(&read_pem(cert)?, list.as_deref()).map_err(refused)?;
         write(&path, &list, 0o644, OverwritePolicy::Replace)?;
@@ -159,10 +159,10 @@ impl Folder {
     }
 
     fn authority(&self) -> Result<CertificateAuthority, Failure> {
-        let files = TlsFiles::in_folder(&self.folder, CA);
+        let files = TlsFiles::in_folder(&self.dir, CA);
         if !files.cert.exists() && !files.key.exists() {
-            let folder = self.folder.display();
-            let reason = format!("there is no CA in {folder}: create one with zraft cert ca --certs {folder}");
+            let dir = self.dir.display();
+            let reason = format!("there is no CA in {dir}: create one with zraft cert ca --certs {dir}");
             return Err(Failure::usage(reason));
         }
         CertificateAuthority::load(&read_pem(&files.cert)?, &read_pem(&files.key)?).map_err(refused)
@@ -175,7 +175,7 @@ pub(super) fn read_pem(path: &Path) -> Result<String, Failure> {
     text_file::decode_pem(&bytes).map_err(|reason| unusable(reason.to_owned()))
 }
 
-/// A name that no other CA has. Much software finds a CA, or its revocation list, by the name alone.
+/// Generates a unique name for a CA. Many programs look up a CA, or its revocation list, by name alone.
 fn new_ca_name() -> Result<String, Failure> {
     let random =
         getrandom::u32().map_err(|error| Failure::failed(format!("the system gives no randomness: {error}")))?;
@@ -192,15 +192,10 @@ pub(super) fn file_name(node: &NodeAddr) -> String {
 }
 
 /// Writes a certificate and its key. Only the owner can read the key.
-pub(super) fn store(
-    folder: &Path,
-    name: &str,
-    issued: &Issued,
-    overwrite: OverwritePolicy,
-) -> Result<TlsFiles, Failure> {
-    let files = TlsFiles::in_folder(folder, name);
-    std::fs::create_dir_all(folder)
-        .map_err(|error| Failure::usage(format!("cannot create the folder {}: {error}", folder.display())))?;
+pub(super) fn store(dir: &Path, name: &str, issued: &Issued, overwrite: OverwritePolicy) -> Result<TlsFiles, Failure> {
+    let files = TlsFiles::in_folder(dir, name);
+    std::fs::create_dir_all(dir)
+        .map_err(|error| Failure::usage(format!("cannot create the directory {}: {error}", dir.display())))?;
     write(&files.key, &issued.key_pem, 0o600, overwrite)?;
     write(&files.cert, &issued.cert_pem, 0o644, overwrite)?;
     Ok(files)

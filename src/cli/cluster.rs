@@ -29,7 +29,7 @@ pub(super) const BUNDLED_KV: &[u8] = include_bytes!("../../bundled/components/kv
 /// The bundled counter: `--backend counter`.
 pub(super) const BUNDLED_COUNTER: &[u8] = include_bytes!("../../bundled/components/counter.wasm");
 
-/// The bundled backends by name.
+/// The bundled components by name.
 const BUNDLED: &[(&str, &[u8])] = &[
     ("kv", BUNDLED_KV),
     ("counter", BUNDLED_COUNTER),
@@ -38,19 +38,19 @@ const BUNDLED: &[(&str, &[u8])] = &[
     ("seats", include_bytes!("../../bundled/components/seats.wasm")),
 ];
 
-/// What takes long when a component is new to the nodes.
+/// The progress message while nodes compile a component.
 pub(super) const COMPILING: &str = "the nodes compile the component if it is new to them";
 
-/// What happens while a command waits for the nodes that get a component: the upload, then `behind_upload`.
-pub(super) fn component_progress(client: &Client, size_bytes: u64, behind_upload: &str) -> String {
+/// The progress message while a component is sent to the nodes: the upload, and then `after_upload`.
+pub(super) fn component_progress(client: &Client, size_bytes: u64, after_upload: &str) -> String {
     match client.uploaded_bytes() {
         done if done < size_bytes => format!("uploading the component: {}", progress::amount(done, size_bytes)),
-        _ => behind_upload.to_owned(),
+        _ => after_upload.to_owned(),
     }
 }
 
-/// Reads a component from a file, or returns a bundled one. A file takes precedence over a bundled backend of the same
-/// name.
+/// Reads a component from a file, or returns a bundled one. A file takes precedence over a bundled component of the
+/// same name.
 pub(super) fn read_component(path: &Path) -> Result<Bytes, Failure> {
     let bundled = BUNDLED.iter().find(|(name, _)| path.to_str() == Some(name) && !path.exists());
     if let Some((_, bytes)) = bundled {
@@ -65,19 +65,19 @@ pub(super) struct Create {
     /// The cluster's peers: name@host:port. The node of the first one coordinates the creation.
     #[arg(required = true)]
     peers: Vec<PeerId>,
-    /// The backend or service: a file with a component or core module, or a bundled one: `kv` (key-value store), `lock`,
-    /// `queue`, `counter`, or the service `seats`.
+    /// The component: a file, or a bundled one. The bundled backends are `kv` (key-value store), `lock`, `queue` and
+    /// `counter`; the bundled service is `seats`.
     #[arg(long, visible_alias = "service", value_name = "FILE", required_unless_present = "from")]
     backend: Option<PathBuf>,
-    /// Create the cluster from a backup: with its state, sessions, access list, settings and backend. Flags for
-    /// settings change the backup's. `-` is standard input. A snapshot from a node's archive needs --backend as well.
+    /// Restore a backup with its state, sessions, access list, settings and component; `-` reads standard input. Flags
+    /// for settings override those of the backup. A snapshot from a node's archive also needs --service or --backend.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "grant", "default_access"])]
     from: Option<PathBuf>,
-    /// Configuration for the backend, as text.
+    /// Configuration string for a backend.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
-    /// Give a client access, by the name in its certificate or as ISSUER#SUBJECT: NAME=read, NAME=write or NAME=admin.
-    /// May be repeated.
+    /// Grant a client access: NAME=read, NAME=write or NAME=admin. NAME is the name in its certificate, or
+    /// ISSUER#SUBJECT. May be repeated.
     #[arg(long, value_name = "NAME=ACCESS")]
     grant: Vec<Grant>,
     /// Access of all other clients: none, read or write.
@@ -293,7 +293,7 @@ fn progress_as_text(progress: &SnapshotProgress) -> String {
     text
 }
 
-/// The first digits of a hash chain, to compare two by eye.
+/// The first digits of a hash chain, enough for a visual comparison.
 fn shortened(chain: HashChain) -> String {
     format!("{}…", &chain.to_string()[..16])
 }
@@ -311,7 +311,8 @@ fn snapshot_as_text(peer: &PeerStatus, now: SystemTime) -> String {
     format!("snapshot at {}, {size}, {}", peer.snapshot, since.unwrap_or_default())
 }
 
-/// When leaders last heard their followers, by both. Empty if their node runs a version that does not tell.
+/// When each leader last heard from each follower, keyed by leader and follower. Empty if the node is too old to report
+/// it.
 type Contacts<'a> = BTreeMap<(&'a PeerId, &'a PeerId), &'a FollowerContact>;
 
 fn contacts(report: &NodeReport) -> Contacts<'_> {

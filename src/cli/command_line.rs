@@ -1,8 +1,9 @@
-//! Reads the command line so that scripts can pass on whatever they have: what stands in a value's place is the value,
-//! also if it begins with a dash, and an empty environment variable is one that is not set.
+//! Parses the command line so that scripts can pass arbitrary data: a word in the position of a value is that value,
+//! even if it starts with a dash, and an empty environment variable counts as unset.
 //!
-//! clap takes each word with a dash for an option until `--`. So the options are moved to the front, and `--` in
-//! between. Positional arguments that take any value are marked by `allow_hyphen_values`.
+//! clap treats every word that starts with a dash as an option until it sees `--`. This module therefore moves the
+//! options to the front and inserts `--` after them. Positional arguments that accept any value are marked with
+//! `allow_hyphen_values`.
 
 use std::ffi::{OsStr, OsString};
 
@@ -11,7 +12,7 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches};
 use crate::cli::Arguments;
 
 impl Arguments {
-    /// Reads the arguments of this process. Ends the process if they are wrong, or if they ask for help.
+    /// Parses the arguments of this process. Exits if they are invalid or ask for help.
     #[must_use]
     pub fn from_command_line() -> Self {
         let mut command = without_empty_variables(Self::command());
@@ -21,7 +22,7 @@ impl Arguments {
     }
 }
 
-/// Forgets the environment variables that are empty, as `ZRAFT_CRL=` in a unit file or a container's definition is.
+/// Ignores empty environment variables, such as `ZRAFT_CRL=` in a unit file or a container definition.
 fn without_empty_variables(command: Command) -> Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
     let without = |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(None::<&'static str>) } else { arg };
@@ -30,7 +31,7 @@ fn without_empty_variables(command: Command) -> Command {
 
 /// Moves options before the values of a command that takes any value.
 fn options_first(command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
-    // Building passes the global options on, and adds `--help`.
+    // Building propagates the global options to subcommands, and adds `--help`.
     let mut command = command.clone();
     command.build();
     let (mut leaf, mut begin) = (&command, 1);
@@ -55,18 +56,18 @@ fn options_first(command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
             values.extend(rest.by_ref());
             break;
         }
-        // The last place may take several values.
+        // The last positional argument can take several values.
         let is_list = |place: &&&Arg| place.get_num_args().is_some_and(|count| count.max_values() > 1);
         let place = places.get(values.len()).or_else(|| places.last().filter(is_list));
         let takes_any = place.is_some_and(|place| place.is_allow_hyphen_values_set());
-        // An option's name is a value if the command would lack one otherwise, and has all with it.
+        // A word that names an option is taken as a value if exactly one required value would be missing otherwise.
         let more_values = rest.clone().filter(|word| option_named(leaf, word).is_none()).count();
         let is_needed = values.len() + 1 + more_values == required;
         match option_named(leaf, &word) {
             Some(option) if !(takes_any && is_needed) => {
-                let has_value_behind = option.get_action().takes_values() && !word.to_string_lossy().contains('=');
+                let has_separate_value = option.get_action().takes_values() && !word.to_string_lossy().contains('=');
                 options.push(word);
-                options.extend(rest.by_ref().take(usize::from(has_value_behind)));
+                options.extend(rest.by_ref().take(usize::from(has_separate_value)));
             }
             None if !takes_any && word.len() > 1 && word.to_string_lossy().starts_with('-') => options.push(word),
             _ => values.push(word),
@@ -93,7 +94,7 @@ fn option_named<'a>(command: &'a Command, word: &OsStr) -> Option<&'a Arg> {
 mod tests {
     use super::*;
 
-    /// Reorders a command line, given and returned as words between spaces.
+    /// Reorders a command line whose words are separated by spaces.
     fn reordered(line: &str) -> String {
         let arguments = line.split(' ').map(OsString::from).collect();
         let words = options_first(&Arguments::command(), arguments);
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_in_a_values_place_is_the_value() {
+    fn a_word_in_the_position_of_a_value_is_that_value() {
         for (given, expected) in [
             ("zraft write K -7", "zraft write -- K -7"),
             ("zraft kv put K k -h", "zraft kv put -- K k -h"),
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn options_stay_options_before_between_and_behind_the_values() {
+    fn options_stay_options_before_between_and_after_the_values() {
         for (given, expected) in [
             ("zraft --json kv put K --as ann k -7", "zraft --json kv put --as ann -- K k -7"),
             ("zraft kv put --as ann K k v --json", "zraft kv put --as ann --json -- K k v"),

@@ -1,4 +1,4 @@
-//! The hidden command with which a node starts this program again to compile a component.
+//! The hidden command that a node runs in a child process to compile a component.
 
 use clap::Args;
 

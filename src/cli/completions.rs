@@ -1,4 +1,4 @@
-//! `zraft completions`: prints a script with which a shell completes the commands, options and values of zraft.
+//! `zraft completions`: prints a shell completion script.
 
 use clap::{Args, CommandFactory as _};
 use clap_complete::Shell;
@@ -11,7 +11,7 @@ const PROGRAM: &str = "zraft";
 
 #[derive(Debug, Args)]
 pub(super) struct Completions {
-    /// The shell. Its manual says where it looks for such scripts.
+    /// The shell. See its manual for where to install the script.
     shell: Shell,
 }
 
@@ -28,7 +28,7 @@ fn script(shell: Shell) -> String {
     String::from_utf8(script).expect("help texts are UTF-8")
 }
 
-/// The command line without its hidden commands, which clap would offer too.
+/// Removes the hidden commands, which clap would otherwise offer as completions.
 fn visible_commands() -> clap::Command {
     let all = Arguments::command();
     let visible = all.get_subcommands().filter(|command| !command.is_hide_set()).cloned();

@@ -15,7 +15,8 @@ const EXAMPLE: &str = include_str!("../../docs/zraft.toml");
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
-    /// Check a node's settings, and try what `zraft serve` would need: certificates, folders, addresses and memory.
+    /// Validate a node's settings, and test what `zraft serve` would need: certificates, directories, addresses and
+    /// memory.
     Check {
         /// TOML file with the settings.
         #[arg(value_name = "FILE", env = "ZRAFT_CONFIG", value_parser = path_parser())]

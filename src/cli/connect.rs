@@ -11,13 +11,13 @@ use crate::node::path_parser;
 use crate::transport::{Credentials, TlsError, TlsFiles};
 use crate::types::{ParseError, PeerId};
 
-/// A command's time is enough for this many peers that do not answer.
+/// A command's timeout is divided so that it can try this many unresponsive peers.
 const ATTEMPTS: u32 = 5;
 
 /// The certificate to use.
 #[derive(Debug, Args)]
 pub(super) struct Identity {
-    /// Folder with the certificates: ca.pem, NAME.pem and NAME-key.pem.
+    /// Directory with the certificates: ca.pem, NAME.pem and NAME-key.pem.
     #[arg(long, env = "ZRAFT_CERTS", value_name = "DIR", default_value = "certs", value_parser = path_parser())]
     certs: PathBuf,
     /// Name of the certificate to use.
@@ -36,7 +36,7 @@ impl Identity {
         let hint = |error: TlsError| {
             let certs = self.certs.display();
             Failure::usage(format!(
-                "{error}; set the folder with --certs or ZRAFT_CERTS (now {certs}) and the certificate's name with \
+                "{error}; set the directory with --certs or ZRAFT_CERTS (now {certs}) and the certificate's name with \
                  --as (now {name}); with the CA's key, `zraft cert client {name} --certs {certs}` creates one",
                 name = self.name,
             ))
@@ -62,7 +62,7 @@ impl Cluster {
     pub(super) fn session(&self) -> Result<LightSession, Failure> {
         let default = SessionOptions::default();
         let request_timeout = Duration::from_millis(self.timeout_ms);
-        // Who waits for longer expects that one peer may need longer.
+        // A user who sets a longer timeout expects a single attempt to take longer too.
         let attempt_timeout = default.attempt_timeout.max(request_timeout / ATTEMPTS);
         let options = SessionOptions { request_timeout, attempt_timeout, ..default };
         Ok(LightSession::with_options(self.identity.client()?, self.peers.0.clone(), options))

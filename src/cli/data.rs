@@ -1,4 +1,4 @@
-//! `zraft write` and `zraft query`: send bytes to any backend. A query can also be a function of a service.
+//! `zraft write` and `zraft query`: send raw bytes to a backend. `zraft query` also calls the functions of services.
 
 use std::ffi::OsString;
 use std::io::Read as _;
@@ -19,11 +19,11 @@ pub(super) struct Write {
     /// The command, in the backend's format; `-` reads standard input.
     #[arg(allow_hyphen_values = true)]
     data: OsString,
-    /// Print the reply's bytes alone, without a newline behind them.
+    /// Print only the bytes of the reply, without a trailing newline.
     #[arg(long)]
     raw: bool,
-    /// Run this command once, however often it is sent with this ID: a repeated one prints the first reply. The cluster
-    /// remembers IDs for ten minutes, unless its settings say otherwise.
+    /// Run the command exactly once: a retry with the same ID prints the original reply. By default, the cluster
+    /// remembers IDs for ten minutes.
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
 }
@@ -49,13 +49,13 @@ pub(super) struct Query {
     /// The name of a service's function, or a query in the backend's format; `-` reads standard input.
     #[arg(value_name = "QUERY", allow_hyphen_values = true)]
     data: OsString,
-    /// The function's arguments, each in JSON. A text that is no JSON needs no quotes.
+    /// The function's arguments, each as JSON. An argument that is not valid JSON is passed as a string.
     #[arg(value_name = "ARGUMENT", allow_hyphen_values = true)]
     arguments: Vec<OsString>,
-    /// Print the reply's bytes alone, without a newline behind them.
+    /// Print only the bytes of the reply, without a trailing newline.
     #[arg(long)]
     raw: bool,
-    /// Print the answer of a service's function again whenever it changes, until Ctrl-C.
+    /// Keep printing the result of a service's function whenever it changes, until Ctrl-C.
     #[arg(long, conflicts_with = "raw")]
     live: bool,
 }
@@ -73,7 +73,8 @@ impl Query {
                 Err(refusal @ SessionError::Refused(_)) => refusal,
                 Err(error) => return Err(error.into()),
             };
-            // A service refuses what is no call. It is asked for its functions only now, so that backends get one request.
+            // A service refuses bytes that are not an encoded call. Fetching its interface only now saves backends a
+            // second request.
             let Some(function) = function_name(&data) else { return Err(refusal.into()) };
             let Ok(service) = Service::new(session).await else { return Err(refusal.into()) };
             call::query(&service, function, &json!([]), self.raw, output).await
@@ -93,11 +94,11 @@ impl Query {
     }
 }
 
-/// What may be the name of a function in WIT.
+/// Returns the data as a string if it could be the name of a WIT function.
 fn function_name(data: &[u8]) -> Option<&str> {
     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
-    let begins_well = data.first().is_some_and(u8::is_ascii_alphabetic);
-    std::str::from_utf8(data).ok().filter(|_| begins_well && data.iter().all(is_name))
+    let starts_with_letter = data.first().is_some_and(u8::is_ascii_alphabetic);
+    std::str::from_utf8(data).ok().filter(|_| starts_with_letter && data.iter().all(is_name))
 }
 
 /// Returns an argument's bytes, or standard input if it is `-`.
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_functions_are_taken_for_them() {
+    fn only_valid_wit_names_count_as_functions() {
         assert_eq!(function_name(b"set-capacity2"), Some("set-capacity2"));
         for other in [b"".as_slice(), b"5", b"-", b"{\"a\": 1}", b"two words", b"\xff"] {
             assert_eq!(function_name(other), None);

@@ -23,12 +23,13 @@ use crate::types::{Index, PeerId};
 const NODES: usize = 3;
 const WRITES: usize = 1000;
 const WRITERS: usize = 32;
-/// Writes while a node is down: more than the other nodes keep in their logs, so that it needs a snapshot.
+/// Number of writes while a node is down. It exceeds what the other nodes keep in their logs, so the node needs a
+/// snapshot.
 const MISSED_WRITES: usize = 600;
-/// The beginning of each value; the number of the key follows.
+/// The prefix of each value. The number of the key follows it.
 const VALUE: &str = "value";
 const MISSED_VALUE: &str = "written while one node was down:";
-/// A snapshot is taken after this many entries: early, so that the tour includes snapshots.
+/// Number of entries between snapshots. It is low so that the tour includes snapshots.
 const SNAPSHOT_AFTER: u64 = 400;
 const KEPT_ENTRIES: u64 = 50;
 /// The demo fails if a single step takes longer.
@@ -38,7 +39,8 @@ const POLL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Args)]
 pub(super) struct Demo {
-    /// New folder for the nodes' files. It must not exist. [default: a temporary folder that is removed at the end]
+    /// Directory to create for the nodes' files. It must not exist. [default: a temporary directory that is removed at
+    /// the end]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 }
@@ -46,17 +48,17 @@ pub(super) struct Demo {
 impl Demo {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         log("off", LogFormat::Text);
-        let (folder, is_temporary) = match self.data {
-            Some(folder) if folder.exists() => {
-                return Err(Failure::usage(format!("{} exists already", folder.display())));
+        let (dir, is_temporary) = match self.data {
+            Some(dir) if dir.exists() => {
+                return Err(Failure::usage(format!("{} exists already", dir.display())));
             }
-            Some(folder) => (folder, false),
+            Some(dir) => (dir, false),
             None => (std::env::temp_dir().join(format!("zraft-demo-{}", std::process::id())), true),
         };
-        let result = DemoRun::new(&folder, output).and_then(|tour| tour.run());
+        let result = DemoRun::new(&dir, output).and_then(|tour| tour.run());
         if is_temporary {
-            // If this fails, the system cleans up its folder for temporary files.
-            let _ = std::fs::remove_dir_all(&folder);
+            // If this fails, the system eventually cleans up its temporary directory.
+            let _ = std::fs::remove_dir_all(&dir);
         }
         result
     }
@@ -70,10 +72,10 @@ struct DemoRun {
 }
 
 impl DemoRun {
-    fn new(folder: &std::path::Path, output: Output) -> Result<Self, Failure> {
+    fn new(dir: &std::path::Path, output: Output) -> Result<Self, Failure> {
         let started = Instant::now();
         let sockets = (0..NODES).map(|_| bind_any()).collect::<Result<_, _>>()?;
-        Ok(Self { output, local: LocalCluster::start(folder, sockets, LocalHttp::Off)?, started })
+        Ok(Self { output, local: LocalCluster::start(dir, sockets, LocalHttp::Off)?, started })
     }
 
     fn run(mut self) -> Result<(), Failure> {
@@ -101,7 +103,7 @@ impl DemoRun {
         let client = self.local.admin()?;
         self.step("Three nodes are running, each with its own certificate and files:");
         for (number, node) in self.local.addresses().iter().enumerate() {
-            self.output.say(format_args!("     {node}  {}", self.local.node_folder(number).display()));
+            self.output.say(format_args!("     {node}  {}", self.local.node_dir(number).display()));
         }
         self.create(&client).await?;
         let kv = self.kv(&client);
@@ -157,14 +159,13 @@ impl DemoRun {
         Ok(())
     }
 
-    /// Stops the leader's node, and repeats a write until it succeeds. Returns the node's number and the time that this
-    /// took.
+    /// Stops the leader's node and retries a write until it succeeds. Returns the node's number and the elapsed time.
     async fn stop_the_leader(&mut self, kv: &Kv) -> Result<(usize, Duration), Failure> {
         let number = self.leader(kv).await?;
         let leader = self.local.peers()[number].clone();
         let started = Instant::now();
         self.local.stop_node(number).await?;
-        // This put may be repeated: it has the same effect each time.
+        // This put is idempotent, so it is safe to retry.
         while let Err(error) = kv.put("failover", "done").await {
             if !matches!(error, KvError::Session(SessionError::Unknown(_))) {
                 return Err(error.into());
@@ -191,7 +192,7 @@ impl DemoRun {
         addresses.iter().position(|node| node == peer.node()).expect("the peer is on one of the three nodes")
     }
 
-    /// Makes more writes, restarts the stopped node and waits until it has caught up. Returns the time that this took.
+    /// Writes more keys, restarts the stopped node and waits until it has caught up. Returns the elapsed time.
     async fn restart(&mut self, client: &Client, number: usize) -> Result<Duration, Failure> {
         put_many(&Arc::new(self.kv(client)), MISSED_WRITES, MISSED_VALUE).await?;
         let started = Instant::now();
@@ -263,7 +264,7 @@ impl DemoRun {
     }
 }
 
-/// Puts `count` keys by several concurrent writers. Returns the time that this took.
+/// Puts `count` keys from several concurrent writers. Returns the elapsed time.
 async fn put_many(kv: &Arc<Kv>, count: usize, value: &'static str) -> Result<Duration, Failure> {
     let started = Instant::now();
     let mut writers = JoinSet::new();

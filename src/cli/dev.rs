@@ -15,7 +15,7 @@ use crate::node::LogFormat;
 use crate::settings::Settings;
 use crate::types::PeerId;
 
-/// Most nodes of the local cluster.
+/// Maximum number of local nodes.
 const MAX_NODES: u16 = 7;
 
 /// The client whose token is printed.
@@ -29,14 +29,15 @@ pub(super) struct Dev {
     /// UDP port of the first node, and its TCP port for HTTP. The others use the following ports.
     #[arg(long, default_value_t = 7400)]
     port: u16,
-    /// Folder for data and certificates. They are used again at the next start.
+    /// Directory for data and certificates, which are reused on the next start.
     #[arg(long, value_name = "DIR", default_value = "zraft-dev")]
     data: PathBuf,
-    /// Run this service or backend as well: a file, or a bundled one such as `seats`. Its cluster is called NAME, or else
-    /// like the file. If it runs already, it is upgraded to this component. May be repeated.
+    /// Also run this component: a file, or a bundled one such as `seats`. Its cluster is named NAME, or after the file.
+    /// An existing cluster of that name is upgraded. May be repeated.
     #[arg(long, value_name = "[NAME=]FILE")]
     service: Vec<Service>,
-    /// Serve the files of this folder at `/app/`: a page that calls your services. Only this machine can open it.
+    /// Serve the files of this directory at `/app/`, for a web page that calls your services. It is reachable only from
+    /// this host.
     #[arg(long, value_name = "DIR")]
     page: Option<PathBuf>,
 }
@@ -69,7 +70,7 @@ impl Dev {
         let ports = (0..self.nodes).map(|number| self.port.checked_add(number));
         let sockets = ports.map(|port| bind(port.ok_or_else(|| Failure::usage("the highest port is 65535"))?));
         let sockets: Vec<UdpSocket> = sockets.collect::<Result<_, _>>()?;
-        // Another program may have the TCP ports, and the cluster works without.
+        // Another program might be using the TCP ports. The cluster also works without HTTP.
         let is_free = |socket: &UdpSocket| socket.local_addr().is_ok_and(|address| TcpListener::bind(address).is_ok());
         let has_http = sockets.iter().all(is_free);
         if let Some(page) = &self.page {
@@ -106,7 +107,7 @@ impl Dev {
         runtime.block_on(local.stop())
     }
 
-    /// `token` is for calls over HTTP; none if the nodes do not serve it.
+    /// Prints how to use the clusters. `token` is for calls over HTTP, or `None` if the nodes do not serve HTTP.
     fn explain(&self, local: &LocalCluster, token: Option<&str>, output: Output) {
         let peers: Vec<_> = local.peers().iter().map(ToString::to_string).collect();
         // Absolute, so that it works in another working directory.
@@ -147,7 +148,7 @@ impl Dev {
         });
         let calls: String = calls.collect();
         let text = if calls.is_empty() { text } else { format!("{text}\n\nYour services:\n{calls}") };
-        // Browsers send nobody what follows the #.
+        // The token goes into the URL fragment, which browsers never send to a server.
         let nodes: Vec<_> = local.addresses().iter().map(|node| format!("http://{node}")).collect();
         let page = self.page.as_ref().zip(token);
         let page = page.map(|(_, token)| format!("{http}/app/#token={token}&nodes={}", nodes.join(",")));

@@ -1,4 +1,4 @@
-//! `zraft generate`: writes a service's functions and types for other languages and tools.
+//! `zraft generate`: exports a service's functions and types for other languages and tools.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::wasm::interface_of;
 
 #[derive(Debug, Args)]
 pub(super) struct Generate {
-    /// What to write.
+    /// What to generate.
     language: Language,
-    /// The service: the file of its component, or peers of a cluster that runs it: name@host:port, separated by commas.
+    /// The service: a component file, or peers of a cluster that runs it (name@host:port, separated by commas).
     target: PathBuf,
     /// File to write. [default: standard output]
     #[arg(long, short, value_name = "FILE")]
@@ -32,7 +32,7 @@ enum Language {
     Typescript,
     /// Types and clients for the package zraft_client, for Python 3.10 and later.
     Python,
-    /// An OpenAPI 3.1 document of the functions over HTTP.
+    /// An OpenAPI 3.1 document for the service's HTTP API.
     Openapi,
 }
 
@@ -70,7 +70,7 @@ impl Generate {
     }
 }
 
-/// The peers that the target names. None if it is a file.
+/// Parses the target as a list of peers. Returns `None` if it is a file.
 fn peers(target: &Path) -> Result<Option<Peers>, Failure> {
     if target.exists() {
         return Ok(None);
@@ -94,8 +94,8 @@ mod tests {
 
     #[test]
     fn a_target_is_a_file_or_peers() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("seats@10.0.0.1:7400");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("seats@10.0.0.1:7400");
         std::fs::write(&file, "no component").unwrap();
         assert!(peers(&file).unwrap().is_none());
         assert!(interface_of_file(&file).is_err());

@@ -1,4 +1,4 @@
-//! `zraft health`: answers a probe by its exit code.
+//! `zraft health`: a health probe that reports through its exit code.
 
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use crate::types::PeerId;
 
 #[derive(Debug, Args)]
 pub(super) struct Health {
-    /// A node (host:port): does it answer? Or a peer (name@host:port): does its cluster serve?
+    /// A node (host:port), to check that it responds; or a peer (name@host:port), to check that its cluster serves
+    /// requests.
     #[arg(env = "ZRAFT_NODE")]
     target: StatusTarget,
-    /// Timeout in milliseconds, for everything. Probes often have a second.
+    /// Overall timeout in milliseconds. The default fits probes that allow one second.
     #[arg(long, value_name = "MS", default_value_t = 800)]
     timeout_ms: u64,
     #[command(flatten)]
@@ -26,7 +27,7 @@ pub(super) struct Health {
 impl Health {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let timeout = Duration::from_millis(self.timeout_ms);
-        // What the cluster says when it does not serve must still arrive.
+        // Leave time for the cluster's error to arrive if it is not serving.
         let answer_timeout = timeout.mul_f32(0.9);
         let StatusTarget { node, name } = &self.target;
         block_on(async {

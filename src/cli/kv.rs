@@ -26,7 +26,7 @@ pub(super) enum Kv {
         #[arg(allow_hyphen_values = true)]
         value: OsString,
     },
-    /// Print the value under a key: its bytes, and a newline only on a terminal.
+    /// Print the value of a key. A newline is added only on a terminal.
     Get {
         #[command(flatten)]
         cluster: Cluster,
@@ -42,8 +42,8 @@ pub(super) enum Kv {
         #[arg(allow_hyphen_values = true)]
         key: OsString,
     },
-    /// List keys and values, ordered by key, with a tab in between. Control characters in them are escaped; `--json` is
-    /// exact.
+    /// List keys and values in key order, separated by a tab. Control characters are escaped; use `--json` for the
+    /// exact bytes.
     List {
         #[command(flatten)]
         cluster: Cluster,
@@ -90,7 +90,7 @@ fn kv(cluster: &Cluster) -> Result<client::Kv, Failure> {
     Ok(client::Kv::new(cluster.session()?))
 }
 
-/// Prints page after page, so that a list of any length needs little memory.
+/// Prints one page at a time, so that memory use does not depend on the length of the list.
 async fn list(kv: &client::Kv, prefix: &[u8], limit: usize, output: Output) -> Result<(), Failure> {
     let (mut left, mut after) = (limit, None);
     loop {

@@ -48,7 +48,7 @@ impl List {
     }
 }
 
-/// The status of the peer with the latest term, which knows most about its cluster.
+/// The status of the peer with the highest term, which has the most recent view of its cluster.
 fn latest(peers: &[PeerStatus]) -> &PeerStatus {
     peers.iter().max_by_key(|peer| (peer.term, peer.leader.is_some())).expect("each listed cluster has a peer")
 }

@@ -25,14 +25,14 @@ pub(super) const ADMIN: &str = "admin";
 /// The name of the peers of the first cluster.
 const PEER_NAME: &str = "kv";
 const DAYS: u32 = 365;
-/// All nodes compile the component meanwhile.
+/// Timeout of an upgrade, which includes compiling the component on all nodes.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What each node serves over HTTP, on the TCP port with the number of its UDP port.
+/// What each node serves over HTTP. Its TCP port has the same number as its UDP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LocalHttp {
     Off,
-    /// Everything, and the files of this folder at `/app/`. Their page may call all nodes.
+    /// The API, monitoring and the console, plus the files of `page` at `/app/`. That page may call all nodes.
     On {
         page: Option<PathBuf>,
     },
@@ -40,7 +40,7 @@ pub(super) enum LocalHttp {
 
 /// The nodes of a local cluster.
 pub(super) struct LocalCluster {
-    folder: PathBuf,
+    dir: PathBuf,
     addresses: Vec<NodeAddr>,
     /// `None` for stopped nodes.
     nodes: Vec<Option<Node>>,
@@ -48,15 +48,15 @@ pub(super) struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Starts a node on each socket, with files in `folder`. Creates missing certificates.
-    pub(super) fn start(folder: &Path, sockets: Vec<UdpSocket>, http: LocalHttp) -> Result<Self, Failure> {
+    /// Starts a node on each socket, with files in `dir`. Creates missing certificates.
+    pub(super) fn start(dir: &Path, sockets: Vec<UdpSocket>, http: LocalHttp) -> Result<Self, Failure> {
         let address = |socket: &UdpSocket| {
             let address = socket.local_addr().map_err(|error| Failure::failed(format!("a socket failed: {error}")))?;
             Ok::<NodeAddr, Failure>(address.to_string().parse().expect("a bound socket's address is host:port"))
         };
         let addresses = sockets.iter().map(address).collect::<Result<_, _>>()?;
         let nodes = sockets.iter().map(|_| None).collect();
-        let mut local = Self { folder: folder.to_owned(), addresses, nodes, http };
+        let mut local = Self { dir: dir.to_owned(), addresses, nodes, http };
         for (number, socket) in sockets.into_iter().enumerate() {
             local.start_node_on(number, Listen::Socket(socket))?;
         }
@@ -74,7 +74,7 @@ impl LocalCluster {
 
     fn start_node_on(&mut self, number: usize, listen: Listen) -> Result<(), Failure> {
         let node = self.addresses[number].clone();
-        let data = self.node_folder(number);
+        let data = self.node_dir(number);
         let config = Config {
             credentials: Credentials::load(&self.certificate(&node)?)?,
             node,
@@ -86,9 +86,9 @@ impl LocalCluster {
             log_dir: data,
             tuning: Tuning {
                 guest_threads: 1,
-                // All nodes compile a component at the same time on the same processors.
+                // All nodes compile a component at the same time on the same CPUs.
                 compile_deadline_ms: 3 * Tuning::default().compile_deadline_ms,
-                // Nobody has asked for more, so a low limit of open files is no cause for a warning.
+                // The user did not choose this limit, so lower it to fit the open-file limit without a warning.
                 http_max_connections: possible_connections(Tuning::default().http_max_connections),
                 ..Tuning::default()
             },
@@ -104,14 +104,14 @@ impl LocalCluster {
         let keys = self.token_files()?.cert;
         let tokens = TokenKeys::load(TokenRules { keys, ..TokenRules::default() });
         let tokens = Some(tokens.map_err(|error| Failure::failed(error.to_string()))?);
-        // The page comes from one node, and goes on at the others.
+        // One node serves the page, which fails over to the others.
         let hosts = self.addresses.iter().flat_map(|node| [node.to_string(), format!("localhost:{}", node.port())]);
         let origins = if page.is_some() { hosts.map(|host| format!("http://{host}")).collect() } else { Vec::new() };
         let http = HttpConfig::new(self.socket_address(number), HttpTls::Auto);
         Ok(Some(HttpConfig { tokens, origins, page: page.clone(), ..http }))
     }
 
-    /// The keys of tokens, which are created if they are missing.
+    /// Returns the files of the token key pair, creating them if they are missing.
     fn token_files(&self) -> Result<TlsFiles, Failure> {
         let files = TlsFiles::in_folder(&self.certs(), cert::TOKEN);
         if !files.cert.exists() {
@@ -152,14 +152,14 @@ impl LocalCluster {
         stop_all(self.nodes.into_iter().flatten()).await
     }
 
-    /// The folder with all certificates.
+    /// The directory with all certificates.
     pub(super) fn certs(&self) -> PathBuf {
-        self.folder.join("certs")
+        self.dir.join("certs")
     }
 
-    /// The folder of a node's files.
-    pub(super) fn node_folder(&self, number: usize) -> PathBuf {
-        self.folder.join(format!("node-{}", number + 1))
+    /// The directory of a node's files.
+    pub(super) fn node_dir(&self, number: usize) -> PathBuf {
+        self.dir.join(format!("node-{}", number + 1))
     }
 
     pub(super) fn addresses(&self) -> &[NodeAddr] {
@@ -193,16 +193,10 @@ impl LocalCluster {
         Ok(Client::new(Credentials::load(&files)?)?)
     }
 
-    /// Creates a cluster of a component on all nodes, or upgrades the one that is there.
-    pub(super) async fn run(
-        &self,
-        client: &Client,
-        name: &str,
-        component: Bytes,
-        is_there: bool,
-    ) -> Result<(), Failure> {
+    /// Creates a cluster of a component on all nodes, or upgrades it if it `exists`.
+    pub(super) async fn run(&self, client: &Client, name: &str, component: Bytes, exists: bool) -> Result<(), Failure> {
         let peers = self.peers_named(name);
-        if is_there {
+        if exists {
             client.upgrade(&peers[0], component, None, UPGRADE_TIMEOUT).await?;
         } else {
             client.create(NewCluster::new(peers, component)).await?;
@@ -226,7 +220,7 @@ async fn stop_all(nodes: impl IntoIterator<Item = Node>) -> Result<(), Failure> 
     stops.join_all().await.into_iter().try_for_each(|stopped| Ok(stopped?))
 }
 
-/// Loads the CA in a folder, or creates it.
+/// Loads the CA in a directory, or creates it.
 fn authority(certs: &Path) -> Result<CertificateAuthority, Failure> {
     let files = TlsFiles::in_folder(certs, "ca");
     let failed = |error: String| Failure::failed(format!("the CA in {}: {error}", certs.display()));
@@ -245,8 +239,8 @@ pub(super) fn bind(port: u16) -> Result<UdpSocket, Failure> {
     Ok(transport::bind(([127, 0, 0, 1], port).into())?)
 }
 
-/// Binds a UDP socket to a free port of the loopback interface. The port lies below the system's ephemeral ports, one
-/// of which another program might get while its node is stopped.
+/// Binds a UDP socket to a free loopback port below the ephemeral range. The system could hand an ephemeral port to
+/// another program while the node is stopped.
 pub(super) fn bind_any() -> Result<UdpSocket, Failure> {
     const PORTS: std::ops::Range<u32> = 20_000..30_000;
     const ATTEMPTS: usize = 100;

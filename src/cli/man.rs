@@ -1,4 +1,4 @@
-//! The hidden command with which packages get their manual pages, one for each command.
+//! The hidden command that generates the manual pages for packages, one page per command.
 
 use std::path::PathBuf;
 
@@ -9,15 +9,15 @@ use crate::cli::output::Failure;
 
 #[derive(Debug, Args)]
 pub(super) struct Man {
-    /// Folder for the pages.
-    folder: PathBuf,
+    /// Directory for the pages.
+    dir: PathBuf,
 }
 
 impl Man {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let Self { folder } = self;
-        std::fs::create_dir_all(&folder)
-            .and_then(|()| clap_mangen::generate_to(Arguments::command(), &folder))
-            .map_err(|error| Failure::failed(format!("cannot write manual pages to {}: {error}", folder.display())))
+        let Self { dir } = self;
+        std::fs::create_dir_all(&dir)
+            .and_then(|()| clap_mangen::generate_to(Arguments::command(), &dir))
+            .map_err(|error| Failure::failed(format!("cannot write manual pages to {}: {error}", dir.display())))
     }
 }

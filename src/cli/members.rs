@@ -16,14 +16,13 @@ use crate::types::PeerId;
 pub(super) struct Members {
     /// Any peer of the cluster: name@host:port.
     peer: PeerId,
-    /// Change the peers to these, separated by commas. New peers are created on their nodes, and missing ones are
-    /// deleted.
+    /// The new set of peers, separated by commas. Added peers are created on their nodes, and omitted ones are deleted.
     #[arg(long, value_name = "PEERS", requires = "from")]
     set: Option<Peers>,
-    /// The current peers, separated by commas. If they are different, nothing is changed.
+    /// The expected current peers, separated by commas. If the cluster has different ones, nothing is changed.
     #[arg(long, value_name = "PEERS", requires = "set")]
     from: Option<Peers>,
-    /// Timeout in milliseconds. A change that has begun completes by itself.
+    /// Timeout in milliseconds. A change that has started continues after the timeout.
     #[arg(long, value_name = "MS", default_value_t = 60_000)]
     timeout_ms: u64,
     #[command(flatten)]
@@ -59,7 +58,7 @@ pub(super) async fn state_transfers(client: &Client, peer: &PeerId, otherwise: &
     transfers.first().map_or_else(|| otherwise.to_owned(), as_text)
 }
 
-/// The transfers of a cluster's state that its leader reports. Empty if it cannot be asked.
+/// The state transfers that the cluster's leader reports. Empty if the leader is unreachable.
 pub(super) async fn transfers(client: &Client, peer: &PeerId) -> Vec<(PeerId, SnapshotProgress)> {
     let mut asked = peer.clone();
     for _ in 0..2 {

@@ -37,7 +37,7 @@ impl Output {
         }
     }
 
-    /// Prints one of many results. Returns false if nobody reads them any more.
+    /// Prints one of many results. Returns false if the reader has closed the pipe.
     pub(super) fn next_result(self, text: impl Display, json: &Value) -> bool {
         match self.is_json {
             true => try_print_line(json).is_ok(),
@@ -62,7 +62,7 @@ impl Output {
         print_bytes(reply, if is_raw { "" } else { "\n" })
     }
 
-    /// Prints exactly these bytes, so that a file comes out as it went in. A terminal gets a newline as well.
+    /// Prints exactly these bytes, so that a stored file is reproduced unchanged. Adds a newline on a terminal.
     pub(super) fn bytes(self, bytes: &[u8], json: &Value) -> Result<(), Failure> {
         if self.is_json {
             print_line(json);
@@ -72,7 +72,7 @@ impl Output {
     }
 }
 
-/// Prints a line of our own, which may quote what others have written.
+/// Prints one of zraft's own lines, which might quote untrusted text.
 fn print_line(text: impl Display) {
     // Errors do not matter: the reader, such as `head`, may have closed the pipe.
     let _ = try_print_line(text);
@@ -86,7 +86,7 @@ fn try_print_line(text: impl Display) -> std::io::Result<()> {
     }
 }
 
-/// Prints bytes as they are, and `end`. A terminal gets them as text.
+/// Prints the bytes unchanged, followed by `end`. On a terminal, control characters are escaped.
 fn print_bytes(bytes: &[u8], end: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     if out.is_terminal() {
@@ -95,7 +95,7 @@ fn print_bytes(bytes: &[u8], end: &str) -> Result<(), Failure> {
     }
     let written = out.write_all(bytes).and_then(|()| out.write_all(end.as_bytes())).and_then(|()| out.flush());
     match written {
-        // The reader, such as `head`, has what it wants.
+        // The reader, such as `head`, has closed the pipe.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         written => written.map_err(|error| Failure::failed(format!("cannot write the output: {error}"))),
     }
@@ -112,7 +112,7 @@ pub(super) fn bytes_as_json(bytes: &[u8]) -> Value {
 /// Prints a line to standard error.
 pub(super) fn complain(text: impl Display) {
     let mut out = std::io::stderr().lock();
-    // Errors do not matter: nobody reads it then.
+    // If standard error is closed, there is nowhere to report that.
     let _ = match out.is_terminal() {
         true => writeln!(out, "{}", printable::for_terminal(&text.to_string())),
         false => writeln!(out, "{text}"),
@@ -143,7 +143,7 @@ impl Failure {
         Self::new(Self::FAILED, message)
     }
 
-    /// The command has changed some of what it was to change, or a change is still in progress.
+    /// The command made only some of its changes, or a change is still in progress.
     pub(super) fn unfinished(message: impl Into<String>) -> Self {
         Self::new(Self::UNKNOWN, message)
     }

@@ -1,21 +1,21 @@
-//! Makes text from elsewhere fit for a terminal or a line: keys, values and messages of others may hold control
-//! characters, which a terminal would obey.
+//! Escapes untrusted text for display. Keys, values and messages can contain control characters that a terminal would
+//! interpret.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// Text for a terminal: its control characters are escaped, except line feeds and tabs.
+/// Escapes all control characters except line feeds and tabs.
 pub(super) fn for_terminal(text: &str) -> Cow<'_, str> {
-    let is_obeyed = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
-    if !text.contains(is_obeyed) {
+    let needs_escape = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+    if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len() + 16);
-    text.chars().for_each(|c| if is_obeyed(c) { escape(c, &mut out) } else { out.push(c) });
+    text.chars().for_each(|c| if needs_escape(c) { escape(c, &mut out) } else { out.push(c) });
     Cow::Owned(out)
 }
 
-/// Bytes as a part of a line: control characters, and bytes that are no UTF-8, are escaped.
+/// Formats bytes for use within one line, escaping control characters and invalid UTF-8.
 pub(super) fn in_line(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -33,7 +33,7 @@ fn escape(c: char, out: &mut String) {
 }
 
 fn push(text: std::fmt::Arguments<'_>, out: &mut String) {
-    out.write_fmt(text).expect("a string takes all text");
+    out.write_fmt(text).expect("writing to a string cannot fail");
 }
 
 #[cfg(test)]
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_gets_no_control_characters_but_lines_and_tabs() {
+    fn control_characters_are_escaped_except_line_feeds_and_tabs() {
         assert_eq!(for_terminal("a\tb\nc\u{e9}\\"), "a\tb\nc\u{e9}\\");
         assert_eq!(for_terminal("\u{1b}[31m\r\u{9b}2J\u{7f}"), "\\x1b[31m\\r\\x9b2J\\x7f");
     }

@@ -1,18 +1,18 @@
-//! Shows the progress of long work on a terminal: one line of standard error, which is written over and removed at the
-//! end. If standard error is no terminal, nothing is printed.
+//! Shows the progress of a long operation as one line on standard error, which is overwritten in place and removed at
+//! the end. Prints nothing unless standard error is a terminal.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use crate::cli::{printable, units};
 
-/// The time between two lines. Work that ends sooner shows none.
+/// The interval between updates. An operation that finishes sooner shows no progress.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Longer lines are cut: a line that wraps cannot be written over.
+/// Longer lines are truncated, because a line that wraps cannot be overwritten.
 const MAX_LINE_CHARS: usize = 79;
 
-/// The line of a piece of work.
+/// The progress line of one operation.
 pub(super) struct Progress {
     is_terminal: bool,
     began: Instant,
@@ -27,13 +27,13 @@ impl Progress {
         Self { is_terminal: std::io::stderr().is_terminal(), began: now, written: now, has_line: false }
     }
 
-    /// Shows what is being done, unless the last line is recent.
+    /// Updates the line, unless it was updated recently.
     pub(super) fn show(&mut self, what: impl FnOnce() -> String) {
         if !self.is_terminal || self.written.elapsed() < INTERVAL {
             return;
         }
         let line = line(&what(), self.began.elapsed());
-        // Nobody reads it if this fails.
+        // Progress is optional, so errors are ignored.
         let _ = write!(std::io::stderr(), "\r{line}\x1b[K");
         (self.written, self.has_line) = (Instant::now(), true);
     }
@@ -67,7 +67,7 @@ pub(super) async fn during<T>(call: impl Future<Output = T>, mut describe: impl 
     }
 }
 
-/// How much of a number of bytes is done.
+/// Formats how many bytes of a total are done.
 pub(super) fn amount(done_bytes: u64, total_bytes: u64) -> String {
     let percent = u128::from(done_bytes) * 100 / u128::from(total_bytes.max(1));
     format!("{} of {}, {}%", units::size(done_bytes), units::size(total_bytes), percent.min(100))

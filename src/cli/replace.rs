@@ -16,26 +16,26 @@ use crate::client::{Client, MembershipError};
 use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, PeerStatus, RequestError};
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
 
-/// Clusters that are changed at a time. Each may have to send a new peer its whole state.
+/// Number of clusters that are changed concurrently. Each might have to send its whole state to a new peer.
 const MAX_CONCURRENT: usize = 8;
 
-/// The most nodes that are asked for their clusters.
+/// Maximum number of nodes to query for their clusters.
 const MAX_NODES: usize = 1024;
 
-/// The pause between two looks at a cluster whose change has to wait.
+/// How often to poll a cluster whose change has to wait.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub(super) struct Replace {
     /// The node whose peers are replaced: host:port.
     node: NodeAddr,
-    /// Any other node that shares a cluster with it. The nodes of all clusters are found from there.
+    /// Any other node that shares a cluster with it. The remaining nodes are discovered from there.
     #[arg(long, value_name = "NODE")]
     via: NodeAddr,
-    /// The node that gets the new peers. [default: the same node, whose files are gone or older]
+    /// The node that hosts the new peers. [default: the same node, whose files were lost or rolled back]
     #[arg(long, value_name = "NODE")]
     with: Option<NodeAddr>,
-    /// Timeout in milliseconds for each cluster. Changes that have begun complete by themselves.
+    /// Timeout for each cluster, in milliseconds. A change that has started continues after the timeout.
     #[arg(long, value_name = "MS", default_value_t = 60_000)]
     timeout_ms: u64,
     #[command(flatten)]
@@ -49,11 +49,11 @@ struct Lost {
     peer: PeerId,
     /// A member on another node.
     other: PeerId,
-    /// The ID of the peer that is on the node now, if one is.
+    /// The ID of the peer that is currently on the node, if any.
     before: Option<Incarnation>,
 }
 
-/// What has become of a peer.
+/// The outcome of replacing a peer.
 enum Outcome {
     Replaced(PeerId),
     /// There was nothing to do.
@@ -115,8 +115,8 @@ fn show(lost: &Lost, outcome: &Outcome, output: Output) {
     output.result(text, &json);
 }
 
-/// Finds all peers on a node, by what the other members of their clusters know. Asks `via`, then the nodes of all
-/// clusters there, and so on.
+/// Finds all peers on a node by querying the other members of their clusters. Starts with `via`, continues with the
+/// nodes of the clusters found there, and so on.
 async fn find_peers(client: &Client, node: &NodeAddr, via: &NodeAddr) -> Result<Vec<Lost>, Failure> {
     let on_node = client.status(node).await.map(|status| status.peers).unwrap_or_default();
     let (mut seen, mut next) = (BTreeSet::from([node.clone(), via.clone()]), VecDeque::from([via.clone()]));
@@ -144,7 +144,7 @@ async fn find_peers(client: &Client, node: &NodeAddr, via: &NodeAddr) -> Result<
     Ok(found.into_values().collect())
 }
 
-/// Replaces a peer by a new one on the node `with`, and waits until that is there.
+/// Replaces a peer with a new one on the node `with`, and waits until the new peer has joined.
 async fn replace(client: &Client, lost: &Lost, with: NodeAddr, timeout: Duration) -> Outcome {
     let deadline = Instant::now() + timeout;
     let new = lost.peer.on(with);
@@ -156,7 +156,7 @@ async fn replace(client: &Client, lost: &Lost, with: NodeAddr, timeout: Duration
                 Ok(_) => return Outcome::Replaced(new),
                 Err(problem) => problem,
             },
-            // The leader may be replacing the peer by itself.
+            // The leader might already be replacing the peer automatically.
             Err(MembershipError::NotChanged(refusal)) if may_pass(&refusal) => {
                 MembershipError::NotChanged(refusal).into()
             }
@@ -169,8 +169,8 @@ async fn replace(client: &Client, lost: &Lost, with: NodeAddr, timeout: Duration
     }
 }
 
-/// Has the leader put the new peer in the place of the lost one. If both have one name, the leader replaces a peer whose
-/// files are gone.
+/// Asks the leader to replace the lost peer with the new one. If both have the same name, the leader replaces a peer
+/// that has lost its files.
 async fn set_members(client: &Client, lost: &Lost, new: &PeerId, left: Duration) -> Result<(), MembershipError> {
     let timeout = left.clamp(RETRY_PAUSE, Duration::from_millis(MAX_REQUEST_TIMEOUT_MS));
     let membership = client.get_conf(&lost.other, timeout).await?;
@@ -203,7 +203,7 @@ fn is_there(status: &PeerStatus, cluster: ClusterId, peer: &PeerId) -> bool {
     status.cluster == cluster && status.peer == *peer
 }
 
-/// Whether a refused change may be possible soon.
+/// Whether a refused change is worth retrying.
 fn may_pass(refusal: &ChangeRefusal) -> bool {
     matches!(
         refusal,

@@ -38,8 +38,8 @@ impl Serve {
     }
 }
 
-/// Loads the configuration, and waits if the certificate is not valid yet. On a machine whose clock has no battery it
-/// is 1970 until the clock is set. If the node exited in that case, a service manager might give up restarting it.
+/// Loads the configuration, and waits if the certificate is not valid yet. A host without a battery-backed clock starts
+/// in 1970 until its clock is set. If the node exited then, a service manager might give up restarting it.
 fn when_valid(
     mut load: impl FnMut() -> Result<Config, ConfigError>,
     mut wait: impl FnMut(),
@@ -73,7 +73,7 @@ fn inject() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Shuts the node down gracefully at the first SIGINT or SIGTERM, and stops it at once at the second.
+/// Shuts the node down gracefully on the first SIGINT or SIGTERM, and stops it immediately on the second.
 pub(super) fn stop_on_signal(node: &Node) -> Result<(), Failure> {
     let stopper = node.stopper();
     let runtime = runtime()?;
@@ -88,7 +88,7 @@ pub(super) fn stop_on_signal(node: &Node) -> Result<(), Failure> {
     spawned.map(drop).map_err(|error| Failure::failed(format!("the system refused a thread: {error}")))
 }
 
-/// Receives SIGINT and SIGTERM, which then no longer end the process by themselves.
+/// Receives SIGINT and SIGTERM, replacing their default action of terminating the process.
 pub(super) struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -102,7 +102,7 @@ impl Signals {
         Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
     }
 
-    /// Waits for a signal. Returns at once if one has arrived since the last call.
+    /// Waits for a signal. Returns immediately if one has arrived since the last call.
     pub(super) async fn received(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

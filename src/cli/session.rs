@@ -18,7 +18,7 @@ use crate::client::{self, Ending, KvEntry, KvPage, KvSession, Notice, Notices};
 use crate::protocol::TriggerId;
 use line::{HELP, Line};
 
-/// Most lines that are read ahead.
+/// Maximum number of input lines to read ahead.
 const MAX_QUEUED_LINES: usize = 16;
 
 #[derive(Debug, Args)]
@@ -26,7 +26,8 @@ const MAX_QUEUED_LINES: usize = 16;
 pub(super) struct Session {
     /// One or more peers of the cluster, separated by commas: name@host:port.
     peers: Peers,
-    /// Session timeout in milliseconds: the session expires if the cluster does not hear from this client for so long.
+    /// Session timeout in milliseconds. The session expires if the cluster does not hear from this client for that
+    /// long.
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     timeout_ms: u64,
     /// At the end of input, let the session expire instead of closing it.
@@ -62,8 +63,8 @@ struct Shell {
     output: Output,
     /// The first failure, which determines the exit code.
     failure: Option<Failure>,
-    /// Whether a notice was printed since the last `wait`. `wait` then returns at once, because a trigger may fire
-    /// before the write that fires it is answered.
+    /// Whether a notice was printed since the last `wait`. If so, `wait` returns immediately, because a trigger can
+    /// fire before the write that fires it is answered.
     has_shown_notice: bool,
 }
 
@@ -231,7 +232,7 @@ fn value_of(entry: &KvEntry) -> std::borrow::Cow<'_, str> {
 fn prompt(output: Output) {
     if !output.is_json() && std::io::stdin().is_terminal() {
         let mut out = std::io::stdout().lock();
-        // Errors do not matter: nobody sees the prompt then.
+        // The prompt is optional, so errors are ignored.
         let _ = out.write_all(b"> ").and_then(|()| out.flush());
     }
 }

@@ -33,38 +33,39 @@ pub(super) struct SettingsCommand {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Settings of the cluster")]
 pub(super) struct SettingFlags {
-    /// The most that the keys and values of a service may take, in bytes or with a unit: 10GiB. [initially: 1GiB]
+    /// Maximum total size of a service's keys and values, in bytes or with a unit such as 10GiB. [initially: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>, conflicts_with = "memory_bytes")]
     quota: Option<u64>,
-    /// Memory that an instance of a backend may have: 256MiB. For a service, this is --quota. [initially: 1GiB]
+    /// Maximum memory of a backend's instance, such as 256MiB. For a service, this is the same as --quota. [initially:
+    /// 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>)]
     memory_bytes: Option<u64>,
-    /// Fuel of a command. A unit is about one instruction. [initially: 1000000000]
+    /// Fuel for each command. One unit is about one instruction. [initially: 1000000000]
     #[arg(long, value_name = "N")]
     apply_fuel: Option<u64>,
-    /// Fuel of a query. [initially: 1000000000]
+    /// Fuel for each query. [initially: 1000000000]
     #[arg(long, value_name = "N")]
     query_fuel: Option<u64>,
-    /// Fuel to start, and to read or write a chunk of a snapshot. [initially: 10000000000]
+    /// Fuel for starting an instance, and for reading or writing each chunk of a snapshot. [initially: 10000000000]
     #[arg(long, value_name = "N")]
     chunk_fuel: Option<u64>,
     /// Take a snapshot after this many log entries. [initially: 100000]
     #[arg(long, value_name = "N")]
     max_log_count: Option<u64>,
-    /// Do not take it before the log since the last snapshot has reached this percentage of that snapshot's size.
+    /// Delay a snapshot until the log since the last one has reached this percentage of that snapshot's size.
     /// [initially: 50]
     #[arg(long, value_name = "PERCENT")]
     min_log_percent: Option<u64>,
     /// Keep this many log entries from before a snapshot, for peers that are slightly behind. [initially: 1000]
     #[arg(long, value_name = "N")]
     kept_log_count: Option<u64>,
-    /// The most open sessions. [initially: 100000]
+    /// Maximum number of open sessions. [initially: 100000]
     #[arg(long, value_name = "N")]
     max_sessions: Option<u64>,
-    /// The most open sessions of one client. [initially: 20000]
+    /// Maximum number of open sessions per client. [initially: 20000]
     #[arg(long, value_name = "N")]
     max_sessions_per_identity: Option<u64>,
-    /// The most replies of a session that its client has not acknowledged. [initially: 1024]
+    /// Maximum number of unacknowledged replies per session. [initially: 1024]
     #[arg(long, value_name = "N")]
     max_unacknowledged: Option<u64>,
     /// How long request IDs are remembered, from 2min to 24h. [initially: 10min]
@@ -76,7 +77,7 @@ pub(super) struct SettingFlags {
 }
 
 impl SettingFlags {
-    /// The settings that the flags give, each within its bounds.
+    /// Returns the settings given on the command line, after checking their ranges.
     pub(super) fn changes(&self) -> Result<Vec<Setting>, Failure> {
         let given = [
             self.quota.or(self.memory_bytes).map(Setting::MemoryBytes),
@@ -112,7 +113,7 @@ impl SettingsCommand {
     }
 }
 
-/// Gives a cluster that was just created the settings that its creation could not carry.
+/// Applies the settings that the creation request cannot carry to a newly created cluster.
 pub(super) async fn change_after_creation(client: &Client, peer: &PeerId, changes: &[Setting]) -> Result<(), Failure> {
     if changes.is_empty() {
         return Ok(());
@@ -125,7 +126,7 @@ pub(super) async fn change_after_creation(client: &Client, peer: &PeerId, change
     })
 }
 
-/// A line with the name of the setting's flag, and its value.
+/// Formats a setting as the name of its flag and its value.
 fn as_text(setting: Setting) -> String {
     let (flag, value) = match setting {
         Setting::MemoryBytes(bytes) => ("quota, memory-bytes".to_owned(), units::size(bytes)),

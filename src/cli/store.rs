@@ -16,21 +16,21 @@ use crate::store::StoreError;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Store {
-    /// Check all files of a stopped node and list their content. Exits 1 if a file is damaged. Changes nothing.
+    /// Verify the files of a stopped node and list their contents. Exits 1 if a file is damaged. Changes nothing.
     Check(check::Check),
     /// Print the log entries of a stopped node. Changes nothing.
     Dump(dump::Dump),
-    /// Make a backup of a cluster from what a stopped node has of it, when no majority is left. Changes nothing.
+    /// Back up a cluster from the files of a stopped node, when no majority is left. Changes nothing.
     Backup(backup::Backup),
-    /// Make peers of a stopped node go on alone, after the majority of their clusters is lost for good.
+    /// Turn a stopped node's peers into single-peer clusters, after their majority is permanently lost.
     Recover(recover::Recover),
-    /// Give a stopped node, and the other nodes in its files, new addresses.
+    /// Change the address of a stopped node, and the addresses of the other nodes in its files.
     Readdress(readdress::Readdress),
 }
 
-/// The folders of a node whose files are to be changed.
+/// The directories of a node whose files are to be changed.
 #[derive(Debug, Args)]
-struct Folders {
+struct NodeDirs {
     /// The node's log_dir.
     #[arg(value_name = "DIR")]
     log_dir: PathBuf,
@@ -39,13 +39,13 @@ struct Folders {
     snapshots: Option<PathBuf>,
 }
 
-impl Folders {
+impl NodeDirs {
     fn open(&self) -> Result<StoppedNode, Failure> {
         let snapshot_dir = self.snapshots.clone().unwrap_or_else(|| default_snapshot_dir(&self.log_dir));
         if self.log_dir.is_dir() && !snapshot_dir.is_dir() {
             let dir = snapshot_dir.display();
             return Err(Failure::usage(format!(
-                "there is no folder {dir}: name the node's snapshot_dir with --snapshots"
+                "there is no directory {dir}: specify the node's snapshot_dir with --snapshots"
             )));
         }
         Ok(StoppedNode::open(&self.log_dir, &snapshot_dir)?)
@@ -64,7 +64,7 @@ impl Store {
     }
 }
 
-/// Drops all peers but the wanted one, which is given by its name or its incarnation.
+/// Keeps only the peer with the given name or incarnation.
 fn keep_peer(node: &mut NodeLog, wanted: &str, log_dir: &Path) -> Result<(), Failure> {
     node.peers.retain(|(peer, record)| {
         record.peer.name() == wanted || record.peer.to_string() == wanted || peer.incarnation.to_string() == wanted

@@ -18,13 +18,13 @@ use crate::types::PeerId;
 pub(super) struct Timers {
     /// Any peer of the cluster: name@host:port.
     peer: PeerId,
-    /// List only timers that have failed and wait for a retry.
+    /// List only timers that have failed and are waiting for a retry.
     #[arg(long)]
     failing: bool,
-    /// List only timers whose names come after this one.
+    /// List only timers whose names sort after this one.
     #[arg(long, value_name = "NAME")]
     after: Option<String>,
-    /// List at most this many. [default: all]
+    /// List at most this many timers. [default: all]
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     /// Make this timer due now.
@@ -85,7 +85,7 @@ impl Timers {
     }
 }
 
-/// One line, whatever characters the service has put into the name and the reason.
+/// Formats a timer as one line, escaping any control characters in its name and failure reason.
 fn as_text(TimerInfo { name, at_ms, data_bytes, failure }: &TimerInfo) -> String {
     let mut text = format!("{}  due {}  data {}", in_line(name.as_bytes()), utc(*at_ms), size(*data_bytes));
     if let Some(TimerFailure { attempts, since_ms, reason }) = failure {

@@ -1,11 +1,11 @@
-//! `zraft token`: signs bearer tokens, for clients that come by HTTP without a certificate.
+//! `zraft token`: signs bearer tokens for HTTP clients that have no certificate.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::cert::{Folder, TOKEN, read_pem};
+use crate::cli::cert::{CertDir, TOKEN, read_pem};
 use crate::cli::output::{Failure, Output};
 use crate::node::path_parser;
 use crate::transport::TlsFiles;
@@ -21,25 +21,25 @@ pub(super) struct Token {
     /// Validity in minutes, instead of days.
     #[arg(long, conflicts_with = "days", value_parser = clap::value_parser!(u32).range(1..=3650 * 24 * 60))]
     minutes: Option<u32>,
-    /// A further claim. VALUE is JSON or, if it is not, a string. May be repeated.
+    /// An additional claim. VALUE is parsed as JSON, or else taken as a string. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
     claim: Vec<(String, Value)>,
-    /// The private key that signs [default: token-key.pem in the folder of certificates].
+    /// The private signing key [default: token-key.pem in the certificate directory].
     #[arg(long, value_name = "FILE", value_parser = path_parser())]
     key: Option<PathBuf>,
     /// The issuer, for nodes with the setting `http_token_issuer` or `http_issuers`.
     #[arg(long, value_name = "TEXT")]
     issuer: Option<String>,
-    /// For whom it is, for nodes with the setting `http_token_audience` or `http_issuers`.
+    /// The audience, for nodes with the setting `http_token_audience` or `http_issuers`.
     #[arg(long, value_name = "TEXT")]
     audience: Option<String>,
     #[command(flatten)]
-    folder: Folder,
+    dir: CertDir,
 }
 
 impl Token {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let path = self.key.unwrap_or_else(|| TlsFiles::in_folder(self.folder.path(), TOKEN).key);
+        let path = self.key.unwrap_or_else(|| TlsFiles::in_folder(self.dir.path(), TOKEN).key);
         if !path.exists() {
             let reason = format!("there is no {}: make the key with `zraft cert token-key`", path.display());
             return Err(Failure::usage(reason));

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-/// Formats a number of bytes in a unit that leaves few digits.
+/// Formats a number of bytes in the unit that needs the fewest digits.
 pub(super) fn size(bytes: u64) -> String {
     if bytes < 1024 {
         return format!("{bytes} bytes");
@@ -17,19 +17,19 @@ pub(super) fn size(bytes: u64) -> String {
     format!("{:.1} TiB", value / 1024.0)
 }
 
-/// Formats milliseconds as a flag takes them, in the largest unit that loses nothing.
+/// Formats milliseconds in the syntax of flags, using the largest unit that is exact.
 pub(super) fn exact_time(ms: u64) -> String {
     let units = [("h", 3_600_000), ("min", 60_000), ("s", 1_000)];
     let (unit, unit_ms) = units.into_iter().find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms)).unwrap_or(("ms", 1));
     format!("{}{unit}", ms / unit_ms)
 }
 
-/// Formats how long ago a time was.
+/// Formats the time that has passed since an instant.
 pub(super) fn age(then: SystemTime, now: SystemTime) -> String {
     now.duration_since(then).map_or("in the future".to_owned(), ago)
 }
 
-/// Formats how long ago something was.
+/// Formats a duration as a time in the past.
 pub(super) fn ago(since: Duration) -> String {
     match since.as_secs() {
         seconds @ 0..60 => format!("{seconds} s ago"),
@@ -39,7 +39,7 @@ pub(super) fn ago(since: Duration) -> String {
     }
 }
 
-/// Formats milliseconds since the Unix epoch as date and time in UTC, by RFC 3339.
+/// Formats milliseconds since the Unix epoch as an RFC 3339 timestamp in UTC.
 pub(super) fn utc(unix_ms: u64) -> String {
     const DAY_MS: u64 = 86_400_000;
     let (mut year, month, day) = date(unix_ms / DAY_MS % DAYS_IN_400_YEARS);

@@ -1,4 +1,4 @@
-//! `zraft upgrade`: upgrades a cluster to another backend, or tries that out by a canary.
+//! `zraft upgrade`: upgrades a cluster to another component, or tests the upgrade with a canary.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -21,14 +21,14 @@ use crate::types::{Digest, PeerId};
 pub(super) struct Upgrade {
     /// Any peer of the cluster: name@host:port. With --canary, a peer that is not the leader: its node runs the canary.
     peer: PeerId,
-    /// The new backend: a file with a component or core module, or a bundled one: `kv`, `lock`, `queue` or `counter`.
+    /// The new component: a file, or a bundled one (`kv`, `lock`, `queue`, `counter`, `seats`).
     #[arg(long, value_name = "FILE")]
     backend: PathBuf,
-    /// Migration argument for the new backend, in its format; `-` reads standard input.
+    /// Argument for the new component's migration; `-` reads standard input.
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     migrate: Option<OsString>,
-    /// Do not upgrade. Run the new backend next to the current one, with a copy of its state and the same commands, and
-    /// print every different result. Exits 1 if there are any.
+    /// Test the upgrade without performing it: run the new component next to the current one, on a copy of its state
+    /// and with the same commands, and print each result that differs. Exits 1 if there are any.
     #[arg(long)]
     canary: bool,
     /// End the canary after this many commands.

@@ -22,7 +22,7 @@ use crate::wasm;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Build {
-    /// Folder of the project.
+    /// Directory of the project.
     #[arg(value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// Output file. [default: `backend.wasm` in the project]
@@ -34,7 +34,7 @@ impl Build {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let language = Language::of(&self.dir)?;
         let file = self.output.unwrap_or_else(|| inside(&self.dir, "backend.wasm"));
-        // The tools run in the project's folder.
+        // The tools run in the project's directory.
         let target = std::path::absolute(&file)
             .map_err(|error| Failure::usage(format!("cannot write {}: {error}", file.display())))?;
         let built = match language {
@@ -63,12 +63,12 @@ impl Build {
     }
 }
 
-/// The path of a file in the project's folder, without a leading `./`.
+/// The path of a file in the project's directory, without a leading `./`.
 fn inside(dir: &Path, name: &str) -> PathBuf {
     if dir == Path::new(".") { PathBuf::from(name) } else { dir.join(name) }
 }
 
-/// Runs a tool in the project's folder. Its output goes to standard error, because standard output is for results.
+/// Runs a tool in the project's directory. Its output goes to standard error, because standard output is for results.
 fn run(dir: &Path, command: &mut Command) -> Result<(), Failure> {
     let program = command.get_program().display().to_string();
     let status = command.current_dir(dir).stdin(Stdio::null()).stdout(std::io::stderr()).status();

@@ -52,15 +52,16 @@ use upgrades::{Successor, UpgradeSummary};
 #[derive(Debug, Args)]
 #[command(after_help = samples::HELP)]
 pub(in crate::cli) struct Check {
-    /// The component: a file, or a bundled backend such as `kv`.
+    /// The component: a file, or the name of a bundled one such as `kv`.
     file: PathBuf,
-    /// Configuration for the backend, as text.
+    /// Configuration string for a backend.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
-    /// File with sample messages that the backend understands. Its format is described below.
+    /// File with sample messages that the component understands. Its format is described below.
     #[arg(long, value_name = "FILE")]
     samples: Option<PathBuf>,
-    /// An earlier component, as `kv` or a file. Checks that this one takes over its state, as `zraft upgrade` does.
+    /// An earlier component: a file, or the name of a bundled one. Checks that the new component takes over its state,
+    /// as in `zraft upgrade`.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     /// The argument for the migration, as with `zraft upgrade`.
@@ -91,9 +92,9 @@ impl Check {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let component = read_component(&self.file)?;
         let plan = self.plan()?;
-        let folder = PrivateFolder::new()?;
+        let dir = PrivateDir::new()?;
         let compiler = compile::compiler()?;
-        let compiled = folder.0.clone();
+        let compiled = dir.0.clone();
         // Components need a large stack.
         let thread = std::thread::Builder::new().name("check".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
         let report = std::thread::scope(|scope| {
@@ -139,7 +140,7 @@ struct Earlier {
     migration: Option<Bytes>,
 }
 
-/// What to run.
+/// The parameters of a check.
 struct Plan {
     config: Bytes,
     settings: Settings,
@@ -191,8 +192,8 @@ impl Plan {
     }
 }
 
-/// Checks a component. Must run on a thread with a stack of [`GUEST_THREAD_STACK_BYTES`]. `compiled` is an empty folder
-/// to which no other user can write.
+/// Checks a component. Must run on a thread with a stack of [`GUEST_THREAD_STACK_BYTES`]. `compiled` is an empty
+/// directory to which no other user can write.
 fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> Result<Report, Failure> {
     let digest = Digest::of(component);
     let (budgets, seed) = (plan.settings.budgets, plan.seed);
@@ -222,7 +223,7 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
         budgets.check_linear_memory().map_err(|error| Failure::usage(error.to_string()))?;
     }
     let history = plan.history(&compiled)?;
-    // Compiled before anything runs: a wrong file shows at once.
+    // Compile it before anything runs, so that an invalid file is reported immediately.
     let earlier = match &plan.earlier {
         Some(earlier) => Some((earlier, compile_earlier(&wasm, &earlier.component)?)),
         None => None,
@@ -250,7 +251,7 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
     Ok(report)
 }
 
-/// Sums up the runs; `first` is the reference run.
+/// Summarizes the runs. `first` is the reference run.
 fn summarize(
     context: &CheckContext<'_>,
     first: &ReferenceRun,
@@ -325,13 +326,13 @@ fn run_all(
     Ok((first, version))
 }
 
-/// A temporary folder for compiled components. No other user can write to it, because its files are run as machine
+/// A temporary directory for compiled components. No other user can write to it, because its files are run as machine
 /// code.
-struct PrivateFolder(PathBuf);
+struct PrivateDir(PathBuf);
 
-impl PrivateFolder {
+impl PrivateDir {
     fn new() -> Result<Self, Failure> {
-        let failed = |error: String| Failure::failed(format!("cannot create a temporary folder: {error}"));
+        let failed = |error: String| Failure::failed(format!("cannot create a temporary directory: {error}"));
         let name = getrandom::u64().map_err(|error| failed(error.to_string()))?;
         let path = std::env::temp_dir().join(format!("zraft-check-{name:016x}"));
         let created = std::os::unix::fs::DirBuilderExt::mode(&mut std::fs::DirBuilder::new(), 0o700).create(&path);
@@ -340,9 +341,9 @@ impl PrivateFolder {
     }
 }
 
-impl Drop for PrivateFolder {
+impl Drop for PrivateDir {
     fn drop(&mut self) {
-        // If this fails, the system cleans up its folder for temporary files.
+        // If this fails, the system eventually cleans up its temporary directory.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }

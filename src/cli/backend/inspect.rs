@@ -19,7 +19,7 @@ pub(in crate::cli) struct Inspect {
     /// File with a component or a core module.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Configuration for the backend, as text.
+    /// Configuration string for a backend.
     #[arg(long, default_value = "")]
     config: String,
 }
@@ -39,7 +39,7 @@ impl Inspect {
     }
 }
 
-/// Why no cluster can be created from the component, if so.
+/// The reason why a node would refuse the component, if there is one.
 fn failure(inspection: &Inspection) -> Option<String> {
     let refusal = inspection.refusal.as_ref().map(ToString::to_string);
     refusal.or_else(|| inspection.first_calls.as_ref()?.failure.as_ref().map(ToString::to_string))

@@ -9,7 +9,7 @@ use include_dir::{Dir, include_dir};
 
 use crate::cli::output::Failure;
 
-/// A language for backends.
+/// A language in which components can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Language {
     /// Rust, with the SDK.
@@ -46,13 +46,13 @@ static JS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/backend/temp
 static GO: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/backend/templates/go");
 
 impl Language {
-    /// Detects the language of the project in a folder by its main file.
+    /// Detects the language of the project in a directory by its main file.
     pub(super) fn of(dir: &Path) -> Result<Self, Failure> {
         let all = Self::value_variants().iter().copied();
         all.into_iter().find(|language| dir.join(language.main_file()).is_file()).ok_or_else(|| {
             let files: Vec<_> = Self::value_variants().iter().map(|language| language.main_file()).collect();
-            let folder = dir.display();
-            Failure::usage(format!("there is no project in {folder}: it has none of the files {}", files.join(", ")))
+            let dir = dir.display();
+            Failure::usage(format!("there is no project in {dir}: it has none of the files {}", files.join(", ")))
         })
     }
 
@@ -77,7 +77,7 @@ impl Language {
         }
     }
 
-    /// The command to run once in the project's folder before the first build, if any.
+    /// The command to run once in the project's directory before the first build, if any.
     pub(super) fn preparation(self) -> Option<&'static str> {
         match self {
             Self::Rust | Self::C | Self::Go => None,

@@ -14,24 +14,24 @@ use crate::cli::output::{Failure, Output};
 /// The placeholder for the project's name in templates.
 const NAME: &str = "{{name}}";
 
-/// The folder of the SDK in Rust projects.
-const SDK_FOLDER: &str = "zraft-backend";
+/// The directory of the SDK in Rust projects.
+const SDK_DIR: &str = "zraft-backend";
 
-/// The folder of the SDK in projects of services.
-const SERVICE_SDK_FOLDER: &str = "zraft-service";
+/// The directory of the SDK in projects of services.
+const SERVICE_SDK_DIR: &str = "zraft-service";
 
-/// The longest name of a project.
+/// Maximum length of a project name, in bytes.
 const MAX_NAME_BYTES: usize = 64;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct New {
-    /// Name of the project and of the new folder: lower-case letters, digits, - and _.
+    /// Name of the project and of the new directory: lower-case letters, digits, - and _.
     #[arg(value_parser = parse_name)]
     name: String,
     /// Programming language.
     #[arg(long, value_enum, required_unless_present = "service")]
     lang: Option<Language>,
-    /// Create a service, in Rust: typed functions over a store that the cluster keeps.
+    /// Create a service instead of a backend: typed Rust functions over a replicated store.
     #[arg(long)]
     service: bool,
 }
@@ -57,13 +57,13 @@ impl New {
                  wit/service.wit"
             )));
         }
-        let folder = PathBuf::from(&self.name);
-        // Fails if the folder exists, so that nothing is overwritten.
-        fs::create_dir(&folder).map_err(|error| cannot_write(&folder, &error))?;
+        let dir = PathBuf::from(&self.name);
+        // Fails if the directory exists, so that nothing is overwritten.
+        fs::create_dir(&dir).map_err(|error| cannot_write(&dir, &error))?;
         let files = self.files();
         for (path, text) in &files {
-            let path = folder.join(path);
-            let parent = path.parent().unwrap_or(&folder);
+            let path = dir.join(path);
+            let parent = path.parent().unwrap_or(&dir);
             let written = fs::create_dir_all(parent).and_then(|()| fs::write(&path, text.as_bytes()));
             written.map_err(|error| cannot_write(&path, &error))?;
         }
@@ -90,10 +90,10 @@ impl New {
             }
         }
         if self.service {
-            add_sdk(&SERVICE_SDK, SERVICE_SDK_FOLDER, &mut files);
+            add_sdk(&SERVICE_SDK, SERVICE_SDK_DIR, &mut files);
             files.push((PathBuf::from("wit/deps/zraft-service.wit"), SERVICE_CONTRACT.into()));
         } else if language == Language::Rust {
-            add_sdk(&SDK, SDK_FOLDER, &mut files);
+            add_sdk(&SDK, SDK_DIR, &mut files);
         } else {
             files.push((PathBuf::from("wit/zraft.wit"), CONTRACT.into()));
         }
@@ -118,10 +118,10 @@ impl New {
     }
 }
 
-fn add_sdk(sdk: &Dir<'static>, folder: &str, files: &mut Vec<(PathBuf, Cow<'static, str>)>) {
+fn add_sdk(sdk: &Dir<'static>, dir: &str, files: &mut Vec<(PathBuf, Cow<'static, str>)>) {
     let mut own = Vec::new();
     collect(sdk, &mut own);
-    files.extend(own.into_iter().map(|(path, text)| (Path::new(folder).join(real_name(&path)), text)));
+    files.extend(own.into_iter().map(|(path, text)| (Path::new(dir).join(real_name(&path)), text)));
 }
 
 fn collect(dir: &Dir<'static>, files: &mut Vec<(PathBuf, Cow<'static, str>)>) {
@@ -132,7 +132,8 @@ fn collect(dir: &Dir<'static>, files: &mut Vec<(PathBuf, Cow<'static, str>)>) {
     dir.dirs().for_each(|dir| collect(dir, files));
 }
 
-/// Some files have another name in this repository, because cargo and git would otherwise use them there.
+/// Maps a template file to its name in the project. Under their real names, cargo and git would act on these files in
+/// this repository.
 fn real_name(path: &Path) -> PathBuf {
     match path.to_str() {
         Some("manifest.toml") => PathBuf::from("Cargo.toml"),

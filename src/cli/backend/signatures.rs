@@ -1,10 +1,10 @@
-//! Shows the functions of a service as their author has written them in WIT.
+//! Formats the functions of a service in WIT syntax.
 
 use std::fmt::Write;
 
 use crate::interface::{Function, Interface, Type};
 
-/// The named types and the functions, a line for each.
+/// Formats the named types and the functions, one per line.
 pub(super) fn lines(interface: &Interface) -> Vec<String> {
     let mut definitions = Vec::new();
     for function in interface.functions.values() {
@@ -25,7 +25,7 @@ pub(super) fn signature(name: &str, function: &Function) -> String {
     format!("{name}: func({}){result}", params.join(", "))
 }
 
-/// Adds the definitions of a type and of those in it, each once and after those that it needs.
+/// Adds the definitions of a type and of the types that it contains. Each appears once, after its dependencies.
 fn define(ty: &Type, definitions: &mut Vec<String>) {
     let (kind, name, parts) = match ty {
         Type::List(inner) | Type::Option(inner) => return define(inner, definitions),
@@ -55,7 +55,7 @@ fn define(ty: &Type, definitions: &mut Vec<String>) {
     }
 }
 
-/// A type where it is used.
+/// Formats a reference to a type.
 fn text(ty: &Type) -> String {
     let simple = match ty {
         Type::Bool => "bool",

@@ -1,4 +1,4 @@
-//! Snapshots from a node's archive. One is a backup that lacks the component, which must be named.
+//! Snapshots from a node's archive. Such a snapshot is a backup without the component, which the user must supply.
 
 use std::path::Path;
 
@@ -10,15 +10,16 @@ use crate::raft::{Entry, LogRead};
 use crate::store::{BackupHeader, BackupLog, BackupSource, SnapshotHeader, SnapshotReader, StoreError};
 use crate::types::{Digest, Incarnation};
 
-/// A snapshot that was copied from an archive, or is still there.
+/// A snapshot file in an archive, or a copy of one.
 pub(super) struct ArchivedSnapshot {
     pub(super) snapshot: SnapshotReader,
-    /// The header of the backup that is made of it.
+    /// The header of the equivalent backup.
     pub(super) header: BackupHeader,
 }
 
 impl ArchivedSnapshot {
-    /// Opens a file if it is a snapshot. A pipe is none: to look into it would take bytes from it.
+    /// Opens a file if it is a snapshot. Pipes are never treated as snapshots, because peeking would consume their
+    /// bytes.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
         if !path.is_file() {
             return Ok(None);
@@ -42,7 +43,7 @@ impl ArchivedSnapshot {
         Ok(Some(Self { snapshot, header }))
     }
 
-    /// Makes a backup of the snapshot and its component, in chunks for `sink`.
+    /// Combines the snapshot and its component into a backup, and passes its chunks to `sink`.
     pub(super) fn write(
         self,
         component: Bytes,
@@ -50,7 +51,7 @@ impl ArchivedSnapshot {
     ) -> Result<(), Failure> {
         let Self { snapshot, header } = self;
         let log = OnlyComponent(component);
-        // The log is empty, whoever asks for it.
+        // The log is empty for every peer.
         let source = BackupSource { header, incarnation: Incarnation(0), snapshot: Some(snapshot), log: &log };
         source.write(sink).map_err(|error| Failure::failed(error.to_string()))
     }
@@ -69,7 +70,7 @@ impl BackupLog for OnlyComponent {
     }
 }
 
-/// Says that a copied file is damaged. What helps a node with a damaged file does not help here.
+/// Reports that a copied file is damaged, without the repair advice that applies only to a node's own files.
 pub(super) fn unusable(error: StoreError) -> Failure {
     match error {
         StoreError::Corrupt { path, reason } => {

@@ -1,4 +1,4 @@
-//! `zraft backup check`: reads a backup whole, and says what is in it.
+//! `zraft backup check`: verifies a whole backup and prints a summary.
 
 use std::path::PathBuf;
 

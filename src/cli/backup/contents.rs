@@ -1,4 +1,4 @@
-//! What is in a backup.
+//! Verifies a backup and summarizes its contents.
 
 use std::cell::Cell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,7 +15,7 @@ use crate::cli::units;
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader, SnapshotHeader};
 use crate::types::{Digest, Index};
 
-/// What a backup holds, once all of it was read and found intact.
+/// The summary of a backup that was read in full and found intact.
 pub(in crate::cli) struct Contents {
     header: BackupHeader,
     components: Vec<(Digest, u64)>,
@@ -67,7 +67,7 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Reads and checks the state behind the header of a snapshot, and returns the part that follows it.
+    /// Reads and checks the state that follows a snapshot's header, and returns the next part of the backup.
     fn read_state(
         &mut self,
         snapshot: &SnapshotHeader,
@@ -87,7 +87,7 @@ impl Contents {
         };
         let component = self.components.first().map(|(digest, _)| *digest);
         let checked = check_snapshot(&self.header, component, snapshot, &mut chunks);
-        // If the file is cut short, that is why the state is incomplete.
+        // A truncated file is the more useful explanation for an incomplete state.
         let behind = behind?;
         checked.map(|()| behind).map_err(BackupError::Damaged)
     }

@@ -1,4 +1,4 @@
-//! Where backups are written to and read from: files, standard output and standard input.
+//! The sources and destinations of backups: files, standard input and standard output.
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read, Write as _};
@@ -17,7 +17,7 @@ const STANDARD: &str = "-";
 
 const READ_BYTES: u64 = 256 << 10;
 
-/// Where a backup is written to.
+/// The destination of a backup.
 pub(in crate::cli) enum Target {
     File(Box<BackupFile>),
     StandardOutput,
@@ -31,7 +31,7 @@ impl Target {
                 false => Ok(Self::StandardOutput),
             };
         }
-        // A link stays, and the file that it names is replaced.
+        // Keep a symbolic link, and replace the file that it points to.
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
         if path.exists() && !path.is_file() {
             let path = path.display();
@@ -49,8 +49,8 @@ impl Target {
         }
     }
 
-    /// Writes a backup. Checks it meanwhile, on this thread, since the other one waits for the disk. A file appears only if
-    /// the backup is whole.
+    /// Writes a backup, and verifies it on this thread while another thread waits for the disk. The file appears only
+    /// if the backup is complete.
     pub(in crate::cli) fn receive(mut self, mut chunks: mpsc::Receiver<Bytes>) -> Result<Contents, Failure> {
         let (written, contents) = std::thread::scope(|scope| {
             let (sender, to_write) = std::sync::mpsc::sync_channel::<Bytes>(CHUNKS_AHEAD);
@@ -63,7 +63,7 @@ impl Target {
             drop(sender);
             (writing.join(), contents)
         });
-        // If writing failed, that is also why there is nothing to check.
+        // A failed write also makes the check fail, so report the write error first.
         written.unwrap_or_else(|_| Err("writing the backup panicked".to_owned())).map_err(Failure::failed)?;
         let contents = contents.map_err(|error| match error {
             BackupError::Source(reason) => Failure::failed(reason),
@@ -80,7 +80,7 @@ impl Target {
     }
 }
 
-/// What a backup is read from.
+/// The source of a backup.
 pub(in crate::cli) struct Input {
     reader: Box<dyn Read + Send>,
     /// Unknown for standard input.
@@ -95,7 +95,7 @@ impl Input {
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
         match opened {
             Ok((metadata, _)) if metadata.is_dir() => {
-                Err(Failure::usage(format!("{} is a folder, no backup", path.display())))
+                Err(Failure::usage(format!("{} is a directory, not a backup", path.display())))
             }
             Ok((metadata, file)) => {
                 Ok(Self { reader: Box::new(file), size_bytes: metadata.is_file().then_some(metadata.len()) })
@@ -107,7 +107,7 @@ impl Input {
         }
     }
 
-    /// The next bytes; none at the end.
+    /// Returns the next chunk, or `None` at the end.
     pub(in crate::cli) fn next(&mut self) -> Result<Option<Bytes>, String> {
         let mut chunk = Vec::new();
         self.reader.by_ref().take(READ_BYTES).read_to_end(&mut chunk).map_err(|error| error.to_string())?;

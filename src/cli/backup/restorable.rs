@@ -1,4 +1,4 @@
-//! Checks what a restore checks in a backup, as far as that is possible without running a component.
+//! Runs those checks of a restore that do not require running the component.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use crate::service::{self, read_entries};
 use crate::store::{BackupHeader, SnapshotHeader};
 use crate::types::Digest;
 
-/// Checks that a snapshot is of the backup's cluster and of `component`, and that the state of a service is whole. Reads
-/// `chunks` of the state to their end.
+/// Checks that a snapshot belongs to the backup's cluster and to `component`, and that a service's state is intact.
+/// Consumes all `chunks` of the state.
 pub(super) fn check_snapshot(
     header: &BackupHeader,
     component: Option<Digest>,
@@ -32,7 +32,7 @@ pub(super) fn check_snapshot(
     Ok(())
 }
 
-/// Checks that the components of the upgrades among these entries have come before them.
+/// Checks that the backup has already supplied the component of each upgrade among these entries.
 pub(super) fn check_entries(
     header: &BackupHeader,
     components: &[(Digest, u64)],

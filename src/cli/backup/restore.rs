@@ -27,7 +27,7 @@ pub(in crate::cli) struct Restore {
     pub(in crate::cli) from: PathBuf,
     /// The component of an archived snapshot.
     pub(in crate::cli) backend: Option<PathBuf>,
-    /// The settings in which the cluster is to differ from the backup.
+    /// The settings that override those of the backup.
     pub(in crate::cli) changes: Vec<Setting>,
     pub(in crate::cli) identity: Identity,
 }
@@ -41,7 +41,7 @@ impl Restore {
             let cluster = upload(&client, self.peers, saved).await?;
             let waiting = async || members::state_transfers(&client, &first, "the cluster elects a leader").await;
             let leader = progress::during(serving_leader(&client, &first), waiting).await;
-            // The backup's log must be applied with the settings that it had, so they change afterwards.
+            // The backup's log must be replayed under its original settings, so the overrides are applied afterwards.
             change_after_creation(&client, &first, &self.changes).await?;
             report_created(&Created { cluster, leader }, count, output);
             Ok(())
@@ -49,7 +49,7 @@ impl Restore {
     }
 }
 
-/// What a cluster is created from.
+/// The source from which a cluster is restored.
 enum Saved {
     Backup(Input),
     Snapshot(Box<ArchivedSnapshot>, Bytes),
@@ -82,7 +82,7 @@ impl Saved {
         }
     }
 
-    /// Reads and checks it, and sends it on as a backup.
+    /// Reads and checks the source, and sends it in the backup format.
     fn read(self, sender: &mpsc::Sender<Bytes>) -> Result<(), Failure> {
         let work = "sending the backup";
         let send = |chunk| sender.blocking_send(chunk).map_err(|_| "the node wants no more".to_owned());
@@ -119,19 +119,20 @@ async fn upload(client: &Client, peers: Vec<PeerId>, saved: Saved) -> Result<Clu
     }
     drop(chunks);
     let read = reading.await.unwrap_or_else(|_| Err(Failure::failed("reading the backup panicked")));
-    // If the node wants no more, its answer says why.
+    // If the node stops reading, its reply contains the reason.
     if is_wanted {
         read?;
     }
     Ok(progress::during(upload.finish(), async || "the nodes restore the state".to_owned()).await?)
 }
 
-/// Waits until the cluster serves: a majority of its peers must have received the state. None if they make no progress.
+/// Waits until a majority of the peers has received the state and the cluster serves requests. Returns `None` if they
+/// stop making progress.
 async fn serving_leader(client: &Client, first: &PeerId) -> Option<PeerId> {
-    /// How long nothing may happen.
-    const PATIENCE: Duration = Duration::from_secs(10);
+    /// How long to wait without progress.
+    const STALL_TIMEOUT: Duration = Duration::from_secs(10);
     loop {
-        match client.serving_leader(first, PATIENCE).await {
+        match client.serving_leader(first, STALL_TIMEOUT).await {
             Ok(leader) => return Some(leader),
             Err(_) if members::transfers(client, first).await.is_empty() => return None,
             Err(_) => {}

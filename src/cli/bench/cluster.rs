@@ -61,7 +61,7 @@ impl Request {
         }
     }
 
-    /// An error if the function has returned one.
+    /// Fails if the function returned an error.
     fn check(&self, reply: &Bytes) -> Result<(), String> {
         match self {
             Self::Bytes(_) => Ok(()),
@@ -74,7 +74,7 @@ impl Request {
 pub(super) struct ClusterClient {
     session: AnySession,
     requests: Requests,
-    /// Knows the functions, where the requests are calls.
+    /// The service's interface, if the requests are function calls.
     service: Option<client::Service>,
 }
 
@@ -122,7 +122,7 @@ impl Service for BenchedCluster {
             Requests::Service { write, read } => {
                 let service = client::Service::new(light_session(&connections[0])).await;
                 let service = service.map_err(|error| error.to_string())?;
-                // Wrong arguments are reported now, and not once for each request.
+                // Report invalid arguments now, rather than once for each request.
                 [write, read].into_iter().try_for_each(|call| call.prepare(&service, 0).map(drop))?;
                 Some(service)
             }

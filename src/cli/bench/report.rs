@@ -88,7 +88,7 @@ impl ProgressLine {
         let [p50, p99] = [50.0, 99.0].map(|percent| ms(all.percentile(percent)));
         let (rate, failed) = (second.throughput(), second.failed());
         let name = phase.name();
-        // Errors do not matter: the terminal may be gone.
+        // The terminal might be gone, so errors are ignored.
         let _ = write!(
             std::io::stderr(),
             "\r\x1b[K{name}: {rate:.0} per second, p50 {p50:.3} ms, p99 {p99:.3} ms, {failed} failed"

@@ -1,11 +1,11 @@
-//! A call of a service, as `zraft bench --service` repeats it.
+//! The service call that `zraft bench --service` sends repeatedly.
 
 use serde_json::Value;
 
 use crate::cli::call::parse_one;
 use crate::client::{Prepared, Service};
 
-/// Stands for the number of a key.
+/// The placeholder for the number of a key.
 const KEY: &str = "{}";
 
 /// A function, and its arguments as on the command line.
@@ -16,7 +16,7 @@ pub(super) struct ServiceCall {
 }
 
 impl ServiceCall {
-    /// None if there are no words.
+    /// Returns `None` if `words` is empty.
     pub(super) fn new(words: &[String]) -> Option<Self> {
         let (function, arguments) = words.split_first()?;
         Some(Self { function: function.clone(), arguments: arguments.to_vec() })

@@ -15,7 +15,7 @@ const WRITES: usize = 1000;
 const COUNTER: &str = "counter";
 
 impl DemoRun {
-    /// Counts to 1,000 by the writes of a session, and stops the leader's node after half of them. Returns the sum.
+    /// Counts to 1,000 with the writes of a session, and stops the leader's node halfway. Returns the sum.
     pub(super) async fn count(&mut self, client: &Client) -> Result<usize, Failure> {
         let peers = self.local.peers_named(COUNTER);
         let component = Bytes::from_static(BUNDLED_COUNTER);

@@ -14,7 +14,7 @@ const WATCHED: &str = "watched";
 const LOCK: &str = "lock";
 
 impl DemoRun {
-    /// Holds a lock and a trigger by a session while the leader is stopped.
+    /// Holds a lock and a trigger in a session while the leader is stopped.
     pub(super) async fn use_a_session(&mut self, client: &Client, kv: &Kv) -> Result<(), Failure> {
         let (session, mut notices) = self.open(client).await?;
         session.put_ephemeral(LOCK, "held by a session").await?;

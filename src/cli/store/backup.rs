@@ -1,4 +1,4 @@
-//! `zraft store backup`: makes a backup from the files of a stopped node.
+//! `zraft store backup`: creates a backup from the files of a stopped node.
 
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -23,7 +23,7 @@ pub(in crate::cli) struct Backup {
     log_dir: PathBuf,
     /// The peer: its name or its incarnation.
     peer: String,
-    /// The file. It appears once it is complete, and replaces an older one. `-` is standard output.
+    /// The output file, or `-` for standard output. It replaces an existing file only once it is complete.
     file: PathBuf,
     /// The node's snapshot_dir. [default: `snapshots` in log_dir]
     #[arg(long, value_name = "DIR")]
@@ -55,7 +55,7 @@ impl Backup {
             drop(sender);
             let written = writing.join().unwrap_or_else(|_| Err(Failure::failed("writing the backup panicked")));
             match sent {
-                // The writer has the reason.
+                // The writer reports the error.
                 Ok(()) | Err(BackupWriteError::Sink(_)) => written,
                 Err(BackupWriteError::Store(error)) => Err(error.into()),
                 Err(error) => Err(Failure::failed(error.to_string())),
@@ -66,7 +66,7 @@ impl Backup {
     }
 }
 
-/// Describes what the peer has up to entry `end`.
+/// Describes the peer's data up to entry `end`.
 fn header(
     record: &PeerRecord,
     state: &PersistentState,
@@ -108,7 +108,7 @@ fn header(
     })
 }
 
-/// Says what such a backup cannot promise.
+/// Warns about the guarantees that an offline backup lacks.
 fn warn(state: &PersistentState, end: Index) {
     complain(
         "WARNING: this backup has what one node had. Acknowledged writes that only other nodes have are missing. If you \

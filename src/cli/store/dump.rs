@@ -16,7 +16,7 @@ use crate::types::{Index, PeerId};
 
 /// Bytes of the log to read at a time.
 const READ_BYTES: usize = 4 << 20;
-/// Most bytes of a command's data that a line shows.
+/// Maximum number of bytes of a command's data to show on a line.
 const SHOWN_BYTES: usize = 60;
 
 #[derive(Debug, Args)]

@@ -1,4 +1,4 @@
-//! `zraft store readdress`: gives a stopped node, and the other nodes in its files, new addresses.
+//! `zraft store readdress`: changes the address of a stopped node, and the addresses of the other nodes in its files.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -7,14 +7,14 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::output::{Failure, Output};
-use crate::cli::store::Folders;
+use crate::cli::store::NodeDirs;
 use crate::node::{Readdressed, WrongAddresses};
 use crate::types::NodeAddr;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Readdress {
     #[command(flatten)]
-    folders: Folders,
+    dirs: NodeDirs,
     /// Each address that has changed, as OLD=NEW. All nodes can be given the same list.
     #[arg(required = true, value_name = "OLD=NEW")]
     addresses: Vec<NewAddress>,
@@ -44,7 +44,7 @@ impl Readdress {
                 return Err(Failure::usage(format!("{old} cannot become both {other} and {new}")));
             }
         }
-        let Readdressed { node, changed, unknown } = self.folders.open()?.readdress(&addresses)?;
+        let Readdressed { node, changed, unknown } = self.dirs.open()?.readdress(&addresses)?;
         let mut text: Vec<_> = changed.iter().map(|(old, new)| format!("{old} is now {new}")).collect();
         if changed.is_empty() {
             text.push("the files had the new addresses already: nothing was changed".to_owned());

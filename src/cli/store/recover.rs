@@ -1,11 +1,11 @@
-//! `zraft store recover`: makes peers of a stopped node go on alone.
+//! `zraft store recover`: turns the peers of a stopped node into single-peer clusters.
 
 use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cli::members::names;
 use crate::cli::output::{Failure, Output};
-use crate::cli::store::Folders;
+use crate::cli::store::NodeDirs;
 use crate::cli::units::utc;
 use crate::node::{LostPeers, Recovery};
 use crate::types::NodeAddr;
@@ -13,9 +13,9 @@ use crate::types::NodeAddr;
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Recover {
     #[command(flatten)]
-    folders: Folders,
-    /// The nodes that are lost for good, separated by commas: clusters that still have a majority without them are left
-    /// out. [default: all other nodes]
+    dirs: NodeDirs,
+    /// The nodes that are permanently lost, separated by commas. Clusters that still have a majority without them are
+    /// skipped. [default: all other nodes]
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
     lost: Vec<NodeAddr>,
     /// Recover only the cluster of the peer with this name. May be repeated.
@@ -28,9 +28,9 @@ pub(in crate::cli) struct Recover {
 
 impl Recover {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let dir = self.folders.log_dir.display();
+        let dir = self.dirs.log_dir.display();
         let lost = LostPeers { nodes: self.lost.into_iter().collect(), names: self.peer.into_iter().collect() };
-        let node = self.folders.open()?;
+        let node = self.dirs.open()?;
         let recoveries = node.without_majority(&lost);
         if recoveries.is_empty() {
             return Err(Failure::absent(format!(

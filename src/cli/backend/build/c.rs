@@ -12,7 +12,7 @@ const DEBIAN_LIBC: &str = "/usr/lib/wasm32-wasi/libc.a";
 /// Includes a stack of 1 MiB in linear memory. The compilers' defaults range from 64 KiB to 16 MiB.
 const FLAGS: [&str; 6] = ["-O2", "-Wall", "-Wextra", "-s", "-mexec-model=reactor", "-Wl,-z,stack-size=1048576"];
 
-/// Compiles and links all C files in a folder and in its subfolder `bindings`. Returns the built file.
+/// Compiles and links all C files in a directory and in its subdirectory `bindings`. Returns the built file.
 pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, Failure> {
     let mut compiler = compiler(dir)?;
     compiler.args(FLAGS).arg("-o").arg(target);
@@ -22,7 +22,7 @@ pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, Failure> {
     Ok(target.to_owned())
 }
 
-/// The C files in a folder of the project, sorted.
+/// The C files in a directory of the project, sorted.
 fn c_files(dir: &Path, inside: &Path) -> Vec<PathBuf> {
     let entries = dir.join(inside).read_dir().into_iter().flatten().flatten();
     let names = entries.map(|entry| inside.join(entry.file_name()));

@@ -9,10 +9,10 @@ use crate::cli::output::Failure;
 /// The first version that exports functions to WebAssembly.
 const MIN_VERSION: (u32, u32) = (1, 24);
 
-/// The result does not depend on the machine: no paths, symbols or commits.
+/// Makes the build reproducible: no paths, symbols or commit IDs.
 const FLAGS: [&str; 4] = ["-buildmode=c-shared", "-trimpath", "-ldflags=-s -w", "-buildvcs=false"];
 
-/// Builds the package in a folder. Returns the built file.
+/// Builds the package in a directory. Returns the built file.
 pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, Failure> {
     let own = std::path::absolute(dir.join(".venv/bin/go")).ok().filter(|go| go.is_file());
     let go = own.or_else(|| find("go")).ok_or_else(|| unsuitable("there is none"))?;

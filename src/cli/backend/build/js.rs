@@ -9,7 +9,7 @@ use crate::cli::output::Failure;
 
 const TOOL: &str = "componentize-js";
 
-/// Builds `machine.js` in a folder. Returns the built file.
+/// Builds `machine.js` in a directory. Returns the built file.
 pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, Failure> {
     if find("node").is_none() {
         return Err(Failure::failed("building JavaScript needs node and npm: apt-get install nodejs npm"));

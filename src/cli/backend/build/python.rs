@@ -9,7 +9,7 @@ use crate::cli::output::Failure;
 
 const TOOL: &str = "componentize-py";
 
-/// Builds the module `machine` in a folder. Returns the built file.
+/// Builds the module `machine` in a directory. Returns the built file.
 pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, Failure> {
     let own = std::path::absolute(dir.join(".venv/bin").join(TOOL)).ok().filter(|tool| tool.is_file());
     let tool = own.or_else(|| find(TOOL)).ok_or_else(|| {

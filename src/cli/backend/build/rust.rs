@@ -17,7 +17,7 @@ const UNKNOWN: &str = "wasm32-unknown-unknown";
 /// The names of Debian's linkers.
 const DEBIAN_LINKERS: [&str; 3] = ["wasm-ld", "wasm-ld-14", "wasm-ld-19"];
 
-/// Builds the crate in a folder. Returns the built file.
+/// Builds the crate in a directory. Returns the built file.
 pub(super) fn build(dir: &Path) -> Result<PathBuf, Failure> {
     let mut command = cargo(dir)?;
     command.args(["build", "--release", "--message-format=json-render-diagnostics"]);

@@ -1,4 +1,4 @@
-//! The messages of services: calls of functions, in a file of samples as text, and otherwise random.
+//! Function calls for checking a service: parsed from a samples file, or generated at random.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use super::samples::{RANDOM_SESSIONS, Step, random_bytes, split};
 use crate::interface::{Call, Function, Interface, Type, Value, encode_arguments};
 
-/// Longest random list, and longest random string in characters.
+/// Maximum length of a random list, and of a random string in characters.
 const MAX_RANDOM_ITEMS: usize = 4;
 
 /// The functions of the service that is checked.
@@ -18,7 +18,7 @@ const MAX_RANDOM_ITEMS: usize = 4;
 pub(super) struct Calls(pub(super) Arc<Interface>);
 
 impl Calls {
-    /// The step with the call that its text describes, such as `hold ["rustconf", 2]`.
+    /// Encodes the call that a step spells out as text, such as `hold ["rustconf", 2]`.
     pub(super) fn encode(&self, step: Step) -> Result<Step, String> {
         Ok(match step {
             Step::Write(text) => Step::Write(self.call(&text)?),
@@ -42,7 +42,7 @@ impl Calls {
         Ok(encode(name, function, &values))
     }
 
-    /// Describes a message for people. None if it is no call.
+    /// Describes a message for people. Returns `None` if it is not a call.
     pub(super) fn describe(&self, message: &Bytes) -> Option<String> {
         let call = Call::decode(message).ok()?;
         let function = self.0.find(&call.function)?;
@@ -80,7 +80,7 @@ fn encode(name: &str, function: &Function, arguments: &[Value]) -> Bytes {
     Call { window: 1, function: name.to_owned(), digest, arguments }.encode()
 }
 
-/// A random value. Numbers are often small, so that calls meet each other's data.
+/// Generates a random value. Numbers are often small, so that different calls touch the same data.
 fn random_value(ty: &Type, rng: &mut ChaCha12Rng) -> Value {
     let number: u64 = if rng.random_ratio(3, 4) { rng.random_range(0..8) } else { rng.random() };
     let mut boxed = |ty: &Type| Some(Box::new(random_value(ty, rng)));
@@ -121,7 +121,7 @@ fn random_value(ty: &Type, rng: &mut ChaCha12Rng) -> Value {
     }
 }
 
-/// Mostly one of few letters, and sometimes any character.
+/// Usually picks one of a few letters, and occasionally any character.
 fn random_char(rng: &mut ChaCha12Rng) -> char {
     if rng.random_ratio(7, 8) { char::from(b'a' + rng.random_range(0..3)) } else { rng.random() }
 }

@@ -76,7 +76,7 @@ impl CheckContext<'_> {
         restored.map_err(|error| CheckAbort::of_start(&what, Promise::Restore, error))
     }
 
-    /// A machine that has applied this many entries of a history whose rulings are known.
+    /// Builds a machine that has applied this many entries of a history whose rulings are known.
     pub(super) fn machine_after(&self, first: &ReferenceRun, entries: usize) -> Result<Machine, CheckAbort> {
         let mut machine = self.start()?;
         for entry in &self.history.entries[..entries] {
@@ -114,7 +114,7 @@ impl CheckContext<'_> {
         answer.ok_or_else(|| CheckAbort::Host("no machine is ready to answer a query".to_owned()))
     }
 
-    /// What is wrong with a call of a service that was refused. `None` for backends.
+    /// The problem behind a service's refusal of a call. `None` for backends.
     pub(super) fn failed_call(&self, step: &str, message: &Bytes, reply: &BackendReply) -> Option<Finding> {
         let (Some(_), Err(reason)) = (&self.history.calls, reply) else { return None };
         Finding::of_failed_call(&format!("{step} {}", self.history.message(message)), reason)
@@ -232,7 +232,7 @@ pub(super) struct AppliedEntry {
     chain: HashChain,
     outcome: String,
     changed: String,
-    /// Of the reply and the keys.
+    /// The digest of the reply and the keys.
     unordered_sum: u64,
 }
 

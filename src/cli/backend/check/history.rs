@@ -29,7 +29,7 @@ pub(super) struct History {
     pub(super) ephemerals: usize,
     /// The number of entries that end a session.
     pub(super) ends: usize,
-    /// The functions, if it is that of a service.
+    /// The service's functions, if the component is a service.
     pub(super) calls: Option<Calls>,
 }
 

@@ -3,7 +3,7 @@
 use crate::machine::{Fault, GuestFault, SnapshotError, StartError};
 use crate::protocol::BackendFault;
 
-/// Most findings that are printed for each rule. Further ones usually have the same cause.
+/// Maximum number of findings printed for each rule. Further ones usually have the same cause.
 pub(super) const MAX_FINDINGS: usize = 5;
 
 /// A rule that a component must follow.
@@ -74,8 +74,8 @@ impl Finding {
         Self { promise, message: message.into() }
     }
 
-    /// A call of a service that ended before it returned. That is an answer for whoever calls, with the kind of the
-    /// failure first, so a cluster goes on; but the author does not mean it. `None` for other refusals.
+    /// The finding for a service call that was aborted. The caller gets a refusal that starts with the kind of failure,
+    /// and the cluster keeps running, but the author did not intend it. Returns `None` for other refusals.
     pub(super) fn of_failed_call(what: &str, reason: &str) -> Option<Self> {
         let kinds = [GuestFault::Trap, GuestFault::OutOfFuel, GuestFault::OutOfMemory, GuestFault::BrokenContract];
         let kind = kinds.into_iter().find(|kind| reason.starts_with(&format!("{kind}: ")))?;

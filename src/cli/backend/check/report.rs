@@ -22,7 +22,7 @@ pub(super) struct Report {
     pub(super) run: Option<RunSummary>,
     /// Whether an earlier component was given.
     pub(super) has_earlier: bool,
-    /// What came of the upgrades from it.
+    /// The results of the upgrades from the earlier component.
     pub(super) upgrades: Option<UpgradeSummary>,
     pub(super) findings: Vec<Finding>,
 }
@@ -69,7 +69,7 @@ impl RandomMessages {
 const MANY_REFUSED_PERCENT: usize = 90;
 
 impl Report {
-    /// The rules that this check is about.
+    /// The rules that this check covers.
     pub(super) fn rules(&self) -> impl Iterator<Item = Promise> {
         Promise::ALL.into_iter().chain(self.has_earlier.then_some(Promise::Upgrade))
     }

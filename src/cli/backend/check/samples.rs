@@ -22,7 +22,7 @@ log entry, with indexes from 1. For a service, DATA is a function with its argum
 Without samples, commands and queries are random bytes. A backend with typed messages refuses almost all of them, so
 such a check only shows that it survives invalid input. The functions of a service get random arguments of their types.";
 
-/// Longest random command or query in bytes.
+/// Maximum size of a random command or query, in bytes.
 const MAX_RANDOM_BYTES: usize = 64;
 
 /// The number of sessions in random steps.

@@ -24,7 +24,7 @@ pub(super) fn check(context: &CheckContext<'_>, first: &ReferenceRun, seed: u64)
     let mut restoring = RestoringRun { context, rng, chunking: None, rewritten: None };
     let restored = match restoring.run(first) {
         Ok(()) => None,
-        // The restored state is a different one, so it is right that its snapshot is different too.
+        // The restored state differs, so its snapshot is expected to differ too.
         Err(CheckAbort::Found(finding)) => {
             restoring.rewritten = None;
             Some(finding)
@@ -100,7 +100,7 @@ impl RestoringRun<'_> {
         self.context.restore(&machine, &bytes, &mut self.rng).map(drop)
     }
 
-    /// Replaces a machine by one that is restored from its snapshot.
+    /// Replaces a machine with one that is restored from its snapshot.
     fn restore(&mut self, mut machine: Machine) -> Result<Machine, CheckAbort> {
         let after = self.context.history.after(machine.applied().index.0 as usize);
         let bytes = self.context.write(&mut machine, Machine::MAX_CHUNK_BYTES)?;

@@ -29,8 +29,8 @@ fn report_of_upgrade(
         steps: 200,
         seed: 1,
     };
-    let folder = tempfile::tempdir().unwrap();
-    let run = move || check(&Bytes::from_static(component), plan, folder.path(), Compiler::InProcess).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let run = move || check(&Bytes::from_static(component), plan, dir.path(), Compiler::InProcess).unwrap();
     std::thread::Builder::new().stack_size(GUEST_THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap()
 }
 
@@ -173,6 +173,6 @@ fn a_report_depends_only_on_the_seed_and_includes_the_usage() {
     for what in ["apply_fuel", "query_fuel", "chunk_fuel", "memory_bytes"] {
         assert!(most(what) > 0, "{what}: {json}");
     }
-    // A command takes a few thousand units of fuel. A higher figure would be that of a whole batch.
+    // A command takes a few thousand units of fuel. A higher figure would mean that a whole batch was measured.
     assert!(most("apply_fuel") < 20_000, "{json}");
 }

@@ -15,18 +15,18 @@ use crate::raft::Upgrade;
 use crate::settings::Budgets;
 use crate::types::Digest;
 
-/// How many times the state is handed over, at even distances in the history.
+/// How many times the state is handed over, at regular intervals in the history.
 const UPGRADES: usize = 4;
 
-/// Most queries whose answers are compared at each of them.
+/// Maximum number of queries whose answers are compared at each handover.
 const MAX_QUERIES: usize = 100;
 
-/// What came of the upgrades.
+/// The results of the upgrades.
 #[derive(Debug, Default)]
 pub(super) struct UpgradeSummary {
     /// How many answers were compared.
     pub(super) queries: usize,
-    /// The answers that were not those of the earlier component. A new version may mean to answer otherwise.
+    /// The answers that differ from those of the earlier component. The difference might be intended.
     pub(super) differences: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct UpgradeSummary {
 pub(super) struct Successor<'a> {
     pub(super) context: &'a CheckContext<'a>,
     pub(super) factory: Factory,
-    /// The operator's argument.
+    /// The migration argument.
     pub(super) migration: Option<Bytes>,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn check(
     for position in positions {
         match successor.take_over(earlier, &first, position, &mut rng, &mut summary) {
             Ok(()) => {}
-            // What follows has most likely the same cause.
+            // Later failures most likely have the same cause.
             Err(CheckAbort::Found(Finding { message, .. })) => {
                 findings.push(Finding::new(Promise::Upgrade, message));
                 break;
@@ -117,7 +117,7 @@ impl ComponentSource for Successor<'_> {
     }
 }
 
-/// A failure of the earlier component, so that it is not taken for one of the successor.
+/// Attributes a failure to the earlier component, so that the successor is not blamed for it.
 fn of_earlier(abort: CheckAbort) -> CheckAbort {
     match abort {
         CheckAbort::Found(Finding { message, .. }) => {
