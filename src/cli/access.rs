@@ -8,9 +8,9 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::access::{Access, AccessControl, AccessList, AccessListError, AccessParseError, is_client_name, is_name};
-use crate::cli::block_on;
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
+use crate::cli::runtime::block_on;
 use crate::client::Client;
 use crate::types::PeerId;
 

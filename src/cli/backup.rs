@@ -18,17 +18,14 @@ use clap::{Args, Subcommand};
 use tokio::sync::mpsc;
 
 use crate::cli::backup::contents::Contents;
-use crate::cli::backup::files::Target;
-use crate::cli::block_on;
+use crate::cli::backup::files::{CHUNKS_AHEAD, Target};
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
-use crate::cli::serve::Signals;
+use crate::cli::runtime::block_on;
+use crate::cli::signals::Signals;
 use crate::client::BackupDownload;
 use crate::node::{RateLimiter, parse_size};
 use crate::types::PeerId;
-
-/// Maximum number of chunks buffered between the network and the disk. Each holds at most half a megabyte.
-pub(super) const CHUNKS_AHEAD: usize = 4;
 
 /// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.
 const MIN_RATE: u64 = 1 << 20;

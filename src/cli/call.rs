@@ -5,11 +5,11 @@ use std::ffi::OsString;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::block_on;
 use crate::cli::connect::Cluster;
-use crate::cli::data::bytes_of;
+use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
-use crate::cli::serve::Signals;
+use crate::cli::runtime::block_on;
+use crate::cli::signals::Signals;
 use crate::client::{LiveAnswer, Service};
 
 #[derive(Debug, Args)]

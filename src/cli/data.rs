@@ -1,15 +1,15 @@
 //! `zraft write` and `zraft query`: send raw bytes to a backend. `zraft query` also calls the functions of services.
 
 use std::ffi::OsString;
-use std::io::Read as _;
-use std::os::unix::ffi::OsStringExt as _;
 
 use clap::Args;
 use serde_json::json;
 
+use crate::cli::call;
 use crate::cli::connect::Cluster;
+use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
-use crate::cli::{block_on, call};
+use crate::cli::runtime::block_on;
 use crate::client::{Service, SessionError};
 
 #[derive(Debug, Args)]
@@ -99,17 +99,6 @@ fn function_name(data: &[u8]) -> Option<&str> {
     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
     let starts_with_letter = data.first().is_some_and(u8::is_ascii_alphabetic);
     std::str::from_utf8(data).ok().filter(|_| starts_with_letter && data.iter().all(is_name))
-}
-
-/// Returns an argument's bytes, or standard input if it is `-`.
-pub(super) fn bytes_of(argument: OsString) -> Result<Vec<u8>, Failure> {
-    if argument != "-" {
-        return Ok(argument.into_vec());
-    }
-    let mut data = Vec::new();
-    let read = std::io::stdin().read_to_end(&mut data);
-    read.map_err(|error| Failure::failed(format!("cannot read standard input: {error}")))?;
-    Ok(data)
 }
 
 #[cfg(test)]

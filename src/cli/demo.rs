@@ -12,8 +12,9 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::cli::local::{LocalCluster, LocalHttp, bind_any};
+use crate::cli::logging::log;
 use crate::cli::output::{Failure, Output};
-use crate::cli::{log, runtime};
+use crate::cli::runtime::runtime;
 use crate::client::{Client, Kv, KvError, LightSession, SessionError, SessionOptions};
 use crate::node::LogFormat;
 use crate::protocol::PeerStatus;

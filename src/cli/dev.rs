@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::cluster::read_component;
+use crate::cli::component_file::read_component;
 use crate::cli::local::{ADMIN, LocalCluster, LocalHttp, bind};
+use crate::cli::logging::log;
 use crate::cli::output::{Failure, Output};
-use crate::cli::serve::Signals;
-use crate::cli::{log, runtime};
+use crate::cli::runtime::runtime;
+use crate::cli::signals::Signals;
 use crate::node::LogFormat;
 use crate::settings::Settings;
 use crate::types::PeerId;

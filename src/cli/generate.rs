@@ -6,9 +6,9 @@ use std::sync::Arc;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use crate::cli::block_on;
 use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
+use crate::cli::runtime::block_on;
 use crate::client::{LightSession, Service};
 use crate::interface::{Interface, openapi, python, typescript};
 use crate::wasm::interface_of;

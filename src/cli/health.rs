@@ -5,10 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::block_on;
-use crate::cli::cluster::StatusTarget;
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
+use crate::cli::runtime::block_on;
+use crate::cli::status::StatusTarget;
 use crate::types::PeerId;
 
 #[derive(Debug, Args)]

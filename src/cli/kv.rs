@@ -6,11 +6,11 @@ use std::os::unix::ffi::OsStringExt as _;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::cli::block_on;
 use crate::cli::connect::Cluster;
-use crate::cli::data::bytes_of;
+use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output, bytes_as_json, complain};
 use crate::cli::printable;
+use crate::cli::runtime::block_on;
 use crate::client::{self, KvEntry, KvPage};
 
 #[derive(Debug, Subcommand)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::block_on;
 use crate::cli::connect::Identity;
 use crate::cli::members::names;
 use crate::cli::output::{Failure, Output};
+use crate::cli::runtime::block_on;
 use crate::protocol::PeerStatus;
 use crate::types::{ClusterId, NodeAddr, PeerId};
 

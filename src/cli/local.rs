@@ -9,8 +9,8 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::cli::cert::{self, OverwritePolicy};
-use crate::cli::cluster::BUNDLED_KV;
 use crate::cli::compile;
+use crate::cli::component_file::BUNDLED_KV;
 use crate::cli::output::Failure;
 use crate::client::{Client, NewCluster};
 use crate::node::{Config, HttpConfig, HttpTls, Listen, Node, Tuning, possible_connections};

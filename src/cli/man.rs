@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory as _};
+use clap::{Args, Command};
 
-use crate::cli::Arguments;
 use crate::cli::output::Failure;
 
 #[derive(Debug, Args)]
@@ -14,10 +13,10 @@ pub(super) struct Man {
 }
 
 impl Man {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self, program: Command) -> Result<(), Failure> {
         let Self { dir } = self;
         std::fs::create_dir_all(&dir)
-            .and_then(|()| clap_mangen::generate_to(Arguments::command(), &dir))
+            .and_then(|()| clap_mangen::generate_to(program, &dir))
             .map_err(|error| Failure::failed(format!("cannot write manual pages to {}: {error}", dir.display())))
     }
 }

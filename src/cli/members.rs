@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
-use crate::cli::{block_on, progress};
+use crate::cli::progress;
+use crate::cli::runtime::block_on;
 use crate::client::Client;
 use crate::protocol::{Membership, SnapshotProgress};
 use crate::types::PeerId;

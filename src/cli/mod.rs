@@ -6,29 +6,35 @@ mod backup;
 mod bench;
 mod call;
 mod cert;
-mod cluster;
 mod command_line;
 mod compile;
 mod completions;
+mod component_file;
 mod config;
 mod connect;
+mod create;
 mod data;
 mod demo;
 mod dev;
 mod generate;
 mod health;
+mod input;
 mod kv;
 mod lifecycle;
 mod local;
+mod logging;
 mod man;
 mod members;
 mod output;
 mod printable;
 mod progress;
 mod replace;
+mod runtime;
 mod serve;
 mod session;
 mod settings;
+mod signals;
+mod status;
 mod store;
 mod timers;
 mod token;
@@ -37,11 +43,10 @@ mod upgrade;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
-use crate::node::LogFormat;
 use crate::wasm::COMPILE_COMMAND;
-use output::{Failure, Output};
+use output::Output;
 
 /// Replicates any WebAssembly component: upload a state machine, get a linearizable, fault-tolerant service.
 ///
@@ -79,11 +84,11 @@ enum Command {
     /// Write a typed client for a service, or its OpenAPI document.
     Generate(generate::Generate),
     /// Create a cluster from a backend, or from a backup.
-    Create(cluster::Create),
+    Create(create::Create),
     /// Save all that a cluster is in one file, or check such a file.
     Backup(backup::Backup),
     /// Show the status of nodes and their peers.
-    Status(cluster::Status),
+    Status(status::Status),
     /// Answer a probe by the exit code: whether a node answers, or whether a cluster serves.
     Health(health::Health),
     /// Show or change the peers of a cluster.
@@ -171,44 +176,12 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Kv(kv) => kv.run(output),
         Command::Bench(bench) => bench.run(output),
         Command::Store(store) => store.run(output),
-        Command::Completions(completions) => completions.run(output),
-        Command::Man(man) => man.run(),
+        Command::Completions(completions) => completions.run(&Arguments::command(), output),
+        Command::Man(man) => man.run(Arguments::command()),
         Command::Compile(compile) => compile.run(),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(output),
     }
-}
-
-/// Creates a runtime for one command.
-fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    built.map_err(|error| Failure::failed(format!("the system refused a runtime: {error}")))
-}
-
-/// Runs a command, and then closes its connections properly. Nodes would otherwise keep them until their idle timeout.
-fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    /// Turns of the runtime for closing: a dropped connection wakes its task, which wakes the task of the endpoint.
-    const CLOSING_TURNS: usize = 16;
-    let runtime = runtime()?;
-    let result = runtime.block_on(command);
-    runtime.block_on(async {
-        for _ in 0..CLOSING_TURNS {
-            tokio::task::yield_now().await;
-        }
-    });
-    result
-}
-
-/// Logs to standard error, filtered by `ZRAFT_LOG` or else by `default`.
-fn log(default: &str, format: LogFormat) {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("ZRAFT_LOG").unwrap_or_else(|_| default.into());
-    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // Fails if logging is already on, because several commands run in one process.
-    let _ = match format {
-        LogFormat::Text => log.with_ansi(is_terminal).try_init(),
-        LogFormat::Json => log.json().flatten_event(true).with_span_list(false).try_init(),
-    };
 }

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cli::block_on;
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
+use crate::cli::runtime::block_on;
 use crate::client::{Client, MembershipError};
 use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, PeerStatus, RequestError};
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};

@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::cli::compile;
+use crate::cli::logging::log;
 use crate::cli::output::Failure;
-use crate::cli::{compile, log, runtime};
+use crate::cli::runtime::runtime;
+use crate::cli::signals::Signals;
 use crate::node::{Config, ConfigError, Node, Settings, path_parser};
 use crate::transport::TlsError;
 
@@ -86,29 +88,6 @@ pub(super) fn stop_on_signal(node: &Node) -> Result<(), Failure> {
     };
     let spawned = std::thread::Builder::new().name("zraft-signals".to_owned()).spawn(wait);
     spawned.map(drop).map_err(|error| Failure::failed(format!("the system refused a thread: {error}")))
-}
-
-/// Receives SIGINT and SIGTERM, replacing their default action of terminating the process.
-pub(super) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    /// Starts listening. Must be called within a runtime.
-    pub(super) fn listen() -> Result<Self, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")));
-        Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
-    }
-
-    /// Waits for a signal. Returns immediately if one has arrived since the last call.
-    pub(super) async fn received(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
 }
 
 #[cfg(test)]

@@ -10,10 +10,10 @@ use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::cli::block_on;
 use crate::cli::connect::{Identity, Peers};
 use crate::cli::kv::{absent, entry_as_json, entry_as_line};
 use crate::cli::output::{Failure, Output, bytes_as_json};
+use crate::cli::runtime::block_on;
 use crate::client::{self, Ending, KvEntry, KvPage, KvSession, Notice, Notices};
 use crate::protocol::TriggerId;
 use line::{HELP, Line};

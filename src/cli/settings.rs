@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
-use crate::cli::{block_on, units};
+use crate::cli::runtime::block_on;
+use crate::cli::units;
 use crate::client::Client;
 use crate::node::{parse_millis, parse_size, parse_switch};
 use crate::settings::{ClusterSettings, Setting};

@@ -5,13 +5,11 @@ mod check;
 mod dump;
 mod readdress;
 mod recover;
+mod selection;
 
-use std::path::{Path, PathBuf};
-
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use crate::cli::output::{Failure, Output};
-use crate::node::{NodeLog, StoppedNode, default_snapshot_dir};
 use crate::store::StoreError;
 
 #[derive(Debug, Subcommand)]
@@ -28,30 +26,6 @@ pub(super) enum Store {
     Readdress(readdress::Readdress),
 }
 
-/// The directories of a node whose files are to be changed.
-#[derive(Debug, Args)]
-struct NodeDirs {
-    /// The node's log_dir.
-    #[arg(value_name = "DIR")]
-    log_dir: PathBuf,
-    /// The node's snapshot_dir. [default: `snapshots` in log_dir]
-    #[arg(long, value_name = "DIR")]
-    snapshots: Option<PathBuf>,
-}
-
-impl NodeDirs {
-    fn open(&self) -> Result<StoppedNode, Failure> {
-        let snapshot_dir = self.snapshots.clone().unwrap_or_else(|| default_snapshot_dir(&self.log_dir));
-        if self.log_dir.is_dir() && !snapshot_dir.is_dir() {
-            let dir = snapshot_dir.display();
-            return Err(Failure::usage(format!(
-                "there is no directory {dir}: specify the node's snapshot_dir with --snapshots"
-            )));
-        }
-        Ok(StoppedNode::open(&self.log_dir, &snapshot_dir)?)
-    }
-}
-
 impl Store {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         match self {
@@ -62,20 +36,6 @@ impl Store {
             Self::Backup(backup) => backup.run(output),
         }
     }
-}
-
-/// Keeps only the peer with the given name or incarnation.
-fn keep_peer(node: &mut NodeLog, wanted: &str, log_dir: &Path) -> Result<(), Failure> {
-    node.peers.retain(|(peer, record)| {
-        record.peer.name() == wanted || record.peer.to_string() == wanted || peer.incarnation.to_string() == wanted
-    });
-    if node.peers.is_empty() {
-        let dir = log_dir.display();
-        return Err(Failure::absent(format!(
-            "there is no peer '{wanted}' in {dir}; `zraft store check {dir}` lists the peers"
-        )));
-    }
-    Ok(())
 }
 
 impl From<StoreError> for Failure {

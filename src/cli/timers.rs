@@ -5,10 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::block_on;
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
 use crate::cli::printable::in_line;
+use crate::cli::runtime::block_on;
 use crate::cli::units::{size, utc};
 use crate::client::Client;
 use crate::protocol::{TimerAction, TimerFailure, TimerInfo, TimerPage};

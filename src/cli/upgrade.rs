@@ -8,12 +8,12 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::block_on;
-use crate::cli::cluster::{COMPILING, component_progress, read_component};
+use crate::cli::component_file::{COMPILING, component_progress, read_component};
 use crate::cli::connect::Identity;
-use crate::cli::data::bytes_of;
+use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
+use crate::cli::runtime::block_on;
 use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES};
 use crate::types::{Digest, PeerId};
 

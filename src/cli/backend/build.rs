@@ -6,15 +6,15 @@ mod go;
 mod js;
 mod python;
 mod rust;
+mod tools;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use clap::Args;
 use serde_json::json;
 
 use super::language::Language;
-use super::read;
+use crate::cli::input::read_file;
 use crate::cli::output::{Failure, Output};
 use crate::cli::units::size;
 use crate::types::Digest;
@@ -44,7 +44,7 @@ impl Build {
             Language::Js => js::build(&self.dir, &target)?,
             Language::Go => go::build(&self.dir, &target)?,
         };
-        let component = wasm::to_component(read(&built)?)
+        let component = wasm::to_component(read_file(&built)?)
             .map_err(|error| Failure::failed(format!("the build result is not a backend: {error}")))?;
         let component = wasm::with_docs(component, &self.dir.join("wit"));
         std::fs::write(&target, &component)
@@ -66,28 +66,4 @@ impl Build {
 /// The path of a file in the project's directory, without a leading `./`.
 fn inside(dir: &Path, name: &str) -> PathBuf {
     if dir == Path::new(".") { PathBuf::from(name) } else { dir.join(name) }
-}
-
-/// Runs a tool in the project's directory. Its output goes to standard error, because standard output is for results.
-fn run(dir: &Path, command: &mut Command) -> Result<(), Failure> {
-    let program = command.get_program().display().to_string();
-    let status = command.current_dir(dir).stdin(Stdio::null()).stdout(std::io::stderr()).status();
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::failed(format!("{program} failed ({status}); see its output above"))),
-        Err(error) => Err(Failure::failed(format!("cannot run {program}: {error}"))),
-    }
-}
-
-/// Runs a tool and returns the first line of its output, or `None` if it fails.
-fn ask(dir: &Path, command: &mut Command) -> Option<String> {
-    let output = command.current_dir(dir).stdin(Stdio::null()).output().ok()?;
-    let text = String::from_utf8(output.stdout).ok()?;
-    output.status.success().then(|| text.lines().next().unwrap_or_default().to_owned())
-}
-
-/// Finds a program in `PATH`.
-fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file())
 }

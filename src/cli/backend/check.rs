@@ -29,9 +29,9 @@ use clap::Args;
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
-use crate::cli::cluster::read_component;
 use crate::cli::compile;
-use crate::cli::data::bytes_of;
+use crate::cli::component_file::read_component;
+use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
 use crate::machine::Genesis;
 use crate::raft::{Configuration, SnapshotMeta};

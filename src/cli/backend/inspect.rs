@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{read, signatures};
+use super::signatures;
+use crate::cli::input::read_file;
 use crate::cli::output::{Failure, Output};
 use crate::cli::units::size;
 use crate::settings::Settings;
@@ -26,7 +27,7 @@ pub(in crate::cli) struct Inspect {
 
 impl Inspect {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let bytes = read(&self.file)?;
+        let bytes = read_file(&self.file)?;
         let budgets = Settings::default().budgets;
         let inspection = Inspection::of(&bytes, self.config.as_bytes(), budgets);
         let inspection = inspection.map_err(|error| Failure::failed(error.to_string()))?;

@@ -7,8 +7,6 @@ mod language;
 mod new;
 mod signatures;
 
-use std::path::PathBuf;
-
 use clap::Subcommand;
 
 use crate::cli::output::{Failure, Output};
@@ -34,9 +32,4 @@ impl Backend {
             Self::Check(check) => check.run(output),
         }
     }
-}
-
-/// Reads a file that was named on the command line.
-fn read(path: &PathBuf) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
 }

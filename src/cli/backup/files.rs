@@ -7,10 +7,12 @@ use std::path::Path;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use crate::cli::backup::CHUNKS_AHEAD;
 use crate::cli::backup::contents::Contents;
 use crate::cli::output::Failure;
 use crate::store::{BackupError, BackupFile};
+
+/// Maximum number of chunks buffered between the network and the disk. Each holds at most half a megabyte.
+pub(in crate::cli) const CHUNKS_AHEAD: usize = 4;
 
 /// The name of standard input and standard output.
 const STANDARD: &str = "-";

@@ -6,16 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use crate::cli::backup::CHUNKS_AHEAD;
 use crate::cli::backup::archived::ArchivedSnapshot;
 use crate::cli::backup::contents::Contents;
-use crate::cli::backup::files::Input;
-use crate::cli::cluster::{read_component, report_created};
+use crate::cli::backup::files::{CHUNKS_AHEAD, Input};
+use crate::cli::component_file::read_component;
 use crate::cli::connect::Identity;
-use crate::cli::output::{Failure, Output};
+use crate::cli::members;
+use crate::cli::output::Failure;
 use crate::cli::progress::{self, Progress, amount};
+use crate::cli::runtime::block_on;
 use crate::cli::settings::change_after_creation;
-use crate::cli::{block_on, members};
 use crate::client::{Client, Created};
 use crate::settings::Setting;
 use crate::store::BackupError;
@@ -33,18 +33,17 @@ pub(in crate::cli) struct Restore {
 }
 
 impl Restore {
-    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+    pub(in crate::cli) fn run(self) -> Result<Created, Failure> {
         let saved = Saved::open(&self.from, self.backend.as_deref())?;
         block_on(async {
             let client = self.identity.client()?;
-            let (first, count) = (self.peers[0].clone(), self.peers.len());
+            let first = self.peers[0].clone();
             let cluster = upload(&client, self.peers, saved).await?;
             let waiting = async || members::state_transfers(&client, &first, "the cluster elects a leader").await;
             let leader = progress::during(serving_leader(&client, &first), waiting).await;
             // The backup's log must be replayed under its original settings, so the overrides are applied afterwards.
             change_after_creation(&client, &first, &self.changes).await?;
-            report_created(&Created { cluster, leader }, count, output);
-            Ok(())
+            Ok(Created { cluster, leader })
         })
     }
 }

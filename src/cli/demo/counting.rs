@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::sessions::{SESSION_TIMEOUT, expect};
 use super::{DemoRun, MAX_WAIT, in_ms};
-use crate::cli::cluster::BUNDLED_COUNTER;
+use crate::cli::component_file::BUNDLED_COUNTER;
 use crate::cli::output::Failure;
 use crate::client::{Client, NewCluster, Session, SessionOptions};
 use crate::types::PeerId;

@@ -6,10 +6,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::Args;
 use tokio::sync::mpsc;
 
-use crate::cli::backup::files::Target;
-use crate::cli::backup::{CHUNKS_AHEAD, report};
+use crate::cli::backup::files::{CHUNKS_AHEAD, Target};
+use crate::cli::backup::report;
 use crate::cli::output::{Failure, Output, complain};
-use crate::cli::store::keep_peer;
+use crate::cli::store::selection::keep_peer;
 use crate::machine::Ruling;
 use crate::node::{NodeLog, PeerRecord, default_snapshot_dir};
 use crate::raft::PersistentState;

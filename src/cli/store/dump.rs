@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cli::output::{Failure, Output, bytes_as_json};
-use crate::cli::store::keep_peer;
+use crate::cli::store::selection::keep_peer;
 use crate::cli::units::utc;
 use crate::machine::{Command, Ruling};
 use crate::node::{NodeLog, PeerRecord};

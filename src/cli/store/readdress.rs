@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::output::{Failure, Output};
-use crate::cli::store::NodeDirs;
+use crate::cli::store::selection::NodeDirs;
 use crate::node::{Readdressed, WrongAddresses};
 use crate::types::NodeAddr;
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::cli::members::names;
 use crate::cli::output::{Failure, Output};
-use crate::cli::store::NodeDirs;
+use crate::cli::store::selection::NodeDirs;
 use crate::cli::units::utc;
 use crate::node::{LostPeers, Recovery};
 use crate::types::NodeAddr;

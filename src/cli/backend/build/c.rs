@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{ask, find, run};
+use super::tools::{ask, find, run};
 use crate::cli::output::Failure;
 
 /// The C library of Debian's wasi-libc.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::super::language::Language;
-use super::{find, run};
+use super::tools::{find, run};
 use crate::cli::output::Failure;
 
 const TOOL: &str = "componentize-js";

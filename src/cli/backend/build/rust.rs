@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::{ask, find};
+use super::tools::{ask, find};
 use crate::cli::output::Failure;
 
 /// This target produces components.

@@ -1,132 +1,21 @@
-//! `zraft create` and `zraft status`, and the bundled backends.
+//! `zraft status`: shows the status of nodes and their peers.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::access::AccessList;
-use crate::cli::access::{DefaultAccess, Grant, complete_list, first_list};
-use crate::cli::backup::restore::Restore;
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
-use crate::cli::settings::{SettingFlags, change_after_creation};
-use crate::cli::{block_on, progress, units};
-use crate::client::{Client, Created, NewCluster};
+use crate::cli::runtime::block_on;
+use crate::cli::units;
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{
     ComponentMemory, FollowerContact, FollowerStatus, NodeReport, NodeStatus, PeerStatus, ServiceUsage,
     SnapshotProgress, UpgradeStatus,
 };
-use crate::settings::ClusterSettings;
 use crate::types::{HashChain, Index, NodeAddr, ParseError, PeerId};
-
-/// The bundled key-value backend: `--backend kv`.
-pub(super) const BUNDLED_KV: &[u8] = include_bytes!("../../bundled/components/kv.wasm");
-/// The bundled counter: `--backend counter`.
-pub(super) const BUNDLED_COUNTER: &[u8] = include_bytes!("../../bundled/components/counter.wasm");
-
-/// The bundled components by name.
-const BUNDLED: &[(&str, &[u8])] = &[
-    ("kv", BUNDLED_KV),
-    ("counter", BUNDLED_COUNTER),
-    ("lock", include_bytes!("../../bundled/components/lock.wasm")),
-    ("queue", include_bytes!("../../bundled/components/queue.wasm")),
-    ("seats", include_bytes!("../../bundled/components/seats.wasm")),
-];
-
-/// The progress message while nodes compile a component.
-pub(super) const COMPILING: &str = "the nodes compile the component if it is new to them";
-
-/// The progress message while a component is sent to the nodes: the upload, and then `after_upload`.
-pub(super) fn component_progress(client: &Client, size_bytes: u64, after_upload: &str) -> String {
-    match client.uploaded_bytes() {
-        done if done < size_bytes => format!("uploading the component: {}", progress::amount(done, size_bytes)),
-        _ => after_upload.to_owned(),
-    }
-}
-
-/// Reads a component from a file, or returns a bundled one. A file takes precedence over a bundled component of the
-/// same name.
-pub(super) fn read_component(path: &Path) -> Result<Bytes, Failure> {
-    let bundled = BUNDLED.iter().find(|(name, _)| path.to_str() == Some(name) && !path.exists());
-    if let Some((_, bytes)) = bundled {
-        return Ok(Bytes::from_static(bytes));
-    }
-    let read = std::fs::read(path).map(Bytes::from);
-    read.map_err(|error| Failure::usage(format!("cannot read the component {}: {error}", path.display())))
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Create {
-    /// The cluster's peers: name@host:port. The node of the first one coordinates the creation.
-    #[arg(required = true)]
-    peers: Vec<PeerId>,
-    /// The component: a file, or a bundled one. The bundled backends are `kv` (key-value store), `lock`, `queue` and
-    /// `counter`; the bundled service is `seats`.
-    #[arg(long, visible_alias = "service", value_name = "FILE", required_unless_present = "from")]
-    backend: Option<PathBuf>,
-    /// Restore a backup with its state, sessions, access list, settings and component; `-` reads standard input. Flags
-    /// for settings override those of the backup. A snapshot from a node's archive also needs --service or --backend.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "grant", "default_access"])]
-    from: Option<PathBuf>,
-    /// Configuration string for a backend.
-    #[arg(long, default_value = "", allow_hyphen_values = true)]
-    config: String,
-    /// Grant a client access: NAME=read, NAME=write or NAME=admin. NAME is the name in its certificate, or
-    /// ISSUER#SUBJECT. May be repeated.
-    #[arg(long, value_name = "NAME=ACCESS")]
-    grant: Vec<Grant>,
-    /// Access of all other clients: none, read or write.
-    #[arg(long, value_name = "ACCESS", default_value_t = DefaultAccess(AccessList::default().default))]
-    default_access: DefaultAccess,
-    #[command(flatten)]
-    identity: Identity,
-    #[command(flatten)]
-    settings: SettingFlags,
-}
-
-impl Create {
-    pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let (peers, identity, changes) = (self.peers, self.identity, self.settings.changes()?);
-        let backend = match (self.from, self.backend) {
-            (Some(from), backend) => return Restore { peers, from, backend, changes, identity }.run(output),
-            (None, Some(backend)) => backend,
-            (None, None) => return Err(Failure::usage("name the backend")),
-        };
-        let component = read_component(&backend)?;
-        let mut settings = ClusterSettings::default();
-        changes.into_iter().for_each(|setting| settings.set(setting));
-        let named = self.grant.into_iter().map(|Grant(name, access)| (name, access)).collect();
-        let list = AccessList { default: self.default_access.0, named };
-        list.check().map_err(|error| Failure::usage(error.to_string()))?;
-        let access = first_list(&list);
-        block_on(async {
-            let client = identity.client()?;
-            let (first, count, size_bytes) = (peers[0].clone(), peers.len(), component.len() as u64);
-            let config = Bytes::from(self.config);
-            let new = NewCluster { config, settings: settings.base, access, ..NewCluster::new(peers, component) };
-            let waiting = async || component_progress(&client, size_bytes, COMPILING);
-            let created = progress::during(client.create(new), waiting).await?;
-            change_after_creation(&client, &first, &settings.extended.changes()).await?;
-            complete_list(&client, &first, &list).await?;
-            report_created(&created, count, output);
-            Ok(())
-        })
-    }
-}
-
-/// Prints what was created.
-pub(super) fn report_created(created: &Created, peer_count: usize, output: Output) {
-    let Created { cluster, leader } = created;
-    let leader = leader.as_ref().map(ToString::to_string);
-    let led_by = leader.as_ref().map_or("no leader yet".to_owned(), |leader| format!("leader {leader}"));
-    let text = format!("created cluster {cluster} with {peer_count} peers, {led_by}");
-    output.result(text, &json!({ "cluster": cluster.to_string(), "leader": leader }));
-}
 
 #[derive(Debug, Args)]
 pub(super) struct Status {

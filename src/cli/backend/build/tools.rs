@@ -1,0 +1,30 @@
+//! Finds and runs the programs of a toolchain.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::cli::output::Failure;
+
+/// Runs a tool in the project's directory. Its output goes to standard error, because standard output is for results.
+pub(super) fn run(dir: &Path, command: &mut Command) -> Result<(), Failure> {
+    let program = command.get_program().display().to_string();
+    let status = command.current_dir(dir).stdin(Stdio::null()).stdout(std::io::stderr()).status();
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(Failure::failed(format!("{program} failed ({status}); see its output above"))),
+        Err(error) => Err(Failure::failed(format!("cannot run {program}: {error}"))),
+    }
+}
+
+/// Runs a tool and returns the first line of its output, or `None` if it fails.
+pub(super) fn ask(dir: &Path, command: &mut Command) -> Option<String> {
+    let output = command.current_dir(dir).stdin(Stdio::null()).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.lines().next().unwrap_or_default().to_owned())
+}
+
+/// Finds a program in `PATH`.
+pub(super) fn find(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file())
+}

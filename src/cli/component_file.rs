@@ -1,0 +1,45 @@
+//! The components that commands are given: files, or the ones bundled with zraft.
+
+use std::path::Path;
+
+use bytes::Bytes;
+
+use crate::cli::output::Failure;
+use crate::cli::progress;
+use crate::client::Client;
+
+/// The bundled key-value backend: `--backend kv`.
+pub(super) const BUNDLED_KV: &[u8] = include_bytes!("../../bundled/components/kv.wasm");
+/// The bundled counter: `--backend counter`.
+pub(super) const BUNDLED_COUNTER: &[u8] = include_bytes!("../../bundled/components/counter.wasm");
+
+/// The bundled components by name.
+const BUNDLED: &[(&str, &[u8])] = &[
+    ("kv", BUNDLED_KV),
+    ("counter", BUNDLED_COUNTER),
+    ("lock", include_bytes!("../../bundled/components/lock.wasm")),
+    ("queue", include_bytes!("../../bundled/components/queue.wasm")),
+    ("seats", include_bytes!("../../bundled/components/seats.wasm")),
+];
+
+/// The progress message while nodes compile a component.
+pub(super) const COMPILING: &str = "the nodes compile the component if it is new to them";
+
+/// The progress message while a component is sent to the nodes: the upload, and then `after_upload`.
+pub(super) fn component_progress(client: &Client, size_bytes: u64, after_upload: &str) -> String {
+    match client.uploaded_bytes() {
+        done if done < size_bytes => format!("uploading the component: {}", progress::amount(done, size_bytes)),
+        _ => after_upload.to_owned(),
+    }
+}
+
+/// Reads a component from a file, or returns a bundled one. A file takes precedence over a bundled component of the
+/// same name.
+pub(super) fn read_component(path: &Path) -> Result<Bytes, Failure> {
+    let bundled = BUNDLED.iter().find(|(name, _)| path.to_str() == Some(name) && !path.exists());
+    if let Some((_, bytes)) = bundled {
+        return Ok(Bytes::from_static(bytes));
+    }
+    let read = std::fs::read(path).map(Bytes::from);
+    read.map_err(|error| Failure::usage(format!("cannot read the component {}: {error}", path.display())))
+}
