@@ -9,13 +9,13 @@ use std::ffi::{OsStr, OsString};
 
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
 
-use crate::cli::Arguments;
+use crate::cli::{Arguments, help};
 
 impl Arguments {
     /// Parses the arguments of this process. Exits if they are invalid or ask for help.
     #[must_use]
     pub fn from_command_line() -> Self {
-        let mut command = without_empty_variables(Self::command());
+        let mut command = help::with_groups(without_empty_variables(Self::command()));
         let arguments = options_first(&command, std::env::args_os().collect());
         let mut matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
         Self::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut command).exit())

@@ -3,10 +3,12 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use wasmparser::{Parser, Payload};
 
 use crate::cli::output::Failure;
 use crate::cli::progress;
 use crate::client::Client;
+use crate::wasm::is_machine;
 
 /// The bundled key-value backend: `--backend kv`.
 pub(super) const BUNDLED_KV: &[u8] = include_bytes!("../../bundled/components/kv.wasm");
@@ -42,4 +44,36 @@ pub(super) fn read_component(path: &Path) -> Result<Bytes, Failure> {
     }
     let read = std::fs::read(path).map(Bytes::from);
     read.map_err(|error| Failure::usage(format!("cannot read the component {}: {error}", path.display())))
+}
+
+/// Whether a component is a service, judging by its exports: a backend exports the state machine interface. This does
+/// not validate the component, and a core module counts as a backend.
+pub(super) fn is_service(component: &[u8]) -> bool {
+    let mut depth = 0_usize;
+    for payload in Parser::new(0).parse_all(component).map_while(Result::ok) {
+        match payload {
+            Payload::Version { .. } => depth += 1,
+            Payload::End(_) => depth -= 1,
+            Payload::ComponentExportSection(exports) if depth == 1 => {
+                if exports.into_iter().map_while(Result::ok).any(|export| is_machine(export.name.name)) {
+                    return false;
+                }
+            }
+            _ => {}
+        }
+    }
+    Parser::is_component(component)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exports_of_a_component_determine_its_kind() {
+        for (name, component) in BUNDLED {
+            assert_eq!(is_service(component), *name == "seats", "{name}");
+        }
+        assert!(!is_service(b"not WebAssembly"));
+    }
 }

@@ -59,7 +59,9 @@ impl Create {
                 return Ok(());
             }
             (None, Some(backend)) => backend,
-            (None, None) => return Err(Failure::usage("name the backend")),
+            (None, None) => {
+                return Err(Failure::usage("specify a component with --service or --backend, or a backup with --from"));
+            }
         };
         let component = read_component(&backend)?;
         let mut settings = ClusterSettings::default();

@@ -35,7 +35,7 @@ pub(super) struct Dev {
     data: PathBuf,
     /// Also run this component: a file, or a bundled one such as `seats`. Its cluster is named NAME, or after the file.
     /// An existing cluster of that name is upgraded. May be repeated.
-    #[arg(long, value_name = "[NAME=]FILE")]
+    #[arg(long, visible_alias = "backend", value_name = "[NAME=]FILE")]
     service: Vec<Service>,
     /// Serve the files of this directory at `/app/`, for a web page that calls your services. It is reachable only from
     /// this host.

@@ -18,6 +18,7 @@ mod demo;
 mod dev;
 mod generate;
 mod health;
+mod help;
 mod input;
 mod kv;
 mod lifecycle;
@@ -48,12 +49,10 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use crate::wasm::COMPILE_COMMAND;
 use output::Output;
 
-/// Replicates any WebAssembly component: upload a state machine, get a linearizable, fault-tolerant service.
-///
-/// Exit codes: 0 success; 1 failed, nothing was changed; 2 invalid usage or configuration; 3 outcome unknown, or a
-/// change is still in progress; 4 no node could be reached; 5 not found.
+/// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(name = "zraft", version, max_term_width = 110)]
+#[command(about = help::ABOUT, long_about = help::LONG_ABOUT, after_long_help = help::EXIT_CODES)]
 pub struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -64,13 +63,13 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Take a guided tour on three nodes in this process.
+    /// Take a guided tour of a three-node cluster.
     Demo(demo::Demo),
-    /// Run a local cluster of the kv backend, with certificates, until Ctrl-C.
+    /// Run local nodes with your components, and show what they print.
     Dev(dev::Dev),
     /// Run a node.
     Serve(Box<serve::Serve>),
-    /// Check a node's settings, or print an example configuration.
+    /// Validate a node's settings, or print an example configuration.
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Create a certificate authority (CA) and certificates for nodes and clients.
@@ -78,18 +77,21 @@ enum Command {
     Cert(cert::Cert),
     /// Sign a bearer token for a client that calls services over HTTP.
     Token(token::Token),
-    /// Create, build, inspect and check your own backend.
+    /// Create, build, inspect and check a service or a backend.
     #[command(subcommand)]
-    Backend(backend::Backend),
-    /// Write a typed client for a service, or its OpenAPI document.
+    Component(backend::Component),
+    /// The former name of `component`.
+    #[command(subcommand, hide = true)]
+    Backend(backend::Component),
+    /// Generate a typed client for a service, or its OpenAPI document.
     Generate(generate::Generate),
-    /// Create a cluster from a backend, or from a backup.
+    /// Create a cluster from a component or a backup.
     Create(create::Create),
-    /// Save all that a cluster is in one file, or check such a file.
+    /// Back up a cluster to a file, or verify a backup.
     Backup(backup::Backup),
     /// Show the status of nodes and their peers.
     Status(status::Status),
-    /// Answer a probe by the exit code: whether a node answers, or whether a cluster serves.
+    /// Check the health of a node or a cluster, and report it in the exit code.
     Health(health::Health),
     /// Show or change the peers of a cluster.
     Members(members::Members),
@@ -99,33 +101,33 @@ enum Command {
     Settings(settings::SettingsCommand),
     /// List the timers of a service, or run or drop one.
     Timers(timers::Timers),
-    /// List the clusters on nodes.
+    /// List the clusters that nodes host.
     List(lifecycle::List),
-    /// Upgrade a running cluster to another backend, or try that out.
+    /// Upgrade a running cluster to another component, or test the upgrade.
     Upgrade(upgrade::Upgrade),
     /// Transfer leadership of a cluster to another peer.
     Transfer(lifecycle::Transfer),
     /// Delete a cluster with all its data.
     Delete(lifecycle::Delete),
-    /// Replace the peers of a node that has lost its files, or that is gone, in all their clusters.
+    /// Replace all peers of a node that is gone or has lost its files.
     Replace(replace::Replace),
-    /// Send a command to a cluster.
+    /// Send a command to a backend.
     Write(data::Write),
     /// Call a function of a service.
     Call(call::Call),
-    /// Send a query to a cluster: the name of a service's function with its arguments, or bytes for a backend.
+    /// Query a service or a backend, or follow a live query.
     Query(data::Query),
-    /// Open an interactive session: writes that run exactly once, ephemeral data, triggers.
+    /// Open an interactive session: exactly-once writes, ephemeral data, triggers.
     Session(session::Session),
-    /// Read and write keys of a cluster with the bundled kv backend.
+    /// Read and write keys in a cluster of the bundled kv backend.
     #[command(subcommand)]
     Kv(kv::Kv),
     /// Measure the throughput and latency of a cluster.
     Bench(bench::Bench),
-    /// Check the files of a stopped node, print its log, or change them after a disaster.
+    /// Verify, dump, back up or recover the files of a stopped node.
     #[command(subcommand)]
     Store(store::Store),
-    /// Print a script with which a shell completes zraft's commands.
+    /// Print a shell completion script.
     Completions(completions::Completions),
     /// Write the manual pages, for packages.
     #[command(hide = true)]
@@ -154,7 +156,8 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Config(config) => config.run(output),
         Command::Cert(cert) => cert.run(output),
         Command::Token(token) => token.run(output),
-        Command::Backend(backend) => backend.run(output),
+        Command::Component(component) => component.run(backend::FileName::ByKind, output),
+        Command::Backend(component) => component.run(backend::FileName::Backend, output),
         Command::Generate(generate) => generate.run(output),
         Command::Create(create) => create.run(output),
         Command::Backup(backup) => backup.run(output),

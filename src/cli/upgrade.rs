@@ -22,7 +22,7 @@ pub(super) struct Upgrade {
     /// Any peer of the cluster: name@host:port. With --canary, a peer that is not the leader: its node runs the canary.
     peer: PeerId,
     /// The new component: a file, or a bundled one (`kv`, `lock`, `queue`, `counter`, `seats`).
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, visible_alias = "service", value_name = "FILE")]
     backend: PathBuf,
     /// Argument for the new component's migration; `-` reads standard input.
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]

@@ -1,4 +1,4 @@
-//! `zraft backend check`: runs the same log on several instances of a component, like replicas, and compares the
+//! `zraft component check`: runs the same log on several instances of a component, like replicas, and compares the
 //! results.
 //!
 //! The instances run in `machine::Runner`, like on a node, so hash chains, sessions and verdicts are real. Only the

@@ -1,4 +1,4 @@
-//! `zraft backend inspect`: shows a component's imports, exports and resource usage.
+//! `zraft component inspect`: shows a component's imports, exports and resource usage.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `zraft backend`: commands for authors of backends.
+//! `zraft component`: commands for the authors of services and backends.
 
 mod build;
 mod check;
@@ -10,10 +10,11 @@ mod signatures;
 use clap::Subcommand;
 
 use crate::cli::output::{Failure, Output};
+pub(super) use build::FileName;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Backend {
-    /// Create a project for a backend: a small counter, ready to build.
+pub(super) enum Component {
+    /// Create a project with a small example, ready to build.
     New(new::New),
     /// Build a project into a component.
     Build(build::Build),
@@ -23,11 +24,11 @@ pub(super) enum Backend {
     Check(check::Check),
 }
 
-impl Backend {
-    pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+impl Component {
+    pub(super) fn run(self, file_name: FileName, output: Output) -> Result<(), Failure> {
         match self {
             Self::New(new) => new.run(output),
-            Self::Build(build) => build.run(output),
+            Self::Build(build) => build.run(file_name, output),
             Self::Inspect(inspect) => inspect.run(output),
             Self::Check(check) => check.run(output),
         }

@@ -1,4 +1,4 @@
-//! `zraft backend new`: creates a project from a template.
+//! `zraft component new`: creates a project from a template.
 
 use std::borrow::Cow;
 use std::fs;
@@ -105,15 +105,15 @@ impl New {
         let name = &self.name;
         if self.service {
             return format!(
-                "Created {name}/, a service in Rust. Next steps:\n\n  cd {name}\n  zraft backend build\n  zraft dev \
-                 --service {name}=backend.wasm\n\nSee also {name}/README.md."
+                "Created {name}/, a service in Rust. Next steps:\n\n  cd {name}\n  zraft component build\n  zraft dev \
+                 --service {name}=service.wasm\n\nSee also {name}/README.md."
             );
         }
         let language = self.language();
         let preparation = language.preparation().map(|command| format!("  {command}\n")).unwrap_or_default();
         format!(
-            "Created {name}/, a counter in {language}. Next steps:\n\n  cd {name}\n{preparation}  zraft backend build\n  zraft \
-             backend inspect backend.wasm\n\nSee also {name}/README.md."
+            "Created {name}/, a counter in {language}. Next steps:\n\n  cd {name}\n{preparation}  zraft component build\n  zraft \
+             dev --backend {name}=backend.wasm\n\nSee also {name}/README.md."
         )
     }
 }

@@ -137,7 +137,7 @@ impl Contents {
             lines.push(format!("component {digest}, {}", units::size(*size_bytes)));
         }
         if self.components.is_empty() {
-            lines.push("no component: name it with --backend to create a cluster from this".to_owned());
+            lines.push("no component: name it with --backend or --service to create a cluster from this".to_owned());
         }
         lines.push(format!("{} in all", units::size(self.size_bytes)));
         lines.join("\n")

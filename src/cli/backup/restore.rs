@@ -59,13 +59,13 @@ impl Saved {
         let Some(archived) = ArchivedSnapshot::open(path)? else {
             return match backend {
                 None => Ok(Self::Backup(Input::open(path)?)),
-                Some(_) => Err(Failure::usage("a backup has its component: leave out --backend")),
+                Some(_) => Err(Failure::usage("a backup has its component: leave out --backend and --service")),
             };
         };
         let wanted = archived.header.component;
         let Some(backend) = backend else {
             return Err(Failure::usage(format!(
-                "{} is a snapshot from an archive, which has no component: name it with --backend; it is the file \
+                "{} is a snapshot from an archive, which has no component: name it with --backend or --service; it is the file \
                  components/{wanted}.wasm in the log_dir of a node that ran the cluster",
                 path.display()
             )));

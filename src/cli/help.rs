@@ -1,0 +1,98 @@
+//! The top-level help. It says what zraft is and lists the commands in groups, which clap cannot do by itself.
+
+use clap::Command;
+
+pub(super) const ABOUT: &str = "\
+zraft replicates WebAssembly components with Raft: upload a service or a state machine, and it runs
+on several nodes with linearizable reads and writes. Start with `zraft demo` or `zraft dev`.";
+
+pub(super) const LONG_ABOUT: &str = "\
+zraft replicates WebAssembly components with Raft: upload a service or a state machine, and it runs
+on several nodes with linearizable reads and writes. Start with `zraft demo` or `zraft dev`.
+
+A component is either a service (typed functions over a store that zraft keeps) or a backend (a state
+machine that keeps its own state). A cluster runs one component. Its replicas are called peers, are
+written as name@host:port, and are hosted by nodes (`zraft serve`).";
+
+pub(super) const EXIT_CODES: &str = "\
+Exit codes:
+  0  Success
+  1  The command failed, and nothing was changed
+  2  Invalid usage or configuration
+  3  The outcome is unknown, or a change is still in progress
+  4  No node could be reached
+  5  Not found";
+
+/// The headings of the help, each with its commands. Every visible command is in exactly one group.
+pub(super) const GROUPS: [(&str, &[&str]); 4] = [
+    ("Develop", &["demo", "dev", "component", "generate", "completions"]),
+    ("Use", &["call", "query", "write", "session", "kv", "timers", "bench"]),
+    (
+        "Operate",
+        &[
+            "serve", "config", "cert", "token", "create", "upgrade", "delete", "list", "status", "health", "members",
+            "transfer", "access", "settings", "backup",
+        ],
+    ),
+    ("Repair", &["replace", "store"]),
+];
+
+/// Replaces clap's flat list of commands with the [`GROUPS`].
+pub(super) fn with_groups(program: Command) -> Command {
+    let styles = program.get_styles();
+    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let width = GROUPS.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        template.push_str(&format!("\n{header}{heading}:{header:#}\n"));
+        for name in names {
+            let about = program.find_subcommand(name).and_then(Command::get_about);
+            let about = about.expect("the groups name commands that have a description");
+            template.push_str(&format!("  {literal}{name:width$}{literal:#}  {about}\n"));
+        }
+    }
+    template.push_str(&format!("\n{header}Options:{header:#}\n{{options}}\n\n"));
+    template.push_str("Run `zraft help COMMAND` for the arguments of a command.{after-help}");
+    program.help_template(template)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::cli::Arguments;
+
+    #[test]
+    fn every_visible_command_is_in_exactly_one_group() {
+        let program = Arguments::command();
+        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut visible: Vec<_> = visible.map(Command::get_name).collect();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        visible.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, visible);
+    }
+
+    #[test]
+    fn both_forms_of_the_help_say_what_zraft_is_and_show_the_groups() {
+        let mut program = with_groups(Arguments::command());
+        for help in [program.render_help().to_string(), program.render_long_help().to_string()] {
+            assert!(help.starts_with(ABOUT), "{help}");
+            for part in ["\nDevelop:\n  demo ", "\nUse:\n", "\nOperate:\n", "\nRepair:\n", "--json"] {
+                assert!(help.contains(part), "{part:?} is missing from {help}");
+            }
+            assert!(!help.contains("\n  backend "), "{help}");
+        }
+    }
+
+    #[test]
+    fn a_component_can_be_given_as_a_service_or_as_a_backend() {
+        for command in [&["create", "a@host:1"][..], &["upgrade", "a@host:1"], &["dev"]] {
+            for flag in ["--service", "--backend"] {
+                let words = [&["zraft"], command, &[flag, "a.wasm"]].concat();
+                assert!(Arguments::command().try_get_matches_from(&words).is_ok(), "{words:?}");
+            }
+        }
+    }
+}
