@@ -27,7 +27,10 @@ pub(super) fn fault(
     let stderr_tail = guest.take_stderr_tail();
     let denial = guest.limits.denial();
     guest.end();
-    let by_guest = |kind, what: String| Fault::Guest { kind, message: shorten(explain(what, &stderr_tail)) };
+    let mut by_guest = |kind, what: String| {
+        guest.report_failure(&what);
+        Fault::Guest { kind, message: shorten(explain(what, &stderr_tail)) }
+    };
     if let Some(denial) = denial {
         let message = error.root_cause().to_string();
         return match denial {

@@ -4,6 +4,7 @@ use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::limits::InstanceLimits;
+use super::output::{self, InstanceId, OutputLine};
 use super::watchdog::WatchedInstance;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Moment;
@@ -62,12 +63,17 @@ pub(super) struct HostState {
     call: Call,
     stdout: LineBuffer,
     stderr: LineBuffer,
+    /// Assigned when the output of this instance is first observed.
+    id: Option<InstanceId>,
 }
 
 /// The current call. It is reset for each call, so a guest's view does not depend on earlier calls.
 #[derive(Debug)]
 struct Call {
+    name: &'static str,
     at: Moment,
+    /// The last entry of a batch of commands. Otherwise equal to `at`.
+    last: Moment,
     started_ns: u64,
     monotonic_ns: u64,
     random: Option<ChaCha12Rng>,
@@ -76,9 +82,9 @@ struct Call {
 }
 
 impl Call {
-    fn new(at: Moment, started_ns: u64) -> Self {
+    fn new(name: &'static str, at: Moment, started_ns: u64) -> Self {
         let (logged_lines, stderr_tail) = (0, Vec::new());
-        Self { at, started_ns, monotonic_ns: started_ns, random: None, logged_lines, stderr_tail }
+        Self { name, at, last: at, started_ns, monotonic_ns: started_ns, random: None, logged_lines, stderr_tail }
     }
 
     /// Keeps the last lines of standard error, or the first lines of a Go panic.
@@ -110,9 +116,10 @@ impl HostState {
             watched,
             follows_entries: false,
             memory_budget_bytes: None,
-            call: Call::new(Moment::default(), MONOTONIC_START_NS),
+            call: Call::new("start", Moment::default(), MONOTONIC_START_NS),
             stdout: LineBuffer::default(),
             stderr: LineBuffer::default(),
+            id: None,
         }
     }
 
@@ -144,7 +151,7 @@ impl HostState {
     pub(super) fn begin(&mut self, name: &'static str, at: Moment) {
         self.watched.begin(self.cluster, name, at);
         let is_read = matches!(name, "query" | "snapshot");
-        self.call = Call::new(at, if self.follows_entries { start_ns(at, is_read) } else { MONOTONIC_START_NS });
+        self.call = Call::new(name, at, if self.follows_entries { start_ns(at, is_read) } else { MONOTONIC_START_NS });
     }
 
     /// Ends a call, and logs its unfinished lines.
@@ -158,6 +165,9 @@ impl HostState {
     /// Removes and returns the last lines that the call has written to standard error.
     pub(super) fn take_stderr_tail(&mut self) -> Vec<String> {
         let unfinished = self.stderr.finish();
+        if let Some(line) = &unfinished {
+            self.log(line);
+        }
         let mut tail = std::mem::take(&mut self.call.stderr_tail);
         tail.extend(unfinished);
         tail
@@ -175,14 +185,38 @@ impl HostState {
 
     fn log(&mut self, line: &str) {
         self.call.logged_lines += 1;
+        let line = match self.call.logged_lines {
+            0..MAX_LINES_PER_CALL => line,
+            MAX_LINES_PER_CALL => "more lines of this call are dropped",
+            _ => return,
+        };
         let (cluster, index) = (self.cluster, self.call.at.index);
-        match self.call.logged_lines {
-            0..MAX_LINES_PER_CALL => tracing::info!(target: "zraft::backend", %cluster, index, "{line}"),
-            MAX_LINES_PER_CALL => {
-                tracing::info!(target: "zraft::backend", %cluster, index, "more lines of this call are dropped");
-            }
-            _ => {}
-        }
+        tracing::info!(target: "zraft::backend", %cluster, index, "{line}");
+        self.notify_observer(line, false);
+    }
+
+    /// Records that the current call applies a batch of commands that ends with this entry.
+    pub(super) fn set_last_entry(&mut self, last: Moment) {
+        self.call.last = last;
+    }
+
+    /// Reports the failure of the current call to the observer of output.
+    pub(super) fn report_failure(&mut self, reason: &str) {
+        self.notify_observer(reason, true);
+    }
+
+    fn notify_observer(&mut self, text: &str, is_failure: bool) {
+        let Some(observer) = output::observer() else { return };
+        observer(&OutputLine {
+            cluster: self.cluster,
+            instance: *self.id.get_or_insert_with(InstanceId::unique),
+            call: self.call.name,
+            call_key: &self.random_salt,
+            first: self.call.at,
+            last: self.call.last,
+            is_failure,
+            text,
+        });
     }
 
     pub(super) fn time_ms(&self) -> u64 {

@@ -279,10 +279,13 @@ impl Instance {
 
     /// Applies commands in one call, and appends their outcomes.
     fn apply_batch(&mut self, batch: &[BackendCommand], outcomes: &mut Vec<BackendOutcome>) -> Result<(), Fault> {
-        let Some(first) = batch.first() else { return Ok(()) };
+        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
         let commands: Vec<machine::Command<'_>> = batch.iter().map(to_guest).collect();
         let fuel = fuel(self.budgets.apply_fuel, self.budget).saturating_mul(batch.len() as u64);
-        let call = |machine: &machine::Guest, store: &mut Store<HostState>| machine.call_apply(store, &commands);
+        let call = |machine: &machine::Guest, store: &mut Store<HostState>| {
+            store.data_mut().set_last_entry(last.at);
+            machine.call_apply(store, &commands)
+        };
         let returned = self.call("apply", first.at, fuel, batch.len(), call)?;
         if returned.len() != batch.len() {
             let message = format!("it returned {} outcomes for {} commands", returned.len(), batch.len());

@@ -31,6 +31,7 @@ mod instance;
 mod kind;
 mod limits;
 mod meter;
+mod output;
 mod preflight;
 mod service;
 mod timers;
@@ -54,6 +55,7 @@ pub use instance::{MAX_BATCH_BYTES, MAX_BATCH_COMMANDS, MAX_RETURN_BYTES, WasmFa
 pub use kind::Kind;
 pub use limits::{MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
 pub use meter::{CallUse, Meter, Usage};
+pub(crate) use output::{InstanceId, OutputLine, observe_output};
 pub use service::{CALL_MEMORY_BYTES, WasmService, interface_of, with_docs};
 pub use world::{MACHINE, is_machine};
 
