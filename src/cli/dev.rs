@@ -1,12 +1,17 @@
 //! `zraft dev`: local clusters for development.
 
+mod printer;
+mod replays;
+
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::component_file::read_component;
+use crate::cli::component_file::{is_service, read_component};
+use crate::cli::dev::printer::Printer;
 use crate::cli::local::{ADMIN, LocalCluster, LocalHttp, bind};
 use crate::cli::logging::log;
 use crate::cli::output::{Failure, Output};
@@ -36,7 +41,7 @@ pub(super) struct Dev {
     /// Also run this component: a file, or a bundled one such as `seats`. Its cluster is named NAME, or after the file.
     /// An existing cluster of that name is upgraded. May be repeated.
     #[arg(long, visible_alias = "backend", value_name = "[NAME=]FILE")]
-    service: Vec<Service>,
+    service: Vec<NamedComponent>,
     /// Serve the files of this directory at `/app/`, for a web page that calls your services. It is reachable only from
     /// this host.
     #[arg(long, value_name = "DIR")]
@@ -45,12 +50,12 @@ pub(super) struct Dev {
 
 /// A component to run.
 #[derive(Clone, Debug, PartialEq)]
-struct Service {
+struct NamedComponent {
     name: String,
     file: PathBuf,
 }
 
-impl std::str::FromStr for Service {
+impl std::str::FromStr for NamedComponent {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -85,31 +90,41 @@ impl Dev {
             }
         }
         let http = if has_http { LocalHttp::On { page: self.page.clone() } } else { LocalHttp::Off };
+        let mut printer = Printer::install();
         let local = LocalCluster::start(&self.data, sockets, http)?;
         let runtime = runtime()?;
-        runtime.block_on(async {
+        let served = runtime.block_on(async {
             // Handle signals before the nodes answer, since a script may then stop this process.
             let mut signals = Signals::listen()?;
             let client = local.admin()?;
-            let first = client.status(&local.addresses()[0]).await?;
-            if first.peers.is_empty() {
-                local.create_kv(&client, Settings::default()).await?;
+            let serve = async {
+                let first = client.status(&local.addresses()[0]).await?;
+                if first.peers.is_empty() {
+                    local.create_kv(&client, Settings::default()).await?;
+                }
+                for (name, component) in &components {
+                    let exists = first.peers.iter().any(|peer| peer.peer.name() == *name);
+                    local.run(&client, name, component.clone(), exists).await?;
+                }
+                let token = if has_http { Some(local.token(CLIENT)?) } else { None };
+                self.explain(&local, &components, token.as_deref(), output);
+                signals.received().await;
+                Ok::<_, Failure>(())
+            };
+            tokio::select! {
+                served = serve => served,
+                never = printer.run(&client, local.addresses()) => never,
             }
-            for (name, component) in components {
-                let is_there = first.peers.iter().any(|peer| peer.peer.name() == name);
-                local.run(&client, name, component, is_there).await?;
-            }
-            let token = if has_http { Some(local.token(CLIENT)?) } else { None };
-            self.explain(&local, token.as_deref(), output);
-            signals.received().await;
-            Ok::<_, Failure>(())
-        })?;
+        });
+        // If a component failed to start, its last lines are likely to say why.
+        printer.flush();
+        served?;
         output.say("\nstopping; the data stays");
         runtime.block_on(local.stop())
     }
 
     /// Prints how to use the clusters. `token` is for calls over HTTP, or `None` if the nodes do not serve HTTP.
-    fn explain(&self, local: &LocalCluster, token: Option<&str>, output: Output) {
+    fn explain(&self, local: &LocalCluster, components: &[(&str, Bytes)], token: Option<&str>, output: Output) {
         let peers: Vec<_> = local.peers().iter().map(ToString::to_string).collect();
         // Absolute, so that it works in another working directory.
         let certs = std::path::absolute(local.certs()).unwrap_or_else(|_| local.certs());
@@ -137,7 +152,10 @@ impl Dev {
             data = self.data.display(),
         );
         let services: Vec<_> = self.service.iter().map(|service| local.peers_named(&service.name)).collect();
-        let calls = services.iter().map(|peers| {
+        let calls = services.iter().zip(components).map(|(peers, (_, component))| {
+            if !is_service(component) {
+                return format!("\n  zraft write {0} COMMAND\n  zraft query {0} QUERY", peers[0]);
+            }
             let service = format!("{http}/v1/{}", peers[0].name());
             let by_http = token.map(|token| {
                 format!(
@@ -148,12 +166,19 @@ impl Dev {
             format!("\n  zraft call {} FUNCTION ARGUMENT…{}", peers[0], by_http.unwrap_or_default())
         });
         let calls: String = calls.collect();
-        let text = if calls.is_empty() { text } else { format!("{text}\n\nYour services:\n{calls}") };
+        let text = if calls.is_empty() {
+            text
+        } else {
+            format!("{text}\n\nYour components, whose output appears below:\n{calls}")
+        };
         // The token goes into the URL fragment, which browsers never send to a server.
         let nodes: Vec<_> = local.addresses().iter().map(|node| format!("http://{node}")).collect();
         let page = self.page.as_ref().zip(token);
         let page = page.map(|(_, token)| format!("{http}/app/#token={token}&nodes={}", nodes.join(",")));
-        let text = page.iter().fold(text, |text, page| format!("{text}\n\nYour page:\n\n  {page}"));
+        let text = match &page {
+            Some(page) => format!("{text}\n\nYour page:\n\n  {page}"),
+            None => text,
+        };
         let services: Vec<Vec<_>> =
             services.iter().map(|peers| peers.iter().map(ToString::to_string).collect()).collect();
         output.result(
@@ -171,8 +196,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_is_called_like_its_file_or_as_one_likes() {
-        let named = |text: &str| text.parse::<Service>().map(|service| (service.name, service.file));
+    fn a_cluster_is_named_after_its_file_unless_a_name_is_given() {
+        let named = |text: &str| text.parse::<NamedComponent>().map(|service| (service.name, service.file));
         assert_eq!(named("seats"), Ok(("seats".to_owned(), "seats".into())));
         assert_eq!(named("a/b.wasm"), Ok(("b".to_owned(), "a/b.wasm".into())));
         assert_eq!(named("shop=a/b.wasm"), Ok(("shop".to_owned(), "a/b.wasm".into())));

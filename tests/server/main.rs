@@ -21,6 +21,7 @@ mod crashes;
 mod creation;
 mod damage;
 mod demo;
+mod dev_output;
 mod disaster;
 mod event_streams;
 mod faults;

@@ -1,0 +1,105 @@
+//! `zraft dev` shows what components print, and their panics.
+
+use std::fs::File;
+use std::net::UdpSocket;
+use std::path::Path;
+use std::process::{Child, Command};
+
+use crate::harness::{free_port, until, until_some};
+
+const HOSTILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/hostile.wasm");
+
+fn zraft(dir: &Path, arguments: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_zraft"));
+    command.args(arguments).current_dir(dir).env("ZRAFT_CERTS", "zraft-dev/certs").env_remove("ZRAFT_LOG");
+    command
+}
+
+/// A running `zraft dev` with a service and a backend. Dropping it kills the process.
+struct Dev<'a> {
+    dir: &'a Path,
+    port: u16,
+    process: Child,
+}
+
+impl<'a> Dev<'a> {
+    fn start(dir: &'a Path, port: u16) -> Self {
+        let mut command = zraft(dir, &["--json", "dev", "--port", &port.to_string()]);
+        command.args(["--service", "talker.wasm", "--backend", HOSTILE]);
+        command.stdout(File::create(dir.join("stdout")).unwrap()).stderr(File::create(dir.join("stderr")).unwrap());
+        let dev = Self { dir, port, process: command.spawn().unwrap() };
+        until("the clusters run", || dev.read("stdout").ends_with('\n'));
+        dev
+    }
+
+    fn read(&self, stream: &str) -> String {
+        std::fs::read_to_string(self.dir.join(stream)).unwrap()
+    }
+
+    /// Runs `zraft VERB CLUSTER WORD`, and returns whether it succeeded.
+    fn send(&self, verb: &str, cluster: &str, word: &str) -> bool {
+        let peer = format!("{cluster}@127.0.0.1:{}", self.port);
+        zraft(self.dir, &[verb, &peer, word, "--timeout-ms", "60000"]).output().unwrap().status.success()
+    }
+
+    /// Stops the process, and returns its standard error.
+    fn stop(mut self) -> String {
+        assert!(Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status().unwrap().success());
+        assert!(self.process.wait().unwrap().success());
+        serde_json::from_str::<serde_json::Value>(&self.read("stdout")).expect("standard output is only JSON");
+        self.read("stderr")
+    }
+}
+
+impl Drop for Dev<'_> {
+    fn drop(&mut self) {
+        // Both fail harmlessly if the process has already ended.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// The first of three consecutive free ports.
+fn free_ports() -> u16 {
+    until_some("three consecutive ports are free", || {
+        let ports = [free_port(), free_port(), free_port()];
+        let is_free = |port: &u16| UdpSocket::bind(("127.0.0.1", *port)).is_ok();
+        (ports == [ports[0], ports[0] + 1, ports[0] + 2] && ports.iter().all(is_free)).then_some(ports[0])
+    })
+}
+
+#[test]
+fn dev_shows_each_line_and_each_panic_once() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("talker.wasm"), wat::parse_str(include_str!("talker.wat")).unwrap()).unwrap();
+    let port = free_ports();
+    let count = |shown: &str, start: &str| shown.lines().filter(|line| line.starts_with(start)).count();
+
+    let dev = Dev::start(dir.path(), port);
+    assert!(dev.send("call", "talker", "greet") && dev.send("call", "talker", "greet"));
+    assert!(!dev.send("call", "talker", "crash"));
+    assert!(dev.send("write", "hostile", "look"));
+    // The instance dies, and its replacement replays the log.
+    assert!(!dev.send("write", "hostile", "panic"));
+    assert!(dev.send("query", "hostile", "anything"));
+    until("the panic is shown", || dev.read("stderr").contains("hostile ! "));
+    let shown = dev.stop();
+    assert_eq!(count(&shown, r"talker | hello\x1b[2J"), 3, "{shown}");
+    assert!(!shown.contains('\u{1b}'), "{shown:?}");
+    for start in [
+        "talker ! apply failed at entry ",
+        "hostile | looked at ",
+        "hostile | and said so",
+        "hostile | told to panic",
+        "hostile ! apply failed at entry ",
+    ] {
+        assert_eq!(count(&shown, start), 1, "{start}: {shown}");
+    }
+
+    // A restart replays the logs too.
+    let dev = Dev::start(dir.path(), port);
+    assert!(dev.send("call", "talker", "greet") && dev.send("query", "hostile", "anything"));
+    until("the line is shown", || dev.read("stderr").contains("talker | "));
+    let shown = dev.stop();
+    assert_eq!((count(&shown, "talker "), count(&shown, "hostile ")), (1, 0), "{shown}");
+}
