@@ -37,6 +37,8 @@ mod settings;
 mod signals;
 mod status;
 mod store;
+#[cfg(test)]
+mod tests;
 mod timers;
 mod token;
 mod units;
