@@ -63,7 +63,7 @@ impl Backup {
         let (peer, file) = match (self.command, self.peer, self.file) {
             (Some(BackupCommand::Check(check)), ..) => return check.run(output),
             (None, Some(peer), Some(file)) => (peer, file),
-            (None, ..) => return Err(Failure::usage("name a peer and a file")),
+            (None, ..) => return Err(Failure::usage("specify a peer and a file")),
         };
         let target = Target::open(&file)?;
         let contents = block_on(async {
@@ -74,7 +74,7 @@ impl Backup {
             let writing = tokio::task::spawn_blocking(move || target.receive(chunks));
             let received = tokio::select! {
                 received = receive(download, RateLimiter::new(self.max_rate), sender) => received,
-                () = signals.received() => Err(Failure::failed("interrupted: no backup was made")),
+                () = signals.received() => Err(Failure::failed("interrupted: no backup was saved")),
             };
             // The channel is closed now, so the writer ends and removes an unfinished file.
             let written = writing.await.unwrap_or_else(|_| Err(Failure::failed("writing the backup panicked")));

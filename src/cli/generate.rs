@@ -78,14 +78,14 @@ fn peers(target: &Path) -> Result<Option<Peers>, Failure> {
     let peers = target.to_str().and_then(|text| text.parse().ok());
     peers.map(Some).ok_or_else(|| {
         let target = target.display();
-        Failure::usage(format!("there is no file {target}, and it names no peers either, such as seats@10.0.0.1:7400"))
+        Failure::usage(format!("there is no file {target}, and it is not a list of peers such as seats@10.0.0.1:7400"))
     })
 }
 
 fn interface_of_file(file: &Path) -> Result<Interface, Failure> {
     let bytes =
         std::fs::read(file).map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
-    interface_of(&bytes).map_err(|error| Failure::usage(format!("{} is no service: {error}", file.display())))
+    interface_of(&bytes).map_err(|error| Failure::usage(format!("{} is not a service: {error}", file.display())))
 }
 
 #[cfg(test)]

@@ -179,7 +179,7 @@ async fn set_members(client: &Client, lost: &Lost, new: &PeerId, left: Duration)
     }
     let old = membership.peers;
     if *new != lost.peer && old.contains(&lost.peer) && old.contains(new) {
-        let reason = format!("{new} is a member already: name a node that has no peer of this cluster");
+        let reason = format!("{new} is already a member: choose a node that has no peer of this cluster");
         return Err(MembershipError::Failed(RequestError::Invalid { reason }));
     }
     let renamed = old.iter().map(|peer| if *peer == lost.peer { new } else { peer }).cloned().collect::<BTreeSet<_>>();
@@ -190,7 +190,7 @@ async fn set_members(client: &Client, lost: &Lost, new: &PeerId, left: Duration)
 /// The ID of the new peer, once it takes part in its cluster.
 async fn find_new(client: &Client, lost: &Lost, new: &PeerId) -> Result<Incarnation, Failure> {
     let status = client.status(new.node()).await.map_err(|error| {
-        Failure::unreachable(format!("{error}; start the node, or name the one that takes its place with --with"))
+        Failure::unreachable(format!("{error}; start the node, or specify its replacement with --with"))
     })?;
     match status.peers.iter().find(|status| is_there(status, lost.cluster, new)) {
         Some(PeerStatus { stopped: None, incarnation, .. }) => Ok(*incarnation),

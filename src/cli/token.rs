@@ -41,7 +41,7 @@ impl Token {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let path = self.key.unwrap_or_else(|| TlsFiles::in_folder(self.dir.path(), TOKEN).key);
         if !path.exists() {
-            let reason = format!("there is no {}: make the key with `zraft cert token-key`", path.display());
+            let reason = format!("there is no {}: create the key with `zraft cert token-key`", path.display());
             return Err(Failure::usage(reason));
         }
         let unusable = |reason| Failure::usage(format!("{}: {reason}", path.display()));

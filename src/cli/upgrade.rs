@@ -97,7 +97,7 @@ fn show(report: &CanaryReport, peer: &PeerId, output: Output) -> Result<(), Fail
         CanaryEnd::Done => None,
         CanaryEnd::NotUpgraded(refusal) => Some(format!("an upgrade would fail: {refusal}")),
         CanaryEnd::Died { on, fault } => Some(format!(
-            "the new backend failed at entry {on}, after {commands} commands, {differing} with another result: {fault}"
+            "the new component failed at entry {on}, after {commands} commands, {differing} with another result: {fault}"
         )),
         CanaryEnd::FellBehind => Some(format!(
             "the canary fell behind: commands arrive faster than it can run them on this node; it ran {commands} \
@@ -108,7 +108,7 @@ fn show(report: &CanaryReport, peer: &PeerId, output: Output) -> Result<(), Fail
         )),
     };
     let text = format!(
-        "the new backend took the state of {peer} at entry {from} and ran {commands} commands, all with the same result"
+        "the new component took the state of {peer} at entry {from} and ran {commands} commands, all with the same result"
     );
     let differences: Vec<_> = differences
         .iter()

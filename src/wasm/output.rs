@@ -1,5 +1,5 @@
-//! Passes what components print, and their failures, to an observer. Like the log, the observer is global to the process
-//! and has no effect on any call.
+//! Passes what components print, and their failures, to an observer. Like the log, the observer is global to the
+//! process and has no effect on any call.
 
 use std::num::NonZeroU64;
 use std::sync::OnceLock;

@@ -78,7 +78,7 @@ fn text(ty: &Type) -> String {
         Type::Result { ok, err } => {
             let mut result = format!("result<{}", ok.as_ref().map_or_else(|| "_".to_owned(), |ty| text(ty)));
             if let Some(err) = err {
-                write!(result, ", {}", text(err)).expect("a string takes everything");
+                write!(result, ", {}", text(err)).expect("writing to a string cannot fail");
             }
             return result + ">";
         }

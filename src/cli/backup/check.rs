@@ -26,7 +26,7 @@ impl Check {
                 contents.map_err(failed)?
             }
         };
-        output.result(format_args!("{}\nthe backup is whole", contents.as_text()), &contents.as_json());
+        output.result(format_args!("{}\nthe backup is intact", contents.as_text()), &contents.as_json());
         Ok(())
     }
 }

@@ -29,7 +29,7 @@ impl Target {
     pub(in crate::cli) fn open(path: &Path) -> Result<Self, Failure> {
         if path == Path::new(STANDARD) {
             return match io::stdout().is_terminal() {
-                true => Err(Failure::usage("a backup is no text: name a file, or redirect standard output")),
+                true => Err(Failure::usage("a backup is binary data: specify a file, or redirect standard output")),
                 false => Ok(Self::StandardOutput),
             };
         }
@@ -37,7 +37,7 @@ impl Target {
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
         if path.exists() && !path.is_file() {
             let path = path.display();
-            return Err(Failure::usage(format!("{path} is no file; `-` writes the backup to standard output")));
+            return Err(Failure::usage(format!("{path} is not a file; `-` writes the backup to standard output")));
         }
         Ok(Self::File(Box::new(BackupFile::create(&path)?)))
     }
@@ -69,7 +69,7 @@ impl Target {
         written.unwrap_or_else(|_| Err("writing the backup panicked".to_owned())).map_err(Failure::failed)?;
         let contents = contents.map_err(|error| match error {
             BackupError::Source(reason) => Failure::failed(reason),
-            error => Failure::failed(format!("no backup was made, since what arrived cannot be used: {error}")),
+            error => Failure::failed(format!("no backup was saved, because the received data is invalid: {error}")),
         })?;
         match self {
             Self::File(file) => file.publish()?,

@@ -18,7 +18,8 @@ use crate::client::Client;
 use crate::types::{ClusterId, NodeAddr};
 use crate::wasm::{OutputLine, observe_output};
 
-/// Maximum number of lines shown in each [`PERIOD`], which is also the size of the queue. Further lines are only counted.
+/// Maximum number of lines shown in each [`PERIOD`], which is also the size of the queue. Further lines are only
+/// counted.
 const MAX_LINES_PER_PERIOD: usize = 200;
 
 /// The pause after showing the queued lines.

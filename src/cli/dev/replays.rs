@@ -1,10 +1,10 @@
-//! Recognizes the output that components repeat. Every replica runs every command, a backend runs it again in the instance
-//! that answers queries, and a restarted or rebuilt instance replays the log.
+//! Recognizes the output that components repeat. Every replica runs every command, a backend runs it again in the
+//! instance that answers queries, and a restarted or rebuilt instance replays the log.
 //!
-//! Components are deterministic, so all these runs print the same lines. A line cannot always be attributed to one entry,
-//! however: backends apply commands in batches, and the batches differ between replicas. A line is therefore a replay if
-//! another instance printed the same text in a call that shares an entry with this one. Each earlier line accounts for
-//! at most one line of each instance, so a component that prints the same text twice is shown twice.
+//! Components are deterministic, so all these runs print the same lines. A line cannot always be attributed to one
+//! entry, however: backends apply commands in batches, and the batches differ between replicas. A line is therefore a
+//! replay if another instance printed the same text in a call that shares an entry with this one. Each earlier line
+//! accounts for at most one line of each instance, so a component that prints the same text twice is shown twice.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};

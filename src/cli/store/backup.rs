@@ -38,7 +38,7 @@ impl Backup {
         let mut node = NodeLog::open(&self.log_dir)?;
         keep_peer(&mut node, &self.peer, &self.log_dir)?;
         let [(peer, record)] = &node.peers[..] else {
-            return Err(Failure::usage(format!("several peers are '{}': name an incarnation", self.peer)));
+            return Err(Failure::usage(format!("several peers are '{}': specify an incarnation", self.peer)));
         };
         let state = &peer.restored;
         let snapshot_dir = self.snapshots.unwrap_or_else(|| default_snapshot_dir(&self.log_dir));

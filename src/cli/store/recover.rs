@@ -46,9 +46,9 @@ impl Recover {
         output.result(text.join("\n"), &json!({ "recovered": is_confirmed, "clusters": clusters }));
         if !is_confirmed {
             return Err(Failure::usage(
-                "nothing is changed yet. The other peers named above will be no members any more. Go on only if they are \
-                 lost for good, and recover each cluster on one node only, the one that has the latest entry; add --yes \
-                 to confirm",
+                "nothing is changed yet. The other peers named above will no longer be members. Continue only if they \
+                 are permanently lost, and recover each cluster on only one node, the one with the latest entry; add \
+                 --yes to confirm",
             ));
         }
         output.say("start the node, and add peers with `zraft members --set`");
@@ -59,8 +59,8 @@ impl Recover {
 fn as_text(recovery: &Recovery) -> String {
     let Recovery { peer, cluster, others, last, last_time_ms, unconfirmed, .. } = recovery;
     let mut text = format!(
-        "{peer}  cluster {cluster}\n  goes on alone from entry {last}, of {}, without {}\n  MISSING: what was acknowledged \
-         after that entry, if anything was",
+        "{peer}  cluster {cluster}\n  continues alone from entry {last}, of {}, without {}\n  MISSING: any \
+         writes that were acknowledged after that entry",
         utc(*last_time_ms),
         names(others).join(" "),
     );

@@ -29,7 +29,7 @@ impl Calls {
     }
 
     fn call(&self, text: &[u8]) -> Result<Bytes, String> {
-        let text = str::from_utf8(text).map_err(|_| "a call is text".to_owned())?;
+        let text = str::from_utf8(text).map_err(|_| "a call must be UTF-8 text".to_owned())?;
         let (name, arguments) = split(text);
         let function = self.0.find(name).ok_or_else(|| {
             let known: Vec<_> = self.0.functions.keys().map(String::as_str).collect();
@@ -37,7 +37,7 @@ impl Calls {
         })?;
         let arguments = if arguments.is_empty() { "[]" } else { arguments };
         let json: Json = serde_json::from_str(arguments)
-            .map_err(|error| format!("the arguments of '{name}' are no JSON, such as [\"a\", 2]: {error}"))?;
+            .map_err(|error| format!("the arguments of '{name}' are not valid JSON, such as [\"a\", 2]: {error}"))?;
         let values = function.arguments_from_json(&json).map_err(|error| format!("'{name}': {error}"))?;
         Ok(encode(name, function, &values))
     }
@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(calls().encode(Step::Wait(7)), Ok(Step::Wait(7)));
         for (text, expected) in [
             ("free", "there is no function 'free'; there are hold"),
-            ("hold rustconf", "the arguments of 'hold' are no JSON"),
+            ("hold rustconf", "the arguments of 'hold' are not valid JSON"),
             ("hold [1]", "'hold': event: "),
         ] {
             let error = calls().encode(Step::Write(Bytes::from(text))).unwrap_err();

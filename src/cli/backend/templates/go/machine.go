@@ -24,7 +24,7 @@ type counter struct{ sum int64 }
 
 func init() { zraft.Export(&counter{}) }
 
-// Go demands it, and nobody calls it.
+// Go requires a main function, but it is never called.
 func main() {}
 
 func (c *counter) Version() string { return version }
