@@ -49,6 +49,8 @@ impl FeatureLevel {
     pub const FORMER_SIGNATURES: Self = Self(6);
     /// Access lists can name clients as `ISSUER#SUBJECT`, and nodes forward the requests of such clients.
     pub const TOKEN_SUBJECTS: Self = Self(6);
+    /// A backend's refusal cannot be mistaken for one of the host.
+    pub const ESCAPED_REFUSALS: Self = Self(6);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self::SETTINGS;
 

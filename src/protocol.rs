@@ -12,6 +12,7 @@ mod error;
 mod fault;
 mod membership;
 mod multiplexed;
+mod refusal;
 mod session;
 mod status;
 #[cfg(test)]
@@ -30,6 +31,11 @@ pub use membership::{ChangeMembers, ChangeRefusal, Membership};
 pub use multiplexed::{MAX_MULTIPLEXED_REQUESTS, MAX_MULTIPLEXED_STREAMS, MultiplexedRequest};
 #[allow(deprecated, reason = "these are the names of released versions")]
 pub use multiplexed::{MAX_NUMBERED, MAX_NUMBERED_STREAMS, NumberedRequest};
+pub(crate) use refusal::HostRefusal;
+pub use refusal::{
+    INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, NOT_A_CALL, QUERY_WRITES, REQUEST_ID_REUSED,
+    REQUEST_IDS_FULL, STATE_FULL,
+};
 pub use session::{
     MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, SessionEnd, SessionEvent,
     SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
@@ -58,24 +64,6 @@ pub const MAX_COMPONENT_BYTES: u64 = 64 << 20;
 pub const MAX_CONFIG_BYTES: usize = 32 << 10;
 /// Largest request ID, in bytes.
 pub const MAX_REQUEST_ID_BYTES: usize = 128;
-/// Why a call of a service is refused whose caller knows another type of the function: an upgrade has changed it. Clients
-/// ask for the interface again.
-pub const INTERFACE_CHANGED: &str = "the interface has changed: ask for it again";
-/// Begins the reason why a service refuses a call of a function that it lacks.
-pub const NO_SUCH_FUNCTION: &str = "the service has no function";
-/// Begins the reason why a service refuses bytes that are no call.
-pub const NOT_A_CALL: &str = "this is no call of a function";
-/// Why a query of a service is refused whose function writes.
-pub const QUERY_WRITES: &str = "a query cannot write: call this function as a command";
-/// How the reason begins when a call of a service is refused because the state would exceed its quota.
-pub const STATE_FULL: &str = "the state is full";
-/// Why a write is refused whose request ID the client has used before, for another command.
-pub const REQUEST_ID_REUSED: &str = "this request ID was used for another command: choose a new one for each command";
-/// Why a write with a request ID is refused while the cluster can remember no more of them.
-pub const REQUEST_IDS_FULL: &str = "too many writes with request IDs are remembered: try again later, or use a session";
-/// Why an ephemeral command is refused by a cluster whose settings do not allow any.
-pub const NO_EPHEMERAL_CALLS: &str = "this cluster takes no ephemeral calls: make an ordinary call, or have an \
-     administrator allow them with `zraft settings PEER --ephemeral-calls on`";
 /// How long a cluster with default settings remembers a request ID and its reply, in milliseconds by the log's time,
 /// unless there are too many.
 pub const REQUEST_ID_KEPT_MS: u64 = ExtendedSettings::DEFAULT_REQUEST_ID_TTL_MS;

@@ -13,9 +13,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
+use crate::component::BackendReply;
 use crate::feature_level::FeatureLevel;
 use crate::machine::command::unsupported;
-use crate::machine::request_ids::{Known, Retention, refusal};
+use crate::machine::request_ids::{Known, Retention};
 use crate::machine::session::{Admission, Admitted, SessionCursor, Sessions};
 use crate::machine::step::{Batch, Step};
 use crate::machine::{
@@ -23,8 +24,7 @@ use crate::machine::{
     Key, Kind, Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
 };
 use crate::protocol::{
-    BackendFault, CommandError, CommandReply, INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, SessionEnd,
-    SessionRefusal, UpgradeRefusal,
+    BackendFault, CommandError, CommandReply, HostRefusal, SessionEnd, SessionRefusal, UpgradeRefusal,
 };
 use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
@@ -75,6 +75,10 @@ impl Machine {
                 self.run(std::mem::take(&mut batch), applied)?;
                 budget = Budget::Unlimited;
                 self.instance.set_budget(budget);
+            }
+            if matches!(command, Ok(Some(Command::RaiseLevel { .. }))) {
+                // The outcomes of earlier entries depend on the former level.
+                self.run(std::mem::take(&mut batch), applied)?;
             }
             let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
             let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
@@ -337,7 +341,7 @@ impl Machine {
                 remember(&mut self.sessions, session, seq, Err(CommandError::Denied(denied)))
             }
             Step::RefuseEphemeral { session, seq } => {
-                remember(&mut self.sessions, session, seq, refusal(NO_EPHEMERAL_CALLS))
+                remember(&mut self.sessions, session, seq, refused(HostRefusal::NoEphemeralCalls))
             }
             Step::Duplicate { session, seq } => {
                 let (index, reply) = self.sessions.reply(session, seq);
@@ -352,7 +356,7 @@ impl Machine {
                 Outcome::Written(reply)
             }
             Step::RanBefore { index, reply } => Outcome::WrittenBefore { index, reply },
-            Step::RefuseId(reason) => Outcome::Written(refusal(reason)),
+            Step::RefuseId(refusal) => Outcome::Written(refused(refusal)),
             Step::Refuse(refusal) => {
                 cursor.into_iter().for_each(|at| self.sessions.forget(at));
                 Outcome::Refused(refusal)
@@ -418,12 +422,26 @@ impl Machine {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        let outcomes = self.instance.apply(commands)?;
+        let mut outcomes = self.instance.apply(commands)?;
         if outcomes.len() != commands.len() {
             let message = format!("{} outcomes for {} commands", outcomes.len(), commands.len());
             return Err(Fault::Guest { kind: GuestFault::BrokenContract, message });
         }
+        for outcome in &mut outcomes {
+            self.escape_refusal(&mut outcome.reply);
+        }
         Ok(outcomes)
+    }
+
+    /// Keeps a backend's refusal from being mistaken for one of the host. Below that feature level it is mistaken, so
+    /// that old entries replay as they ran.
+    pub(super) fn escape_refusal(&self, reply: &mut BackendReply) {
+        if let Err(reason) = reply
+            && self.kind() == Kind::Backend
+            && self.level >= FeatureLevel::ESCAPED_REFUSALS
+        {
+            HostRefusal::escape(reason);
+        }
     }
 }
 
@@ -455,8 +473,16 @@ fn decide_write(
 /// repeats the call with new data.
 fn is_outdated(reply: &CommandReply, level: FeatureLevel) -> bool {
     let Err(CommandError::Refused(reason)) = reply else { return false };
-    level >= FeatureLevel::SERVICES && reason == INTERFACE_CHANGED
-        || level >= FeatureLevel::FORMER_SIGNATURES && reason.starts_with(NO_SUCH_FUNCTION)
+    match HostRefusal::decode(reason) {
+        Some(HostRefusal::InterfaceChanged) => level >= FeatureLevel::SERVICES,
+        Some(HostRefusal::NoSuchFunction { .. }) => level >= FeatureLevel::FORMER_SIGNATURES,
+        _ => false,
+    }
+}
+
+/// The reply to a command that the host refuses.
+fn refused(refusal: HostRefusal<'_>) -> CommandReply {
+    Err(CommandError::Refused(refusal.encode()))
 }
 
 /// The sender of a command to a service. For a backend, the client is not looked up.

@@ -216,7 +216,9 @@ impl Machine {
     /// [`Fault`]: the machine is dead and must be restored.
     pub fn query(&mut self, request: &[u8]) -> Result<BackendAnswer, Fault> {
         let at = self.moment();
-        self.instance.query(at, request)
+        let mut answer = self.instance.query(at, request)?;
+        self.escape_refusal(&mut answer.reply);
+        Ok(answer)
     }
 
     /// The head of a snapshot of the present state. `meta` must describe the last applied entry.

@@ -17,7 +17,7 @@ use twox_hash::XxHash3_64;
 pub use rows::RequestIdChanges;
 
 use crate::machine::session::KeptReply;
-use crate::protocol::{CommandError, CommandReply, REQUEST_ID_MIN_KEPT_MS, REQUEST_ID_REUSED, REQUEST_IDS_FULL};
+use crate::protocol::{CommandError, CommandReply, HostRefusal, REQUEST_ID_MIN_KEPT_MS};
 use crate::types::{Digest, Index};
 
 /// The most bytes of remembered writes, for all clients and for one. The last reply may exceed it.
@@ -94,7 +94,7 @@ pub(super) enum Known {
     /// The entry that has run it, and the reply.
     Ran(Index, CommandReply),
     /// It must not run, for this reason.
-    Refused(&'static str),
+    Refused(HostRefusal<'static>),
 }
 
 /// When writes are forgotten.
@@ -125,12 +125,12 @@ impl RequestIds {
             let write = &self.writes[index];
             let is_same = write.data == XxHash3_64::oneshot(data);
             let ran = || Known::Ran(write.index, write.reply.clone().into());
-            return if is_same { ran() } else { Known::Refused(REQUEST_ID_REUSED) };
+            return if is_same { ran() } else { Known::Refused(HostRefusal::RequestIdReused) };
         }
         let evicted_client = (retention.evicts_own && self.is_at_limit(identity)).then_some(identity);
         while self.is_at_limit(identity) || self.bytes >= MAX_BYTES {
             if !self.forget_oldest(evicted_client, REQUEST_ID_MIN_KEPT_MS, now_ms) {
-                return Known::Refused(REQUEST_IDS_FULL);
+                return Known::Refused(HostRefusal::RequestIdsFull);
             }
         }
         Known::New
@@ -248,11 +248,6 @@ impl<'de> Deserialize<'de> for RequestIds {
     }
 }
 
-/// The reply to a write that must not run.
-pub(super) fn refusal(reason: &str) -> CommandReply {
-    Err(CommandError::Refused(reason.to_owned()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -289,7 +284,7 @@ mod tests {
     #[test]
     fn a_snapshot_has_the_same_writes_and_the_same_room() {
         let mut ids = RequestIds::default();
-        let replies = [Ok("short".into()), Ok(vec![7; 500].into()), refusal("no")];
+        let replies = [Ok("short".into()), Ok(vec![7; 500].into()), Err(CommandError::Refused("no".to_owned()))];
         for (index, reply) in (1..).zip(replies.iter().cycle().take(9)) {
             write(&mut ids, ["bob", "ann"][index as usize % 2], index, 5, reply);
         }
@@ -307,7 +302,7 @@ mod tests {
         let mut ids = RequestIds::default();
         let reply = Ok(vec![0; MAX_BYTES as usize / 16].into());
         let mut add = |identity: &str, index: u64, now_ms: u64| write(&mut ids, identity, index, now_ms, &reply);
-        let full = Known::Refused(REQUEST_IDS_FULL);
+        let full = Known::Refused(HostRefusal::RequestIdsFull);
         assert!((1..=12).all(|index| add("ann", index, 0) == Known::New));
         assert_eq!(add("ann", 13, REQUEST_ID_MIN_KEPT_MS - 1), full, "one client leaves room for others");
         assert!((14..=17).all(|index| add("bob", index, 1) == Known::New));
@@ -332,7 +327,10 @@ mod tests {
             let known = ids.look_up("ann", "next", b"", now_ms, retention);
             (known, ids.writes.keys().take(2).map(|index| index.0).collect::<Vec<_>>())
         };
-        assert_eq!(remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS), (Known::Refused(REQUEST_IDS_FULL), vec![1, 2]));
+        assert_eq!(
+            remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS),
+            (Known::Refused(HostRefusal::RequestIdsFull), vec![1, 2])
+        );
         assert_eq!(remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS + 1), (Known::New, vec![1, 3]));
         let earlier_levels = Retention { evicts_own: false, ..DEFAULT };
         assert_eq!(remembered(earlier_levels, REQUEST_ID_MIN_KEPT_MS + 1), (Known::New, vec![3, 4]));

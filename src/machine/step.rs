@@ -6,7 +6,9 @@ use crate::access::{AccessControl, AccessDenied, AccessRefusal};
 use crate::feature_level::FeatureLevel;
 use crate::machine::session::SessionCursor;
 use crate::machine::{BackendCommand, Kind, SessionTerms};
-use crate::protocol::{BackendFault, CommandReply, SessionEnd, SessionRefusal, TimerAction, UpgradeRefusal};
+use crate::protocol::{
+    BackendFault, CommandReply, HostRefusal, SessionEnd, SessionRefusal, TimerAction, UpgradeRefusal,
+};
 use crate::raft::{Entry, Upgrade};
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
@@ -52,7 +54,7 @@ pub(super) enum Step {
     /// Return the reply that is remembered for a request ID.
     RanBefore { index: Index, reply: CommandReply },
     /// Refuse a request ID.
-    RefuseId(&'static str),
+    RefuseId(HostRefusal<'static>),
     /// Refuse the command or the session.
     Refuse(SessionRefusal),
     /// Report the opened session. For a service, the last step of its batch.

@@ -73,7 +73,10 @@ impl Backend for Total {
         outcomes.collect()
     }
 
-    fn query(&mut self, at: Moment, _request: &[u8]) -> Result<BackendAnswer, Fault> {
+    fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        if request == b"outdated" {
+            return Ok(BackendAnswer { reply: Err(INTERFACE_CHANGED.to_owned()), watched: vec![] });
+        }
         Ok(BackendAnswer { reply: Ok(Bytes::from(format!("{} at {}", self.sum, at.index))), watched: vec![] })
     }
 
@@ -287,20 +290,41 @@ fn a_backend_learns_the_feature_level_at_its_entry_and_after_a_restore() {
     assert_eq!(applied[0].outcome, replied(level.0));
 }
 
+fn write_once(index: u64, data: &'static str) -> Entry {
+    let (identity, id) = ("zraft://client/ann".to_owned(), "1".to_owned());
+    let command = Command::WriteOnce { identity, id, data: Bytes::from_static(data.as_bytes()) };
+    Entry { payload: Payload::Data(command.encode()), ..write(index, "") }
+}
+
+fn raise_level(index: u64, level: FeatureLevel) -> Entry {
+    Entry { payload: Payload::Data(Command::RaiseLevel { level }.encode()), ..write(index, "") }
+}
+
+fn refusal(reason: &str) -> Outcome {
+    Outcome::Written(Err(CommandError::Refused(reason.to_owned())))
+}
+
 #[test]
-fn a_call_that_an_upgrade_has_overtaken_comes_again_with_the_same_request_id() {
-    let once = |index, data: &'static str| {
-        let (identity, id) = ("zraft://client/ann".to_owned(), "1".to_owned());
-        let command = Command::WriteOnce { identity, id, data: Bytes::from_static(data.as_bytes()) };
-        Entry { payload: Payload::Data(command.encode()), ..write(index, "") }
-    };
-    let raise = Command::RaiseLevel { level: FeatureLevel::SERVICES };
-    let raise = Entry { payload: Payload::Data(raise.encode()), ..write(1, "") };
-    let entries = [raise, once(2, "outdated"), once(3, "7"), once(4, "8")];
+fn at_level_5_a_backend_that_refuses_in_the_words_of_the_host_frees_its_request_id() {
+    let entries =
+        [raise_level(1, FeatureLevel::SERVICES), write_once(2, "outdated"), write_once(3, "7"), write_once(4, "8")];
     let applied = machine().apply(&entries, &Rulings::default(), &mut NoOtherBackends).unwrap();
+    assert_eq!(applied[1].outcome, refusal(INTERFACE_CHANGED));
     assert_eq!(applied[2].outcome, Outcome::Written(Ok(Bytes::from_static(b"7"))));
-    let reused = Outcome::Written(Err(CommandError::Refused(REQUEST_ID_REUSED.to_owned())));
-    assert_eq!(applied[3].outcome, reused);
+    assert_eq!(applied[3].outcome, refusal(REQUEST_ID_REUSED));
+}
+
+#[test]
+fn a_backend_that_refuses_in_the_words_of_the_host_is_not_mistaken_for_it() {
+    let raise = raise_level(2, FeatureLevel::ESCAPED_REFUSALS);
+    let entries = [write(1, "outdated"), raise, write_once(3, "outdated"), write_once(4, "7")];
+    let mut machine = machine();
+    let applied = machine.apply(&entries, &Rulings::default(), &mut NoOtherBackends).unwrap();
+    let escaped = format!("the backend says: {INTERFACE_CHANGED}");
+    assert_eq!(applied[0].outcome, refusal(INTERFACE_CHANGED), "a later entry of the batch raises the level");
+    assert_eq!(applied[2].outcome, refusal(&escaped));
+    assert_eq!(applied[3].outcome, refusal(REQUEST_ID_REUSED));
+    assert_eq!(machine.query(b"outdated").unwrap().reply, Err(escaped));
 }
 
 #[test]

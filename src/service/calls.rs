@@ -7,12 +7,9 @@ use bytes::Bytes;
 use crate::component::{BackendAnswer, BackendReply, Budget, Caller, Fault, Moment, ReadSet};
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
-use crate::protocol::MAX_REPLY_BYTES;
-use crate::protocol::{NO_SUCH_FUNCTION, NOT_A_CALL};
+use crate::protocol::{HostRefusal, MAX_REPLY_BYTES};
 use crate::service::overlay::Writes;
-use crate::service::{
-    CallContext, Completed, Functions, INTERFACE_CHANGED, Invocation, Returned, State, StoreError, Transaction,
-};
+use crate::service::{CallContext, Completed, Functions, Invocation, Returned, State, StoreError, Transaction};
 
 /// A component with what stays the same for all its calls.
 #[derive(Clone)]
@@ -100,7 +97,7 @@ impl Component {
 /// What is wrong with a call is the same on every replica, since it follows from the component and the bytes.
 fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), String> {
     let Call { window, function, digest, arguments } =
-        Call::decode(data).map_err(|error| format!("{NOT_A_CALL}: {error}"))?;
+        Call::decode(data).map_err(|error| HostRefusal::NotACall { error: &error.to_string() }.encode())?;
     if window != 1 {
         return Err(format!("{window} calls cannot share an instance: each has its own"));
     }
@@ -108,10 +105,10 @@ fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), S
         return Err(format!("the name of a function may have {MAX_FUNCTION_NAME_BYTES} bytes"));
     }
     let Some(known) = interface.functions.get(&function) else {
-        return Err(format!("{NO_SUCH_FUNCTION} \"{function}\""));
+        return Err(HostRefusal::NoSuchFunction { name: &function }.encode());
     };
     if Function::digest(known) != digest {
-        return Err(INTERFACE_CHANGED.to_owned());
+        return Err(HostRefusal::InterfaceChanged.encode());
     }
     let arguments =
         known.decode_arguments(&arguments).map_err(|error| format!("the arguments of \"{function}\": {error}"))?;

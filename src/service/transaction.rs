@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::component::{Caller, Key, Moment, ReadSet};
 use crate::feature_level::FeatureLevel;
-use crate::protocol::{QUERY_WRITES, STATE_FULL};
+use crate::protocol::HostRefusal;
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{
     EXTRA_ENTRY_FUEL, MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, MAX_TIMER_DATA_BYTES,
@@ -449,7 +449,7 @@ impl Transaction {
     fn write<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.attempt(|call| {
             if call.is_read_only() {
-                return Err(StoreError::Refused(QUERY_WRITES.to_owned()));
+                return Err(StoreError::Refused(HostRefusal::QueryWrites.encode()));
             }
             let (before_bytes, work) = (call.overlay.counters.bytes, call.overlay.work);
             let result = run(call)?;
@@ -468,9 +468,7 @@ impl Transaction {
             Some(Writing { max_state_bytes, .. })
                 if self.overlay.counters.bytes > max_state_bytes.max(before_bytes) =>
             {
-                Err(StoreError::Refused(format!(
-                    "{STATE_FULL}: its keys and values may take {max_state_bytes} bytes; delete some, or {advice}"
-                )))
+                Err(StoreError::Refused(HostRefusal::StateFull { quota_bytes: max_state_bytes, advice }.encode()))
             }
             _ => Ok(()),
         }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::client::SessionError;
-use crate::protocol::{INTERFACE_CHANGED, REQUEST_ID_REUSED};
+use crate::protocol::HostRefusal;
 
 /// Why a call of a service failed.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,7 @@ pub enum ServiceError {
     #[error("the function has changed during the call: call it again")]
     InterfaceChanged,
     /// The request ID was used for another call. Nothing was written by this one.
-    #[error("{REQUEST_ID_REUSED}")]
+    #[error("this request ID was used for another command: choose a new one for each command")]
     RequestIdReused,
     /// The answer cannot be read. A command was applied.
     #[error("the answer cannot be read: {0}")]
@@ -59,9 +59,9 @@ impl ServiceError {
 
     /// The error for a call that was refused for this reason.
     pub(super) fn refused(reason: String) -> Self {
-        match reason.as_str() {
-            INTERFACE_CHANGED => Self::InterfaceChanged,
-            REQUEST_ID_REUSED => Self::RequestIdReused,
+        match HostRefusal::decode(&reason) {
+            Some(HostRefusal::InterfaceChanged) => Self::InterfaceChanged,
+            Some(HostRefusal::RequestIdReused) => Self::RequestIdReused,
             _ => Self::Refused(reason),
         }
     }

@@ -11,7 +11,7 @@ use crate::client::Written;
 use crate::client::service::prepared::{Arguments, malformed, read_reply};
 use crate::client::service::{CallKind, Called, Prepared, Service, ServiceError};
 use crate::interface::{Function, Interface};
-use crate::protocol::NO_SUCH_FUNCTION;
+use crate::protocol::HostRefusal;
 
 /// How many former signatures a repeated call tries. Each attempt is an entry in the log.
 const MAX_ATTEMPTS: usize = 16;
@@ -42,7 +42,11 @@ impl Service {
                 Err(ServiceError::RequestIdReused) => {}
                 // The ID is unknown.
                 Err(ServiceError::InterfaceChanged) => break,
-                Err(ServiceError::Refused(reason)) if reason.starts_with(NO_SUCH_FUNCTION) => break,
+                Err(ServiceError::Refused(reason))
+                    if let Some(HostRefusal::NoSuchFunction { .. }) = HostRefusal::decode(&reason) =>
+                {
+                    break;
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -61,7 +65,7 @@ impl Service {
         if let Some(signature) = then {
             return read_reply(&Function::from_signature(&signature.bytes).map_err(malformed)?, &written.reply);
         }
-        let unknown = || ServiceError::Malformed(format!("{NO_SUCH_FUNCTION} '{function}' any more"));
+        let unknown = || ServiceError::Malformed(format!("the service has no function '{function}' any more"));
         read_reply(self.interface().find(function).ok_or_else(unknown)?, &written.reply)
     }
 }

@@ -16,7 +16,7 @@ use crate::client::service::live::LiveQuery;
 use crate::client::service::live::mailbox::{Answer, Mailbox};
 use crate::client::service::{Arguments, Prepared};
 use crate::client::{CallError, LightSession, ServiceError, SessionError};
-use crate::protocol::{INTERFACE_CHANGED, Reply, Request, RequestError};
+use crate::protocol::{HostRefusal, Reply, Request, RequestError};
 use crate::transport::FrameError;
 use crate::types::PeerId;
 
@@ -174,7 +174,11 @@ impl Follower {
 
     fn receive(&mut self, peer: &PeerId, reply: Reply) -> Result<(), Ended> {
         match reply {
-            Reply::Live { reply: Err(reason), .. } if reason == INTERFACE_CHANGED => Err(Ended::InterfaceChanged),
+            Reply::Live { reply: Err(reason), .. }
+                if HostRefusal::decode(&reason) == Some(HostRefusal::InterfaceChanged) =>
+            {
+                Err(Ended::InterfaceChanged)
+            }
             Reply::Live { index, reply } => {
                 self.answering_since.get_or_insert_with(Instant::now);
                 self.mailbox.put(Answer { index, reply, call: Arc::clone(&self.call) });

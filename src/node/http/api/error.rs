@@ -8,9 +8,7 @@ use crate::client::{ServiceError, SessionError, SessionFailure};
 use crate::node::http::problem::Problem;
 use crate::node::http::problem_type::ProblemType;
 use crate::node::peer::live_clients::TOO_MANY_LIVE_QUERIES;
-use crate::protocol::{
-    INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, RequestError, STATE_FULL,
-};
+use crate::protocol::{HostRefusal, RequestError};
 
 /// When a client that was refused for a moment should try again, in seconds.
 const RETRY_AFTER_S: u32 = 1;
@@ -69,28 +67,36 @@ impl ApiError {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail).with_type(ProblemType::FunctionFailed)
     }
 
-    /// A refusal by the machine, for a component of either kind. Any other reason is passed to `otherwise`.
-    fn refused(reason: String, otherwise: fn(String) -> Self) -> Self {
-        let (status, kind) = match reason.as_str() {
-            REQUEST_IDS_FULL => (StatusCode::TOO_MANY_REQUESTS, ProblemType::TooManyRequests),
-            NO_EPHEMERAL_CALLS => (StatusCode::FORBIDDEN, ProblemType::EphemeralCallsDisabled),
-            INTERFACE_CHANGED => (StatusCode::CONFLICT, ProblemType::InterfaceChanged),
-            REQUEST_ID_REUSED => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
-            _ => return otherwise(reason),
-        };
-        Self::new(status, reason).with_type(kind)
-    }
-
-    /// A refusal by the host of a service. The function's own errors are results, and do not come here.
-    fn refused_by_host(reason: String) -> Self {
-        if reason == QUERY_WRITES {
-            Self::new(StatusCode::BAD_REQUEST, reason).with_type(ProblemType::QueryWrites)
-        } else if reason.starts_with(STATE_FULL) {
-            Self::new(StatusCode::INSUFFICIENT_STORAGE, reason).with_type(ProblemType::QuotaExceeded)
-        } else {
-            Self::function_failed(reason)
+    /// Maps the refusal of a command or query that was sent as bytes. A backend's own refusal is a normal answer.
+    fn refused_bytes(reason: String) -> Self {
+        let refusal = HostRefusal::decode(&reason)
+            .filter(|refusal| !matches!(refusal, HostRefusal::QueryWrites | HostRefusal::StateFull { .. }));
+        match refusal.and_then(status_of) {
+            Some((status, kind)) => Self::new(status, reason).with_type(kind),
+            None => Self::new(StatusCode::UNPROCESSABLE_ENTITY, reason),
         }
     }
+
+    /// Maps the refusal of a call of a service. A function's own errors are results, not refusals.
+    fn refused_call(reason: String) -> Self {
+        match HostRefusal::decode(&reason).and_then(status_of) {
+            Some((status, kind)) => Self::new(status, reason).with_type(kind),
+            None => Self::function_failed(reason),
+        }
+    }
+}
+
+/// The status and problem type of a refusal by the host, if it has its own.
+fn status_of(refusal: HostRefusal<'_>) -> Option<(StatusCode, ProblemType)> {
+    Some(match refusal {
+        HostRefusal::RequestIdsFull => (StatusCode::TOO_MANY_REQUESTS, ProblemType::TooManyRequests),
+        HostRefusal::NoEphemeralCalls => (StatusCode::FORBIDDEN, ProblemType::EphemeralCallsDisabled),
+        HostRefusal::InterfaceChanged => (StatusCode::CONFLICT, ProblemType::InterfaceChanged),
+        HostRefusal::RequestIdReused => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
+        HostRefusal::QueryWrites => (StatusCode::BAD_REQUEST, ProblemType::QueryWrites),
+        HostRefusal::StateFull { .. } => (StatusCode::INSUFFICIENT_STORAGE, ProblemType::QuotaExceeded),
+        HostRefusal::NoSuchFunction { .. } | HostRefusal::NotACall { .. } => return None,
+    })
 }
 
 impl From<Problem> for ApiError {
@@ -112,7 +118,7 @@ impl From<ServiceError> for ApiError {
                 problem.members.insert("error".to_owned(), value);
                 return problem.into();
             }
-            ServiceError::Refused(reason) => return Self::refused(reason, Self::refused_by_host),
+            ServiceError::Refused(reason) => return Self::refused_call(reason),
             ServiceError::InterfaceChanged => (StatusCode::CONFLICT, ProblemType::InterfaceChanged),
             ServiceError::RequestIdReused => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
             ServiceError::NoSuchFunction { .. } => (StatusCode::NOT_FOUND, ProblemType::NoSuchFunction),
@@ -129,10 +135,7 @@ impl From<ServiceError> for ApiError {
 impl From<SessionError> for ApiError {
     fn from(error: SessionError) -> Self {
         match error {
-            // A normal answer of a backend.
-            SessionError::Refused(reason) => {
-                Self::refused(reason, |reason| Self::new(StatusCode::UNPROCESSABLE_ENTITY, reason))
-            }
+            SessionError::Refused(reason) => Self::refused_bytes(reason),
             SessionError::Unknown(_) => Self::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).and_may_be_applied(),
             SessionError::Failed(error) => error.into(),
             SessionError::AllFailed(_)
@@ -163,7 +166,7 @@ impl From<SessionFailure> for ApiError {
     fn from(failure: SessionFailure) -> Self {
         let detail = failure.to_string();
         match failure {
-            SessionFailure::Refused(reason) => Self::refused(reason, Self::refused_by_host),
+            SessionFailure::Refused(reason) => Self::refused_call(reason),
             SessionFailure::Skipped { .. } => Self::function_failed(detail),
             SessionFailure::Denied(_) => Self::new(StatusCode::FORBIDDEN, detail).with_type(ProblemType::AccessDenied),
             SessionFailure::TooLarge { .. } => Self::new(StatusCode::PAYLOAD_TOO_LARGE, detail),
@@ -198,7 +201,10 @@ impl IntoResponse for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::{BackendFault, GuestFault};
+    use crate::protocol::{
+        BackendFault, GuestFault, INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, QUERY_WRITES, REQUEST_ID_REUSED,
+        REQUEST_IDS_FULL,
+    };
     use crate::types::Index;
 
     #[test]
@@ -206,7 +212,7 @@ mod tests {
         let refused = |reason: &str| SessionError::Refused(reason.to_owned());
         let fault = BackendFault { kind: GuestFault::Trap, message: "unreachable".to_owned() };
         let skipped = RequestError::Skipped { index: Index(7), fault };
-        let full = format!("{STATE_FULL}: its keys and values may take 1 bytes");
+        let full = HostRefusal::StateFull { quota_bytes: 1, advice: "raise the limit" }.encode();
         let too_many = RequestError::Invalid { reason: format!("{TOO_MANY_LIVE_QUERIES}: end one") };
         let disk_full = RequestError::DiskFull { nodes: Vec::new() };
         for (error, status, kind, applied) in [
@@ -220,7 +226,7 @@ mod tests {
             (ServiceError::from(refused(REQUEST_IDS_FULL)).into(), 429, "too-many-requests", "no"),
             (ServiceError::from(refused(&full)).into(), 507, "quota-exceeded", "no"),
             (SessionFailure::Refused(full.clone()).into(), 507, "quota-exceeded", "no"),
-            // A backend may say anything.
+            // The routes for bytes have no status for a full state.
             (refused(&full).into(), 422, "function-error", "no"),
             (ServiceError::Returned(json!("sold out")).into(), 422, "function-error", "no"),
             (ServiceError::Arguments("two are missing".to_owned()).into(), 400, "invalid-arguments", "no"),

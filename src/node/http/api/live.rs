@@ -22,7 +22,7 @@ use crate::node::http::api::limits::StreamPermit;
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::listener::connections::{Connection, OpenStream};
 use crate::node::http::monitoring::status_counts::CountedAs;
-use crate::protocol::QUERY_WRITES;
+use crate::protocol::HostRefusal;
 
 /// How often a comment shows that the connection is alive. Proxies end silent ones after half a minute or more.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -111,7 +111,7 @@ fn respond(events: impl Stream<Item = Result<Event, Infallible>> + Send + 'stati
 pub(super) fn may_go_on(error: &ServiceError) -> bool {
     match error {
         ServiceError::Returned(_) => true,
-        ServiceError::Refused(reason) => reason != QUERY_WRITES,
+        ServiceError::Refused(reason) => HostRefusal::decode(reason) != Some(HostRefusal::QueryWrites),
         _ => false,
     }
 }

@@ -12,7 +12,7 @@ use crate::client::{Ending, PendingWrite, Prepared, ServiceError, SessionFailure
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::Way;
 use crate::node::http::problem_type::ProblemType;
-use crate::protocol::NOT_A_CALL;
+use crate::protocol::HostRefusal;
 use crate::types::Index;
 
 const REFUSED_BEFORE: &str = "a node refused this call when it was sent before: make it again, as a new call";
@@ -67,9 +67,11 @@ impl NumberedCall {
 /// The error for a call without a result. `refusal` is why this node has submitted a placeholder, if it has.
 fn error_of(failure: SessionFailure, refusal: Option<ApiError>, is_repeated: bool) -> Result<ApiError, Unanswered> {
     match failure {
-        SessionFailure::Refused(reason) if reason.starts_with(NOT_A_CALL) => Ok(refusal.unwrap_or_else(|| {
-            ApiError::new(StatusCode::CONFLICT, REFUSED_BEFORE).with_type(ProblemType::RefusedBefore)
-        })),
+        SessionFailure::Refused(reason) if let Some(HostRefusal::NotACall { .. }) = HostRefusal::decode(&reason) => {
+            Ok(refusal.unwrap_or_else(|| {
+                ApiError::new(StatusCode::CONFLICT, REFUSED_BEFORE).with_type(ProblemType::RefusedBefore)
+            }))
+        }
         SessionFailure::Refused(_) | SessionFailure::Denied(_) | SessionFailure::Skipped { .. } => Ok(failure.into()),
         SessionFailure::Ended(Ending::Closed | Ending::Expired) if !is_repeated => Ok(failure.into()),
         // Resuming would not bring the reply back.
@@ -90,7 +92,7 @@ mod tests {
             let error = error_of(failure, refusal, is_repeated).ok()?;
             Some((error.status().as_u16(), error.to_json()["applied"] == "no"))
         };
-        let placeholder = || SessionFailure::Refused(format!("{NOT_A_CALL}: it is empty"));
+        let placeholder = || SessionFailure::Refused(HostRefusal::NotACall { error: "it is empty" }.encode());
         let busy = || Some(ApiError::too_much("wait"));
         assert_eq!(told(placeholder(), busy(), true), Some((429, true)));
         assert_eq!(told(placeholder(), None, true), Some((409, true)));

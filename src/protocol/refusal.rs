@@ -1,0 +1,166 @@
+//! The host's own reasons for refusing a call, and their encoding.
+//!
+//! A refusal is a string in replies, in the hash chain, in snapshots and in the public API, whether the host or a
+//! component wrote it. Released versions recognize the host's refusals by their text, so that text is the encoding of a
+//! [`HostRefusal`] and must never change. Only this module writes or compares it. Other code matches on the variants,
+//! and is free to describe them to users in other words.
+//!
+//! The encoding is unambiguous because components cannot produce it. The errors of a service are results, and its
+//! panics begin with the kind of fault. The refusals of a backend pass through [`HostRefusal::escape`] from feature
+//! level 6 on.
+
+/// The refusal of a call whose function an upgrade has changed. The client should fetch the interface again.
+pub const INTERFACE_CHANGED: &str = "the interface has changed: ask for it again";
+/// The start of the refusal of a call to a function that the service does not have.
+pub const NO_SUCH_FUNCTION: &str = "the service has no function";
+/// The start of the refusal of bytes that do not encode a call.
+pub const NOT_A_CALL: &str = "this is no call of a function";
+/// The refusal of a query whose function writes.
+pub const QUERY_WRITES: &str = "a query cannot write: call this function as a command";
+/// The start of the refusal of a call that would grow a service's state beyond its quota.
+pub const STATE_FULL: &str = "the state is full";
+/// The refusal of a write whose request ID the client has already used for another command.
+pub const REQUEST_ID_REUSED: &str = "this request ID was used for another command: choose a new one for each command";
+/// The refusal of a write with a request ID while the cluster has no room to remember it.
+pub const REQUEST_IDS_FULL: &str = "too many writes with request IDs are remembered: try again later, or use a session";
+/// The refusal of an ephemeral command by a cluster whose settings do not allow them.
+pub const NO_EPHEMERAL_CALLS: &str = "this cluster takes no ephemeral calls: make an ordinary call, or have an \
+     administrator allow them with `zraft settings PEER --ephemeral-calls on`";
+
+/// Precedes the quota in [`HostRefusal::StateFull`].
+const BEFORE_QUOTA: &str = ": its keys and values may take ";
+/// Precedes the advice in [`HostRefusal::StateFull`].
+const BEFORE_ADVICE: &str = " bytes; delete some, or ";
+/// Precedes a backend's refusal that would otherwise decode as the host's.
+const ESCAPE: &str = "the backend says: ";
+
+/// A refusal by the host that callers act on. The call changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HostRefusal<'a> {
+    /// The call was encoded for another signature of its function.
+    InterfaceChanged,
+    /// The service has no function of this name.
+    NoSuchFunction { name: &'a str },
+    /// The bytes do not encode a call.
+    NotACall { error: &'a str },
+    /// A query tried to write.
+    QueryWrites,
+    /// The service's state would exceed its quota.
+    StateFull { quota_bytes: u64, advice: &'a str },
+    /// The client has used the request ID for another command.
+    RequestIdReused,
+    /// The cluster has no room for another request ID.
+    RequestIdsFull,
+    /// The cluster's settings do not allow ephemeral commands.
+    NoEphemeralCalls,
+}
+
+impl<'a> HostRefusal<'a> {
+    /// Returns the string that is sent, hashed and stored for this refusal.
+    pub(crate) fn encode(self) -> String {
+        match self {
+            Self::InterfaceChanged => INTERFACE_CHANGED.to_owned(),
+            Self::NoSuchFunction { name } => format!("{NO_SUCH_FUNCTION} \"{name}\""),
+            Self::NotACall { error } => format!("{NOT_A_CALL}: {error}"),
+            Self::QueryWrites => QUERY_WRITES.to_owned(),
+            Self::StateFull { quota_bytes, advice } => {
+                format!("{STATE_FULL}{BEFORE_QUOTA}{quota_bytes}{BEFORE_ADVICE}{advice}")
+            }
+            Self::RequestIdReused => REQUEST_ID_REUSED.to_owned(),
+            Self::RequestIdsFull => REQUEST_IDS_FULL.to_owned(),
+            Self::NoEphemeralCalls => NO_EPHEMERAL_CALLS.to_owned(),
+        }
+    }
+
+    /// The inverse of [`encode`](Self::encode), for nodes, entries and snapshots of every version. Returns `None` for
+    /// any other refusal.
+    ///
+    /// The replicated machine depends on the result, so a new variant needs a feature level.
+    pub(crate) fn decode(reason: &'a str) -> Option<Self> {
+        if let Some(rest) = reason.strip_prefix(NO_SUCH_FUNCTION) {
+            return Some(Self::NoSuchFunction { name: rest.strip_prefix(" \"")?.strip_suffix('"')? });
+        }
+        if let Some(rest) = reason.strip_prefix(NOT_A_CALL) {
+            return Some(Self::NotACall { error: rest.strip_prefix(": ")? });
+        }
+        if let Some(rest) = reason.strip_prefix(STATE_FULL) {
+            let (quota, advice) = rest.strip_prefix(BEFORE_QUOTA)?.split_once(BEFORE_ADVICE)?;
+            return Some(Self::StateFull { quota_bytes: quota.parse().ok()?, advice });
+        }
+        match reason {
+            INTERFACE_CHANGED => Some(Self::InterfaceChanged),
+            QUERY_WRITES => Some(Self::QueryWrites),
+            REQUEST_ID_REUSED => Some(Self::RequestIdReused),
+            REQUEST_IDS_FULL => Some(Self::RequestIdsFull),
+            NO_EPHEMERAL_CALLS => Some(Self::NoEphemeralCalls),
+            _ => None,
+        }
+    }
+
+    /// Prefixes a backend's refusal if it would decode as the host's. Any other refusal is left unchanged.
+    pub(crate) fn escape(reason: &mut String) {
+        if HostRefusal::decode(reason).is_some() {
+            reason.insert_str(0, ESCAPE);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fault::{BackendFault, GuestFault};
+
+    /// Every variant with the text that clients, nodes and logs already have.
+    const ENCODINGS: [(HostRefusal<'static>, &str); 8] = [
+        (HostRefusal::InterfaceChanged, "the interface has changed: ask for it again"),
+        (HostRefusal::NoSuchFunction { name: "a\"b" }, "the service has no function \"a\"b\""),
+        (HostRefusal::NotACall { error: "it is empty" }, "this is no call of a function: it is empty"),
+        (HostRefusal::QueryWrites, "a query cannot write: call this function as a command"),
+        (
+            HostRefusal::StateFull { quota_bytes: 1024, advice: "raise the limit" },
+            "the state is full: its keys and values may take 1024 bytes; delete some, or raise the limit",
+        ),
+        (
+            HostRefusal::RequestIdReused,
+            "this request ID was used for another command: choose a new one for each command",
+        ),
+        (
+            HostRefusal::RequestIdsFull,
+            "too many writes with request IDs are remembered: try again later, or use a session",
+        ),
+        (
+            HostRefusal::NoEphemeralCalls,
+            "this cluster takes no ephemeral calls: make an ordinary call, or have an administrator allow them with \
+             `zraft settings PEER --ephemeral-calls on`",
+        ),
+    ];
+
+    #[test]
+    fn the_encoding_never_changes() {
+        for (refusal, text) in ENCODINGS {
+            assert_eq!(refusal.encode(), text);
+            assert_eq!(HostRefusal::decode(text), Some(refusal));
+        }
+    }
+
+    #[test]
+    fn a_component_cannot_imitate_the_host() {
+        for (_, text) in ENCODINGS {
+            let mut of_backend = text.to_owned();
+            HostRefusal::escape(&mut of_backend);
+            assert!(of_backend.ends_with(text));
+            assert_eq!(HostRefusal::decode(&of_backend), None);
+            let panic = BackendFault { kind: GuestFault::Trap, message: text.to_owned() };
+            assert_eq!(HostRefusal::decode(&panic.to_string()), None);
+        }
+    }
+
+    #[test]
+    fn other_refusals_are_not_escaped() {
+        for text in ["", "no such key", STATE_FULL, "the state is full: try later", NO_SUCH_FUNCTION, NOT_A_CALL] {
+            let mut reason = text.to_owned();
+            HostRefusal::escape(&mut reason);
+            assert_eq!(reason, text);
+        }
+    }
+}
