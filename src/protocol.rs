@@ -12,6 +12,7 @@ mod error;
 mod fault;
 mod membership;
 mod multiplexed;
+mod peer_failure;
 mod refusal;
 mod session;
 mod status;
@@ -24,13 +25,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use canary::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES, MAX_CANARY_MS, RunCanary};
-pub(crate) use error::format_failures;
-pub use error::{PeerFailure, RequestError};
+pub use error::RequestError;
 pub use fault::{BackendFault, CommandError, CommandReply, GuestFault};
 pub use membership::{ChangeMembers, ChangeRefusal, Membership};
 pub use multiplexed::{MAX_MULTIPLEXED_REQUESTS, MAX_MULTIPLEXED_STREAMS, MultiplexedRequest};
 #[allow(deprecated, reason = "these are the names of released versions")]
 pub use multiplexed::{MAX_NUMBERED, MAX_NUMBERED_STREAMS, NumberedRequest};
+pub use peer_failure::PeerFailure;
+pub(crate) use peer_failure::format_failures;
 pub(crate) use refusal::HostRefusal;
 pub use refusal::{
     INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, NOT_A_CALL, QUERY_WRITES, REQUEST_ID_REUSED,

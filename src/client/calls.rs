@@ -12,8 +12,9 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
+use crate::client::drain::silence_timeout;
 use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
-use crate::client::node_connection::{StreamHandle, silence_timeout};
+use crate::client::node_connection::StreamHandle;
 use crate::codec::{self, DecodeError};
 use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{ConnectError, Connection, FrameError, FrameReader, FrameWriter};

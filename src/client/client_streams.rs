@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 
+use crate::client::drain::DrainState;
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
-use crate::client::node_connection::DrainState;
 use crate::protocol::RequestError;
 use crate::transport::Connection;
 

@@ -10,7 +10,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::client::CallError;
-use crate::client::node_connection::{DrainState, NodeConnection, StreamHandle};
+use crate::client::drain::DrainState;
+use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::codec;
 use crate::protocol::Request;
 use crate::transport::{ConnectError, Credentials, Endpoint, FrameError, Protocol, Role, TransportError};

@@ -134,6 +134,7 @@ mod calls;
 mod client_streams;
 mod connection;
 mod creation;
+mod drain;
 mod exchange;
 mod kv;
 pub mod kv_api;

@@ -21,8 +21,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
+use crate::client::drain::{DrainState, silence_timeout};
 use crate::client::multiplexed::state::{PendingRequest, SendStamp, StreamState};
-use crate::client::node_connection::{DrainState, silence_timeout};
 use crate::codec::{self, DecodeError};
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionEvent,

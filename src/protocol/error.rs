@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessDenied, AccessRefusal};
-use crate::protocol::{BackendFault, ChangeRefusal, SessionRefusal, UpgradeRefusal};
+use crate::protocol::{BackendFault, ChangeRefusal, PeerFailure, SessionRefusal, UpgradeRefusal, format_failures};
 use crate::types::{Index, NodeAddr, PeerId};
 
 /// Why a request failed, and whether it may have changed anything.
@@ -143,20 +143,6 @@ pub enum RequestError {
     /// The cluster was not upgraded: all its replicas keep their backend.
     #[error(transparent)]
     NotUpgraded(UpgradeRefusal),
-}
-
-/// A peer on which an operation failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerFailure {
-    /// The peer.
-    pub peer: PeerId,
-    /// Why it failed.
-    pub reason: String,
-}
-
-pub(crate) fn format_failures(failures: &[PeerFailure]) -> String {
-    let lines: Vec<_> = failures.iter().map(|failure| format!("{}: {}", failure.peer, failure.reason)).collect();
-    lines.join("; ")
 }
 
 fn format_nodes(nodes: &[NodeAddr]) -> String {

@@ -6,20 +6,11 @@ use crate::component::Key;
 use crate::service::map::Map;
 use crate::service::merge::{Cursor, Merge, Source};
 use crate::service::ranges::{Ranges, Span};
-use crate::service::{KeyRange, Order, StoreError};
+use crate::service::{Change, KeyRange, Order, StoreError};
 
 /// About the memory that an entry or a range takes besides its bytes: its place in a node of the map, which may be half
 /// empty, and two allocations.
 const ENTRY_BYTES: u64 = 200;
-
-/// A change of a [`Base`](super::Base).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// Sets the value of a key.
-    Put(Key, Bytes),
-    /// Deletes all keys from the first up to, not including, the second.
-    Delete(Key, Key),
-}
 
 /// A layer. A clone takes constant time.
 #[derive(Clone, Default)]

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use crate::component::Key;
 use crate::protocol::TimerFailure;
-use crate::service::{KeyRange, Lifetime, StoreError};
+use crate::service::{KeyRange, StoreError};
 
 pub(super) const DATA: u8 = 1;
 pub(super) const LIFETIME: u8 = 2;
@@ -41,6 +41,15 @@ pub(super) const END: Key = Key::from_static(&[COUNTERS]);
 
 const ENDS_WITH_SESSION: u8 = 0;
 const ENDS_AT_TIME: u8 = 1;
+
+/// When the host deletes a key by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    /// When this session ends.
+    Session(u64),
+    /// At this time, in milliseconds since the Unix epoch.
+    Until(u64),
+}
 
 /// What would cost a scan of the whole state to count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

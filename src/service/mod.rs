@@ -16,8 +16,10 @@
 //! Replicas must agree on everything here, so nothing may depend on which layer of the state has a key, on how commands
 //! are split into batches, or on anything outside of the log.
 
+mod base;
 mod calls;
 mod changes;
+mod error;
 mod events;
 mod factory;
 mod functions;
@@ -47,15 +49,16 @@ mod view;
 mod tests;
 
 pub use crate::protocol::INTERFACE_CHANGED;
+pub use base::{Base, Change, Scratch};
 pub use calls::ViewAnswer;
 pub use changes::DIGEST;
+pub use error::StoreError;
 pub use factory::{ServiceFactory, VERSION};
 pub use functions::{Completed, Functions, Invocation, Returned};
 pub use instance::{Service, StateUsage};
 pub use key_range::{KeyRange, Order};
-pub use layer::Change;
+pub use layout::Lifetime;
 pub use snapshot::{BaseReader, read_entries};
-pub use spill::Scratch;
-pub use state::{Base, State};
-pub use transaction::{CallContext, Lifetime, Page, StoreError, Transaction};
+pub use state::State;
+pub use transaction::{CallContext, Page, Transaction};
 pub use view::View;

@@ -12,20 +12,11 @@ use crate::component::Key;
 use crate::service::layer::Layer;
 use crate::service::merge::{Cursor, Pages, Source};
 use crate::service::ranges::{Ranges, Span};
-use crate::service::{Base, Change, KeyRange, Order, StoreError, layout, reads};
+use crate::service::{Base, Change, KeyRange, Order, Scratch, StoreError, layout, reads};
 
 const RANGE: u8 = 0;
 /// How many entries are read at first when the layer is committed.
 const PAGE_ENTRIES: usize = 256;
-
-/// A temporary database, which is removed once nobody reads or writes it.
-pub trait Scratch: Send {
-    /// Makes changes, and returns all entries as they are then.
-    ///
-    /// # Errors
-    /// Why this node cannot write them.
-    fn write(&mut self, changes: &mut dyn Iterator<Item = Change>) -> Result<Arc<dyn Base>, String>;
-}
 
 /// The layer as of one write.
 #[derive(Clone)]

@@ -20,30 +20,7 @@ use crate::service::merge::{Cursor, Merge, Pages, Source};
 use crate::service::overlay::Write;
 use crate::service::ranges::Span;
 use crate::service::spill::Spilled;
-use crate::service::{Change, KeyRange, Order, Scratch, StoreError};
-
-/// Entries that do not change, below those in memory.
-pub trait Base: Send + Sync {
-    /// The value of a key.
-    ///
-    /// # Errors
-    /// Why this node cannot read it.
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, String>;
-
-    /// The next entries of a range in this order: up to `limit`, and at least one if there is any.
-    ///
-    /// # Errors
-    /// Why this node cannot read them.
-    fn range(&self, range: &KeyRange, order: Order, limit: usize) -> Result<Vec<(Key, Bytes)>, String>;
-
-    /// Creates a temporary database beside this one. None if the base is not on a disk.
-    ///
-    /// # Errors
-    /// Why this node cannot create it.
-    fn scratch(&self) -> Result<Option<Box<dyn Scratch>>, String> {
-        Ok(None)
-    }
-}
+use crate::service::{Base, Change, KeyRange, Order, Scratch, StoreError};
 
 /// All keys with their values, and what the host keeps with them. A clone takes constant time, and is a snapshot.
 #[derive(Clone, Default)]

@@ -13,7 +13,7 @@ use crate::service::limits::{
     MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, SCAN_AFTER_DELETE_FUEL, SCAN_FUEL, WRITE_COST,
 };
 use crate::service::overlay::{Overlay, Writes};
-use crate::service::{KeyRange, Order, State, reads};
+use crate::service::{KeyRange, Lifetime, Order, State, StoreError, reads};
 
 /// What a call can know besides the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,15 +28,6 @@ pub struct CallContext {
     pub level: FeatureLevel,
 }
 
-/// When the host deletes a key by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lifetime {
-    /// When this session ends.
-    Session(u64),
-    /// At this time, in milliseconds since the Unix epoch.
-    Until(u64),
-}
-
 /// A part of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
@@ -44,17 +35,6 @@ pub struct Page {
     pub entries: Vec<(Key, Bytes)>,
     /// What to scan next. None at the end.
     pub rest: Option<KeyRange>,
-}
-
-/// Why the store does not do what a call wants. The call ends.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StoreError {
-    /// The call exceeds a limit, or is a query that writes.
-    #[error("{0}")]
-    Refused(String),
-    /// This node cannot read its state.
-    #[error("this node cannot read the state: {0}")]
-    Host(String),
 }
 
 /// What one call reads and writes. It takes effect only if the call succeeds.

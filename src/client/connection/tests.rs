@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::access::AccessList;
+use crate::client::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::multiplexed::{HandlerRef, OnSilence, StreamHandler};
-use crate::client::node_connection::MIN_SILENCE_TIMEOUT;
 use crate::codec;
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionRequest,

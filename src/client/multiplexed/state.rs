@@ -10,8 +10,8 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::client::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::multiplexed::{HandlerRef, OnSilence, ReplyError, StreamEnd, StreamHandler};
-use crate::client::node_connection::MIN_SILENCE_TIMEOUT;
 use crate::codec;
 use crate::protocol::{MultiplexedRequest, Reply, Request, SessionRequest};
 use crate::transport::{FrameError, MultiplexedWriter};

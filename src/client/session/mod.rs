@@ -19,6 +19,8 @@
 mod attachment;
 mod failure;
 mod keepalive;
+mod limits;
+mod notice;
 mod outstanding;
 mod shared;
 mod state;
@@ -38,19 +40,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 pub use failure::{Ending, SessionFailure};
+pub use limits::{MAX_UNANSWERED_BYTES, MAX_UNANSWERED_QUERIES, MAX_UNANSWERED_WRITES};
+pub use notice::{Notice, Watched};
 
 use crate::client::{Client, SessionOptions, Written};
-use crate::protocol::{MAX_DATA_BYTES, SessionSecret, TriggerId, TriggerReason};
-use crate::types::{Index, PeerId, SessionId};
+use crate::protocol::{MAX_DATA_BYTES, SessionSecret, TriggerId};
+use crate::types::{PeerId, SessionId};
 use shared::{PendingCall, SessionStatus, SharedSession};
 use task::{SessionConfig, Task};
-
-/// Most unanswered writes of a session. Below `max_unacknowledged` in a cluster's default settings.
-pub const MAX_UNANSWERED_WRITES: usize = 256;
-/// Most bytes of unanswered writes. A write counts as at least 32 KiB, so that [`MAX_UNANSWERED_WRITES`] fit.
-pub const MAX_UNANSWERED_BYTES: usize = 8 << 20;
-/// Most unanswered queries of a session.
-pub const MAX_UNANSWERED_QUERIES: usize = 256;
 
 /// A session with a cluster: writes that run exactly once, ephemeral data, and triggers.
 ///
@@ -108,36 +105,6 @@ pub struct SessionTicket {
     pub session: SessionId,
     /// Its secret. It is of use only to the identity that has opened the session.
     pub secret: SessionSecret,
-}
-
-/// The answer to a query, and its trigger.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Watched {
-    /// The log index as of which the state was read.
-    pub index: Index,
-    /// The backend's answer.
-    pub reply: Bytes,
-    /// The trigger. The first change after `index` fires it.
-    pub trigger: TriggerId,
-}
-
-/// An event that a session reports by itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
-    /// A trigger has fired. It does not fire again.
-    Fired {
-        /// The trigger, as in [`Watched::trigger`].
-        trigger: TriggerId,
-        /// The reason.
-        reason: TriggerReason,
-    },
-    /// The client could not reach the cluster for the session's timeout. The session may have expired, and other
-    /// clients may hold the locks that it held by ephemeral data. Stop everything that relies on such a lock.
-    Suspended,
-    /// The session is alive, and was alive all the time.
-    Resumed,
-    /// The session has ended and its ephemeral data is removed. All triggers have fired, and this is the last notice.
-    Ended(Ending),
 }
 
 /// Receives the notices of a session, in order. Drop it if you do not need them.

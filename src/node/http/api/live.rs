@@ -15,9 +15,9 @@ use futures_util::{Stream, stream};
 use serde_json::Value;
 
 use crate::client::{Live, LiveAnswer, ServiceError};
-use crate::node::http::api::LAST_EVENT_ID;
 use crate::node::http::api::arguments::{ACCESS_TOKEN, query_value};
 use crate::node::http::api::error::ApiError;
+use crate::node::http::api::headers::LAST_EVENT_ID;
 use crate::node::http::api::limits::StreamPermit;
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::listener::connections::{Connection, OpenStream};

@@ -17,6 +17,7 @@ mod body;
 mod calls;
 mod error;
 mod gateway;
+mod headers;
 mod identity;
 mod limits;
 mod live;
@@ -26,7 +27,7 @@ mod socket;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::{HeaderName, HeaderValue, Method, header};
+use axum::http::{HeaderValue, Method, header};
 use axum::routing::{get, post};
 use tower_http::CompressionLevel;
 use tower_http::compression::CompressionLayer;
@@ -34,21 +35,13 @@ use tower_http::compression::predicate::{NotForContentType, Predicate as _, Size
 use tower_http::cors::CorsLayer;
 
 use crate::node::http::api::gateway::Gateway;
+use crate::node::http::api::headers::{IDEMPOTENCY_KEY, INDEX, LAST_EVENT_ID, TIMEOUT};
 use crate::node::http::state::HttpState;
 
 pub(super) use identity::has_token_of_page;
 
 /// Every path here begins with this.
 pub(super) const PREFIX: &str = "/v1/";
-
-/// The response header with the position in the log: of the entry that has run the command.
-const INDEX: HeaderName = HeaderName::from_static("zraft-index");
-/// The request header with the time for an answer, in milliseconds.
-const TIMEOUT: HeaderName = HeaderName::from_static("zraft-timeout-ms");
-/// The request header with the request ID.
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// The request header with which a browser resumes an event stream.
-const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// Smaller answers are not compressed: it would take longer than sending them.
 const MIN_COMPRESSED_BYTES: u16 = 4 << 10;

@@ -22,8 +22,8 @@ use crate::node::http::api::gateway::Way;
 use crate::node::http::api::limits::RequestPermit;
 use crate::node::http::api::socket::messages::{self, Resumption};
 use crate::node::http::api::socket::outcome::{NumberedCall, Unanswered};
+use crate::node::http::api::socket::protocol::{End, MAX_OPEN, Version};
 use crate::node::http::api::socket::session::SocketSession;
-use crate::node::http::api::socket::{End, MAX_OPEN, Version};
 use crate::node::http::problem_type::ProblemType;
 use crate::protocol::{MAX_DATA_BYTES, RequestError};
 

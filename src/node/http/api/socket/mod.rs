@@ -15,6 +15,7 @@
 mod calls;
 mod messages;
 mod outcome;
+mod protocol;
 mod renewal;
 mod session;
 mod work;
@@ -32,22 +33,16 @@ use axum::response::Response;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_tungstenite::tungstenite;
 
-use crate::node::http::api::body::MAX_JSON_BYTES;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::{Gateway, Way};
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::listener::connections::{Connection, OpenStream};
+use protocol::{End, MAX_MESSAGE_BYTES, Version};
 use renewal::RenewableIdentity;
 use work::Work;
 
 /// The names of the protocol's versions, the preferred one first. A client that names none gets the first version.
 const PROTOCOLS: [&str; 2] = ["zraft.2", "zraft"];
-
-/// Calls and queries without an answer. The socket is not read while there are so many.
-const MAX_OPEN: usize = 256;
-
-/// Largest message of a client: arguments and their envelope.
-const MAX_MESSAGE_BYTES: usize = MAX_JSON_BYTES + (4 << 10);
 
 /// What is read at once. The default of 128 KiB would be most of what an idle socket takes.
 const READ_BUFFER_BYTES: usize = 4 << 10;
@@ -60,57 +55,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(12);
 
 /// How long a connection stays after its last message, so that the close frame arrives before a reset.
 const LINGER: Duration = Duration::from_secs(1);
-
-/// The longest reason that fits into a close frame.
-const MAX_REASON_BYTES: usize = 123;
-
-/// A version of the protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Version {
-    First,
-    Second,
-}
-
-/// Why a socket ends.
-enum End {
-    /// The client is done with the session.
-    Closed,
-    /// The client has vanished, or goes on with the session on another socket.
-    Lost,
-    /// A message is too large to be read. If it is a call, the later ones cannot be numbered.
-    TooLarge,
-    /// The client's numbers of calls have a gap, as described.
-    Gap(String),
-    /// This node does not reach the cluster.
-    Unreachable,
-    /// The node ends it, with this code and reason.
-    ByNode(u16, String),
-}
-
-impl End {
-    fn failed(reason: impl Into<String>) -> Self {
-        Self::ByNode(close_code::ERROR, reason.into())
-    }
-
-    /// Whether the session ends too. One that cannot continue must not keep its locks.
-    fn closes_session(&self) -> bool {
-        matches!(self, Self::Closed | Self::TooLarge | Self::Gap(_))
-    }
-
-    /// What tells the client, unless that has ended the socket itself.
-    fn frame(&self) -> Option<CloseFrame> {
-        let (code, reason) = match self {
-            Self::Closed | Self::Lost => return None,
-            Self::TooLarge => {
-                (close_code::SIZE, format!("a message may have {MAX_MESSAGE_BYTES} bytes; the session ends"))
-            }
-            Self::Gap(reason) => (close_code::PROTOCOL, format!("the session ends: {reason}")),
-            Self::Unreachable => (close_code::AGAIN, "this node cannot reach the cluster: try another".to_owned()),
-            Self::ByNode(code, reason) => (*code, reason.clone()),
-        };
-        Some(CloseFrame { code, reason: reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into() })
-    }
-}
 
 pub(super) async fn open(
     State(gateway): State<Gateway>,

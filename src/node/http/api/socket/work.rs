@@ -17,8 +17,8 @@ use crate::node::http::api::gateway::Way;
 use crate::node::http::api::live::may_go_on;
 use crate::node::http::api::socket::calls::{self, Calls, Output, Request};
 use crate::node::http::api::socket::messages::{self, Call, ClientMessage, Wish};
+use crate::node::http::api::socket::protocol::{End, MAX_OPEN, Version};
 use crate::node::http::api::socket::renewal::RenewableIdentity;
-use crate::node::http::api::socket::{End, MAX_OPEN, Version};
 use crate::transport::Charge;
 
 /// Live queries on one socket.

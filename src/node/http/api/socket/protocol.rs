@@ -1,0 +1,62 @@
+//! The versions and limits of the WebSocket protocol, and the ways in which a socket ends.
+
+use axum::extract::ws::{CloseFrame, close_code};
+
+use crate::node::http::api::body::MAX_JSON_BYTES;
+
+/// Calls and queries without an answer. The socket is not read while there are so many.
+pub(super) const MAX_OPEN: usize = 256;
+
+/// Largest message of a client: arguments and their envelope.
+pub(super) const MAX_MESSAGE_BYTES: usize = MAX_JSON_BYTES + (4 << 10);
+
+/// The longest reason that fits into a close frame.
+const MAX_REASON_BYTES: usize = 123;
+
+/// A version of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Version {
+    First,
+    Second,
+}
+
+/// Why a socket ends.
+pub(super) enum End {
+    /// The client is done with the session.
+    Closed,
+    /// The client has vanished, or goes on with the session on another socket.
+    Lost,
+    /// A message is too large to be read. If it is a call, the later ones cannot be numbered.
+    TooLarge,
+    /// The client's numbers of calls have a gap, as described.
+    Gap(String),
+    /// This node does not reach the cluster.
+    Unreachable,
+    /// The node ends it, with this code and reason.
+    ByNode(u16, String),
+}
+
+impl End {
+    pub(super) fn failed(reason: impl Into<String>) -> Self {
+        Self::ByNode(close_code::ERROR, reason.into())
+    }
+
+    /// Whether the session ends too. One that cannot continue must not keep its locks.
+    pub(super) fn closes_session(&self) -> bool {
+        matches!(self, Self::Closed | Self::TooLarge | Self::Gap(_))
+    }
+
+    /// What tells the client, unless that has ended the socket itself.
+    pub(super) fn frame(&self) -> Option<CloseFrame> {
+        let (code, reason) = match self {
+            Self::Closed | Self::Lost => return None,
+            Self::TooLarge => {
+                (close_code::SIZE, format!("a message may have {MAX_MESSAGE_BYTES} bytes; the session ends"))
+            }
+            Self::Gap(reason) => (close_code::PROTOCOL, format!("the session ends: {reason}")),
+            Self::Unreachable => (close_code::AGAIN, "this node cannot reach the cluster: try another".to_owned()),
+            Self::ByNode(code, reason) => (*code, reason.clone()),
+        };
+        Some(CloseFrame { code, reason: reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into() })
+    }
+}
