@@ -54,26 +54,27 @@ use crate::codec;
 use crate::settings::{ExtendedSettings, Setting, Settings};
 use crate::types::{ClusterId, Digest, Index, PeerId};
 
-/// Largest command or query, in bytes.
+/// Maximum size of a command or query, in bytes.
 pub const MAX_DATA_BYTES: usize = 1 << 20;
-/// Largest reply of a backend that a client can receive, in bytes.
+/// Maximum size of a component's reply, in bytes.
 pub const MAX_REPLY_BYTES: usize = 16 << 20;
-/// Largest frame of a request or a reply, in bytes: the data and its envelope.
+/// Maximum size of the frame of a request or a reply, in bytes: the data and its envelope.
 pub const MAX_FRAME_BYTES: usize = MAX_REPLY_BYTES + (64 << 10);
-/// Largest component, in bytes.
+/// Maximum size of a component, in bytes.
 pub const MAX_COMPONENT_BYTES: u64 = 64 << 20;
-/// Largest configuration of a backend, in bytes. It is small because it travels in the header of bulk transfers.
+/// Maximum size of a component's configuration, in bytes. It is small because it travels in the header of bulk
+/// transfers.
 pub const MAX_CONFIG_BYTES: usize = 32 << 10;
-/// Largest request ID, in bytes.
+/// Maximum size of a request ID, in bytes.
 pub const MAX_REQUEST_ID_BYTES: usize = 128;
-/// How long a cluster with default settings remembers a request ID and its reply, in milliseconds by the log's time,
-/// unless there are too many.
+/// How long a cluster with default settings remembers a request ID and its reply, in milliseconds of log time, unless
+/// it runs out of room.
 pub const REQUEST_ID_KEPT_MS: u64 = ExtendedSettings::DEFAULT_REQUEST_ID_TTL_MS;
-/// How long it remembers them at least, in milliseconds by the log's time.
+/// The minimum time for which a cluster remembers a request ID and its reply, in milliseconds of log time.
 pub const REQUEST_ID_MIN_KEPT_MS: u64 = ExtendedSettings::MIN_REQUEST_ID_TTL_MS;
-/// Most peers of a cluster.
+/// Maximum number of peers in a cluster.
 pub const MAX_PEERS: usize = 15;
-/// Longest timeout of a request, in milliseconds. A node lowers longer ones to this.
+/// Maximum timeout of a request, in milliseconds. A node caps longer timeouts at this value.
 pub const MAX_REQUEST_TIMEOUT_MS: u64 = 60_000;
 
 /// A client's request to a node.
@@ -151,15 +152,15 @@ pub enum Request {
     Delete {
         /// The peer's name on the node.
         peer: String,
-        /// Whether any peer may do it, and also while some nodes are unreachable. The peer deletes the replicas of all
-        /// members that it knows of and can reach.
+        /// Whether any peer accepts the request, even while some nodes are unreachable. The peer deletes the replicas
+        /// of all members that it knows of and can reach.
         is_forced: bool,
     },
     /// Transfers leadership. Only the leader accepts it; another peer answers [`RequestError::NotLeader`].
     Transfer {
         /// The peer's name on the node.
         peer: String,
-        /// The new leader. By default it is the voter on another node that has most of the log.
+        /// The new leader. The default is the voter on another node whose log is most up to date.
         to: Option<PeerId>,
         /// Time to wait for the new leader, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
@@ -187,13 +188,13 @@ pub enum Request {
     /// Turns the stream into a multiplexed one: from here on it carries numbered [`MultiplexedRequest`]s and their
     /// answers.
     Numbered,
-    /// Asks for a [`NodeReport`], which has what [`NodeStatus`] lacks. Nodes of earlier versions answer
+    /// Asks for a [`NodeReport`], which supplements [`NodeStatus`]. Nodes of earlier versions answer
     /// [`RequestError::Invalid`].
     Report,
-    /// As [`Self::Write`], with an ID. If the same client repeats it with the same ID within the cluster's
+    /// Like [`Self::Write`], with a request ID. If the same client retries with the same ID within the cluster's
     /// [`request_id_ttl_ms`](ExtendedSettings::request_id_ttl_ms), it gets the first reply, and nothing runs again. If
-    /// there are too many IDs, that holds for
-    /// [`REQUEST_ID_MIN_KEPT_MS`] alone. Nodes of earlier versions answer [`RequestError::Invalid`].
+    /// there are too many IDs, only [`REQUEST_ID_MIN_KEPT_MS`] is guaranteed. Nodes of earlier versions answer
+    /// [`RequestError::Invalid`].
     WriteOnce {
         /// The peer's name on the node.
         peer: String,
@@ -205,7 +206,7 @@ pub enum Request {
         /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
-    /// Asks for a backup of the cluster, with every write that was acknowledged before. Every peer can make it. Nodes
+    /// Asks for a backup of the cluster that includes every previously acknowledged write. Any peer can take one. Nodes
     /// of earlier versions answer [`RequestError::Invalid`].
     Backup {
         /// The peer's name on the node.
@@ -226,10 +227,10 @@ pub enum Request {
         /// The peer's name on the node.
         peer: String,
     },
-    /// Queries a service, now and whenever the answer has changed. Every peer accepts it, on a stream of its own, and
-    /// sends a [`Reply::Live`] for each answer until the client stops the stream. Answers that the client does not read
-    /// in time are left out, but never the last one. If the node ends the stream, the client asks again, best at another
-    /// peer. Nodes of earlier versions answer [`RequestError::Invalid`].
+    /// Subscribes to a query of a service. Any peer accepts it, on a stream of its own, and sends a [`Reply::Live`]
+    /// immediately and whenever the answer changes, until the client stops the stream. Answers that the client does not
+    /// read in time are skipped, except for the latest. If the node closes the stream, the client should retry,
+    /// preferably at another peer. Nodes of earlier versions answer [`RequestError::Invalid`].
     Live {
         /// The peer's name on the node.
         peer: String,
@@ -240,13 +241,14 @@ pub enum Request {
         /// [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
-    /// A request that a node passes on for a client who has come by HTTP. It has the rights and the quota of the client.
-    /// Only nodes may send it. Nodes of earlier versions answer [`RequestError::Invalid`].
+    /// A request that a node forwards for one of its HTTP clients. It has that client's rights and quota. Only nodes
+    /// may send it. Nodes of earlier versions answer [`RequestError::Invalid`].
     OnBehalfOf {
-        /// The client's identity, as in a certificate. It is no node's.
+        /// The client's identity, as in a certificate. It must not be a node's.
         identity: String,
-        /// The request, which is not passed on itself. If it is [`Self::Numbered`], all requests on the multiplexed
-        /// stream are the client's, and the other node first sends an empty frame, or a [`Reply::Failed`].
+        /// The request, which must not be another `OnBehalfOf`. If it is [`Self::Numbered`], all requests on the
+        /// multiplexed stream are the client's, and the receiving node first sends an empty frame or a
+        /// [`Reply::Failed`].
         #[serde(deserialize_with = "codec::nested_once")]
         request: Box<Request>,
     },
@@ -295,12 +297,12 @@ pub enum Request {
     },
 }
 
-/// A type that a function of a service has, or had before an upgrade.
+/// The current or a former signature of a service's function.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {
     /// See [`Function::signature`](crate::interface::Function::signature).
     pub bytes: Bytes,
-    /// The upgrade that has replaced it; `None` for the present one.
+    /// The upgrade that replaced it; `None` for the current signature.
     pub until: Option<Index>,
 }
 
@@ -372,14 +374,14 @@ pub enum Reply {
     Canary(CanaryReport),
     /// A [`NodeReport`] in JSON.
     Report(String),
-    /// The backup begins: the next frames carry its bytes. The end of the stream is also the backup's, except after an
-    /// empty frame: then one more follows, a [`Reply::Failed`] that says why the backup ended early.
+    /// The next frames carry the bytes of the backup, until the stream ends. An empty frame aborts the backup, and is
+    /// followed by a [`Reply::Failed`] with the reason.
     BackupFollows,
     /// The [`Interface`](crate::interface::Interface) of a service, in JSON.
     Interface(String),
     /// An answer to [`Request::Live`].
     Live {
-        /// The answer shows the state after this entry.
+        /// The answer reflects the state after this entry.
         index: Index,
         /// The answer, or the reason why the query was refused.
         reply: Result<Bytes, String>,

@@ -52,15 +52,15 @@ impl Client {
         Ok(found.ok_or_else(|| SessionError::Failed(no_such_peer()))?.members)
     }
 
-    /// Checks that a cluster serves, and returns its leader: it still leads a majority, and its backend runs. `peer` is
-    /// any peer of the cluster. Any client may ask. An idle cluster is woken by this.
+    /// Checks that a cluster is available, and returns its leader: a majority still follows it, and its component is
+    /// running. `peer` is any peer of the cluster. Any client may call this. It wakes an idle cluster.
     ///
     /// # Errors
-    /// [`MembershipError`] says why the cluster does not serve.
+    /// [`MembershipError`] with the reason why the cluster is unavailable.
     pub async fn serving_leader(&self, peer: &PeerId, timeout: Duration) -> Result<PeerId, MembershipError> {
         let leader = self.get_conf(peer, timeout).await?.leader;
-        // A leader answers this only after a majority has confirmed it, and by the state of its machine. So to be
-        // refused access is as good an answer as the access list.
+        // A leader answers this from its machine's state, and only after a majority has confirmed its leadership. So a
+        // denial of access proves as much as the access list would.
         match self.access(&leader, timeout).await {
             Ok(_) | Err(MembershipError::Failed(RequestError::AccessDenied(_))) => Ok(leader),
             Err(error) => Err(error),
@@ -151,7 +151,7 @@ impl Client {
     /// # Errors
     /// [`MembershipError`]. After [`RequestError::NotUpgraded`] all replicas continue with the old backend. After
     /// [`MembershipError::Unknown`] and [`RequestError::Unknown`] the cluster may have been upgraded, or may still be:
-    /// check its status. This method never repeats an upgrade whose answer was lost, because another client may have
+    /// check its status. This method never retries an upgrade whose answer was lost, because another client may have
     /// upgraded the cluster further in the meantime.
     pub async fn upgrade(
         &self,

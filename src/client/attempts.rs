@@ -1,8 +1,8 @@
-//! The failed attempts of one call: which error the caller learns when its time is up.
+//! Collects the failed attempts of one call, for the error that the caller gets when it times out.
 //!
-//! The last attempt is seldom the one that tells why. It may have had a few milliseconds left, and what it says then is
-//! only that nobody answered within them. So each peer has a place for its reason, and no attempt begins that could not
-//! be answered any more.
+//! The last attempt rarely explains the failure: it might have had only a few milliseconds left, and then reports
+//! nothing but a timeout. So the last reason of each peer is kept, and no attempt starts without enough time for an
+//! answer.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::protocol::RequestError;
 use crate::types::PeerId;
 
-/// No attempt but the first begins with less time than this, or a tenth of the call's timeout.
+/// A retry starts only if this much time, or a tenth of the call's timeout, is left.
 const MIN_ATTEMPT: Duration = Duration::from_millis(100);
 
 /// Returns whether too little time is left for another attempt of a call with this timeout.
@@ -20,7 +20,7 @@ pub(super) fn is_too_late(deadline: Instant, timeout: Duration) -> bool {
     deadline.saturating_duration_since(Instant::now()) <= MIN_ATTEMPT.min(timeout / 10)
 }
 
-/// The pause before the next of many attempts. It is doubled with each round through all peers.
+/// The backoff before the next attempt. It doubles with each round through all peers.
 pub(super) fn pause_after(rounds: u32, shortest: Duration, longest: Duration) -> Duration {
     shortest.saturating_mul(1 << rounds.min(10)).min(longest)
 }
@@ -34,8 +34,8 @@ impl Reasons {
         !self.0.is_empty()
     }
 
-    /// Notes a failed attempt. `is_cut_short`: the peer did not answer, and had less time than usual. That does not
-    /// replace what it said before.
+    /// Records a failed attempt. If `is_cut_short` is set, the peer timed out with less time than usual, which does not
+    /// replace its earlier reason.
     pub(super) fn note(&mut self, peer: &PeerId, reason: String, is_cut_short: bool) {
         match self.0.iter_mut().find(|(known, _)| known == peer) {
             Some(_) if is_cut_short => {}
@@ -55,7 +55,8 @@ impl fmt::Display for Reasons {
     }
 }
 
-/// A refusal in words that hold for a whole call. That one peer does not lead is no reason: that nobody does is one.
+/// Describes a refusal from the point of view of the whole call: what matters is not that one peer is a follower, but
+/// that there is no leader.
 pub(super) fn reason_of(refusal: &RequestError) -> String {
     match refusal {
         RequestError::NotLeader { leader: None } => RequestError::NoLeader.to_string(),

@@ -11,7 +11,7 @@ use crate::protocol::{Reply, Request};
 use crate::transport::FrameError;
 use crate::types::{ClusterId, PeerId};
 
-/// What nodes of the first version lack.
+/// Completes the error message for nodes that predate backups.
 const NO_BACKUPS: &str = "has no backups";
 
 /// A backup that a node sends.
@@ -21,13 +21,14 @@ pub struct BackupDownload(Exchange);
 pub struct BackupUpload(Exchange);
 
 impl Client {
-    /// Begins a backup of a cluster, with all that it is: state, sessions, access list, settings and component. It has
-    /// every write that was acknowledged before this call. `peer` is any peer of the cluster; a follower has more time
-    /// for it than the leader. Needs an admin certificate, or admin access to the cluster. The node must begin within
-    /// `timeout`.
+    /// Starts a backup of a whole cluster: its state, sessions, access list, settings and component. The backup
+    /// includes every write that was acknowledged before this call. `peer` is any peer of the cluster; a follower is
+    /// usually less busy than the leader. Needs an admin certificate, or admin access to the cluster. The node must
+    /// start within `timeout`.
     ///
     /// # Errors
-    /// [`SessionError::Call`] if the peer's node does not answer, [`SessionError::Failed`] if it makes no backup.
+    /// [`SessionError::Call`] if the peer's node does not answer, [`SessionError::Failed`] if it refuses to take a
+    /// backup.
     pub async fn backup(&self, peer: &PeerId, timeout: Duration) -> Result<BackupDownload, SessionError> {
         let node = peer.node();
         // The node gives up slightly earlier than the client, so that its own error still arrives.
@@ -40,9 +41,8 @@ impl Client {
         }
     }
 
-    /// Begins to create a cluster from a backup, which the caller sends with [`BackupUpload::send`]. The cluster gets
-    /// an identity of its own, and these peers. The node of the first one coordinates the creation. Needs an admin
-    /// certificate.
+    /// Starts restoring a cluster from a backup, which the caller sends with [`BackupUpload::send`]. The cluster gets a
+    /// new ID and these peers. The first peer's node coordinates the creation. Needs an admin certificate.
     ///
     /// # Errors
     /// [`CreateError`].
@@ -55,15 +55,15 @@ impl Client {
 }
 
 impl BackupDownload {
-    /// The next bytes of the backup; `None` at its end. The caller should check them: a backup has checksums, and an
-    /// end.
+    /// Returns the next bytes of the backup, or `None` at its end. The caller should verify the backup's checksums and
+    /// its end marker.
     ///
     /// # Errors
-    /// [`SessionError`]. Discard the backup then.
+    /// [`SessionError`]. The backup is incomplete and must be discarded.
     pub async fn next(&mut self) -> Result<Option<Bytes>, SessionError> {
         let Self(exchange) = self;
         match exchange.frame().await.map_err(SessionError::Call)? {
-            // The node cannot complete the backup, and says why.
+            // The node has aborted the backup, and sends the reason.
             Some(frame) if frame.is_empty() => match exchange.reply().await.map_err(SessionError::Call)? {
                 Reply::Failed(error) => Err(SessionError::Failed(error)),
                 _ => Err(SessionError::Call(CallError::Mismatched { node: exchange.node.clone() })),

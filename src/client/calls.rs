@@ -20,7 +20,7 @@ use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{ConnectError, Connection, FrameError, FrameReader, FrameWriter};
 use crate::types::NodeAddr;
 
-/// Most bytes of a body in one frame.
+/// Maximum size of one frame of a body, in bytes.
 pub(super) const BODY_CHUNK_BYTES: usize = 256 << 10;
 
 /// Why a request was not answered.
@@ -61,7 +61,7 @@ pub enum CallError {
         /// The reason.
         reason: String,
     },
-    /// The node has no such peer, which may have left its cluster. Or the node takes no more requests.
+    /// The node has no such peer, possibly because the peer has left its cluster, or the node accepts no more requests.
     #[error(transparent)]
     Absent(RequestError),
     /// The node's answer does not belong to the request.
@@ -79,7 +79,7 @@ impl CallError {
         !matches!(self, Self::Connect(_) | Self::Stopped { .. } | Self::Absent(_))
     }
 
-    /// Returns whether the node did not answer in the time that it had.
+    /// Returns whether the node did not answer in time.
     pub(super) fn is_timeout(&self) -> bool {
         matches!(self, Self::Timeout { .. } | Self::Connect(ConnectError::Timeout { .. }))
     }
@@ -126,8 +126,8 @@ impl Client {
         }
     }
 
-    /// Like [`ask`](Self::ask), if the request can be sent `now`. Otherwise returns `None` and has sent nothing:
-    /// `ask` then waits, or tells why it cannot be sent.
+    /// Like [`ask`](Self::ask), if the request can be sent `now`. Otherwise sends nothing and returns `None`; `ask`
+    /// then waits, or reports the error.
     pub(super) fn try_ask(
         &self,
         node: &NodeAddr,
@@ -142,7 +142,7 @@ impl Client {
     }
 
     /// Sends a request and its body on a stream of their own, and waits for the answer. If nothing arrives from the
-    /// node for the silence timeout, new requests go elsewhere, and this one goes on waiting.
+    /// node for the silence timeout, new requests go elsewhere, but this one keeps waiting.
     pub(super) async fn call_with_body(
         &self,
         node: &NodeAddr,
@@ -213,8 +213,8 @@ impl ReplyError {
     }
 }
 
-/// A refusal by a node of an earlier version says what is to be done. Such a node answers a request that it does not know
-/// as a malformed one. `lack` completes "a version of zraft that …".
+/// Replaces an older node's refusal with an actionable message. Such a node reports a request that it does not know as
+/// malformed. `lack` completes "a version of zraft that …".
 pub(super) fn explained(error: RequestError, node: impl fmt::Display, lack: &str) -> RequestError {
     match error {
         RequestError::Invalid { reason } if reason.starts_with("malformed ") => RequestError::Invalid {

@@ -1,5 +1,5 @@
-//! The multiplexed streams on which a node passes on what its clients ask by HTTP: one for each client. So the other node
-//! gives each client the rights and the quota that it would have with a connection of its own.
+//! The multiplexed streams on which a node forwards the requests of its HTTP clients. Each client has its own stream,
+//! so the receiving node can give it the same rights and quota as on a direct connection.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,11 +12,11 @@ use crate::client::multiplexed::{MultiplexedStream, ReplyError};
 use crate::protocol::RequestError;
 use crate::transport::Connection;
 
-/// Most clients with a stream to the same node. A client with a session uses its stream all the time. The node admits some more,
-/// since it notices later that a stream has ended.
+/// Maximum number of clients with a stream to the same node. A client with a session occupies its stream permanently.
+/// The receiving node admits slightly more, because it notices closed streams later.
 const MAX_CLIENTS: usize = 24_000;
 
-/// About this many idle streams are kept for their clients' next requests. The older half is then ended.
+/// Roughly how many idle streams are kept for reuse. Beyond that, the older half is closed.
 const MAX_IDLE: usize = 512;
 
 /// The streams of one connection, by the identity of the client.
@@ -28,7 +28,7 @@ pub(super) struct ClientStreams {
 #[derive(Default)]
 struct Streams {
     by_client: BTreeMap<Arc<str>, ClientStream>,
-    /// With this many streams, the idle ones are counted again. That takes a pass over all.
+    /// The number of streams at which the idle ones are next counted, which requires a full scan.
     count_idle_at: usize,
 }
 
@@ -37,7 +37,7 @@ struct ClientStream {
     stream: Opening,
 }
 
-/// A stream, which the first request opens. Whoever uses it has a clone.
+/// A stream that the first request opens. Each user holds a clone.
 pub(super) type Opening = Arc<OnceCell<MultiplexedStream>>;
 
 impl ClientStreams {
@@ -54,7 +54,7 @@ impl ClientStreams {
         Ok(stream)
     }
 
-    /// Returns the place of a client's stream, or `None` if all places are in use.
+    /// Returns the slot of a client's stream, or `None` if all slots are in use.
     fn reserve(&self, client: &Arc<str>) -> Option<Opening> {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         let used_at = Instant::now();
@@ -78,9 +78,9 @@ impl ClientStreams {
 }
 
 impl Streams {
-    /// Ends the least recently used idle streams, so that there is room for others.
+    /// Closes the least recently used idle streams, to make room for others.
     fn end_idle(&mut self) {
-        // Nobody can begin to use one meanwhile: that needs the lock.
+        // An idle stream stays idle meanwhile, because acquiring one needs the lock.
         let idle = self.by_client.iter().filter(|(_, known)| Arc::strong_count(&known.stream) == 1);
         let mut idle: Vec<_> = idle.map(|(client, known)| (known.used_at, Arc::clone(client))).collect();
         idle.sort_unstable();

@@ -1,5 +1,5 @@
-//! Connections to nodes: a [`Client`] has one to each. If it is lost, drained or silent, the next request opens another
-//! one, while requests that already wait on the old one go on waiting.
+//! Connections to nodes. A [`Client`] has one per node. If a connection is lost, drained or silent, the next request
+//! opens a new one, while pending requests keep waiting on the old one.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use crate::types::NodeAddr;
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientInner>,
-    /// The client for whom this node asks.
+    /// The client on whose behalf this node sends requests.
     on_behalf_of: Option<Arc<str>>,
 }
 
@@ -33,18 +33,18 @@ struct ClientInner {
     losses: Arc<AtomicU64>,
     /// Bytes of components that were sent so far.
     uploaded_bytes: AtomicU64,
-    /// A random number that decides which peer of a cluster is asked first. It spreads the clients over the peers, and
-    /// has all light sessions of one client begin with the same peer, which can batch their requests.
+    /// A random number that selects which peer of a cluster is tried first. It spreads clients over the peers, while
+    /// all light sessions of one client start at the same peer, which can batch their requests.
     first_choice: usize,
 }
 
-/// A connection, or why there is none; `None` while it is being opened. All requests wait for the same attempt, which goes
-/// on when they give up.
+/// A connection, or why there is none; `None` while it is being opened. All requests wait for the same attempt, which
+/// continues even if they give up.
 type Slot = watch::Receiver<Option<Result<Arc<NodeConnection>, ConnectError>>>;
 
 impl Client {
-    /// How long a node may take to give the first answer when a connection is opened. After that the handshake may take
-    /// the transport's timeout: on long links it needs several round trips.
+    /// Timeout for a node's first response to a new connection. After that, the transport's timeout applies to the
+    /// handshake, which needs several round trips on high-latency links.
     pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
     /// Creates a client with this certificate. Must be called within a tokio runtime.
@@ -61,8 +61,8 @@ impl Client {
         Ok(Self { inner: Arc::new(inner), on_behalf_of: None })
     }
 
-    /// Returns a client that asks on behalf of another one, with that one's rights, over the same connections. Only nodes
-    /// may do so: they pass on what clients ask them by HTTP. Others are refused.
+    /// Returns a client that sends requests on behalf of another one, with that client's rights, over the same
+    /// connections. Only nodes may do so, to forward the requests of their HTTP clients. Others are refused.
     #[must_use]
     pub fn on_behalf_of(&self, client: &Role) -> Self {
         Self { inner: Arc::clone(&self.inner), on_behalf_of: Some(client.to_string().into()) }
@@ -83,7 +83,7 @@ impl Client {
         self.inner.first_choice
     }
 
-    /// Replaces the client's certificate by another one of the same identity. Connections stay open, except those to
+    /// Replaces the client's certificate with another one of the same identity. Connections stay open, except those to
     /// nodes that the new credentials do not trust.
     ///
     /// # Errors
@@ -104,7 +104,7 @@ impl Client {
         stream.map_err(|error| error.into_call_error(node, timeout))
     }
 
-    /// Returns the multiplexed stream to a node, if that takes no waiting.
+    /// Returns the multiplexed stream to a node, if it is available without waiting.
     pub(super) fn ready_stream(&self, node: &NodeAddr) -> Option<StreamHandle> {
         if self.on_behalf_of.is_some() {
             return None;
@@ -134,7 +134,7 @@ impl Client {
             return Ok(Arc::clone(node_connection));
         }
         let opened = async {
-            // An error means that the attempt was cancelled, because the runtime ends.
+            // An error means that the attempt was cancelled, because the runtime is shutting down.
             let opened = slot.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
             opened.unwrap_or_else(|| Err(ConnectError::EndpointClosed { node: node.clone() }))
         };
@@ -147,7 +147,7 @@ impl Client {
         Ok(opened?)
     }
 
-    /// Begins to open a connection.
+    /// Starts opening a connection.
     fn open(&self, node: &NodeAddr) -> Slot {
         let (sender, slot) = watch::channel(None);
         let (endpoint, node) = (self.inner.endpoint.clone(), node.clone());
@@ -197,7 +197,7 @@ impl Client {
         drop(self.slot(node));
     }
 
-    /// Returns the slot of the node's current connection. Begins to open one if there is none or it has ended.
+    /// Returns the slot of the node's current connection. Starts opening one if there is none or it has ended.
     fn slot(&self, node: &NodeAddr) -> Slot {
         let mut connections = self.inner.connections.lock().unwrap_or_else(PoisonError::into_inner);
         match connections.get(node) {
@@ -220,7 +220,7 @@ fn is_usable(slot: &Slot) -> bool {
     }
 }
 
-/// Whether a connection must not be used for new requests; `None` if there never was one.
+/// Whether a connection must not be used for new requests; `None` if none was ever established.
 fn is_draining(slot: &Slot) -> Option<bool> {
     slot.borrow().as_ref()?.as_ref().ok().map(|node_connection| node_connection.drain.is_draining())
 }

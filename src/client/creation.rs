@@ -15,7 +15,7 @@ use crate::types::{ClusterId, Digest, NodeAddr, PeerId};
 pub struct NewCluster {
     /// The peers. The node of the first one coordinates the creation.
     pub peers: Vec<PeerId>,
-    /// The WebAssembly component that becomes the backend.
+    /// The WebAssembly component: a backend or a service.
     pub component: Bytes,
     /// The configuration for the backend, passed to its `init`.
     pub config: Bytes,
@@ -51,8 +51,8 @@ impl NewCluster {
 pub struct Created {
     /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The first leader, or `None` if none was elected in time. The cluster exists all the same: do not create it
-    /// again. It serves as soon as a majority of its peers reach each other.
+    /// The first leader, or `None` if none was elected in time. The cluster exists regardless, so do not create it
+    /// again. It becomes available as soon as a majority of its peers reach each other.
     pub leader: Option<PeerId>,
 }
 
@@ -78,7 +78,7 @@ pub enum CreateError {
 }
 
 impl CreateError {
-    /// The cluster that a node has created, by its answer.
+    /// Converts a node's answer to the ID of the created cluster, or to an error.
     pub(super) fn or_created(node: &NodeAddr, reply: Result<Reply, CallError>) -> Result<ClusterId, Self> {
         match reply {
             Ok(Reply::Created { cluster }) => Ok(cluster),

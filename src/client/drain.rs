@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 
 use crate::transport::Connection;
 
-/// Whether a connection is being drained: new requests go elsewhere, and pending requests go on. Draining starts when
-/// the connection is lost, or when the node is silent or announces its shutdown.
+/// Whether a connection is being drained: new requests go elsewhere, and pending requests continue. Draining starts
+/// when the connection is lost, or when the node is silent or announces its shutdown.
 #[derive(Clone)]
 pub(super) struct DrainState {
     is_draining: Arc<AtomicBool>,
@@ -38,7 +38,7 @@ impl DrainState {
     /// Waits until draining starts. Cancel safe.
     pub(super) async fn started(&self) {
         let mut started = pin!(self.started.notified());
-        // From here on it hears of a start, so none is missed between the check and the wait.
+        // Register for the notification first, so that none is missed between the check and the wait.
         started.as_mut().enable();
         if !self.is_draining() {
             started.await;

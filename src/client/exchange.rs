@@ -17,7 +17,7 @@ pub(super) struct Exchange {
     pub(super) node: NodeAddr,
     pub(super) writer: FrameWriter,
     pub(super) reader: FrameReader,
-    /// The connection ends once nobody holds it.
+    /// Keeps the connection open.
     pub(super) connection: Arc<NodeConnection>,
 }
 

@@ -132,8 +132,8 @@ impl Kv {
     }
 
     /// Reads up to `limit` entries whose keys begin with `prefix`, ordered by key. More than about 1,000 entries or 1
-    /// MiB take several queries, so that the result is not one consistent snapshot. [`page`](Self::page) tells whether
-    /// there are more entries than `limit`.
+    /// MiB take several queries, so that the result is not one consistent snapshot. [`page`](Self::page) reports
+    /// whether there are more entries than `limit`.
     ///
     /// # Errors
     /// [`KvError`].

@@ -113,7 +113,7 @@ impl KvSession {
         decode_entry(&self.session.query(get_query(key)).await?)
     }
 
-    /// Reads an entry and arms a trigger on its key, also if the key does not exist yet.
+    /// Reads an entry and arms a trigger on its key, even if the key does not exist yet.
     ///
     /// # Errors
     /// [`KvError`].
@@ -135,7 +135,7 @@ impl KvSession {
     /// that prefix. So any number of keys can be watched, though a session has at most
     /// [`MAX_TRIGGERS`](crate::protocol::MAX_TRIGGERS) triggers.
     ///
-    /// End the prefix with `/`. The trigger belongs to the deepest such folder, so for `a/b` it also fires when `a/c`
+    /// End the prefix with `/`. The trigger covers everything up to the last `/`, so for `a/b` it also fires when `a/c`
     /// changes.
     ///
     /// # Errors

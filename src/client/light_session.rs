@@ -1,7 +1,7 @@
 //! Light sessions: they follow the leader, skip failed peers, and keep no state on the servers.
 //!
-//! Reads, and writes with a request ID, are repeated until one succeeds or the time is up: at another peer as soon as a
-//! node is silent, which may be frozen. Other writes are repeated only if they were certainly not applied.
+//! Reads, and writes with a request ID, are retried until they succeed or time out. They fail over as soon as a node is
+//! silent, since it might be frozen. Other writes are retried only if they were certainly not applied.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::protocol::{MAX_REQUEST_ID_BYTES, REQUEST_ID_KEPT_MS, REQUEST_ID_MIN_K
 use crate::transport::{CloseCode, ConnectError};
 use crate::types::{Index, PeerId};
 
-/// What nodes of earlier versions lack.
+/// Completes the error message for nodes that predate services.
 pub(super) const NO_SERVICES: &str = "knows no services";
 
-/// How often the time for an attempt is doubled at most.
+/// Maximum number of times that the timeout of an attempt is doubled.
 const MAX_DOUBLINGS: usize = 8;
 
 /// Timeouts of a [`LightSession`] or a [`Session`](crate::client::Session).
@@ -61,9 +61,9 @@ impl Default for SessionOptions {
 
 /// Writes to and reads from one cluster. The servers keep no state for it. Many calls may run on it at the same time.
 ///
-/// A read is repeated until it succeeds or the time is up. A write whose outcome is unknown fails with
-/// [`SessionError::Unknown`] and is not repeated, because it could then be applied twice.
-/// [`write_once`](Self::write_once) and a [`Session`](crate::client::Session) have no such writes.
+/// A read is retried until it succeeds or times out. A write whose outcome is unknown fails with
+/// [`SessionError::Unknown`] and is not retried, because it could then be applied twice.
+/// [`write_once`](Self::write_once) and a [`Session`](crate::client::Session) can retry safely.
 pub struct LightSession {
     client: Client,
     options: SessionOptions,
@@ -87,7 +87,7 @@ pub enum SessionError {
     /// The backend refused the command or the query. This is a normal answer.
     #[error("{0}")]
     Refused(String),
-    /// The write may have been applied, or may still be. Read the state before repeating it.
+    /// The write might have been applied, or might still be. Read the state before retrying it.
     #[error("it is not known whether the write was applied: {0}")]
     Unknown(String),
     /// The cluster refused the request, and other peers would too. Nothing was changed.
@@ -101,7 +101,7 @@ pub enum SessionError {
     Timeout {
         /// The time spent.
         after: Duration,
-        /// What each peer said last.
+        /// The last error of each peer.
         last: String,
     },
     /// The call failed in a way that asking another peer does not solve.
@@ -127,11 +127,11 @@ struct Attempts {
     is_cut_short: bool,
     /// How many attempts were not answered in time.
     timeouts: usize,
-    /// Whether an attempt of a write with a request ID may have run it.
+    /// Whether an attempt might have run a write with a request ID.
     may_have_run: bool,
 }
 
-/// Where a call goes, and whether it may be repeated.
+/// Determines where a call goes, and whether it can be retried.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CallKind {
     Query,
@@ -148,20 +148,20 @@ impl CallKind {
 
 /// When to make the next attempt.
 enum RetryDecision {
-    /// At once, at another peer: this one has failed or has named the leader.
+    /// Immediately, at another peer: this one has failed or has named the leader.
     Elsewhere,
     /// After a pause: no peer can serve the request at the moment.
     Later,
 }
 
 impl LightSession {
-    /// A light session with the cluster of these peers. Some of the cluster's peers are enough.
+    /// Creates a light session with the cluster of these peers. A subset of the cluster's peers is enough.
     #[must_use]
     pub fn new(client: Client, peers: Vec<PeerId>) -> Self {
         Self::with_options(client, peers, SessionOptions::default())
     }
 
-    /// A light session with the cluster of one peer, which is asked for the other peers.
+    /// Creates a light session with the cluster of one peer, and asks that peer for the others.
     ///
     /// # Errors
     /// [`SessionError::Call`] if the peer's node does not answer, [`SessionError::Failed`] if it has no such peer.
@@ -177,7 +177,7 @@ impl LightSession {
         Self { client, options, peers, begins_with_own: false }
     }
 
-    /// Like [`with_options`](Self::with_options), but the first peer is asked first: a node's own one.
+    /// Like [`with_options`](Self::with_options), but starts at the first peer, which is the node's own.
     #[cfg(feature = "server")]
     pub(crate) fn beginning_with_first(client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
         Self { client, options, peers: Mutex::new(PeerSelector::new(peers, 0, options)), begins_with_own: true }
@@ -195,10 +195,10 @@ impl LightSession {
         written(self.run(request, CallKind::Write).await?)
     }
 
-    /// Applies a command exactly once. `id` names this command, for example a random UUID, and has at most
-    /// [`MAX_REQUEST_ID_BYTES`] bytes. If a process calls this again with the same command and `id`, also after a crash,
-    /// it gets the first reply. The cluster remembers both for ten minutes by default ([`REQUEST_ID_KEPT_MS`]), and with thousands of
-    /// such commands a second for at least two ([`REQUEST_ID_MIN_KEPT_MS`]).
+    /// Applies a command exactly once. `id` identifies this command, for example by a random UUID, and has at most
+    /// [`MAX_REQUEST_ID_BYTES`] bytes. A retry with the same command and `id` gets the first reply, even after the
+    /// client has crashed. The cluster remembers both for ten minutes by default ([`REQUEST_ID_KEPT_MS`]), and for at
+    /// least two ([`REQUEST_ID_MIN_KEPT_MS`]) under thousands of such commands a second.
     ///
     /// # Errors
     /// [`SessionError`]. After [`SessionError::Unknown`], which means that no answer came in time, call it again.
@@ -238,7 +238,7 @@ impl LightSession {
         read_interface(self.run(request, CallKind::Query).await)
     }
 
-    /// Asks for the signatures that a function has had. Returns none if the cluster's version keeps none.
+    /// Fetches the signatures that a function has had. The list is empty if the cluster's version does not keep them.
     pub(super) async fn signatures(&self, function: &str) -> Result<Vec<Signature>, SessionError> {
         let request = |peer: &PeerId, timeout_ms| Request::Signatures {
             peer: peer.name().to_owned(),
@@ -253,7 +253,7 @@ impl LightSession {
         }
     }
 
-    /// Asks a certain peer for the functions of a service.
+    /// Fetches the interface of a service from a specific peer.
     pub(super) async fn interface_of(&self, peer: &PeerId) -> Result<Interface, SessionError> {
         let request = Request::Interface { peer: peer.name().to_owned() };
         read_interface(match self.client.call(peer.node(), &request, self.options.attempt_timeout).await {
@@ -280,7 +280,7 @@ impl LightSession {
         self.begins_with_own && self.peers().ids().next() == Some(peer)
     }
 
-    /// The peers that are known by now.
+    /// The peers that are currently known.
     pub(super) fn known_peers(&self) -> Vec<PeerId> {
         self.peers().ids().cloned().collect()
     }
@@ -309,7 +309,8 @@ impl LightSession {
             },
             None => None,
         };
-        // Boxed, so that the futures of all other calls stay small: hundreds of them take turns in the processor's cache.
+        // Boxed, so that the futures of calls that succeed immediately stay small: hundreds of them share the CPU
+        // cache.
         Box::pin(async move {
             let mut attempts = Attempts::default();
             let result = self.run_attempts(request, kind, (started, peer, result), &mut attempts).await;
@@ -327,7 +328,7 @@ impl LightSession {
         chosen.ok_or(SessionError::NoPeers)
     }
 
-    /// Goes on with a call that has `started` at a peer. `first` is the result there, if the request was sent.
+    /// Continues a call that has `started` at a peer. `first` is that peer's result, if the request was sent.
     async fn run_attempts(
         &self,
         request: impl Fn(&PeerId, u64) -> Request,
@@ -339,8 +340,8 @@ impl LightSession {
         let (mut began, deadline) = (started, started + request_timeout);
         let mut rounds = 0;
         loop {
-            // If all peers were too slow, a node that has lost its leader may have to load a large state first: each
-            // round gives them twice the time.
+            // Double the timeout after each round in which all peers were too slow: a node that has lost its leader
+            // might have to load a large state first.
             let slow_rounds = (attempts.timeouts / self.peers().len()).min(MAX_DOUBLINGS) as u32;
             let attempt_timeout = self.options.attempt_timeout * 2_u32.pow(slow_rounds);
             let timeout = deadline.saturating_duration_since(began).min(attempt_timeout);
@@ -439,10 +440,10 @@ impl LightSession {
         }
     }
 
-    /// Notes that a peer has failed without changing anything. Keeps the last failure of each peer.
+    /// Records that a peer has failed without changing anything. Keeps the last failure of each peer.
     fn fail_over(&self, (peer, began): (&PeerId, Instant), error: CallError, attempts: &mut Attempts) -> RetryDecision {
         self.peers().attempt_failed((peer, began), error.is_loss());
-        // A silent node was not given the whole time.
+        // A silent node did not get the full timeout.
         let is_silence = matches!(&error, CallError::Timeout { after, .. } if *after < self.options.attempt_timeout);
         attempts.timeouts += usize::from(error.is_timeout() && !is_silence);
         let says_nothing = attempts.is_cut_short && error.is_timeout();
@@ -496,7 +497,7 @@ fn node_timeout_ms(timeout: Duration) -> u64 {
     (timeout.as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX)
 }
 
-/// Returns whether a peer that has failed like this may answer soon: its node may be starting again, or busy.
+/// Returns whether a peer with this error might answer soon, because its node is restarting or busy.
 fn may_recover(error: &CallError) -> bool {
     match error {
         CallError::Connect(ConnectError::Timeout { .. } | ConnectError::Unreachable { .. }) => true,
@@ -527,8 +528,8 @@ fn read_interface(answer: Result<Reply, SessionError>) -> Result<Interface, Sess
     }
 }
 
-/// Refuses what no peer would take, before it is sent: a frame that is too large would end the connection, and then
-/// nobody could tell whether the command was applied.
+/// Rejects oversized data before it is sent. A frame that is too large would close the connection, and leave the
+/// outcome of the command unknown.
 fn check_size(data: &Bytes) -> Result<(), SessionError> {
     if data.len() > MAX_DATA_BYTES {
         return Err(invalid(format!("{} bytes are more than the {MAX_DATA_BYTES} of a command or query", data.len())));
@@ -554,7 +555,7 @@ mod tests {
         let issued = ca.issue_client("ann", 1).unwrap();
         let pem = [&ca.pem().cert_pem, &issued.cert_pem, &issued.key_pem].map(|pem| pem.as_bytes());
         let client = Client::new(Credentials::from_pem(pem[0], pem[1], pem[2]).unwrap()).unwrap();
-        // Nobody answers here, as while a node is down.
+        // This socket never answers, like a node that is down.
         let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
         let peer = format!("kv@{}", silent.local_addr().unwrap()).parse().unwrap();
         let (request_timeout, attempt_timeout) = (Duration::from_millis(400), Duration::from_millis(50));

@@ -22,7 +22,7 @@ pub enum MembershipError {
     Timeout {
         /// The time spent.
         after: Duration,
-        /// What each peer said last.
+        /// The last error of each peer.
         last: String,
     },
     /// The connection to the leader broke after the request was sent. The request may have been carried out, or may
@@ -59,7 +59,7 @@ impl Client {
     /// an admin certificate, or admin access to the cluster.
     ///
     /// Waits until a newly elected leader can change the peers. If the peers already are `new`, this does nothing, so
-    /// the call may be repeated. To withdraw a change whose new peers do not catch up, set the current peers as `new`.
+    /// the call is safe to retry. To withdraw a change whose new peers do not catch up, set the current peers as `new`.
     ///
     /// # Errors
     /// [`MembershipError`]. After [`MembershipError::Unknown`], and if [`ChangeRefusal::has_begun`], the change may
@@ -142,7 +142,7 @@ impl Client {
                 Ok(Reply::Failed(error)) => return Err(MembershipError::Failed(error)),
                 Ok(reply) => return Ok((target, reply)),
                 Err(error) if is_change && error.may_have_arrived() => return Err(MembershipError::Unknown(error)),
-                // A timeout says less than what the peers have said before.
+                // A timeout is less informative than the peers' earlier errors.
                 Err(error) if target == *peer && !(error.is_timeout() && reasons.has_any()) => {
                     return Err(MembershipError::Call(error));
                 }

@@ -1,12 +1,12 @@
 //! The client library: async, on tokio.
 //!
-//! A *cluster* replicates one backend, a WebAssembly component. Its members are *peers*: replicas on different nodes,
-//! each written `name@host:port`. A client needs a certificate and the names of some peers. It finds the leader by
-//! itself and follows it after a failover.
+//! A *cluster* replicates one WebAssembly component, which is a backend or a service. Its members are *peers*: replicas
+//! on different nodes, each written `name@host:port`. A client needs a certificate and the names of some peers. It
+//! finds the leader automatically and follows it after a failover.
 //!
 //! - [`Client`] connects to nodes and administers clusters: it [creates](Client::create) them, reads their
 //!   [status](Client::status), and changes their [peers](Client::set_new_conf), [access list](Client::set_access) and
-//!   [backend](Client::upgrade). It makes [backups](Client::backup), and [clusters](Client::restore) from them.
+//!   [component](Client::upgrade). It also takes [backups](Client::backup) and [restores](Client::restore) them.
 //! - [`LightSession`] writes and reads. The servers keep no state for it, so the outcome of a write may be unknown if
 //!   the connection breaks, unless it has a request ID ([`LightSession::write_once`]).
 //! - [`Session`] runs each write exactly once and in order. Its ephemeral data is removed when it ends, and its
@@ -36,8 +36,8 @@
 //!
 //! # A lock
 //!
-//! The lock is an ephemeral key, so it is released when its holder closes the session or crashes. A trigger tells the
-//! waiting clients that the key has changed.
+//! The lock is an ephemeral key, so it is released when its holder closes the session or crashes. A trigger notifies
+//! the waiting clients that the key has changed.
 //!
 //! ```no_run
 //! # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -92,8 +92,9 @@
 //!
 //! # Services
 //!
-//! A service is a component whose author has written functions. Their arguments and results are JSON here, or Rust types
-//! ([`Service::call_as`]). Any function can also be a live query, which tells its answer whenever that has changed.
+//! A service is a component that exports typed functions. Their arguments and results are JSON here, or Rust types
+//! ([`Service::call_as`]). Any function can also be a live query, which delivers a new answer whenever the answer
+//! changes.
 //!
 //! ```no_run
 //! # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -117,12 +118,12 @@
 //!
 //! # Failures
 //!
-//! - *Reads* are repeated on other peers until one answers or the time is up. [`SessionOptions`] sets the timeouts.
-//! - *Writes of a light session* are repeated only if they were certainly not applied. After [`SessionError::Unknown`]
-//!   the write may have been applied: read the state before you repeat it. After every other error it was not applied.
-//!   A write with a request ID can be repeated by anybody who knows the ID, also after a crash of the client.
-//! - *Writes of a session* run exactly once, also after a failover. After [`SessionFailure::Unanswered`] the write is
-//!   still queued: do not repeat it.
+//! - *Reads* are retried on other peers until one answers or the call times out. [`SessionOptions`] sets the timeouts.
+//! - *Writes of a light session* are retried only if they were certainly not applied. After [`SessionError::Unknown`]
+//!   the write might have been applied, so read the state before you retry it. After any other error it was not
+//!   applied. A write with a request ID can be retried safely with the same ID, even after the client has crashed.
+//! - *Writes of a session* run exactly once, even after a failover. After [`SessionFailure::Unanswered`] the write is
+//!   still queued: do not retry it.
 //! - *Dropping a future* stops the waiting. A write that was sent may still be applied.
 //!
 //! Feature `client` alone builds this module, without the WebAssembly engine and the database.

@@ -1,11 +1,11 @@
 //! The multiplexed stream: one stream of a connection that carries many numbered requests and sessions at the same
 //! time.
 //!
-//! One task serves the stream: it writes what is queued, reads the answers, and has a single timer for all deadlines.
-//! That timer also detects silent nodes. QUIC acknowledges every packet at once, so a node is silent if something was
-//! sent to it and then no datagram at all arrived for the [silence timeout](silence_timeout). New requests then go to
-//! other nodes long before a request times out, while pending requests go on waiting: the node may only have paused. If
-//! its process [has ended](ProcessWatch), they fail at once.
+//! One task serves the stream: it writes queued frames, reads the answers, and has a single timer for all deadlines.
+//! That timer also detects silent nodes. QUIC acknowledges every packet promptly, so a node is silent if no datagram at
+//! all arrives within the [silence timeout](silence_timeout) after something was sent to it. New requests then go to
+//! other nodes long before a request times out. Pending requests keep waiting, since the node might only have paused.
+//! If its process [has ended](ProcessWatch), they fail immediately.
 
 mod state;
 
@@ -51,10 +51,10 @@ pub(super) enum ReplyError {
     Refused(RequestError),
 }
 
-/// What becomes of an unanswered request when the node is silent.
+/// What happens to an unanswered request when the node is silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnSilence {
-    /// It waits until its deadline, since it must not be repeated.
+    /// It waits until its deadline, since it must not be retried.
     Wait,
     /// It fails, so that its caller can ask another node.
     Fail,
@@ -139,10 +139,10 @@ pub(super) struct SessionStream {
 }
 
 impl MultiplexedStream {
-    /// Opens the stream, for the requests of a client if this node passes them on. Must be called within a tokio runtime.
-    /// `drain` is started when the node is silent and when the stream ends, in that case before the pending requests
-    /// fail: so their callers already find the connection unusable. The end of a client's stream says nothing about the
-    /// connection.
+    /// Opens the stream, on behalf of a client if this node forwards its requests. Must be called within a tokio
+    /// runtime. `drain` is started when the node is silent or the stream ends. It starts before the pending requests
+    /// fail, so that their callers already see the connection as unusable. The end of a client's stream does not affect
+    /// the connection.
     pub(super) async fn open(
         connection: &Connection,
         drain: DrainState,
@@ -207,7 +207,7 @@ impl MultiplexedStream {
         self.ask_with(permit, request, (Instant::now(), deadline), on_silence)
     }
 
-    /// The permit for a request, unless [`MAX_MULTIPLEXED_REQUESTS`] are unanswered.
+    /// Acquires a permit for a request, unless [`MAX_MULTIPLEXED_REQUESTS`] are unanswered.
     pub(super) fn try_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.shared.request_permits).try_acquire_owned().ok()
     }
@@ -237,7 +237,7 @@ impl MultiplexedStream {
         Ok(SessionStream { shared: Arc::clone(&self.shared), number })
     }
 
-    /// Sends something that the node ignores. If it is silent, that shows though nobody waits for an answer.
+    /// Sends a frame that the node ignores, to detect a silent node even when no request is pending.
     pub(super) fn probe(&self) {
         let mut state = self.shared.state();
         if state.failure.is_none() {
@@ -374,7 +374,7 @@ impl StreamInner {
         }
     }
 
-    /// Waits until the node's process has ended. Looks for that only while something waits for the node.
+    /// Waits until the node's process has ended. Probes only while something is waiting for the node.
     async fn process_ended(&self) {
         let mut process = ProcessWatch::new(&self.connection);
         loop {
@@ -385,7 +385,7 @@ impl StreamInner {
         }
     }
 
-    /// Fails all pending requests and tells all sessions that the stream has ended.
+    /// Fails all pending requests, and notifies all sessions that the stream has ended.
     fn fail(&self, end: &StreamEnd) {
         let (pending_requests, sessions) = {
             let mut state = self.state();
@@ -396,7 +396,7 @@ impl StreamInner {
         for HandlerRef { handler, stream } in sessions.into_values() {
             let frame = match end {
                 StreamEnd::Lost(error) => Err(error.clone()),
-                // As if the node had refused each session.
+                // Report it as if the node had refused each session.
                 StreamEnd::Refused(error) => Ok(codec::encode(&SessionEvent::Detached(error.clone())).into()),
             };
             handler.upgrade().inspect(|handler| handler.on_frame(stream, frame));

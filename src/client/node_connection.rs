@@ -18,11 +18,11 @@ pub(super) struct NodeConnection {
     pub(super) multiplexed: MultiplexedStream,
     pub(super) drain: DrainState,
     client_streams: ClientStreams,
-    /// Waits for the node's notice that it shuts down.
+    /// Waits for the node to announce its shutdown.
     _shutdown_listener: JoinSet<()>,
 }
 
-/// A multiplexed stream to a node: that of the connection, or that of a client for whom this node asks.
+/// A multiplexed stream to a node: the connection's own, or that of a client whose requests this node forwards.
 pub(super) struct StreamHandle {
     pub(super) connection: Arc<NodeConnection>,
     of_client: Option<Opening>,
@@ -34,7 +34,7 @@ impl NodeConnection {
         let mut shutdown_listener = JoinSet::new();
         let (shutting_down, draining) = (connection.clone(), drain.clone());
         shutdown_listener.spawn(async move {
-            // An error means that the connection is lost, which ends it too.
+            // An error means that the connection is lost, which starts draining too.
             let _ = shutting_down.told_to_go_away().await;
             draining.start();
         });
@@ -42,7 +42,7 @@ impl NodeConnection {
         Ok(Self { node, connection, multiplexed, drain, client_streams, _shutdown_listener: shutdown_listener })
     }
 
-    /// Returns the multiplexed stream for the requests of a client, or for one's own.
+    /// Returns the multiplexed stream for a forwarded client, or the connection's own.
     pub(super) async fn stream(
         self: Arc<Self>,
         client: Option<&Arc<str>>,
@@ -50,7 +50,7 @@ impl NodeConnection {
     ) -> Result<StreamHandle, ReplyError> {
         let of_client = match client {
             None => None,
-            // Boxed because only nodes have clients, and the futures of others stay small.
+            // Boxed because only nodes forward requests, so that other callers' futures stay small.
             Some(client) => {
                 Some(Box::pin(self.client_streams.of(client, (&self.connection, &self.drain), deadline)).await?)
             }

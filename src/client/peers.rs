@@ -1,8 +1,8 @@
 //! Chooses the peer of a cluster that gets the next request.
 //!
-//! The leader is preferred, if it is known. Otherwise the client stays with the peer that answered last: requests that
-//! reach one peer together share one question for a read index, and fewer packets. Peers that have just failed are
-//! skipped.
+//! The leader is preferred, if it is known. Otherwise the client stays with the peer that answered last, because
+//! requests that reach one peer together share a ReadIndex round and need fewer packets. Peers that have just failed
+//! are skipped.
 
 use std::time::Duration;
 
@@ -52,8 +52,8 @@ impl PeerSelector {
     }
 
     /// Returns the leader, if it is known; otherwise the peer that answered last; otherwise the next peer that has not
-    /// just failed. If all have failed, returns the next peer whose node is not down, or else the next peer: to connect
-    /// to a node that is down takes long.
+    /// just failed. If all have failed, returns the next peer whose node is not down, or else the next peer: connecting
+    /// to a node that is down is slow.
     pub(super) fn choose(&mut self) -> Option<PeerId> {
         if let Some(known) = self.leader.as_ref().or(self.last_responder.as_ref()) {
             return Some(known.clone());
@@ -107,7 +107,7 @@ impl PeerSelector {
         self.leader.as_ref()
     }
 
-    /// Notes that a peer has answered. `is_leader`: it has done what only the leader can do.
+    /// Records that a peer has answered. `is_leader` is set if it did something that only the leader can do.
     pub(super) fn succeeded(&mut self, peer: &PeerId, is_leader: bool) {
         let known = self.health(peer);
         (known.failed_at, known.is_lost, known.answered_at) = (None, false, Some(Instant::now()));
@@ -126,13 +126,13 @@ impl PeerSelector {
         &mut self.peers[at]
     }
 
-    /// Notes that a peer cannot serve requests at the moment.
+    /// Records that a peer cannot serve requests at the moment.
     pub(super) fn failed(&mut self, peer: &PeerId) {
         self.attempt_failed((peer, Instant::now()), false);
     }
 
-    /// Notes that an attempt at a peer, which began at the given time, has failed. The failure counts from that time: a
-    /// long attempt says nothing about a peer that has answered since, or may be back. `is_lost`: the peer's node may
+    /// Records a failed attempt at a peer. The failure counts from when the attempt began, because a long attempt says
+    /// nothing about a peer that has answered since or might have recovered. `is_lost` is set if the peer's node might
     /// be down.
     pub(super) fn attempt_failed(&mut self, (peer, began): (&PeerId, Instant), is_lost: bool) {
         let known = self.health(peer);
@@ -145,10 +145,10 @@ impl PeerSelector {
         self.last_responder.take_if(|last_responder| last_responder == peer);
     }
 
-    /// Handles a hint that `leader` leads. Returns whether to follow it. A peer that has just failed is not followed.
-    /// One whose node may be down is followed only once the node is connected again: the peer that gave the hint may
-    /// not have noticed the failure. Or the client reaches nodes by other names only, as through tunnels: then another known
-    /// peer may be that leader.
+    /// Handles a hint that `leader` is the leader, and returns whether to follow it. A peer that has just failed is not
+    /// followed. A peer whose node might be down is followed only once that node is connected again: the hinting peer
+    /// might not have noticed the failure, or the client might reach nodes only under other names, for example through
+    /// tunnels, so that another known peer is that leader.
     pub(super) fn follow_leader_hint(&mut self, leader: PeerId, is_connected: impl FnOnce(&NodeAddr) -> bool) -> bool {
         let fail_timeout = self.options.leader_fail_timeout;
         let known = self.health(&leader);
@@ -161,7 +161,7 @@ impl PeerSelector {
         is_usable
     }
 
-    /// Notes that the peer that was asked knows no leader. Another peer may know it.
+    /// Records that the peer that was asked knows no leader. Another peer might know it.
     pub(super) fn lost_leader(&mut self) {
         (self.leader, self.last_responder) = (None, None);
     }

@@ -25,12 +25,13 @@ use crate::interface::Interface;
 use crate::types::{Index, PeerId};
 use prepared::Arguments;
 
-/// A call that does not fit the known interface may fit a newer one. For this long, none is asked for again.
+/// A call that does not match the cached interface triggers a refresh, unless the interface is younger than this.
 const MIN_INTERFACE_AGE: Duration = Duration::from_secs(1);
 
-/// A cluster that runs a service. Any number of calls may run at the same time. Clones are cheap.
+/// A client of a cluster that runs a service. Any number of calls can run concurrently. Cheap to clone.
 ///
-/// An upgrade may change the functions while clients run. Calls then go on by the new types, as far as their arguments fit.
+/// An upgrade can change the functions while clients are running. Calls then use the new types, provided that their
+/// arguments match.
 #[derive(Clone)]
 pub struct Service {
     shared: Arc<Shared>,
@@ -41,7 +42,7 @@ struct Shared {
     interface: Mutex<Known>,
 }
 
-/// The interface as last known.
+/// The most recently fetched interface.
 struct Known {
     interface: Arc<Interface>,
     since: Instant,
@@ -59,34 +60,35 @@ enum CallKind<'a> {
 pub struct Called {
     /// The command's index in the log.
     pub index: Index,
-    /// What the function has returned; null if it returns nothing.
+    /// The function's result; null if it returns nothing.
     pub result: Value,
 }
 
 impl Service {
-    /// Asks the cluster for its functions.
+    /// Fetches the interface of the cluster's service.
     ///
     /// # Errors
-    /// [`ServiceError`], also if the cluster runs a backend and no service.
+    /// [`ServiceError`], including when the cluster runs a backend instead of a service.
     pub async fn new(session: LightSession) -> Result<Self, ServiceError> {
         let interface = session.interface().await?;
         Ok(Self::with_interface(session, interface.into()))
     }
 
-    /// Like [`new`](Self::new), with an interface that is known already, as from another session with the same cluster.
+    /// Like [`new`](Self::new), with an interface that is already known, for example from another session with the same
+    /// cluster.
     #[must_use]
     pub fn with_interface(session: LightSession, interface: Arc<Interface>) -> Self {
         let interface = Mutex::new(Known { interface, since: Instant::now() });
         Self { shared: Arc::new(Shared { session, interface }) }
     }
 
-    /// The functions, as last known.
+    /// The most recently fetched interface.
     #[must_use]
     pub fn interface(&self) -> Arc<Interface> {
         Arc::clone(&self.known().interface)
     }
 
-    /// Asks the cluster for its functions again. Calls do so by themselves when they have changed.
+    /// Fetches the interface again. Calls do so automatically when it has changed.
     ///
     /// # Errors
     /// [`ServiceError::Session`]
@@ -95,14 +97,14 @@ impl Service {
         Ok(self.learn(interface))
     }
 
-    /// As a peer knows them that has refused a call.
+    /// Fetches the interface from the peer that rejected a call.
     async fn refresh_from(&self, peer: &PeerId) -> Result<Arc<Interface>, ServiceError> {
         let interface = self.session().interface_of(peer).await?;
         Ok(self.learn(interface))
     }
 
     /// Calls a function as a command. `arguments` is an array of all arguments, or an object with their names. With a
-    /// request ID, the same call is run only once, however often it is repeated. It gets the first answer, also after an
+    /// request ID, the call runs only once, however often it is retried. A retry gets the first answer, even after an
     /// upgrade has changed or removed the function.
     ///
     /// # Errors
@@ -176,17 +178,17 @@ impl Service {
         call.read_as(&answer.reply)
     }
 
-    /// Calls a function as a query, now and whenever the answer has changed.
+    /// Subscribes to a query, which is answered immediately and whenever the answer changes.
     ///
     /// # Errors
-    /// [`ServiceError`] if the arguments are not those of the function. All else is told by [`Live::next`].
+    /// [`ServiceError`] if the arguments do not match the function. [`Live::next`] reports all other errors.
     pub async fn live(&self, function: &str, arguments: &Value) -> Result<Live, ServiceError> {
         let call = self.prepare_anew(function, &Arguments::Json(arguments)).await?;
         Ok(Live::new(self.clone(), function, arguments.clone(), call))
     }
 
-    /// Encodes a call by the interface as last known, to be run in a [`Session`](crate::client::Session): as a write or
-    /// query there, with ephemeral data or a trigger.
+    /// Encodes a call with the cached interface, for use in a [`Session`](crate::client::Session): as a write or a
+    /// query, with ephemeral data or a trigger.
     ///
     /// ```no_run
     /// # async fn example(seats: zraft::client::Service, session: zraft::client::Session)
@@ -200,14 +202,15 @@ impl Service {
     /// ```
     ///
     /// # Errors
-    /// [`ServiceError::NoSuchFunction`] or [`ServiceError::Arguments`]. If the interface may have changed,
-    /// [`refresh`](Self::refresh) it first. So do if the session refuses the call with
+    /// [`ServiceError::NoSuchFunction`] or [`ServiceError::Arguments`]. [`refresh`](Self::refresh) the interface first
+    /// if it might have changed, and whenever the session refuses a call with
     /// [`INTERFACE_CHANGED`](crate::protocol::INTERFACE_CHANGED).
     pub fn prepare(&self, function: &str, arguments: &Value) -> Result<Prepared, ServiceError> {
         Prepared::new(self.interface(), function, &Arguments::Json(arguments))
     }
 
-    /// Sends a call. If an upgrade has changed the function, nothing has happened, and the call is sent once more.
+    /// Sends a call. If an upgrade has changed the function, the call had no effect, and is retried once with the new
+    /// interface.
     async fn run(
         &self,
         function: &str,
@@ -235,7 +238,7 @@ impl Service {
         })
     }
 
-    /// Encodes a call. If it does not fit the interface, that may be an old one.
+    /// Encodes a call. If it does not match the cached interface, refreshes the interface and tries again.
     async fn prepare_anew(&self, function: &str, arguments: &Arguments<'_>) -> Result<Prepared, ServiceError> {
         let refused = match Prepared::new(self.interface(), function, arguments) {
             Err(error) => error,

@@ -61,8 +61,7 @@ impl Client {
 }
 
 impl MembershipError {
-    /// Says what to do if a node of an earlier version has refused the request. `lack` completes "a version of zraft
-    /// that …".
+    /// Replaces an older node's refusal with an actionable message. `lack` completes "a version of zraft that …".
     pub(super) fn explained(self, lack: &str) -> Self {
         match self {
             Self::Failed(error) => Self::Failed(explained(error, "the peer or its leader", lack)),

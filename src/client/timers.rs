@@ -6,7 +6,7 @@ use crate::client::{CallError, Client, MembershipError};
 use crate::protocol::{Reply, Request, TimerAction, TimerInfo, TimerPage};
 use crate::types::PeerId;
 
-/// What nodes of earlier versions lack.
+/// Completes the error message for nodes that predate these requests.
 const NO_TIMERS: &str = "cannot list or change timers";
 
 impl Client {
@@ -14,7 +14,7 @@ impl Client {
     /// last one. `peer` is any peer of the cluster. Needs an admin certificate, or admin access to the cluster.
     ///
     /// # Errors
-    /// [`MembershipError`], also if the cluster runs no service.
+    /// [`MembershipError`], including when the cluster does not run a service.
     pub async fn timers(
         &self,
         peer: &PeerId,

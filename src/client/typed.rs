@@ -183,8 +183,8 @@ impl<A: Api> Typed<A, Session> {
         Self::decode(&self.session.write(Self::encode(command)?).await?.reply)
     }
 
-    /// Queues a command and returns at once, so that further commands can follow it without waiting for its reply: see
-    /// [`Session::submit`].
+    /// Queues a command and returns immediately, so that further commands can follow it without waiting for its reply:
+    /// see [`Session::submit`].
     ///
     /// # Errors
     /// [`TypedError`]. The command was not queued and will not run.

@@ -13,14 +13,14 @@ use crate::settings::Budgets;
 /// The memory of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryUse {
-    /// What it has, in bytes. It never gives memory back.
+    /// The size of its memory, in bytes. It never shrinks.
     pub used_bytes: u64,
     /// The configured budget, in bytes.
     pub budget_bytes: u64,
 }
 
 impl MemoryUse {
-    /// Whether one of the next commands may exceed the budget: less than a sixteenth is left.
+    /// Whether less than a sixteenth of the budget is left, so that one of the next commands might exceed it.
     #[must_use]
     pub fn is_nearly_full(self) -> bool {
         self.used_bytes >= self.budget_bytes - self.budget_bytes / 16
@@ -29,8 +29,8 @@ impl MemoryUse {
 
 /// A running instance of a user's state machine. After a [`Fault`] it is dead: drop it.
 ///
-/// Its behaviour must depend only on its state and the arguments of each call. Replicas split commands into different
-/// batches, which must not matter.
+/// Its behaviour must depend only on its state and the arguments of each call. Replicas batch commands differently, and
+/// that must not affect the results.
 pub trait Backend: Send {
     /// Identifies the format of this backend's state.
     ///
@@ -56,7 +56,7 @@ pub trait Backend: Send {
         None
     }
 
-    /// Does what is due at the time of this entry, and returns the changed keys.
+    /// Runs the work that is due at the time of this entry, and returns the changed keys.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return.
@@ -64,14 +64,14 @@ pub trait Backend: Send {
         Ok(Vec::new())
     }
 
-    /// Tells the cluster's feature level, of which a backend may see something. Every instance has the first level
-    /// until it has started or was restored, and is told the level before it gets its next entry or query.
+    /// Sets the cluster's feature level, which can affect what a backend observes. An instance starts or is restored at
+    /// the first level, and receives the actual level before its next entry or query.
     fn set_level(&mut self, _level: FeatureLevel) {}
 
     /// Applies committed commands in order, with one outcome for each.
     ///
     /// # Errors
-    /// [`Fault`] when the call did not return, or returned another number of outcomes.
+    /// [`Fault`] when the call did not return, or returned the wrong number of outcomes.
     fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault>;
 
     /// Answers a query. `at` is the last applied entry.
@@ -86,7 +86,7 @@ pub trait Backend: Send {
     /// [`Fault`] when the call did not return.
     fn expire_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault>;
 
-    /// Begins to read the whole state. `at` is the last applied entry; `budget` holds for each call.
+    /// Starts reading the whole state. `at` is the last applied entry; `budget` applies to each call.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return.
@@ -109,13 +109,13 @@ pub trait Backend: Send {
 
 /// Creates instances of one backend.
 pub trait BackendFactory: Send + Sync {
-    /// An instance with empty state.
+    /// Creates an instance with an empty state.
     ///
     /// # Errors
     /// [`StartError`] when the backend refuses the config or dies.
     fn init(&self, at: Moment, config: &[u8]) -> Result<Box<dyn Backend>, StartError>;
 
-    /// An instance with the state of a snapshot. `chunks` returns `None` after the last one.
+    /// Restores an instance from a snapshot. `chunks` returns `None` after the last one.
     ///
     /// # Errors
     /// [`StartError`] when the backend refuses the snapshot or dies, or the source fails.

@@ -21,12 +21,12 @@ pub struct Moment {
     pub time_ms: u64,
 }
 
-/// Who sends a command or a query.
+/// The sender of a command or a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
     /// The client's session, if it uses one.
     pub session: Option<u64>,
-    /// The client's name in access lists. None for nodes and administrators.
+    /// The client's name in access lists. `None` for nodes and administrators.
     pub client: Option<String>,
 }
 
@@ -37,7 +37,8 @@ pub struct BackendCommand {
     pub at: Moment,
     /// Set for an ephemeral command: the data that it writes is removed with this session.
     pub session: Option<u64>,
-    /// The sender. Set for services only: the lookup would be a large part of what the host adds to a command of a backend.
+    /// The sender. Set for services only: the lookup would be a large part of the host's overhead for a backend's
+    /// command.
     pub caller: Option<Box<Caller>>,
     /// The client's data.
     pub data: Bytes,
@@ -46,7 +47,7 @@ pub struct BackendCommand {
 /// The outcome of one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackendOutcome {
-    /// What the client is told.
+    /// The reply for the client.
     pub reply: BackendReply,
     /// The keys whose data changed.
     pub changed: Vec<Key>,
@@ -55,7 +56,7 @@ pub struct BackendOutcome {
 /// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackendAnswer {
-    /// What the client is told.
+    /// The reply for the client.
     pub reply: BackendReply,
     /// The keys that the reply depends on.
     pub watched: Vec<Key>,
@@ -64,14 +65,14 @@ pub struct BackendAnswer {
 /// The budget of a call into a backend, relative to the configured one.
 ///
 /// Only the first run of an entry, by the leader that proposed it, is limited to the configured budget. Every other run
-/// must be able to repeat it on an instance with another history.
+/// must be able to reproduce it on an instance with a different history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Budget {
     /// The configured budget.
     #[default]
     Configured,
-    /// The configured fuel and twice the memory. A restored instance may need more memory than the one before it, since
-    /// it has other gaps between its data.
+    /// The configured fuel and twice the memory. A restored instance can need more memory than the original, because
+    /// its heap is fragmented differently.
     Repeated,
     /// Ten times the fuel and four times the memory. The stack stays the same: it belongs to the engine.
     Relaxed,

@@ -1,18 +1,18 @@
-//! What the answer to a query depends on.
+//! The read set of a query.
 
 use std::collections::BTreeSet;
 
 use crate::component::Key;
 
-/// The keys and ranges that a query has read, also those without data. The same query has another answer only after one
-/// of them has changed.
+/// The keys and ranges that a query has read, including those without data. Its answer can change only if one of them
+/// does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadSet {
     /// Single keys.
     pub keys: BTreeSet<Key>,
-    /// Ranges: each from its first key up to, not including, its end; without an end to the last key.
+    /// Half-open ranges of keys. A range without an end is unbounded.
     pub ranges: Vec<(Key, Option<Key>)>,
-    /// Whether it has read the time.
+    /// Whether the query has read the time.
     pub clock: bool,
 }
 
@@ -20,7 +20,7 @@ impl ReadSet {
     /// A service reports this key as changed whenever anything has changed.
     pub const ANY_CHANGE: Key = Key::from_static(&[2]);
 
-    /// Most single keys that the trigger of a session watches.
+    /// Maximum number of individual keys that a session's trigger watches.
     const MAX_TRIGGER_KEYS: usize = 256;
 
     /// The keys for a session's trigger to watch. Triggers have no ranges, so a query that read one watches every change.
@@ -33,7 +33,7 @@ impl ReadSet {
         }
     }
 
-    /// Whether a change of this key may change the answer.
+    /// Whether a change to this key can affect the answer.
     #[must_use]
     pub fn contains(&self, key: &Key) -> bool {
         let is_inside = |(start, end): &(Key, Option<Key>)| start <= key && end.as_ref().is_none_or(|end| key < end);

@@ -6,13 +6,13 @@ use crate::component::Fault;
 
 /// Reads the state of an instance, chunk by chunk.
 pub trait StateReader {
-    /// The next chunk, of 1 to `max_bytes` bytes; none after the last.
+    /// Returns the next chunk, of 1 to `max_bytes` bytes, or `None` after the last.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return: the instance is dead.
     fn next_chunk(&mut self, max_bytes: u32) -> Result<Option<Bytes>, Fault>;
 
-    /// Stops reading, also before the end. The instance remains usable.
+    /// Stops reading, possibly before the end. The instance remains usable.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return: the instance is dead.

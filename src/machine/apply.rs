@@ -1,12 +1,12 @@
-//! Applies entries: decides what each has to do, calls the backend for many at once, then computes the
-//! outcome of each, in order.
+//! Applies entries in three phases: decides what to do for each, calls the component once for the whole batch, and then
+//! computes the outcomes in order.
 //!
-//! Replicas split entries into different batches, which must not show. So decisions depend only on earlier entries, and
-//! never on a result that a backend call of the same batch has yet to return.
+//! Replicas batch entries differently, and that must not affect the results. So a decision depends only on earlier
+//! entries, and never on the result of a call in the same batch.
 //!
-//! The machine also decides which clients may write, by the access list at the entry. Leaders cannot: a new leader may
-//! not have applied the latest list yet, and a deposed one may lack it. A leader only refuses early what is certainly
-//! denied (`Replica::check_access`).
+//! The machine also enforces write access, using the access list as of each entry. The leader cannot do that: a new
+//! leader might not have applied the latest list yet, and a deposed one might lack it. The leader only rejects early
+//! what is certain to be denied (`Replica::check_access`).
 
 use std::sync::Arc;
 
@@ -30,18 +30,18 @@ use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
 
 impl Machine {
-    /// Most entries in a batch. An entry takes most of a kilobyte on its way through the host and the component, and those of
-    /// a small batch stay in the processor's nearest caches.
+    /// Maximum number of entries in a batch. An entry occupies almost a kilobyte as it passes through the host and the
+    /// component, so a small batch stays in the CPU's innermost caches.
     pub(crate) const MAX_BATCH_ENTRIES: usize = 64;
 
     /// Applies the entries after the last applied one, and returns the outcome of each. `rulings` must contain all
     /// rulings on them; `components` provides the components of upgrades.
     ///
     /// # Errors
-    /// [`Fault`]: the machine is dead, and how far it came is unknown. It must be restored from a snapshot.
+    /// After a [`Fault`] the machine is dead, and its progress is unknown. It must be restored from a snapshot.
     ///
     /// # Panics
-    /// If there is a gap before or between the entries: a defect of the caller.
+    /// If there is a gap before or between the entries, which is a bug in the caller.
     pub fn apply(
         &mut self,
         entries: &[Entry],
@@ -56,7 +56,7 @@ impl Machine {
         Ok(applied)
     }
 
-    /// Applies entries in as few batches as they allow, and appends their outcomes.
+    /// Applies entries in as few batches as possible, and appends their outcomes.
     fn apply_chunk(
         &mut self,
         entries: &[Entry],
@@ -77,7 +77,7 @@ impl Machine {
                 self.instance.set_budget(budget);
             }
             if matches!(command, Ok(Some(Command::RaiseLevel { .. }))) {
-                // The outcomes of earlier entries depend on the former level.
+                // The outcomes of earlier entries depend on the previous level.
                 self.run(std::mem::take(&mut batch), applied)?;
             }
             let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
@@ -191,8 +191,8 @@ impl Machine {
         let Some(Admitted { admission, cursor, terms }) = admitted else {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
-        // Most lists allow all clients to write. Then the session's identity is not needed, and fetching it from memory
-        // would be a good part of the host's cost of a write.
+        // Most lists allow all clients to write. Avoid loading the session's identity then: the cache miss would be a
+        // significant part of the host's cost per write.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
@@ -215,7 +215,8 @@ impl Machine {
         (step, Some(cursor))
     }
 
-    /// An earlier write with the same ID keeps its reply, also if the client has lost its access since.
+    /// Decides what to do for a write with a request ID. A retry gets the first reply, even if the client has lost its
+    /// access since.
     fn decide_once(
         &mut self,
         at: Moment,
@@ -241,7 +242,7 @@ impl Machine {
         Step::RunOnce { identity, id, data, fault }
     }
 
-    /// A new list applies to all later entries, also to those of the same batch.
+    /// A new list applies to all later entries, including those in the same batch.
     fn decide_access(&mut self, at: Index, by: Option<&str>, expected: Index, list: AccessList) -> Step {
         if let Some(Err(denied)) = by.map(|client| self.access.list.check_client(client, Access::Admin)) {
             return Step::NotAllowed(denied);
@@ -257,7 +258,7 @@ impl Machine {
         Step::Access(Ok(access))
     }
 
-    /// Decides whether to take a step that needs admin access. `by` is none for administrators.
+    /// Decides whether to take a step that needs admin access. `by` is `None` for administrators.
     fn decide_as_admin(&self, by: Option<&str>, step: Step, skipped: Option<BackendFault>) -> Step {
         match by.map(|client| self.access.list.check_client(client, Access::Admin)) {
             Some(Err(denied)) => Step::NotAllowed(denied),
@@ -279,7 +280,7 @@ impl Machine {
         Step::Open(terms)
     }
 
-    /// Decides whether the backend changes. All earlier entries must have been run, as one may have changed it.
+    /// Decides whether to upgrade. All earlier upgrades must have been run, since they change the current component.
     fn decide_upgrade(&self, upgrade: &Upgrade, skipped: Option<BackendFault>) -> Step {
         if upgrade.from != self.genesis.component {
             return Step::KeepBackend(UpgradeRefusal::Changed { now: self.genesis.component });
@@ -287,7 +288,8 @@ impl Machine {
         skipped.map_or_else(|| Step::Upgrade(upgrade.clone()), |fault| Step::KeepBackend(UpgradeRefusal::Fault(fault)))
     }
 
-    /// The session stays open until this entry takes effect, as replies of earlier entries have yet to be remembered.
+    /// The session stays open until this entry takes effect, because the replies of earlier entries must still be
+    /// stored in it.
     fn decide_end(&self, session: SessionId, end: SessionEnd, skipped: Option<BackendFault>) -> Step {
         match (self.sessions.contains(session), skipped) {
             (true, None) => Step::End { session, end },
@@ -307,8 +309,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Does what is left of a step once the backend was called, and returns the outcome with the changed keys. A step
-    /// that has run a command takes the next of the backend's `outcomes`.
+    /// Finishes a step after the component was called, and returns the outcome with the changed keys. A step that ran a
+    /// command consumes the next item of `outcomes`.
     fn complete(
         &mut self,
         entry: &Entry,
@@ -433,8 +435,8 @@ impl Machine {
         Ok(outcomes)
     }
 
-    /// Keeps a backend's refusal from being mistaken for one of the host. Below that feature level it is mistaken, so
-    /// that old entries replay as they ran.
+    /// Keeps a backend's refusal from being mistaken for the host's. Entries below [`FeatureLevel::ESCAPED_REFUSALS`]
+    /// are exempt, so that they replay as they ran.
     pub(super) fn escape_refusal(&self, reply: &mut BackendReply) {
         if let Err(reason) = reply
             && self.kind() == Kind::Backend
@@ -445,7 +447,7 @@ impl Machine {
     }
 }
 
-/// [`Command::SessionWrite`].
+/// The fields of [`Command::SessionWrite`].
 struct SessionWrite {
     session: SessionId,
     seq: u64,
@@ -469,8 +471,8 @@ fn decide_write(
     Step::Run
 }
 
-/// Whether a call was refused because it was made for another version of the service. Its request ID stays free: the client
-/// repeats the call with new data.
+/// Whether a call was refused because it was encoded for another version of the service. Its request ID stays unused,
+/// so that the client can encode the call again and retry.
 fn is_outdated(reply: &CommandReply, level: FeatureLevel) -> bool {
     let Err(CommandError::Refused(reason)) = reply else { return false };
     match HostRefusal::decode(reason) {

@@ -17,10 +17,10 @@ use crate::types::{Index, SessionId};
 /// A command in an entry's data. Only add variants at the end: logs outlive the program version that wrote them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A write without a session, by a node or an administrator, which may always write. If it is repeated, it may be
-    /// applied twice.
+    /// A write without a session, by a node or an administrator, which always have write access. A retry can apply it
+    /// twice.
     Write {
-        /// What the backend gets.
+        /// The command for the component.
         #[serde(with = "codec::shared")]
         data: Bytes,
     },
@@ -36,7 +36,7 @@ pub enum Command {
         acked_up_to: u64,
         /// Whether the data that it writes is removed with the session.
         is_ephemeral: bool,
-        /// What the backend gets.
+        /// The command for the component.
         #[serde(with = "codec::shared")]
         data: Bytes,
     },
@@ -45,25 +45,24 @@ pub enum Command {
         /// The session.
         session: SessionId,
     },
-    /// Ends a session whose client the leader has not heard for the session's timeout.
+    /// Ends a session because the leader has not heard from its client for the session's timeout.
     ExpireSession {
         /// The session.
         session: SessionId,
     },
-    /// A write without a session, by a client that needs write access in the access list at this entry. If it is
-    /// repeated, it may be applied twice.
+    /// A write without a session, by a client that needs write access as of this entry. A retry can apply it twice.
     WriteBy {
         /// The client's name in the access list.
         client: String,
-        /// What the backend gets.
+        /// The command for the component.
         #[serde(with = "codec::shared")]
         data: Bytes,
     },
     /// Replaces the access list from this entry on.
     SetAccess {
-        /// The client that requests it; none for nodes and administrators.
+        /// The requesting client; `None` for nodes and administrators.
         by: Option<String>,
-        /// The entry that has set the present list, zero if none has. If it is another, nothing changes.
+        /// The entry that set the current list, or zero if none did. If it does not match, nothing changes.
         expected: Index,
         /// The new list.
         list: AccessList,
@@ -73,28 +72,28 @@ pub enum Command {
         /// The level, which all peers support.
         level: FeatureLevel,
     },
-    /// A write without a session that runs once, however often it is repeated.
+    /// A write without a session that runs once, however often it is retried.
     WriteOnce {
         /// The identity in the client's certificate, which needs write access in the access list at this entry.
         identity: String,
         /// The ID that the client has chosen for this write.
         id: String,
-        /// What the backend gets.
+        /// The command for the component.
         #[serde(with = "codec::shared")]
         data: Bytes,
     },
-    /// Time has passed, and something of the backend is due.
+    /// Advances time, because a deadline of the component is due.
     AdvanceTime,
     /// Changes some settings from this entry on.
     ChangeSettings {
-        /// The client that requests it; none for administrators.
+        /// The requesting client; `None` for administrators.
         by: Option<String>,
         /// The new values. The other settings stay as they are.
         changes: Vec<Setting>,
     },
     /// Makes a timer of a service due, or drops it.
     ChangeTimer {
-        /// The client that requests it; none for administrators.
+        /// The requesting client; `None` for administrators.
         by: Option<String>,
         /// The timer's name.
         name: String,
@@ -127,7 +126,7 @@ impl Command {
     }
 }
 
-/// The fault of a replica that does not support a feature level. It must stop before it meets entries of that level.
+/// The fault of a replica that does not support a feature level. It must stop before it applies entries of that level.
 pub(super) fn unsupported(what: impl Display, level: FeatureLevel) -> Fault {
     let newest = FeatureLevel::NEWEST;
     Fault::Host(format!(

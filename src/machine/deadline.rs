@@ -1,23 +1,23 @@
-//! Deadlines: a backend says when something of it is due, and the leader proposes [`Command::AdvanceTime`] then
-//! (`replica/deadlines.rs`).
+//! Deadlines: a component reports when it next has work due, and the leader proposes [`Command::AdvanceTime`] at that
+//! time (`replica::deadlines`).
 //!
-//! If the backend dies of what is due and cannot give it up, or leaves it undone, the deadline stays in the past. It would
-//! be proposed again at once, and would cost each replica its machine each time. So the machine postpones such a
-//! deadline, each time for longer. Every replica does, since the next leader must know it too. Snapshots do not have
-//! this: a restored machine causes one attempt more.
+//! If a backend faults on the due work, or leaves it undone, its deadline stays in the past. The leader would propose
+//! it again immediately, and each fault would force every replica to rebuild its machine. So the machine postpones such
+//! a deadline, with exponential backoff. Every replica does so, because any of them can become the leader. Snapshots do
+//! not record the backoff, so a restored machine causes one extra attempt.
 //!
 //! [`Command::AdvanceTime`]: super::Command::AdvanceTime
 
 use crate::machine::{Fault, Instance, Key, Machine, Moment};
 use crate::protocol::TimerAction;
 
-/// How long a deadline is postponed at first, by the log's time.
+/// The first backoff, in log time.
 const FIRST_WAIT_MS: u64 = 10_000;
 
-/// The longest time for which a deadline is postponed.
+/// The maximum backoff.
 const MAX_WAIT_MS: u64 = 3_600_000;
 
-/// Until when the deadline of a backend that cannot keep it is postponed.
+/// The backoff of a deadline that the backend has failed to handle.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Postponed {
     until_ms: u64,
@@ -32,14 +32,14 @@ impl Postponed {
 }
 
 impl Machine {
-    /// The time, in milliseconds since the Unix epoch, at which the leader is to have time advance. It changes only with
-    /// an entry. `None` if nothing depends on time.
+    /// When the leader should advance time, in milliseconds since the Unix epoch. Only entries change it. `None` if
+    /// nothing depends on time.
     #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
         self.instance.next_deadline_ms().map(|deadline_ms| deadline_ms.max(self.postponed.until_ms))
     }
 
-    /// Has the backend do what is due, and returns the changed keys.
+    /// Runs the component's due work, and returns the changed keys.
     pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let before_ms = self.instance.next_deadline_ms();
         let changed = self.instance.advance_time(at)?;
@@ -47,8 +47,8 @@ impl Machine {
         Ok(changed)
     }
 
-    /// Continues after the component has died of what was due, and returns the changed keys. A service marks the timer as
-    /// failed. Only its own code could change a backend, so its deadline is postponed.
+    /// Recovers after the component faulted on its due work, and returns the changed keys. A service marks the timer as
+    /// failed. The host cannot change a backend's state, so it postpones a backend's deadline instead.
     pub(super) fn skip_due(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let before_ms = self.instance.next_deadline_ms();
         let changed = match &mut self.instance {

@@ -33,9 +33,9 @@ pub enum Factory {
 
 /// A running component.
 pub enum Instance {
-    /// After a [`Fault`] it is dead.
+    /// A backend, which is dead after any [`Fault`].
     Backend(Box<dyn Backend>),
-    /// It survives a [`Fault::Guest`].
+    /// A service, which survives a [`Fault::Guest`].
     Service(Box<Service>),
 }
 
@@ -108,7 +108,7 @@ impl From<Service> for Instance {
     }
 }
 
-/// Evaluates an expression that is written alike for both kinds.
+/// Evaluates the same expression for either kind of instance.
 macro_rules! either {
     ($instance:expr, $it:ident => $call:expr) => {
         match $instance {

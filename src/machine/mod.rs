@@ -1,22 +1,22 @@
 //! The deterministic replicated state machine: what every replica of a cluster does with a committed entry.
 //!
 //! [`Machine::apply`] is a pure function of state and entries. The state consists of the position and time of the last
-//! applied entry, the cluster's [`Genesis`], client sessions, the access list, the user's component ([`Instance`]) and a
-//! hash chain ([`HashChain`]) by which replicas are compared. A snapshot contains all of it: the host's part in its
-//! header ([`SnapshotHead`]), the backend's in chunks.
+//! applied entry, the cluster's [`Genesis`], client sessions, the access list, the user's component ([`Instance`]) and
+//! a [`HashChain`] for comparing replicas. A snapshot contains all of it: the host's part in its header
+//! ([`SnapshotHead`]), and the component's part in chunks.
 //!
-//! Read on with:
+//! Further reading:
 //!
 //! - [`Command`]: the commands that entries contain.
 //! - `apply`: how entries are applied.
 //! - `session`: why a session's commands run exactly once.
-//! - `request_ids`: how a write without a session does.
-//! - `signatures`: how such a write can be repeated after an upgrade.
-//! - `upgrade`: the change to another backend.
+//! - `request_ids`: how a write without a session runs exactly once.
+//! - `signatures`: how such a write can be retried after an upgrade.
+//! - `upgrade`: switching to another component.
 //! - `settings`: changes of the cluster's settings.
-//! - `deadline`: how a backend gets to act at certain times.
+//! - `deadline`: how a component runs work at a given time.
 //! - `transactional`: why a service survives a fault, and where its batches end.
-//! - [`MachineView`]: the state of a service, for queries that run beside it.
+//! - [`MachineView`]: the state of a service, for concurrent queries.
 //! - [`Runner`]: a machine that is rebuilt when its backend dies.
 //! - [`Instance`]: the user's component, which is a [`Backend`] or a [`Service`].
 
@@ -109,10 +109,10 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The most bytes in a chunk of a snapshot.
+    /// Maximum size of a snapshot chunk, in bytes.
     pub const MAX_CHUNK_BYTES: u32 = 64 << 10;
 
-    /// The machine of a new cluster, before its first entry.
+    /// Creates the machine of a new cluster, before its first entry.
     ///
     /// # Errors
     /// [`StartError`] if the backend refuses its config or dies.
@@ -136,8 +136,8 @@ impl Machine {
         })
     }
 
-    /// The machine of a snapshot. `factory` must have the snapshot's budgets. `chunks` returns the backend's part, and
-    /// `None` at its end.
+    /// Restores a machine from a snapshot. `factory` must have the snapshot's budgets. `chunks` returns the component's
+    /// part, and `None` at its end.
     ///
     /// # Errors
     /// [`StartError`] if the backend refuses the snapshot or dies, the chunks cannot be read, or the host's part is
@@ -150,7 +150,7 @@ impl Machine {
         Self::restore_by(head, |at, origin| factory.restore_instance(at, origin, chunks))
     }
 
-    /// The machine of a service's checkpoint, whose state is already open.
+    /// Restores a machine from a service's checkpoint, whose state is already open.
     ///
     /// # Errors
     /// [`StartError`] if the component is not a service, or the host's part is invalid.
@@ -210,7 +210,7 @@ impl Machine {
         self.time_ms
     }
 
-    /// Runs a query on the present state.
+    /// Runs a query on the current state.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead and must be restored.
@@ -221,7 +221,7 @@ impl Machine {
         Ok(answer)
     }
 
-    /// The head of a snapshot of the present state. `meta` must describe the last applied entry.
+    /// The head of a snapshot of the current state. `meta` must describe the last applied entry.
     #[must_use]
     pub fn snapshot_head(&self, meta: SnapshotMeta) -> SnapshotHead {
         let Genesis { cluster, component, config, settings } = self.genesis.clone();
@@ -234,13 +234,13 @@ impl Machine {
         SnapshotHead { meta, cluster, backend: component, chain: self.chain, host }
     }
 
-    /// The host's part of that head, encoded as by [`HostPart::encode`] but without a copy of the sessions.
+    /// Encodes the host's part of a snapshot like [`HostPart::encode`], but without copying the sessions.
     #[must_use]
     pub fn encode_host_part(&self) -> Bytes {
         self.encode_host_part_with(&self.request_ids)
     }
 
-    /// The host's part for a checkpoint, and the changes to the rows of request IDs, which are those of entry `stored_at`.
+    /// Returns the host's part for a checkpoint, and the changes to the rows of request IDs since entry `stored_at`.
     /// Below [`FeatureLevel::REQUEST_ID_ROWS`] the IDs are in the host's part, and there are no rows.
     #[must_use]
     pub fn split_host_part(&self, stored_at: Index) -> (Bytes, RequestIdChanges) {
@@ -261,7 +261,7 @@ impl Machine {
         part.encode(request_ids, self.extended, &self.signatures)
     }
 
-    /// Writes the backend's part of a snapshot of the present state.
+    /// Writes the component's part of a snapshot of the current state.
     ///
     /// # Errors
     /// [`SnapshotError`]; after [`SnapshotError::Fault`] the machine is dead and must be restored.
@@ -269,10 +269,10 @@ impl Machine {
         self.write_snapshot_with_chunk_size(Self::MAX_CHUNK_BYTES, sink)
     }
 
-    /// The same with a given chunk size, for tests: the size must not matter.
+    /// Writes a snapshot with a given chunk size, so that tests can check that the size does not matter.
     ///
     /// # Errors
-    /// As [`Self::write_snapshot`].
+    /// See [`Self::write_snapshot`].
     pub fn write_snapshot_with_chunk_size(
         &mut self,
         max_chunk_bytes: u32,
@@ -297,7 +297,7 @@ impl Machine {
         }
     }
 
-    /// The state of that service, for moving it between memory and disk. Its contents must not change.
+    /// The service's state, for moving it between memory and disk. Its contents must not change.
     pub fn service_state(&mut self) -> Option<&mut State> {
         match &mut self.instance {
             Instance::Backend(_) => None,
@@ -350,7 +350,7 @@ impl Machine {
         self.genesis.component
     }
 
-    /// How many ended sessions have left ephemeral data behind because the backend died of their end.
+    /// How many ended sessions left ephemeral data behind, because the backend faulted while ending them.
     #[must_use]
     pub fn orphaned(&self) -> usize {
         self.sessions.orphaned()

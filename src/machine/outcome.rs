@@ -22,7 +22,7 @@ pub struct Applied {
     pub chain: HashChain,
 }
 
-/// The outcome of an entry, equal on every replica.
+/// The outcome of an entry, identical on every replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// Nothing that a client waits for.
@@ -48,14 +48,14 @@ pub enum Outcome {
     Ended {
         /// The session.
         session: SessionId,
-        /// Why.
+        /// Why it ended.
         end: SessionEnd,
     },
-    /// A session has ended. The backend died of its end, so its ephemeral data is still there.
+    /// A session has ended, but the backend faulted while ending it, so its ephemeral data remains.
     Orphaned {
         /// The session.
         session: SessionId,
-        /// Why.
+        /// Why it ended.
         end: SessionEnd,
         /// The backend's fault.
         fault: BackendFault,
@@ -64,18 +64,18 @@ pub enum Outcome {
     AccessSet(AccessControl),
     /// The access list was not replaced.
     AccessNotSet(AccessRefusal),
-    /// A client was denied opening a session, or a change that needs admin access.
+    /// A client was not allowed to open a session, or to make a change that needs admin access.
     Denied(AccessDenied),
-    /// The machine runs another backend from this entry on.
+    /// The machine runs another component from this entry on.
     Upgraded {
         /// Its component.
         component: Digest,
         /// The version of its state's format.
         version: String,
     },
-    /// The backend was not replaced.
+    /// The component was not replaced.
     NotUpgraded(UpgradeRefusal),
-    /// The feature level was raised, or is as high already.
+    /// The feature level was raised, or was already that high.
     Level(FeatureLevel),
     /// A write with a request ID was run by an earlier entry.
     WrittenBefore {

@@ -1,9 +1,9 @@
-//! Replies to writes with a request ID. Whoever repeats such a write gets the first reply, and nothing runs again, also
-//! after a crash and without a session.
+//! Replies to writes with a request ID. A retry of such a write gets the first reply and does not run again, even after
+//! a crash and without a session.
 //!
-//! Replies are kept for the cluster's `request_id_ttl_ms` by the log's time, so all replicas forget them at the same entry. If they
-//! need more memory than there is, the oldest are forgotten before, though none within [`REQUEST_ID_MIN_KEPT_MS`]: a write
-//! that finds no room then is refused. A client that has reached its own limit makes room by its own oldest writes.
+//! Replies are kept for the cluster's `request_id_ttl_ms` in log time, so all replicas forget them at the same entry.
+//! When memory runs out, the oldest are evicted early, but never within [`REQUEST_ID_MIN_KEPT_MS`]. A write that still
+//! finds no room is refused. A client that has reached its own limit evicts its own oldest writes.
 
 mod rows;
 
@@ -20,27 +20,28 @@ use crate::machine::session::KeptReply;
 use crate::protocol::{CommandError, CommandReply, HostRefusal, REQUEST_ID_MIN_KEPT_MS};
 use crate::types::{Digest, Index};
 
-/// The most bytes of remembered writes, for all clients and for one. The last reply may exceed it.
+/// Maximum total size of the remembered writes in bytes, for all clients and for a single one. The last reply can
+/// exceed it.
 const MAX_BYTES: u64 = 128 << 20;
 const MAX_BYTES_OF_ONE: u64 = MAX_BYTES / 4 * 3;
 
-/// What a remembered write with a short reply counts for. With the free space in the maps it takes up to a third more. A
-/// constant, since all replicas must agree on what fits, however they were compiled and whichever version they run.
+/// The size charged for a remembered write with a short reply. With the unused space in the maps, it takes up to a
+/// third more. This is a constant because all replicas must agree on what fits, whatever their build and version.
 const WRITE_BYTES: u64 = 140;
 
-/// What a reply that is not short takes beyond its bytes.
+/// The overhead charged for a long reply, in addition to its bytes.
 const LONG_REPLY_BYTES: u64 = 100;
 
-/// What a client takes beyond its name.
+/// The overhead charged for a client, in addition to its name.
 const CLIENT_BYTES: u64 = 120;
 
-/// The digest of a client's identity and the ID that it has chosen. Nobody finds an ID with the digest of another one.
+/// The digest of a client's identity and its request ID. Finding a collision is infeasible.
 type Key = [u8; 16];
 
 /// The remembered writes of a cluster. Part of the machine's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestIds {
-    /// By the entry that ran each, so oldest first.
+    /// Keyed by the entry that ran each write, so the oldest comes first.
     writes: BTreeMap<Index, RememberedWrite>,
     /// The entries that ran them.
     by_key: BTreeMap<Key, Index>,
@@ -86,14 +87,14 @@ impl RememberedWrite {
     }
 }
 
-/// What is known of a write with a request ID.
+/// The result of looking up a request ID.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Known {
-    /// It has not run.
+    /// The write has not run.
     New,
-    /// The entry that has run it, and the reply.
+    /// The write ran at this entry, with this reply.
     Ran(Index, CommandReply),
-    /// It must not run, for this reason.
+    /// The write must not run.
     Refused(HostRefusal<'static>),
 }
 
@@ -163,9 +164,10 @@ impl RequestIds {
         self.writes.insert(write.index, write);
     }
 
-    /// Forgets the oldest write, of one client or of all, if it has been kept for this time. Returns whether it was.
+    /// Forgets the oldest write of one client, or of all clients, if it is at least `kept_ms` old. Returns whether it
+    /// did.
     ///
-    /// `rows` relies on each client losing its writes in their order.
+    /// `rows` relies on each client's writes being forgotten in order.
     fn forget_oldest(&mut self, client: Option<&str>, kept_ms: u64, now_ms: u64) -> bool {
         let oldest = match client {
             Some(client) => self.clients.get(client).and_then(|client| client.writes.front()),
@@ -211,7 +213,8 @@ fn client_bytes(client: &str) -> u64 {
     CLIENT_BYTES + client.len() as u64
 }
 
-/// As the clients, and the writes with the number of the client of each. There may be a million writes, so they are not copied.
+/// Encodes the list of clients, and then each write with the position of its client in that list. There can be a
+/// million writes, so they are not copied.
 impl Serialize for RequestIds {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let clients: Vec<&str> = self.clients.keys().map(|client| &**client).collect();
@@ -226,7 +229,7 @@ struct Numbered<'a> {
 
 impl Serialize for Numbered<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // The client of each write is one of them.
+        // The list contains the client of every write.
         let number = |write: &RememberedWrite| self.clients.binary_search(&&*write.client).unwrap_or_default();
         serializer.collect_seq(self.writes.values().map(|write| (number(write), write)))
     }

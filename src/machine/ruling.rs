@@ -1,4 +1,4 @@
-//! The instructions of verdicts to the machine.
+//! Rulings: how a verdict in the log instructs the machine to apply an entry.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,13 +8,13 @@ use crate::component::Budget;
 use crate::protocol::BackendFault;
 use crate::types::Index;
 
-/// How an entry is to be applied. Equal on all replicas, since it is in the log.
+/// How to apply an entry. It is recorded in the log, so all replicas agree on it.
 ///
-/// The fuel and memory of a call depend on the history of the instance that runs it. So no replica may decide by itself
+/// The fuel and memory that a call uses depend on the history of the instance. So a replica must not decide on its own
 /// that an entry cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ruling {
-    /// The backend is not called, because it died of the entry. The rest of the entry takes effect.
+    /// The component is not called, because it faulted on the entry. The rest of the entry takes effect.
     Skip(BackendFault),
     /// The entry is applied without a fuel limit: an instance could apply it, but needed more than the budget.
     Keep,

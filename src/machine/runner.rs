@@ -1,11 +1,11 @@
 //! A machine that is rebuilt when its backend dies.
 //!
-//! After a trap an instance is dead, and how far it came is unknown. The machine is then rebuilt from the latest
-//! snapshot and the log ([`Rebuild`]), and the entries of the failed batch are applied one at a time, to find the one
-//! that kills the backend. `replica/` decides what to do about that entry.
+//! After a trap an instance is dead, and its progress is unknown. The machine is then rebuilt from the latest snapshot
+//! and the log ([`Rebuild`]), and the entries of the failed batch are applied one at a time to find the one that kills
+//! the backend. `replica` decides what to do about that entry.
 //!
-//! To rebuild a large state takes seconds. So a backend that may soon exceed its memory budget gets its entries one at
-//! a time from the beginning, and [`Runner::try_apply`] leaves it to the caller when to rebuild the machine.
+//! Rebuilding a large state takes seconds. So a backend that is close to its memory budget gets its entries one at a
+//! time from the start, and [`Runner::try_apply`] lets the caller choose when to rebuild the machine.
 
 use crate::machine::{
     Applied, BackendAnswer, Budget, ComponentSource, Fault, Kind, Machine, MemoryUse, Ruling, Rulings,
@@ -17,17 +17,17 @@ use crate::types::{HashChain, Index};
 
 /// The snapshot and log from which a machine can be rebuilt, and the backends that upgrades in the log need.
 pub trait Rebuild: ComponentSource {
-    /// Why it cannot be rebuilt.
+    /// The error when the snapshot or the log cannot be read.
     type Error;
 
-    /// The machine of the latest snapshot, or a new one if there is none.
+    /// Restores the machine from the latest snapshot, or creates a new one if there is no snapshot.
     ///
     /// # Errors
     /// If the snapshot cannot be read or restored.
     fn begin(&mut self) -> Result<Machine, Self::Error>;
 
-    /// The applied entries `from..=to`: as many as is convenient, but at least one. None if a snapshot that is not
-    /// restored yet has replaced this part of the log.
+    /// Reads a non-empty prefix of the applied entries `from..=to`. Returns `None` if this part of the log was replaced
+    /// by a snapshot that has not been restored yet.
     ///
     /// # Errors
     /// If the log cannot be read.
@@ -48,13 +48,13 @@ pub struct Run {
 pub struct RunOutcome {
     /// The applied entries with their outcomes.
     pub applied: Vec<Applied>,
-    /// Set if the backend died of the entry after those.
+    /// Set if the component faulted on the next entry.
     pub died: Option<ApplyFailure>,
 }
 
 impl RunOutcome {
-    /// The entry before which the batch has ended because it has [done enough work](Machine::MAX_BATCH_WORK). The run must
-    /// be given again from there.
+    /// The first unapplied entry, if the batch ended early because it had [done enough work](Machine::MAX_BATCH_WORK).
+    /// The caller must resubmit the run from there.
     #[must_use]
     pub fn paused_at(&self, run: &Run) -> Option<Index> {
         let next = run.entries.get(self.applied.len()).filter(|_| self.died.is_none() && !self.applied.is_empty());
@@ -62,16 +62,16 @@ impl RunOutcome {
     }
 }
 
-/// How far [`Runner::try_apply`] came.
+/// The result of [`Runner::try_apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attempt {
-    /// It is known which entries were applied, and of which one the backend has died, if it has.
+    /// The applied entries are known, as is the entry that caused a fault, if any.
     Known(RunOutcome),
-    /// The backend has died of one of several entries. [`Runner::find_fatal`] finds out which.
+    /// The backend faulted on one of several entries. [`Runner::find_fatal`] finds out which.
     Unknown,
 }
 
-/// The backend died of an entry. Those before it were applied.
+/// The component faulted on an entry. The entries before it were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApplyFailure {
     /// The entry.
@@ -90,7 +90,7 @@ impl ApplyFailure {
     }
 }
 
-/// Why there is no machine any more, or no answer to a query.
+/// Why the machine was lost, or a query was not answered.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError<E> {
     /// This node could not run the backend.
@@ -99,7 +99,7 @@ pub enum RunError<E> {
     /// This node could not run the backend for a query. The machine is unchanged.
     #[error("this node could not run the backend for the query: {0}")]
     Query(String),
-    /// On a rebuild, the backend died of an entry that it had applied before.
+    /// During a rebuild, the backend faulted on an entry that it had applied before.
     #[error("the backend died of entries that it had applied before, between the snapshot and entry {to}: {fault}")]
     DiedAgain {
         /// The last entry to replay.
@@ -107,7 +107,7 @@ pub enum RunError<E> {
         /// The fault that killed it.
         fault: BackendFault,
     },
-    /// The rebuilt machine differs from the one before.
+    /// The rebuilt machine differs from the original.
     #[error("after a rebuild from snapshot and log, the machine's hash chain differs from before at entry {0}")]
     Diverged(Index),
     /// The snapshot or the log cannot be read.
@@ -143,20 +143,21 @@ impl ReplayTarget {
         &self.rulings
     }
 
-    /// Rebuilds the machine. None if a snapshot that is not restored yet has replaced part of the log.
+    /// Rebuilds the machine. Returns `None` if part of the log was replaced by a snapshot that has not been restored
+    /// yet.
     ///
     /// # Errors
-    /// [`RunError`]: there is no such machine.
+    /// [`RunError`] if the machine cannot be rebuilt.
     pub fn replay<P: Rebuild>(&self, source: &mut P) -> Result<Option<Machine>, RunError<P::Error>> {
         let machine = source.begin()?;
         self.advance(machine, source)
     }
 
-    /// Has a machine apply the log up to here. None if a snapshot that is not restored yet has replaced part of the
-    /// log, or if the machine is at a later entry.
+    /// Replays the log on a machine up to this target. Returns `None` if the machine is already past it, or if part of
+    /// the log was replaced by a snapshot that has not been restored yet.
     ///
     /// # Errors
-    /// [`RunError`]: there is no such machine.
+    /// [`RunError`] if the machine cannot reach the target.
     pub fn advance<P: Rebuild>(
         &self,
         mut machine: Machine,
@@ -168,7 +169,7 @@ impl ReplayTarget {
         let rulings = Rulings { budget: Budget::Unlimited, rulings: self.rulings.clone() };
         while machine.applied().index < to {
             let Some(entries) = source.entries(machine.applied().index.next(), to)? else { return Ok(None) };
-            // The outcomes of many transactions may not fit into memory.
+            // The outcomes of many transactions might not fit in memory.
             for entries in entries.chunks(if machine.kind() == Kind::Service { 1 } else { usize::MAX }) {
                 if let Err(fault) = host_fault_as_error(machine.apply(entries, &rulings, source))? {
                     return Err(RunError::DiedAgain { to, fault });
@@ -185,9 +186,9 @@ impl ReplayTarget {
 
 /// A peer's machine, and the state to which it is rebuilt.
 pub struct Runner {
-    /// None while it is dead or unloaded.
+    /// `None` while the machine is dead or unloaded.
     machine: Option<Box<Machine>>,
-    /// It was dropped to save memory, or has died, and can be rebuilt.
+    /// Whether the machine was dropped to save memory or has died, and can be rebuilt.
     is_unloaded: bool,
     /// The machine's last state.
     target: ReplayTarget,
@@ -201,13 +202,14 @@ impl Runner {
         Self { machine: Some(Box::new(machine)), is_unloaded: false, target: ReplayTarget { at, rulings: Vec::new() } }
     }
 
-    /// The machine. None if it is unloaded, or if it died and a snapshot that is not restored yet has replaced its log.
+    /// The machine, or `None` if it is unloaded, or if it died and its log was replaced by a snapshot that has not been
+    /// restored yet.
     #[must_use]
     pub fn machine(&self) -> Option<&Machine> {
         self.machine.as_deref()
     }
 
-    /// The same for queries and snapshots.
+    /// Mutable access to the machine, for queries and snapshots.
     pub fn machine_mut(&mut self) -> Option<&mut Machine> {
         self.machine.as_deref_mut()
     }
@@ -230,10 +232,10 @@ impl Runner {
         &self.target
     }
 
-    /// Builds a machine from snapshot and log, with the state of the one whose target this is.
+    /// Rebuilds a machine from the snapshot and the log, up to `target`.
     ///
     /// # Errors
-    /// [`RunError`]: there is no such machine.
+    /// [`RunError`] if the machine cannot be rebuilt.
     pub fn replayed<P: Rebuild>(target: ReplayTarget, source: &mut P) -> Result<Self, RunError<P::Error>> {
         Ok(Self { machine: target.replay(source)?.map(Box::new), is_unloaded: false, target })
     }
@@ -249,11 +251,11 @@ impl Runner {
         self.target.rulings.retain(|(on, _)| *on > at);
     }
 
-    /// Applies entries until the backend dies of one, or the batch [pauses](RunOutcome::paused_at). Ignores entries that do not follow the last applied one: they
-    /// were sent before the machine died on an earlier entry.
+    /// Applies entries until the component faults on one, or the batch [pauses](RunOutcome::paused_at). Ignores entries
+    /// that do not follow the last applied one: they were sent before the machine died on an earlier entry.
     ///
     /// # Errors
-    /// [`RunError`]: there is no machine any more.
+    /// [`RunError`] if the machine is lost.
     pub fn apply<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
         let outcome = match self.try_apply(run, source)? {
             Attempt::Known(outcome) => outcome,
@@ -263,16 +265,16 @@ impl Runner {
         Ok(outcome)
     }
 
-    /// The same, but a machine that has died stays [unloaded](Self::is_unloaded).
+    /// Like [`apply`](Self::apply), but leaves a dead machine [unloaded](Self::is_unloaded).
     ///
     /// # Errors
-    /// [`RunError`]: there is no machine any more.
+    /// [`RunError`] if the machine is lost.
     pub fn try_apply<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<Attempt, RunError<P::Error>> {
         let follows = run.entries.first().is_some_and(|first| first.index == self.applied().next());
         let Some(machine) = self.machine.as_ref().filter(|_| follows) else {
             return Ok(Attempt::Known(RunOutcome::default()));
         };
-        // Entries may come a second time, with other rulings.
+        // Entries can be resubmitted with other rulings.
         let ReplayTarget { at: (applied, _), rulings } = &mut self.target;
         rulings.retain(|(on, _)| on <= applied);
         rulings.extend(run.rulings.rulings.iter().cloned());
@@ -286,11 +288,11 @@ impl Runner {
         })
     }
 
-    /// Rebuilds the machine, and applies the entries of a run again, one at a time, until the backend dies of one. The
-    /// machine is then [unloaded](Self::is_unloaded).
+    /// Rebuilds the machine, and applies the entries of a run again, one at a time, until the backend faults on one.
+    /// The machine is then [unloaded](Self::is_unloaded).
     ///
     /// # Errors
-    /// [`RunError`]: there is no machine any more.
+    /// [`RunError`] if the machine is lost.
     pub fn find_fatal<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
         self.reload(source)?;
         self.apply_one_by_one(run, source)
@@ -311,7 +313,7 @@ impl Runner {
                 }
             }
             if let Some((before, after)) = before.zip(self.machine().and_then(work_of)) {
-                // An upgrade begins the count anew, and may have changed everything.
+                // An upgrade resets the count, and might have changed everything.
                 work +=
                     if matches!(entry.payload, Payload::Upgrade(_)) { Machine::MAX_BATCH_WORK } else { after - before };
                 if work >= Machine::MAX_BATCH_WORK {
@@ -345,11 +347,11 @@ impl Runner {
         Ok(outcome)
     }
 
-    /// Answers a query from the present state. If the backend dies of it, the machine is rebuilt.
+    /// Answers a query from the current state. If the backend faults, the machine is rebuilt.
     ///
     /// # Errors
-    /// [`RunError::Query`]: this node lacks the resources for this query, and the machine is unchanged. After other
-    /// errors there is no machine any more.
+    /// [`RunError::Query`] if this node lacks the resources for the query; the machine is unchanged. After any other
+    /// error the machine is lost.
     pub fn query<P: Rebuild>(
         &mut self,
         request: &[u8],
@@ -369,13 +371,13 @@ impl Runner {
     /// Rebuilds the machine as of an entry, where its hash chain must be `chain`.
     ///
     /// # Errors
-    /// [`RunError`]: there is no machine any more.
+    /// [`RunError`] if the machine is lost.
     pub fn rewind<P: Rebuild>(
         &mut self,
         (to, chain): (Index, HashChain),
         source: &mut P,
     ) -> Result<(), RunError<P::Error>> {
-        // The old machine is dropped first: two states may not fit into memory.
+        // Drop the old machine first, because two states might not fit in memory.
         (self.machine, self.is_unloaded) = (None, false);
         self.target.at = (to, chain);
         self.machine = self.target.replay(source)?.map(Box::new);
@@ -396,15 +398,15 @@ impl Runner {
     /// Rebuilds an unloaded machine.
     ///
     /// # Errors
-    /// [`RunError`]: there is no machine any more.
+    /// [`RunError`] if the machine is lost.
     pub fn reload<P: Rebuild>(&mut self, source: &mut P) -> Result<(), RunError<P::Error>> {
         if self.is_unloaded { self.rebuild(source) } else { Ok(()) }
     }
 
-    /// Rebuilds the machine in its present state, after it died of something other than an entry or a query.
+    /// Rebuilds the machine in its current state, after a fault outside an entry or a query.
     ///
     /// # Errors
-    /// [`RunError`]: there is no machine any more.
+    /// [`RunError`] if the machine is lost.
     pub fn rebuild<P: Rebuild>(&mut self, source: &mut P) -> Result<(), RunError<P::Error>> {
         self.rewind(self.target.at, source)
     }

@@ -1,9 +1,10 @@
 //! Client sessions: commands run exactly once and in order, and replies are remembered until the client has them
 //! (thesis section 6.3).
 //!
-//! A client numbers its commands 1, 2, 3 and so on, and acknowledges with each the replies that it has. A repeated
-//! command gets the same reply again. A command that comes too early, or after its reply was acknowledged, is refused
-//! and never run. Sessions are opened and ended only by log entries, so all replicas agree on them at every index.
+//! A client numbers its commands 1, 2, 3 and so on, and each command acknowledges the replies that the client has
+//! received. A retried command gets the same reply again. A command that arrives out of order, or after its reply was
+//! acknowledged, is refused and does not run. Only log entries open and end sessions, so all replicas agree on them at
+//! every index.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,9 +20,9 @@ use crate::util::id_map::IdMap;
 pub struct SessionTerms {
     /// The identity in the certificate of the client that opened it.
     pub identity: String,
-    /// The digest of its secret. With the digest alone, taken from a log or a snapshot, a session cannot be taken over.
+    /// The digest of its secret. A digest taken from a log or a snapshot is not enough to take over the session.
     pub secret: Digest,
-    /// The session ends after its client was not heard for this long, in milliseconds.
+    /// The session expires if the leader does not hear from its client for this long, in milliseconds.
     pub timeout_ms: u64,
 }
 
@@ -37,7 +38,7 @@ impl SessionTerms {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sessions {
     open: IdMap<SessionId, Session>,
-    /// Ended sessions whose ephemeral data is still there, because the backend died of their end.
+    /// Ended sessions whose ephemeral data remains, because the backend faulted while ending them.
     orphaned: BTreeSet<SessionId>,
     /// The number of open sessions of each identity that has any.
     #[serde(skip)]
@@ -51,14 +52,14 @@ pub(super) struct Sessions {
 ///   run are remembered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Session {
-    /// Boxed, since writes rarely need them: more sessions then fit into the processor's caches.
+    /// Boxed because writes rarely need them, so that more sessions fit in the CPU caches.
     terms: Box<SessionTerms>,
     next: u64,
     acked_up_to: u64,
     replies: Replies,
 }
 
-/// The remembered replies of a session. Most sessions have one, which is stored in place to save a memory access.
+/// The remembered replies of a session. Most sessions have one, which is stored inline to save a memory access.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Replies {
     /// All but the last, oldest first.
@@ -75,8 +76,8 @@ struct Remembered {
     reply: KeptReply,
 }
 
-/// A remembered reply. Short ones, which are most, are stored in place. Otherwise each session would hold an allocation
-/// of its own until its next write, when it is no longer in the processor's caches.
+/// A remembered reply. Most replies are short, and are stored inline. Otherwise each session would hold an allocation
+/// until its next write, by which time it has left the CPU caches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "CommandReply", into = "CommandReply")]
 pub(super) enum KeptReply {
@@ -89,7 +90,7 @@ pub(super) enum KeptReply {
 }
 
 impl KeptReply {
-    /// Makes a reply as large as three pointers.
+    /// Chosen so that a reply has the size of three pointers.
     const MAX_SHORT_BYTES: usize = 22;
 
     pub(super) fn of(reply: &CommandReply) -> Self {
@@ -140,7 +141,7 @@ impl Replies {
     }
 }
 
-/// As a sequence, oldest first.
+/// Encodes the replies as a sequence, oldest first.
 impl Serialize for Replies {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.iter())
@@ -156,8 +157,8 @@ impl<'de> Deserialize<'de> for Replies {
 }
 
 impl Session {
-    /// Whether a machine that has applied entries up to `last` can have this session: the entry that opened it is one
-    /// of them, and each command that has run is another.
+    /// Whether this session is possible in a machine that has applied entries up to `last`: opening it took one entry,
+    /// and each of its commands took another.
     fn is_valid(&self, id: SessionId, last: Index) -> bool {
         let (Some(have_run), Some(entries_since)) = (self.next.checked_sub(1), last.0.checked_sub(id.0)) else {
             return false;
@@ -168,7 +169,7 @@ impl Session {
             && self.replies.iter().map(|reply| reply.seq).eq(self.acked_up_to + 1..=have_run)
     }
 
-    /// Decides about a command. If it is to run, the session expects the next number from now on.
+    /// Decides whether a command runs. If so, the session advances to the next number.
     fn admit(&mut self, seq: u64, acked_up_to: u64, max_unacknowledged: u64) -> Result<Admission, SessionRefusal> {
         self.acked_up_to = self.acked_up_to.max(acked_up_to.min(self.next - 1));
         if seq <= self.acked_up_to {
@@ -244,8 +245,8 @@ impl Sessions {
         self.open.iter().map(|(id, session)| (id, &*session.terms))
     }
 
-    /// Finds a session that a machine which has applied entries up to `last` cannot have. The snapshot was not written
-    /// by a machine then.
+    /// Finds a session that is impossible in a machine that has applied entries up to `last`, which shows that a
+    /// snapshot is invalid.
     pub(super) fn find_invalid(&self, last: Index) -> Option<SessionId> {
         let open = self.open.iter().find(|(id, session)| !session.is_valid(*id, last)).map(|(id, _)| id);
         let is_invalid = |id: &SessionId| id.0 > last.0 || self.open.contains(*id);
@@ -287,17 +288,16 @@ impl Sessions {
         self.orphaned.len()
     }
 
-    /// Loads sessions into the processor's caches before they are needed, all at once. Of thousands of sessions that
-    /// write in turn, none is in the caches when its turn comes, and waiting for one after the other is a large part of
-    /// their cost here.
+    /// Prefetches sessions into the CPU caches, all together. When thousands of sessions write in turn, each one is a
+    /// cache miss, and taking those misses one after another is a large part of their cost.
     pub(super) fn prefetch(&self, ids: impl Iterator<Item = SessionId>) {
         let last_index = |session: &Session| session.replies.last.as_ref().map_or(0, |last| last.index.0);
         let sessions = ids.filter_map(|id| self.open.get(id));
         std::hint::black_box(sessions.fold(0, |all, session| all ^ session.next ^ last_index(session)));
     }
 
-    /// Decides about a command, if the session is open. The decision depends on numbers only, never on replies: those
-    /// of earlier commands in the same batch are not known yet.
+    /// Decides whether a command runs, if the session is open. The decision depends only on numbers, never on replies,
+    /// because the replies to earlier commands in the same batch are not known yet.
     pub(super) fn admit(
         &mut self,
         id: SessionId,
@@ -310,7 +310,7 @@ impl Sessions {
         Some(Admitted { admission, cursor: session.cursor(id), terms: &session.terms })
     }
 
-    /// Takes back the admission of a command that has not run.
+    /// Undoes the admission of a command that has not run.
     pub(super) fn rewind(&mut self, to: SessionCursor) {
         if let Some(session) = self.open.get_mut(to.session) {
             (session.next, session.acked_up_to) = (to.next, to.acked_up_to);

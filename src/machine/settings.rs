@@ -1,17 +1,16 @@
-//! Changes of a cluster's settings. Each takes effect at its entry, and leaves the settings that it does not name as they
-//! are.
+//! Changes to a cluster's settings. Each takes effect at its entry, and leaves all other settings unchanged.
 //!
-//! A service only needs to be told its new budgets. A backend with linear memory moves to a new instance, as in an upgrade
-//! to the same component, unless the change only raises fuel:
+//! A service just receives its new budgets. A backend with linear memory moves to a new instance, as in an upgrade to
+//! the same component, unless the change only raises fuel. There are two reasons:
 //!
-//! - A backend may read its memory budget once and keep it. Replicas whose instances started before and after the change
-//!   would then diverge.
+//! - A backend can read its memory budget once and cache it. Replicas whose instances started before and after the
+//!   change would then diverge.
 //! - The move proves that the state can be written and restored within the lower budgets. Otherwise the cluster could take
 //!   no more snapshots.
 //!
-//! How much memory the new instance takes may differ between replicas, so only the leader's first run of the entry compares
-//! it with a lowered budget. If the state does not fit, that is a fault, and all replicas skip the entry by the leader's
-//! verdict (`replica/apply_control.rs`).
+//! The memory use of the new instance can differ between replicas, so only the leader's first run of the entry checks
+//! it against a lowered budget. If the state does not fit, that is a fault, and the leader's verdict makes all replicas
+//! skip the entry (`replica::apply_control`).
 
 use crate::machine::deadline::Postponed;
 use crate::machine::upgrade::refusal_as_value;
@@ -27,7 +26,7 @@ impl Machine {
         ClusterSettings { base: self.genesis.settings, extended: self.extended }
     }
 
-    /// Changes all these settings, or none. All earlier entries must have been run.
+    /// Applies all of these changes, or none. All earlier entries must have been run.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead.
@@ -49,12 +48,12 @@ impl Machine {
             return Ok(Outcome::SettingsNotChanged(reason));
         }
         (self.genesis.settings, self.extended) = (settings.base, settings.extended);
-        // What was due may succeed within the new budgets.
+        // Postponed work might succeed within the new budgets.
         self.postponed = Postponed::default();
         Ok(Outcome::SettingsChanged(changes))
     }
 
-    /// Moves the state to a new instance with these budgets. Returns the reason if the present instance stays.
+    /// Moves the state to a new instance with these budgets. Returns the reason if the current instance is kept.
     fn restart_backend(
         &mut self,
         at: Moment,
@@ -67,11 +66,11 @@ impl Machine {
         }
         let before = self.genesis.settings.budgets;
         let factory = components.factory(self.genesis.component, budgets)?;
-        // Nodes try a component like this before they restore a backup.
+        // Nodes run the same check before they restore a backup.
         if let Err(reason) = refusal_as_value(factory.new_instance(&self.genesis.config))? {
             return Ok(Err(format!("the backend refuses to start with these budgets: {reason}")));
         }
-        // The present instance writes its state with the new fuel, and keeps the memory that it has.
+        // The current instance writes its state with the new fuel budget, but keeps its memory budget.
         self.instance.set_budgets(Budgets { memory_bytes: before.memory_bytes.max(budgets.memory_bytes), ..budgets });
         let mut backend = match self.hand_over(at, &factory, None, budget)? {
             Ok(Instance::Backend(backend)) => backend,

@@ -1,7 +1,7 @@
 //! The signatures that a service's functions had before upgrades changed or removed them.
 //!
-//! A call is encoded by its function's signature, and so is its reply. A client that repeats a call after an upgrade needs the
-//! former signature to send the same bytes again, and to read the first reply.
+//! The encoding of a call and its reply depends on the function's signature. A client that retries a call after an
+//! upgrade needs the former signature to send the same bytes again, and to decode the first reply.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::protocol::Signature;
 use crate::settings::ExtendedSettings;
 use crate::types::Index;
 
-/// The most bytes of names and signatures. The oldest make room.
+/// Maximum total size of the names and signatures, in bytes. The oldest are evicted first.
 const MAX_BYTES: usize = 256 << 10;
 
 /// Former signatures, oldest first. Part of the machine's state.
@@ -25,7 +25,7 @@ pub(super) struct FormerSignatures(VecDeque<Former>);
 struct Former {
     function: String,
     signature: Bytes,
-    /// The upgrade that has replaced it.
+    /// The upgrade that replaced it.
     until: Index,
     until_ms: u64,
 }
@@ -53,7 +53,7 @@ impl FormerSignatures {
         }
     }
 
-    /// The former signatures of a function, oldest first, and then the present one if it has one.
+    /// The former signatures of a function, oldest first, followed by the current one, if any.
     pub(super) fn of(&self, function: &str, present: Option<&Interface>) -> Vec<Signature> {
         let former = self.0.iter().filter(|former| former.function == function);
         let former = former.map(|former| Signature { bytes: former.signature.clone(), until: Some(former.until) });

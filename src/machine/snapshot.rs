@@ -1,4 +1,4 @@
-//! The head of a snapshot, which precedes the backend's chunks: all state of the machine that is not the backend's.
+//! The head of a snapshot, which precedes the component's chunks and holds the rest of the machine's state.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub struct SnapshotHead {
     pub meta: SnapshotMeta,
     /// The cluster.
     pub cluster: ClusterId,
-    /// The digest of the backend that wrote it.
+    /// The digest of the component that wrote it.
     pub backend: Digest,
     /// The hash chain at the snapshot's index.
     pub chain: HashChain,
@@ -32,7 +32,7 @@ pub struct SnapshotHead {
 }
 
 impl SnapshotHead {
-    /// What the cluster was created with, except that the component and the settings are the present ones.
+    /// The cluster's genesis, with the component and the settings as of the snapshot.
     #[must_use]
     pub fn genesis(&self) -> Genesis {
         Genesis {
@@ -43,8 +43,8 @@ impl SnapshotHead {
         }
     }
 
-    /// Whether a cluster that was created with `genesis` can have written this snapshot. It may have been upgraded since,
-    /// and its settings may have changed within their bounds.
+    /// Whether a cluster that was created with `genesis` could have written this snapshot. It might have been upgraded
+    /// since, and its settings might have changed within their bounds.
     #[must_use]
     pub fn belongs_to(&self, genesis: &Genesis) -> bool {
         let HostPart { config, settings, extended, level, .. } = &self.host;
@@ -76,21 +76,20 @@ pub struct HostPart {
     pub(super) access: AccessControl,
     /// The feature level.
     pub(super) level: FeatureLevel,
-    /// The remembered writes with a request ID. Encoded behind the rest, and only if there are any, so that a cluster
-    /// without them has snapshots that older versions can read.
+    /// The remembered writes with a request ID. They are encoded after the other fields, and only if there are any, so
+    /// that older versions can read the snapshots of a cluster without them.
     #[serde(skip)]
     pub(super) request_ids: RequestIds,
-    /// The settings beyond `settings`. Those that differ from their defaults are encoded as a list behind the request IDs,
-    /// and only if there are any, for the same reason.
+    /// The settings that `settings` lacks. Those that differ from their defaults are encoded as a list after the
+    /// request IDs. An empty list is omitted, for older versions.
     #[serde(skip)]
     pub(super) extended: ExtendedSettings,
-    /// Encoded last, and likewise only if there are any.
+    /// Encoded last, and omitted if empty.
     #[serde(skip)]
     pub(super) signatures: FormerSignatures,
 }
 
-/// A borrowed [`HostPart`] for encoding. There may be many sessions, and commands wait while a state is read, so the
-/// sessions are not copied.
+/// A borrowed [`HostPart`] for encoding. It avoids copying the sessions, which can be many, while commands are blocked.
 #[derive(Serialize)]
 pub(super) struct HostPartRef<'a> {
     pub(super) config: &'a Bytes,
@@ -123,7 +122,7 @@ impl HostPart {
         split(self.level, &self.request_ids, Index::ZERO, encode)
     }
 
-    /// Replaces its request IDs by those in these [rows](RequestIdChanges::added).
+    /// Replaces the request IDs with those in these [rows](RequestIdChanges::added).
     ///
     /// # Errors
     /// The first error of `rows`, or what is wrong with a row.
@@ -135,7 +134,7 @@ impl HostPart {
     /// Decodes the host part of a snapshot's header.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are not a host part.
+    /// [`DecodeError`] if the bytes are not a valid host part.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (part, used) = codec::decode_prefix::<Self>(bytes)?;
         let rest = &bytes[used..];
@@ -163,8 +162,8 @@ impl HostPartRef<'_> {
     }
 }
 
-/// Divides the request IDs between a host part, which `encode` returns, and rows. Below the level of rows, a node must be able
-/// to return to a version that knows none.
+/// Splits the request IDs between the host part, which `encode` returns, and rows. Below the feature level for rows
+/// there are none, so that a node can still be downgraded.
 pub(super) fn split(
     level: FeatureLevel,
     request_ids: &RequestIds,

@@ -1,4 +1,4 @@
-//! What the machine has decided to do for each entry, before the backend is called for all of them.
+//! The machine's decision for each entry, made before it calls the component for the whole batch.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ use crate::raft::{Entry, Upgrade};
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
-/// Decided entries, and the commands that they have for the backend.
+/// Decided entries, and their commands for the component.
 #[derive(Default)]
 pub(super) struct Batch<'a> {
     pub(super) steps: Vec<(&'a Entry, Step, Option<SessionCursor>)>,
@@ -41,15 +41,15 @@ pub(super) enum Step {
     SkipInSession { session: SessionId, seq: u64, fault: BackendFault },
     /// Do not call the backend: the client may not write.
     Deny(AccessDenied),
-    /// The same in a session, where the denial is remembered as the reply: clients pipeline commands, and later ones
-    /// need this number to be used.
+    /// Deny a write in a session, and remember the denial as the reply: clients pipeline commands, so later ones need
+    /// this number to be consumed.
     DenyInSession { session: SessionId, seq: u64, denied: AccessDenied },
-    /// Refuse an ephemeral command, because the cluster takes none. The refusal is remembered as the reply too.
+    /// Refuse an ephemeral command because the cluster allows none, and remember the refusal as the reply.
     RefuseEphemeral { session: SessionId, seq: u64 },
     /// Return the remembered reply.
     Duplicate { session: SessionId, seq: u64 },
-    /// Run the batch's next command, or none because of this fault, and remember the reply under the request ID. Always
-    /// the last step of its batch, since a later one may repeat it.
+    /// Run the batch's next command, unless a ruling skips it with this fault, and remember the reply under the request
+    /// ID. Always the last step of its batch, since a later entry can be a retry.
     RunOnce { identity: String, id: String, data: Bytes, fault: Option<BackendFault> },
     /// Return the reply that is remembered for a request ID.
     RanBefore { index: Index, reply: CommandReply },
@@ -59,32 +59,32 @@ pub(super) enum Step {
     Refuse(SessionRefusal),
     /// Report the opened session. For a service, the last step of its batch.
     Open(SessionTerms),
-    /// Have the backend do what is due. Always the last step of its batch.
+    /// Run the component's due work. Always the last step of its batch.
     AdvanceTime,
-    /// Have the backend give up what is due, since it has died of it. Also the last step of its batch.
+    /// Skip the due work, because the component faulted on it. Always the last step of its batch.
     SkipDue(BackendFault),
     /// Deny opening a session, or a change that needs admin access.
     NotAllowed(AccessDenied),
     /// Report whether the access list was set.
     Access(Result<AccessControl, AccessRefusal>),
-    /// Report the feature level, which the backend is told then. Always the last step of its batch.
+    /// Report the feature level, and pass it to the component. Always the last step of its batch.
     Level(FeatureLevel),
-    /// End the session, and have the backend remove its ephemeral data. Always the last step of its batch.
+    /// End the session, and let the component remove its ephemeral data. Always the last step of its batch.
     End { session: SessionId, end: SessionEnd },
-    /// End the session without calling the backend. Also the last step of its batch.
+    /// End the session without calling the component. Always the last step of its batch.
     Orphan { session: SessionId, end: SessionEnd, fault: BackendFault },
-    /// Move to another backend. Never part of a batch: earlier entries are run first.
+    /// Switch to another component. Never part of a batch: earlier entries are run first.
     Upgrade(Upgrade),
-    /// Report why the backend stays.
+    /// Report why the component is not replaced.
     KeepBackend(UpgradeRefusal),
     /// Change settings. Never part of a batch: earlier entries are run first, with the former budgets.
     ChangeSettings(Vec<Setting>),
-    /// Have the backend run or drop a timer. Always the last step of its batch.
+    /// Run or drop a timer of a service. Always the last step of its batch.
     ChangeTimer { name: String, action: TimerAction },
 }
 
 impl Step {
-    /// Whether the step is the last of its batch, because later entries must find what it changes.
+    /// Whether the step ends its batch, because later entries must see its effects.
     pub(super) fn ends_batch(&self, kind: Kind) -> bool {
         match self {
             Self::End { .. } | Self::Orphan { .. } | Self::RunOnce { .. } => true,

@@ -1,14 +1,15 @@
 //! The entries of a service are transactions.
 //!
-//! A service gets one entry at a time. So a fault leaves the state from before its entry, and nothing is replayed. And a batch can
-//! end after any entry: a few bytes of log may change megabytes.
+//! A service applies one entry at a time. A fault therefore leaves the state as it was before that entry, and nothing
+//! needs to be replayed. A batch can also end after any entry, which matters because a few bytes of log can change
+//! megabytes.
 
 use crate::machine::{Applied, Command, ComponentSource, Fault, Machine, Rulings};
 use crate::raft::{Entry, Payload};
 
 impl Machine {
-    /// A batch of a service ends once it has done so much work. What its entries have changed and replied is in memory
-    /// until then, and queries wait.
+    /// A service's batch ends once it has done this much work. Until then, its changes and replies stay in memory, and
+    /// queries wait.
     pub const MAX_BATCH_WORK: u64 = 8 << 20;
 
     /// Applies the next entry. After a [`Fault::Guest`] the machine is alive, and that entry is still the next.
@@ -18,8 +19,8 @@ impl Machine {
         rulings: &Rulings,
         components: &mut dyn ComponentSource,
     ) -> Result<Vec<Applied>, Fault> {
-        // A session counts its command before the backend is called. Request IDs that are forgotten before that would be
-        // forgotten again by the same entry.
+        // A session admits its command before the component is called, so a fault must undo that. Evictions of request
+        // IDs need no undo: the same entry would evict them again.
         let session = match &entry.payload {
             Payload::Data(data) if self.sessions.len() > 0 => Command::decode(data).ok().and_then(|it| it.writer()),
             _ => None,

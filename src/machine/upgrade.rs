@@ -1,15 +1,15 @@
 //! Upgrades: an instance of another component takes over the state, at one entry of the log. A service takes the state as
 //! it is. A backend restores it from the chunks that the previous instance writes.
 //!
-//! Whether the new backend accepts the state depends only on the state, so it is the same on all replicas. A refusal is
-//! an outcome, and a fault is handled like that of any command (`replica/apply_control.rs`). In both cases the present
-//! backend stays.
+//! Whether the new component accepts the state depends only on the state, so all replicas agree. A refusal is an
+//! outcome, and a fault is handled like that of any command (`replica::apply_control`). In both cases the current
+//! component stays.
 //!
-//! `restore` has the budget of every restore, ten times the fuel and four times the memory, also on the leader: it runs
-//! on a fresh instance with the same chunks everywhere, so it ends the same. Only reading the state out depends on the
-//! instance's history.
+//! `restore` gets the usual budget for restores, ten times the fuel and four times the memory, even on the leader: it
+//! runs on a fresh instance with the same chunks everywhere, so its result is the same. Only reading the old state
+//! depends on the instance's history.
 //!
-//! Nothing records which backend has run an entry. That follows from the component that a snapshot names, and from the
+//! Nothing records which component ran an entry. That follows from the component that a snapshot names, and from the
 //! upgrades in the log after it.
 //!
 //! Snapshots do not contain the outcome of the latest upgrade, so a peer that starts from a later snapshot does not
@@ -28,12 +28,13 @@ use crate::machine::{
 use crate::protocol::UpgradeRefusal;
 use crate::raft::Upgrade;
 
-/// The most bytes of a backend's reason for a refusal. It is sent to the client that waits, and shown in the status.
+/// Maximum size of a component's reason for refusing the state, in bytes. It is sent to the waiting client and shown in
+/// the status.
 const MAX_REASON_BYTES: usize = 1024;
 
 impl Machine {
-    /// Moves the machine to another backend now, as if the next entry were this upgrade, to see the outcome. From then
-    /// on the machine differs from the other replicas.
+    /// Upgrades the machine immediately, as if the next entry were this upgrade, to see the outcome. The machine then
+    /// differs from the other replicas.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead.
@@ -42,8 +43,8 @@ impl Machine {
         Ok(outcome)
     }
 
-    /// Moves the machine to another backend. If the old backend died of the end of sessions, the new one removes their
-    /// data.
+    /// Switches the machine to another component. If the old one faulted while ending sessions, the new one removes
+    /// their data.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead.
@@ -84,8 +85,8 @@ impl Machine {
         Ok((Outcome::Upgraded { component: upgrade.to, version }, changed))
     }
 
-    /// Creates an instance from the factory with the state of the present one. If the state must be read out, that is
-    /// done chunk by chunk, so that no third copy of it is in memory. Returns the reason if the new one refuses it.
+    /// Creates an instance from the factory with the state of the current one. A serialized state is streamed chunk by
+    /// chunk, to avoid a third copy in memory. Returns the reason if the new instance refuses the state.
     pub(super) fn hand_over(
         &mut self,
         at: Moment,

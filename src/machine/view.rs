@@ -13,7 +13,7 @@ use crate::protocol::Signature;
 use crate::service::View;
 use crate::types::LogPosition;
 
-/// The state of a machine at one entry, which stays as it is. Cheap to make and to clone.
+/// An immutable snapshot of a machine at one entry. Cheap to create and to clone.
 #[derive(Clone)]
 pub struct MachineView {
     applied: LogPosition,
@@ -55,7 +55,7 @@ impl MachineView {
         &self.state
     }
 
-    /// Answers a query, without a check of the caller's access: see `replica::Query::answer_from`.
+    /// Answers a query without checking the caller's access: see `replica::Query::answer_from`.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return. The view can be used again.
@@ -73,7 +73,7 @@ impl fmt::Debug for MachineView {
 }
 
 impl Machine {
-    /// The present state, for queries beside this machine. `None` if the machine runs a backend.
+    /// A view of the current state, for concurrent queries. `None` if the machine runs a backend.
     #[must_use]
     pub fn view(&self) -> Option<MachineView> {
         let service = self.service()?;

@@ -1,4 +1,4 @@
-//! Canaries: another backend that runs beside a peer's own, on the same entries, so that an operator sees what an
+//! Canaries: a new component runs alongside a peer's own, on the same entries, so that an operator can see what an
 //! upgrade would change. A canary has no effect on its cluster.
 
 use serde::{Deserialize, Serialize};
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::protocol::{BackendFault, UpgradeCluster, UpgradeRefusal};
 use crate::types::Index;
 
-/// Longest run of a canary, in milliseconds. A node lowers longer ones to this.
+/// Maximum duration of a canary, in milliseconds. A node caps longer durations at this value.
 pub const MAX_CANARY_MS: u64 = 3_600_000;
-/// Most differences that a report lists one by one.
+/// Maximum number of differences that a report lists individually.
 pub const MAX_CANARY_DIFFERENCES: usize = 20;
 
 /// The description of a canary.
@@ -27,9 +27,9 @@ pub struct RunCanary {
 pub struct CanaryReport {
     /// The canary started from the state after this entry.
     pub from: Index,
-    /// How many commands and ends of sessions it has run.
+    /// How many commands and session endings it has run.
     pub commands: u64,
-    /// How many of these had another result than on the cluster's backend.
+    /// How many of these had a different result than in the cluster.
     pub differing: u64,
     /// The first of these, at most [`MAX_CANARY_DIFFERENCES`].
     pub differences: Vec<CanaryDifference>,
@@ -37,7 +37,7 @@ pub struct CanaryReport {
     pub end: CanaryEnd,
 }
 
-/// A command that had another result on the canary. Both results are text for people, and long ones are truncated.
+/// A command that had a different result on the canary. Both results are human-readable, and long ones are truncated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CanaryDifference {
     /// The command's index in the log.
@@ -62,9 +62,9 @@ pub enum CanaryEnd {
         /// How the backend failed.
         fault: BackendFault,
     },
-    /// The cluster's commands came faster than the node could run them on the canary.
+    /// Commands arrived faster than the node could run them on the canary.
     FellBehind,
-    /// Something else stopped it, which is no fault of the new backend: the reason.
+    /// It was stopped for this reason, through no fault of the new component.
     Interrupted(String),
 }
 

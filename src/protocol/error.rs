@@ -6,7 +6,7 @@ use crate::access::{AccessDenied, AccessRefusal};
 use crate::protocol::{BackendFault, ChangeRefusal, PeerFailure, SessionRefusal, UpgradeRefusal, format_failures};
 use crate::types::{Index, NodeAddr, PeerId};
 
-/// Why a request failed, and whether it may have changed anything.
+/// Why a request failed, and whether it might have changed anything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RequestError {
     /// Only the leader accepts this request. Nothing was changed.
@@ -35,7 +35,7 @@ pub enum RequestError {
         /// The nodes whose disks are full.
         nodes: Vec<NodeAddr>,
     },
-    /// The write may have been applied, or may be applied later.
+    /// The write might have been applied, or might be applied later.
     #[error("it is not known whether the write was applied")]
     Unknown,
     /// The node has no peer of this name. Nothing was changed.
@@ -94,8 +94,8 @@ pub enum RequestError {
         /// Every peer that could not start, with the reason.
         failures: Vec<PeerFailure>,
     },
-    /// The cluster's peers were not changed, or the change was not seen to complete:
-    /// [`has_begun`](ChangeRefusal::has_begun) tells which.
+    /// The cluster's peers were not changed, or the change was not seen to complete.
+    /// [`has_begun`](ChangeRefusal::has_begun) distinguishes the two.
     #[error(transparent)]
     NotChanged(ChangeRefusal),
     /// The cluster was not deleted because some of its nodes did not answer. Nothing was changed.
@@ -121,7 +121,7 @@ pub enum RequestError {
     NotTransferred {
         /// The peer that was to become leader.
         to: PeerId,
-        /// Why it does not lead.
+        /// Why it is not the leader.
         reason: String,
     },
     /// Only the client that opened a session can use it.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::AccessDenied;
 
-/// The kinds of failure of a guest, which is the instance of a backend's component.
+/// The ways in which a guest, the running instance of a component, can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GuestFault {
     /// It trapped: a panic, an access out of bounds, or an explicit `unreachable`.

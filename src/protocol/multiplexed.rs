@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Request, SessionRequest};
 
-/// Most unanswered requests on a stream. The node reads no further until it has answered some.
+/// Maximum number of unanswered requests on a stream. The node stops reading until it has answered some.
 pub const MAX_MULTIPLEXED_REQUESTS: usize = 1024;
-/// Most multiplexed streams of a connection.
+/// Maximum number of multiplexed streams on a connection.
 pub const MAX_MULTIPLEXED_STREAMS: usize = 4;
 
 #[doc(hidden)]
@@ -31,7 +31,7 @@ pub enum MultiplexedRequest<R = Request, S = SessionRequest> {
     /// A request to the session that was opened or resumed under this number. The node ignores it if that session has
     /// ended.
     Session(S),
-    /// Ends this use of the session. The node does not answer, and the session stays open until its timeout.
+    /// Detaches the session from this stream. The node does not answer, and the session stays open until its timeout.
     Detach,
 }
 

@@ -5,7 +5,7 @@
 //! [`SessionEvent`]s, each in a frame of its own.
 //!
 //! Only the leader serves sessions. When it steps down, it ends all session streams with [`SessionEvent::Detached`].
-//! The sessions stay open: a client resumes its session at the new leader, repeats its unanswered requests, and arms
+//! The sessions stay open: a client resumes its session at the new leader, resends its unanswered requests, and arms
 //! its triggers again.
 
 use std::fmt;
@@ -17,17 +17,17 @@ use super::{CommandReply, RequestError};
 use crate::codec;
 use crate::types::{Digest, Index, SessionId};
 
-/// Shortest timeout of a session, in milliseconds.
+/// Minimum timeout of a session, in milliseconds.
 pub const MIN_SESSION_TIMEOUT_MS: u64 = 100;
-/// Longest timeout of a session, in milliseconds: a day.
+/// Maximum timeout of a session, in milliseconds: one day.
 pub const MAX_SESSION_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1000;
-/// Most armed triggers of a session stream, and most unanswered queries.
+/// Maximum number of armed triggers on a session stream, and of unanswered queries.
 pub const MAX_TRIGGERS: usize = 1024;
-/// Most bytes of all keys that the triggers of a session stream watch.
+/// Maximum total size of the keys that the triggers of a session stream watch, in bytes.
 pub const MAX_WATCHED_BYTES: usize = 1 << 20;
 
-/// Proves that a client is the one that opened a session: 128 random bits that only the client knows. Replicas store a
-/// digest of it, so nobody can take over a session with data from a log or a snapshot.
+/// Proves that a client opened a session: 128 random bits that only the client knows. Replicas store only a digest, so
+/// the contents of a log or a snapshot are not enough to take over a session.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionSecret(pub u128);
 
@@ -71,7 +71,7 @@ pub enum SessionStart {
         session: SessionId,
         /// The secret from when the session was opened.
         secret: SessionSecret,
-        /// 0 for the program that has opened the session, and higher for each one after it.
+        /// 0 for the program that opened the session, and higher for each successor.
         epoch: u64,
     },
 }
@@ -105,8 +105,8 @@ pub enum SessionRequest {
         /// Whether to arm a trigger on the keys that the answer depends on.
         watch: bool,
     },
-    /// Arms a trigger that was armed on an earlier stream. It fires at once if one of its keys has changed since, or if
-    /// the leader does not know whether one has.
+    /// Arms a trigger that was armed on an earlier stream. It fires immediately if one of its keys has changed since,
+    /// or if the leader does not know whether one has.
     Rearm {
         /// The trigger.
         id: TriggerId,
@@ -130,8 +130,9 @@ pub enum SessionRequest {
 }
 
 /// A node's message on a session stream. Replies and triggers arrive in log order: a client that has received anything
-/// about an index has received everything about earlier ones. Only the answer to a query of a service may come later,
-/// since its queries run beside its commands. A trigger that it arms then fires for all that has changed since.
+/// about an index has received everything about earlier ones. Only the answer to a service's query can arrive later,
+/// because its queries run concurrently with its commands. A trigger armed by such a query fires for any change since
+/// the answer's index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionEvent {
     /// The node serves the session on this stream. This is the first event, unless the request is refused.
@@ -150,7 +151,7 @@ pub enum SessionEvent {
     Answered {
         /// The query.
         id: TriggerId,
-        /// The answer shows the state after this entry.
+        /// The answer reflects the state after this entry.
         index: Index,
         /// The backend's reply or refusal, or why the query failed. A query that failed arms no trigger.
         result: Result<Result<Bytes, String>, RequestError>,
@@ -180,7 +181,7 @@ pub enum SessionEvent {
 pub enum TriggerReason {
     /// A key that the answer depended on has changed.
     DataChanged,
-    /// A key may have changed: the leader or the backend has, and what happened since the answer is unknown.
+    /// A key might have changed: the leader or the component was replaced, so the changes since the answer are unknown.
     LeaderChanged,
     /// The session has ended.
     SessionExpired,
@@ -197,11 +198,11 @@ impl fmt::Display for TriggerReason {
 }
 
 /// Why a session's command was not run. It is the same on every replica. If the client had sent the command before,
-/// that attempt has run with [`AlreadyAcknowledged`](Self::AlreadyAcknowledged), and may have run with
-/// [`Expired`](Self::Expired).
+/// [`AlreadyAcknowledged`](Self::AlreadyAcknowledged) means that the earlier attempt ran, and
+/// [`Expired`](Self::Expired) that it might have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SessionRefusal {
-    /// The session has ended, or there never was one.
+    /// The session has ended, or never existed.
     #[error("the session has ended")]
     Expired,
     /// The command ran earlier, and the client has acknowledged the reply.

@@ -114,11 +114,11 @@ pub struct PeerStatus {
 pub struct NodeReport {
     /// Problems that an operator should solve, one sentence each.
     pub warnings: Vec<String>,
-    /// When the node's certificate expires, in milliseconds since 1970.
+    /// When the node's certificate expires, in milliseconds since the Unix epoch.
     pub certificate_expires_ms: Option<u64>,
-    /// The architecture of the node's processor, such as `x86_64`.
+    /// The node's CPU architecture, such as `x86_64`.
     pub architecture: Option<String>,
-    /// When the leaders on the node last heard their followers.
+    /// When the leaders on the node last heard from their followers.
     pub contacts: Vec<FollowerContact>,
     /// The memory of each peer's component, by the peer's name.
     pub memory: BTreeMap<String, ComponentMemory>,
@@ -126,23 +126,24 @@ pub struct NodeReport {
     pub services: BTreeMap<String, ServiceUsage>,
 }
 
-/// What the state of a service holds, as of the last entry that a peer has applied.
+/// The size of a service's state, as of the last entry that a peer has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ServiceUsage {
     /// The size of its keys and values, in bytes.
     pub state_bytes: u64,
-    /// The most that they may take, in bytes.
+    /// The quota for keys and values, in bytes.
     pub quota_bytes: u64,
     /// How many timers it has.
     pub timers: u64,
-    /// How many of them have failed, and wait for a retry.
+    /// How many of them have failed and await a retry.
     pub failing_timers: u64,
 }
 
 impl ServiceUsage {
-    /// From this percentage of its quota on, a state is nearly full. The alert `ZraftStateNearlyFull` has the same.
+    /// The percentage of the quota at which a state counts as nearly full. The alert `ZraftStateNearlyFull` uses the
+    /// same threshold.
     #[cfg(feature = "server")]
     const NEARLY_FULL_PERCENT: u64 = 80;
 
@@ -152,7 +153,7 @@ impl ServiceUsage {
         self.state_bytes.saturating_mul(100) / self.quota_bytes.max(1)
     }
 
-    /// What an operator should attend to, one sentence each. `peer` is a peer of the cluster.
+    /// Warnings for an operator, one sentence each. `peer` is any peer of the cluster.
     #[cfg(feature = "server")]
     pub(crate) fn warnings(&self, peer: &PeerId) -> impl Iterator<Item = String> + use<> {
         let percent = self.full_percent();
@@ -172,7 +173,7 @@ impl ServiceUsage {
     }
 }
 
-/// When a leader last heard a follower or learner. What it knows of the other is as of then.
+/// When a leader last heard from a follower or learner. The leader's view of that peer dates from then.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FollowerContact {
@@ -180,9 +181,10 @@ pub struct FollowerContact {
     pub leader: PeerId,
     /// The other peer.
     pub follower: PeerId,
-    /// How long ago that was, in milliseconds; `None` if the leader's node has not heard it since it was started.
+    /// How long ago that was, in milliseconds; `None` if the leader's node has not heard from it since the node
+    /// started.
     pub silent_ms: Option<u64>,
-    /// Whether it should have been heard since: it is down or cut off.
+    /// Whether a message from it is overdue, which means that it is down or partitioned.
     pub is_silent: bool,
 }
 
@@ -191,7 +193,7 @@ pub struct FollowerContact {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ComponentMemory {
-    /// What it has, in bytes. An instance never gives memory back; zero if it is unloaded. For a service, this is
+    /// The size of its memory in bytes, which never shrinks; zero if the instance is unloaded. For a service, this is
     /// [`ServiceUsage::state_bytes`].
     pub used_bytes: u64,
     /// The memory budget of the cluster, in bytes.
@@ -229,7 +231,7 @@ pub struct MachineStatus {
 /// How a leader replicates to a follower (`Progress` in etcd's Raft).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sending {
-    /// Searches for the last entry that both logs share, or waits for a sign of life.
+    /// Searches for the last entry that both logs share, or waits for the follower to respond.
     Probe,
     /// Pipelines entries: sends more before the earlier ones are acknowledged.
     Replicate,

@@ -20,11 +20,11 @@ pub struct TimerInfo {
 /// How a timer has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimerFailure {
-    /// How often it was called.
+    /// How many times it was called.
     pub attempts: u64,
-    /// When it failed first, in milliseconds since the Unix epoch.
+    /// When it first failed, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// Why the last attempt has failed.
+    /// Why the last attempt failed.
     pub reason: String,
 }
 
@@ -35,12 +35,12 @@ pub struct TimerPage {
     pub after: Option<String>,
     /// Whether to leave out timers that have not failed.
     pub only_failing: bool,
-    /// The most timers on the page, at most [`Self::MAX_LIMIT`].
+    /// Maximum number of timers on the page, up to [`Self::MAX_LIMIT`].
     pub limit: u16,
 }
 
 impl TimerPage {
-    /// The most timers on any page.
+    /// Maximum number of timers on any page.
     pub const MAX_LIMIT: u16 = 1_000;
 }
 

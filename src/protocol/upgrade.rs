@@ -1,4 +1,4 @@
-//! Upgrades, which move a running cluster to another backend.
+//! Upgrades, which switch a running cluster to another component.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,10 +8,10 @@ use crate::protocol::membership::format_peers;
 use crate::protocol::{BackendFault, PeerFailure, format_failures};
 use crate::types::{Digest, Index, PeerId};
 
-/// Largest migration argument, in bytes.
+/// Maximum size of a migration argument, in bytes.
 pub const MAX_MIGRATION_BYTES: usize = 256 << 10;
 
-/// The backend that a cluster is upgraded to.
+/// The component that a cluster is upgraded to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradeCluster {
     /// The digest of the component that follows on the stream.
@@ -39,7 +39,7 @@ pub struct UpgradeStatus {
     pub result: Result<String, UpgradeRefusal>,
 }
 
-/// Why a cluster has kept its backend, on all its replicas.
+/// Why an upgrade failed. All replicas keep the old component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum UpgradeRefusal {
     /// The cluster was upgraded by another request in the meantime.

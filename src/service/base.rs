@@ -7,39 +7,40 @@ use bytes::Bytes;
 use crate::component::Key;
 use crate::service::{KeyRange, Order};
 
-/// Entries that do not change, below those in memory.
+/// An immutable set of entries below the layers in memory.
 pub trait Base: Send + Sync {
     /// The value of a key.
     ///
     /// # Errors
-    /// Why this node cannot read it.
+    /// Returns a message if this node cannot read it.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, String>;
 
-    /// The next entries of a range in this order: up to `limit`, and at least one if there is any.
+    /// Returns the first entries of a range in the given order: at most `limit`, and at least one unless the range is
+    /// empty.
     ///
     /// # Errors
-    /// Why this node cannot read them.
+    /// Returns a message if this node cannot read them.
     fn range(&self, range: &KeyRange, order: Order, limit: usize) -> Result<Vec<(Key, Bytes)>, String>;
 
-    /// Creates a temporary database beside this one. None if the base is not on a disk.
+    /// Creates a temporary database next to this one. Returns `None` if the base is not on disk.
     ///
     /// # Errors
-    /// Why this node cannot create it.
+    /// Returns a message if this node cannot create it.
     fn scratch(&self) -> Result<Option<Box<dyn Scratch>>, String> {
         Ok(None)
     }
 }
 
-/// A temporary database, which is removed once nobody reads or writes it.
+/// A temporary database, which is removed when its last reader or writer is dropped.
 pub trait Scratch: Send {
-    /// Makes changes, and returns all entries as they are then.
+    /// Applies changes, and returns a snapshot of the result.
     ///
     /// # Errors
-    /// Why this node cannot write them.
+    /// Returns a message if this node cannot write them.
     fn write(&mut self, changes: &mut dyn Iterator<Item = Change>) -> Result<Arc<dyn Base>, String>;
 }
 
-/// A change of a [`Base`].
+/// A change to a [`Base`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Sets the value of a key.

@@ -1,4 +1,4 @@
-//! Calls functions of a component, whoever keeps the state.
+//! Runs one command or query of a service against a given state.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::protocol::{HostRefusal, MAX_REPLY_BYTES};
 use crate::service::overlay::Writes;
 use crate::service::{CallContext, Completed, Functions, Invocation, Returned, State, StoreError, Transaction};
 
-/// A component with what stays the same for all its calls.
+/// A component, with the parameters that all its calls share.
 #[derive(Clone)]
 pub(super) struct Component {
     pub(super) functions: Arc<dyn Functions>,
@@ -20,10 +20,10 @@ pub(super) struct Component {
     pub(super) level: FeatureLevel,
 }
 
-/// What came of a command.
+/// The result of a command.
 pub(super) struct Called {
     pub(super) reply: BackendReply,
-    /// None if it has failed.
+    /// `None` if the command failed.
     pub(super) writes: Option<Writes>,
     pub(super) fuel: u64,
 }
@@ -46,12 +46,12 @@ impl ViewAnswer {
 }
 
 impl Component {
-    /// A command on a state. If it is ephemeral, `owner` is the session whose data it writes.
+    /// Begins the transaction of a command. For an ephemeral command, `owner` is the session that owns what it writes.
     pub(super) fn command(&self, state: &State, at: Moment, caller: Caller, owner: Option<u64>) -> Transaction {
         Transaction::command(state.clone(), self.context(at, caller), owner, self.max_state_bytes)
     }
 
-    /// Runs the call that a command consists of.
+    /// Decodes the data of a command and runs the call.
     pub(super) fn call(&self, data: &Bytes, transaction: Transaction, budget: Budget) -> Result<Called, Fault> {
         let (function, arguments) = match decode(self.functions.interface(), data) {
             Ok(call) => call,
@@ -92,9 +92,9 @@ impl Component {
     }
 }
 
-/// The function and the arguments of a call: the function exists, and the arguments have the right types.
+/// Decodes a call, and checks that the function exists and that the arguments have the right types.
 ///
-/// What is wrong with a call is the same on every replica, since it follows from the component and the bytes.
+/// Errors are deterministic: they depend only on the component and the bytes.
 fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), String> {
     let Call { window, function, digest, arguments } =
         Call::decode(data).map_err(|error| HostRefusal::NotACall { error: &error.to_string() }.encode())?;
@@ -115,7 +115,7 @@ fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), S
     Ok((function, arguments))
 }
 
-/// The reply of a completed call, and its transaction if that may take effect.
+/// Returns the reply of a completed call, and its transaction unless it must be rolled back.
 fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), Fault> {
     let Completed { transaction, result, .. } = completed;
     if let Some(StoreError::Host(reason)) = transaction.failure() {
@@ -137,7 +137,7 @@ fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), F
     Ok((Ok(reply.into()), (!is_error).then_some(transaction)))
 }
 
-/// What a transaction has written, or why it must not take effect.
+/// Returns the writes of a transaction, or the reason to roll it back.
 pub(super) fn written(transaction: Transaction) -> Result<Result<Writes, String>, Fault> {
     match transaction.into_writes() {
         Ok(writes) => Ok(Ok(writes)),

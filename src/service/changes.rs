@@ -1,8 +1,8 @@
-//! What a service reports as changed at an entry.
+//! The keys that a service reports as changed by an entry.
 //!
-//! First come the keys of the component's data, each behind the byte 1; then, if anything was written, [`ReadSet::ANY_CHANGE`],
-//! and last [`DIGEST`] with a digest of all that was written. With it the digest is part of the hash chain, which shows
-//! whether replicas have written the same.
+//! The component's own keys come first, each prefixed with the byte 1. If the entry wrote anything,
+//! [`ReadSet::ANY_CHANGE`] follows, and then [`DIGEST`] with a digest of all writes. This puts the digest into the hash
+//! chain, which reveals replicas that wrote different data.
 
 use twox_hash::XxHash3_128;
 
@@ -10,10 +10,10 @@ use crate::component::{Key, ReadSet};
 use crate::service::layout;
 use crate::service::overlay::Writes;
 
-/// The first byte of the key that ends in a digest.
+/// The first byte of the key that carries the digest.
 pub const DIGEST: u8 = 3;
 
-/// What has changed at one entry so far.
+/// The changes of one entry so far.
 #[derive(Default)]
 pub(super) struct Changed {
     keys: Vec<Key>,

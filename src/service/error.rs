@@ -1,6 +1,6 @@
 //! The failure of an operation on the state of a service.
 
-/// Why the store does not do what a call wants. The call ends.
+/// Why a store operation failed. The failure ends the call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The call exceeds a limit, or is a query that writes.

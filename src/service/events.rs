@@ -1,6 +1,7 @@
-//! What happens without a call from outside: keys expire, timers fire, and sessions end.
+//! Work that no client requests: expiring keys, firing timers and ending sessions.
 //!
-//! Each entry does a bounded part of what is due, and leaves the rest to the next one. Other calls run in between.
+//! Each entry does a bounded part of the due work and leaves the rest to the next, so that other calls can run in
+//! between.
 
 use crate::component::{Caller, Fault, Key, Moment};
 use crate::feature_level::FeatureLevel;
@@ -12,7 +13,7 @@ use crate::service::timers::Timer;
 use crate::service::{Invocation, Service};
 
 impl Service {
-    /// Deletes the first keys whose time has come.
+    /// Deletes the next batch of expired keys.
     pub(super) fn delete_expired(&mut self, at: Moment, changed: &mut Changed) -> Result<(), Fault> {
         if self.has_expired_keys(at) {
             let max_bytes = if self.hides_expired_keys() { MAX_WRITTEN_BYTES as u64 } else { u64::MAX };
@@ -25,18 +26,17 @@ impl Service {
         self.state.summary().expiry_ms.is_some_and(|expiry_ms| expiry_ms <= at.time_ms)
     }
 
-    /// Whether reads hide the keys whose time has come. If not, they are deleted before each call.
+    /// Whether reads hide expired keys. Otherwise expired keys are deleted before each call.
     pub(super) fn hides_expired_keys(&self) -> bool {
         self.component.level >= FeatureLevel::PRESENT_TIME
     }
 
-    /// Deletes what has expired, and calls the component for the timers that are due, in the order of their times and
-    /// names.
+    /// Deletes expired keys, and calls the component for each due timer, ordered by time and then by name.
     pub(super) fn run_timers(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let mut changed = Changed::default();
         self.delete_expired(at, &mut changed)?;
         let limit = match Overlay::new(self.state.clone()).lone_timers()? {
-            // A timer must not see a key that ends before it.
+            // A timer must not see a key that expires before it is due.
             _ if !self.hides_expired_keys() && self.has_expired_keys(at) => 0,
             0 => self.max_timers_per_entry(),
             _ => 1,
@@ -58,8 +58,8 @@ impl Service {
         Ok(changed.into_keys())
     }
 
-    /// Continues after one of the timers that are due has overflowed the stack. It is not known which, so the next ones are
-    /// called one at each entry. When it happens again, the first one has failed.
+    /// Recovers after a due timer overflowed the stack. The culprit is unknown, so the following entries run one timer
+    /// each. If the stack overflows again, the first due timer counts as failed.
     ///
     /// # Errors
     /// [`Fault::Host`] if this node cannot read the state.
@@ -111,7 +111,7 @@ impl Service {
             return Ok(());
         }
         let attempts = self.change(changed, |overlay| overlay.retry_timer(timer, at.time_ms, reason))?;
-        // A bad version may fail a million timers again and again.
+        // A faulty version can fail a million timers over and over.
         if attempts == 1 && self.state.summary().failing_timers.is_power_of_two() {
             let failing = self.state.summary().failing_timers;
             tracing::warn!(index, name, reason, failing, "a timer has failed, and will be retried");
@@ -119,8 +119,8 @@ impl Service {
         Ok(())
     }
 
-    /// Calls the component for an event. Returns the fuel that it took, and the reason if it has failed. Nothing of it takes
-    /// effect then.
+    /// Calls an event handler of the component. Returns the fuel used and, if the call failed and was rolled back, the
+    /// reason.
     fn notify(
         &mut self,
         at: Moment,

@@ -9,7 +9,7 @@ use crate::feature_level::FeatureLevel;
 use crate::service::calls::Component;
 use crate::service::{Functions, Service, State, migration, snapshot};
 
-/// Names the format of the state. It is the same for all services, so each can take over the state of any other.
+/// Identifies the format of the state. All services share it, so any service can take over the state of another.
 pub const VERSION: &str = "zraft service 1";
 
 /// Starts the instances of one cluster's service. Cheap to clone.

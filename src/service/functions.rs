@@ -1,4 +1,4 @@
-//! The interface to whatever runs the functions of a component: the WebAssembly engine, or native code in tests.
+//! The interface to the runtime of a service's functions: the WebAssembly engine, or native code in tests.
 
 use std::sync::Arc;
 
@@ -11,30 +11,30 @@ use crate::settings::Budgets;
 
 /// The functions of one component.
 pub trait Functions: Send + Sync {
-    /// What can be called from outside.
+    /// The functions that clients can call.
     fn interface(&self) -> &Arc<Interface>;
 
-    /// Whether the component wants to hear of timers and ended sessions.
+    /// Whether the component handles timers and ended sessions.
     fn has_events(&self) -> bool;
 
     /// Whether the component can migrate the state of an earlier version.
     fn has_migration(&self) -> bool;
 
-    /// The same functions with other budgets. None if they have none.
+    /// Returns a copy with other budgets, or `None` if the functions are not metered.
     fn with_budgets(&self, _budgets: Budgets) -> Option<Arc<dyn Functions>> {
         None
     }
 
-    /// Calls the component in a fresh instance, over this transaction. `budget` is that of a command; a transaction that
-    /// can only be read has the budget of a query.
+    /// Calls the component in a fresh instance, within this transaction. `budget` applies to commands; a read-only
+    /// transaction gets the budget of a query.
     ///
     /// # Errors
-    /// [`Fault::Host`] if this node could not run it, and [`Fault::Guest`] if replicas might disagree about the result:
-    /// after an overflow of the stack. Every other failure is a refusal in [`Completed::result`].
+    /// [`Fault::Host`] if this node could not run the call. [`Fault::Guest`] after a stack overflow, on which replicas
+    /// might disagree. Any other failure is a refusal in [`Completed::result`].
     fn run(&self, invocation: Invocation<'_>, transaction: Transaction, budget: Budget) -> Result<Completed, Fault>;
 }
 
-/// What is called.
+/// The export to call, with its arguments.
 #[derive(Clone, Debug)]
 pub enum Invocation<'a> {
     /// A function of the interface.
@@ -48,21 +48,21 @@ pub enum Invocation<'a> {
     Timer {
         /// The timer's name.
         name: &'a str,
-        /// What was given with it.
+        /// The data that was stored with the timer.
         data: &'a Bytes,
     },
     /// `events.session-ended`
     SessionEnded {
         /// The session.
         session: u64,
-        /// The keys that have gone with it.
+        /// The keys that were deleted with the session.
         deleted: &'a [Key],
     },
-    /// `migration.migrate`, one piece
+    /// One step of `migration.migrate`.
     Migrate {
-        /// What the operator has given.
+        /// The operator's argument.
         argument: &'a Bytes,
-        /// What the last piece has returned.
+        /// The value that the previous step returned.
         progress: Option<&'a Bytes>,
     },
 }
@@ -70,19 +70,19 @@ pub enum Invocation<'a> {
 /// The result of a call.
 #[derive(Debug)]
 pub struct Completed {
-    /// What it has read and written.
+    /// The call's reads and writes.
     pub transaction: Transaction,
-    /// What it has returned, or why it was ended.
+    /// The return value, or why the call was aborted.
     pub result: Result<Returned, String>,
-    /// The fuel that it has used.
+    /// The fuel used.
     pub fuel: u64,
 }
 
-/// What a call has returned.
+/// The return value of a call.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Returned {
-    /// The result of a function, if it has one, or nothing.
+    /// The result of a function, or `None` if it returns nothing.
     Value(Option<Value>),
-    /// What the next piece of a migration gets. None if it is complete.
+    /// The input for the next step of a migration, or `None` if the migration is complete.
     Progress(Option<Bytes>),
 }

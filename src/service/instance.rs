@@ -29,7 +29,7 @@ pub struct Service {
     pub(super) component: Component,
     pub(super) state: State,
     pub(super) budget: Budget,
-    /// Set once they have replaced the budgets of the factory.
+    /// Set once a change of settings has replaced the factory's budgets.
     pub(super) budgets: Option<Budgets>,
     work: u64,
 }
@@ -183,7 +183,7 @@ impl Service {
         copy_state(self.read_state(), max_chunk_bytes, sink)
     }
 
-    /// Lets changes take effect.
+    /// Applies writes to the state.
     pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
         changed.add(&writes);
         let before_bytes = self.state.written_bytes();
@@ -196,7 +196,7 @@ impl Service {
         self.work += fuel / FUEL_PER_BYTE;
     }
 
-    /// Makes a change of the host itself.
+    /// Applies a change that the host makes without calling the component.
     pub(super) fn change<T>(
         &mut self,
         changed: &mut Changed,
@@ -208,7 +208,7 @@ impl Service {
         Ok(result)
     }
 
-    /// Runs an entry that commits more than once, and takes all of it back if it fails.
+    /// Runs an entry that commits more than once, and rolls all of it back if it fails.
     fn atomically<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
         let before = self.state.clone();
         run(self).inspect_err(|_| self.state = before)
@@ -240,7 +240,7 @@ impl Service {
     }
 }
 
-/// The host's own changes have no limits, so what fails there is this node's state.
+/// The host's own changes are not subject to limits, so they fail only if this node cannot read its state.
 impl From<StoreError> for Fault {
     fn from(error: StoreError) -> Self {
         Self::Host(error.to_string())

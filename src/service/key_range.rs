@@ -5,17 +5,17 @@ use std::ops::Bound;
 use crate::component::Key;
 use crate::service::reads;
 
-/// A range of keys: from the first up to, not including, the end; without an end to the last key.
+/// A half-open range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange {
-    /// The first key.
+    /// The inclusive lower bound.
     pub start: Key,
-    /// The end.
+    /// The exclusive upper bound, or `None` for an unbounded range.
     pub end: Option<Key>,
 }
 
 impl KeyRange {
-    /// Whether no key can be in it.
+    /// Whether the range cannot contain any key.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
@@ -29,7 +29,7 @@ impl KeyRange {
         (Bound::Included(&self.start), self.end.as_ref().map_or(Bound::Unbounded, Bound::Excluded))
     }
 
-    /// What is left of the range from this key of it on, in this order.
+    /// The rest of the range in the given order, starting at `key`, which must be in the range.
     pub(super) fn from(&self, key: &Key, order: Order) -> Self {
         match order {
             Order::Ascending => Self { start: key.clone(), end: self.end.clone() },
@@ -37,7 +37,7 @@ impl KeyRange {
         }
     }
 
-    /// What is left of the range after this key of it, in this order.
+    /// The rest of the range in the given order, starting after `key`, which must be in the range.
     pub(super) fn after(&self, key: &Key, order: Order) -> Self {
         match order {
             Order::Ascending => Self { start: reads::after(key), end: self.end.clone() },
@@ -49,8 +49,8 @@ impl KeyRange {
 /// The order of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// From the first key on.
+    /// Lowest key first.
     Ascending,
-    /// From the last key on.
+    /// Highest key first.
     Descending,
 }

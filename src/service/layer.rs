@@ -1,4 +1,4 @@
-//! Changes of a state in memory: new values, and ranges of deleted keys.
+//! A memtable: new values, and ranges of deleted keys.
 
 use bytes::Bytes;
 
@@ -8,26 +8,26 @@ use crate::service::merge::{Cursor, Merge, Source};
 use crate::service::ranges::{Ranges, Span};
 use crate::service::{Change, KeyRange, Order, StoreError};
 
-/// About the memory that an entry or a range takes besides its bytes: its place in a node of the map, which may be half
-/// empty, and two allocations.
+/// The approximate memory overhead of an entry or a range: a slot in a map node that can be half empty, and two
+/// allocations.
 const ENTRY_BYTES: u64 = 200;
 
-/// A layer. A clone takes constant time.
+/// An in-memory layer of a state. Cloning takes constant time.
 #[derive(Clone, Default)]
 pub(super) struct Layer {
     values: Map<Value>,
-    /// Hides keys of the layers below only: a key may have a new value here too.
+    /// Hides keys in the lower layers only: a deleted key can have a new value in this layer.
     deleted: Ranges,
     value_bytes: u64,
     deleted_keys: u64,
-    /// The bytes of the keys in `deleted`, at most.
+    /// An upper bound on the size of the keys in `deleted`, in bytes.
     deleted_bytes: u64,
 }
 
 #[derive(Clone)]
 struct Value {
     bytes: Bytes,
-    /// Whether the key would be visible below without this value.
+    /// Whether this value shadows one in a lower layer.
     hides: bool,
 }
 
@@ -36,19 +36,19 @@ impl Layer {
         self.values.len() == 0 && self.deleted.len() == 0
     }
 
-    /// The bytes of the keys and values that it sets. A key that was overwritten counts once.
+    /// The size of the layer's keys and values, in bytes. An overwritten key counts once.
     pub(super) fn size_bytes(&self) -> u64 {
         self.value_bytes
     }
 
-    /// About how much memory it takes.
+    /// The approximate memory use, in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
         let ranges = self.deleted.len() as u64;
         let range_bytes = ranges * 2 * (self.deleted_bytes / self.deleted_keys.max(1));
         self.value_bytes + range_bytes + ENTRY_BYTES * (self.values.len() as u64 + ranges)
     }
 
-    /// The value of a key, which is none if the key was deleted. None if the layers below decide.
+    /// Returns `Some(None)` if this layer has deleted the key, and `None` if the lower layers must be consulted.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         match self.values.get(key) {
             Some(value) => Some(Some(value.bytes.clone())),
@@ -56,7 +56,7 @@ impl Layer {
         }
     }
 
-    /// Sets a key. `replaces` says whether it has a value so far, here or below.
+    /// Sets a key. `replaces` is whether the key already has a value, in this layer or a lower one.
     pub(super) fn put(&mut self, key: Key, bytes: Bytes, replaces: bool) {
         let key_bytes = key.len();
         self.value_bytes += (key_bytes + bytes.len()) as u64;
@@ -78,7 +78,8 @@ impl Layer {
         self.deleted.add_keys(&keys, below)
     }
 
-    /// Adds the changes of the layer above. The result takes no further writes, so what its values hide does not matter.
+    /// Merges the layer above into this one. The result accepts no more writes, so it need not track what its values
+    /// shadow.
     pub(super) fn absorb(&mut self, upper: &Self) {
         for change in upper.changes() {
             match change {
@@ -100,7 +101,7 @@ impl Layer {
         &self.deleted
     }
 
-    /// What turns the layers below into this one, in this order.
+    /// The changes that this layer makes to the lower ones, in the order in which they must be applied.
     pub(super) fn changes(&self) -> impl Iterator<Item = Change> {
         let deleted = self.deleted.iter().map(|(start, end)| Change::Delete(start.clone(), end.clone()));
         let values = self.values.range(&KeyRange::default(), Order::Ascending);

@@ -1,5 +1,5 @@
-//! The keys of a service's state. Their first byte says what they are, so one ordered map holds everything, and a
-//! snapshot is all entries in order.
+//! The key layout of a service's state. The first byte of a key gives its kind, so one ordered map holds everything,
+//! and a snapshot is just all entries in order.
 //!
 //! | key | value |
 //! |---|---|
@@ -10,12 +10,12 @@
 //! | 5, name | a timer: its time, and its data |
 //! | 6, time, name | nothing: that timer is due at that time |
 //! | 7, session | an open session: how many keys end with it |
-//! | 8 | how many of the next timers are called one at each entry (`events`) |
+//! | 8 | how many of the next timers run one per entry (`events`) |
 //! | 8, 0, name | that timer has failed: how often, since when, and why |
 //! | 8, 1 | how many timers have failed |
 //! | 9 | the [`Counters`] |
 //!
-//! Sessions, times and counts are 64-bit numbers with the highest byte first, so their keys are in their order.
+//! Sessions, times and counts are big-endian 64-bit numbers, so their keys sort numerically.
 
 use bytes::Bytes;
 
@@ -36,13 +36,13 @@ pub(super) const COUNTERS: u8 = 9;
 pub(super) const LONE_TIMERS: Key = Key::from_static(&[TIMER_STATUS]);
 pub(super) const TIMER_FAILURE: Key = Key::from_static(&[TIMER_STATUS, 0]);
 pub(super) const FAILING_TIMERS: Key = Key::from_static(&[TIMER_STATUS, 1]);
-/// The key of the counters, before which all others are.
+/// The key of the counters, which sorts after all others.
 pub(super) const END: Key = Key::from_static(&[COUNTERS]);
 
 const ENDS_WITH_SESSION: u8 = 0;
 const ENDS_AT_TIME: u8 = 1;
 
-/// When the host deletes a key by itself.
+/// When the host deletes a key automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
     /// When this session ends.
@@ -51,12 +51,12 @@ pub enum Lifetime {
     Until(u64),
 }
 
-/// What would cost a scan of the whole state to count.
+/// Totals that would otherwise require a scan of the whole state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counters {
-    /// The bytes of all keys and values, those of the host too, without this entry.
+    /// The size of all keys and values in bytes, including the host's but excluding this entry.
     pub(super) bytes: u64,
-    /// How many timers there are.
+    /// The number of timers.
     pub(super) timers: u64,
 }
 
@@ -73,27 +73,27 @@ impl Counters {
     }
 }
 
-/// The key of something that has a name.
+/// Builds a key from a kind and a name.
 pub(super) fn named(kind: u8, name: &[u8]) -> Key {
     [&[kind], name].concat().into()
 }
 
-/// The key of something that has a number.
+/// Builds a key from a kind and a number.
 pub(super) fn numbered(kind: u8, number: u64) -> Key {
     numbered_and_named(kind, number, &[])
 }
 
-/// The key of something that has a number and a name.
+/// Builds a key from a kind, a number and a name.
 pub(super) fn numbered_and_named(kind: u8, number: u64, name: &[u8]) -> Key {
     [&[kind], &number.to_be_bytes()[..], name].concat().into()
 }
 
-/// The number and the name in a key of that kind.
+/// Splits a key that [`numbered_and_named`] built.
 pub(super) fn number_and_name(key: &Key) -> Result<(u64, Key), StoreError> {
     number(key, 1).map(|number| (number, key.slice(9..))).ok_or_else(|| damaged("a key"))
 }
 
-/// The entry that refers from a lifetime back to its key.
+/// The key of the index entry that points from a lifetime back to the key that has it.
 pub(super) fn reference(key: &[u8], lifetime: Lifetime) -> Key {
     match lifetime {
         Lifetime::Session(session) => numbered_and_named(SESSION_KEY, session, key),
@@ -164,13 +164,13 @@ pub(super) fn up_to_time(kind: u8, time_ms: u64) -> KeyRange {
     KeyRange { start: named(kind, &[]), end: all(numbered(kind, time_ms)).end }
 }
 
-/// The same range as the host has it, of this kind.
+/// Maps a range of the component's keys to the host's keys of this kind.
 pub(super) fn inside(kind: u8, range: &KeyRange) -> KeyRange {
     let end = range.end.as_ref().map_or_else(|| vec![kind + 1].into(), |end| named(kind, end));
     KeyRange { start: named(kind, &range.start), end: Some(end) }
 }
 
-/// Checks that an entry can be what its key says.
+/// Checks that an entry is valid for the kind of its key.
 pub(super) fn check(key: &Key, value: &Bytes) -> Result<(), StoreError> {
     match key.first() {
         Some(&DATA) => Ok(()),

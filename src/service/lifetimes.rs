@@ -1,7 +1,7 @@
-//! Keys that the host deletes by itself.
+//! Keys that the host deletes automatically.
 //!
-//! A key has at most one lifetime. It stands beside the key, and once more by its session or time, so that both ways are
-//! short.
+//! A key has at most one lifetime. It is stored under the key and indexed by session or time, so that lookups are fast
+//! in both directions.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use crate::service::overlay::Overlay;
 use crate::service::{KeyRange, Lifetime, Order, StoreError, reads};
 
 impl Overlay {
-    /// Sets a key of the component, with this lifetime or none.
+    /// Sets a key of the component, with an optional lifetime.
     pub(super) fn put_data(&mut self, key: &[u8], value: Bytes, lifetime: Option<Lifetime>) -> Result<(), StoreError> {
         self.set_lifetime(key, lifetime)?;
         self.set(layout::named(DATA, key), Some(value))
@@ -47,12 +47,12 @@ impl Overlay {
         Ok(())
     }
 
-    /// Whether keys can end with this session.
+    /// Whether the session is open, so that keys can be bound to it.
     pub(super) fn is_open(&self, session: u64) -> Result<bool, StoreError> {
         self.get(&layout::numbered(SESSION, session)).map(|count| count.is_some())
     }
 
-    /// From now on, keys can end with this session. An upgrade opens sessions again.
+    /// Allows keys to be bound to this session. An upgrade opens existing sessions again.
     pub(super) fn open_session(&mut self, session: u64) -> Result<(), StoreError> {
         if self.is_open(session)? {
             return Ok(());
@@ -70,7 +70,7 @@ impl Overlay {
         Ok(keys)
     }
 
-    /// Deletes the first keys whose time has come, until they have `max_bytes`.
+    /// Deletes the next batch of expired keys, and stops once their size reaches `max_bytes`.
     pub(super) fn delete_expired(&mut self, now_ms: u64, max_bytes: u64) -> Result<(), StoreError> {
         let expired = self.entries(&layout::up_to_time(layout::EXPIRY, now_ms), Order::Ascending);
         let expired = expired.take(MAX_EXPIRED_KEYS).collect::<Result<Vec<_>, _>>()?;
@@ -89,7 +89,7 @@ impl Overlay {
         self.read_lifetime(key, |place| self.get(place))
     }
 
-    /// The same in the state, whatever has changed since.
+    /// The lifetime that a key had before the overlay's changes.
     pub(super) fn original_lifetime(&self, key: &[u8]) -> Result<Option<Lifetime>, StoreError> {
         self.read_lifetime(key, |place| self.state().get(place))
     }
@@ -122,7 +122,7 @@ impl Overlay {
         self.set(layout::named(LIFETIME, key), lifetime.map(layout::encode_lifetime))
     }
 
-    /// Changes how many keys end with a session, if it is open and the lifetime is one.
+    /// Adjusts the number of keys bound to a session. Does nothing unless the lifetime is that of an open session.
     fn count_key(&mut self, lifetime: Lifetime, change: impl FnOnce(u64) -> u64) -> Result<(), StoreError> {
         let Lifetime::Session(session) = lifetime else { return Ok(()) };
         let place = layout::numbered(SESSION, session);

@@ -1,8 +1,8 @@
-//! An ordered map whose copies take an instant.
+//! A copy-on-write ordered map that clones in constant time.
 //!
-//! It is a B+ tree behind shared pointers. A clone shares all nodes, and a change copies those nodes on its way that
-//! others share: about four of them with a million keys. A range is found as fast as a key, in both directions, which
-//! the state needs for every scan and every deadline.
+//! It is a B+ tree of reference-counted nodes. A clone shares all nodes, and a write copies the shared nodes on its
+//! path: about four with a million keys. Seeking to a range in either direction is as fast as a lookup, which the state
+//! relies on for every scan and deadline.
 
 use std::slice::Iter;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use crate::component::Key;
 use crate::service::map_key::{NodeKey, SearchKey};
 use crate::service::{KeyRange, Order};
 
-/// The most entries of a node. More make lookups a little faster and copies slower.
+/// Maximum number of entries in a node. More would make lookups slightly faster and copying slower.
 const MAX_ENTRIES: usize = 32;
-/// A node with fewer entries is merged with one beside it. At least 2, so that each leaf has a neighbour.
+/// A node with fewer entries is merged with a sibling. At least 2, so that each leaf has a sibling.
 const MIN_ENTRIES: usize = MAX_ENTRIES / 4;
 
-/// The map.
+/// An ordered map from keys to `V`.
 #[derive(Clone)]
 pub(super) struct Map<V> {
     root: Arc<Node<V>>,
@@ -26,11 +26,11 @@ pub(super) struct Map<V> {
 #[derive(Clone)]
 enum Node<V> {
     Leaf(Vec<(NodeKey, V)>),
-    /// Each child with a key that none of its keys is below, except in the first child.
+    /// The children, each with a lower bound on its keys. The first child's bound is unused.
     Inner(Vec<(NodeKey, Arc<Node<V>>)>),
 }
 
-/// What an insertion has done to a node: the value before, and what had to move to a new node.
+/// The result of an insertion: the previous value, and the new sibling if the node was split.
 type Inserted<V> = (Option<V>, Option<(NodeKey, Arc<Node<V>>)>);
 
 impl<V> Default for Map<V> {
@@ -40,7 +40,7 @@ impl<V> Default for Map<V> {
 }
 
 impl<V> Map<V> {
-    /// How many keys it has.
+    /// The number of keys.
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -56,7 +56,7 @@ impl<V> Map<V> {
         }
     }
 
-    /// The last entry whose key is not after this one.
+    /// The entry with the greatest key that is less than or equal to `key`.
     pub(super) fn floor(&self, key: &[u8]) -> Option<(&Key, &V)> {
         floor(&self.root, SearchKey::of(key)).map(|(key, value)| (&key.bytes, value))
     }
@@ -93,16 +93,16 @@ impl<V> Map<V> {
 }
 
 impl<V: Clone> Map<V> {
-    /// Sets the value of a key, and returns the one before.
+    /// Sets the value of a key, and returns the previous value.
     pub(super) fn insert(&mut self, key: Key, value: V) -> Option<V> {
         self.update(key, |_| value)
     }
 
-    /// The same with a value that depends on the one before.
+    /// Sets a key to a value computed from its previous value, and returns the previous value.
     pub(super) fn update(&mut self, key: Key, value: impl FnOnce(Option<&V>) -> V) -> Option<V> {
         let (before, split) = insert(&mut self.root, key.into(), value);
         if let Some(right) = split {
-            // The key of a first child is never looked at.
+            // The key of a first child is never compared.
             let left = (Key::new().into(), std::mem::replace(&mut self.root, Arc::new(Node::Leaf(Vec::new()))));
             self.root = Arc::new(Node::Inner(vec![left, right]));
         }
@@ -112,7 +112,7 @@ impl<V: Clone> Map<V> {
 
     /// Removes a key, and returns its value.
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<V> {
-        // Nothing is copied for a key that is not there.
+        // Avoid copying nodes for a missing key.
         self.get(key)?;
         let removed = remove(&mut self.root, SearchKey::of(key));
         if let Node::Inner(children) = &*self.root
@@ -127,7 +127,7 @@ impl<V: Clone> Map<V> {
 
 /// The entries of a range.
 pub(super) struct Range<'a, V> {
-    /// On each level, the nodes that have yet to come.
+    /// For each level, the nodes that have not been visited yet.
     above: Vec<Iter<'a, (NodeKey, Arc<Node<V>>)>>,
     leaf: Iter<'a, (NodeKey, V)>,
     order: Order,
@@ -135,7 +135,7 @@ pub(super) struct Range<'a, V> {
 }
 
 impl<'a, V> Range<'a, V> {
-    /// Goes to the next leaf. False if there is none.
+    /// Advances to the next leaf. Returns false if there is none.
     fn next_leaf(&mut self) -> bool {
         let next = loop {
             let Some(level) = self.above.last_mut() else { return false };
@@ -192,7 +192,7 @@ fn find<V>(entries: &[(NodeKey, V)], key: SearchKey<'_>) -> Result<usize, usize>
     entries.binary_search_by(|(other, _)| other.search_key().compare(key))
 }
 
-/// The child that has a key, if any has.
+/// Returns the position of the child that would contain `key`.
 fn child_of<V>(children: &[(NodeKey, Arc<Node<V>>)], key: SearchKey<'_>) -> usize {
     children[1..].partition_point(|(first, _)| first.search_key().compare(key).is_le())
 }
@@ -200,7 +200,7 @@ fn child_of<V>(children: &[(NodeKey, Arc<Node<V>>)], key: SearchKey<'_>) -> usiz
 fn floor<'a, V>(node: &'a Node<V>, key: SearchKey<'_>) -> Option<&'a (NodeKey, V)> {
     match node {
         Node::Leaf(entries) => entries[..find(entries, key).map_or_else(|at| at, |at| at + 1)].last(),
-        // All keys of the child that would have it may be later ones. The one before then has the answer.
+        // If all keys of that child are greater, the answer is in the previous child.
         Node::Inner(children) => {
             children[..=child_of(children, key)].iter().rev().find_map(|(_, child)| floor(child, key))
         }
@@ -218,7 +218,7 @@ fn insert<V: Clone>(node: &mut Arc<Node<V>>, key: NodeKey, value: impl FnOnce(Op
                 Err(at) => at,
             };
             entries.insert(at, (key, value(None)));
-            // Keys that come in order fill their leaves.
+            // Split so that ascending insertions produce full leaves.
             let half = if at + 1 == entries.len() { at } else { entries.len() / 2 };
             (None, split(entries, half).map(|(first, right)| (first, Arc::new(Node::Leaf(right)))))
         }
@@ -233,7 +233,7 @@ fn insert<V: Clone>(node: &mut Arc<Node<V>>, key: NodeKey, value: impl FnOnce(Op
     }
 }
 
-/// Moves the items from `at` on out of a node that has too many. The key is that of the first of them.
+/// Splits an overfull node at `at`. Returns the moved items with the key of the first one.
 fn split<T>(items: &mut Vec<(NodeKey, T)>, at: usize) -> Option<(NodeKey, Vec<(NodeKey, T)>)> {
     (items.len() > MAX_ENTRIES).then(|| {
         let right = items.split_off(at);
@@ -255,7 +255,7 @@ fn remove<V: Clone>(node: &mut Arc<Node<V>>, key: SearchKey<'_>) -> Option<V> {
     }
 }
 
-/// Moves all items of a child into the one before it, or half of both if that is too many.
+/// Merges a child into its left sibling, or rebalances the two if one node cannot hold all items.
 fn merge<V: Clone>(children: &mut Vec<(NodeKey, Arc<Node<V>>)>, at: usize) {
     let (first, right) = children.remove(at);
     let left = Arc::make_mut(&mut children[at - 1].1);
@@ -266,7 +266,7 @@ fn merge<V: Clone>(children: &mut Vec<(NodeKey, Arc<Node<V>>)>, at: usize) {
             split(left, half).map(|(first, right)| (first, Node::Leaf(right)))
         }
         (Node::Inner(left), Node::Inner(mut right)) => {
-            // It was a first child, whose key may be any.
+            // The key of a first child is arbitrary.
             right[0].0 = first;
             left.extend(right);
             let half = left.len() / 2;
@@ -309,7 +309,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(20))]
 
-        /// Long runs of neighbouring keys come and go, so that the tree grows and shrinks by levels.
+        /// Inserts and removes long runs of adjacent keys, so that the tree gains and loses levels.
         #[test]
         fn it_has_what_a_plain_map_has_and_clones_stay_as_they_are(
             runs in prop::collection::vec((any::<bool>(), 0u16..3_000, 1u16..1_500, any::<bool>()), 1..12),

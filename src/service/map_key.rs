@@ -1,4 +1,4 @@
-//! Keys that are compared without a look at their bytes, which are rarely in the processor's caches.
+//! Keys with an inline prefix, so that most comparisons avoid a CPU cache miss on the key's bytes.
 
 use std::cmp::Ordering;
 
@@ -17,7 +17,7 @@ pub(super) struct NodeKey {
     pub(super) bytes: Key,
 }
 
-/// A key that is searched for.
+/// A borrowed key for lookups.
 #[derive(Clone, Copy)]
 pub(super) struct SearchKey<'a> {
     head: Head,
@@ -44,11 +44,11 @@ impl<'a> SearchKey<'a> {
         Self { head: words.map(u64::from_be_bytes), bytes }
     }
 
-    /// The order of the bytes.
+    /// Compares the keys lexicographically.
     #[inline]
     pub(super) fn compare(self, other: SearchKey<'_>) -> Ordering {
         self.head.cmp(&other.head).then_with(|| {
-            // With equal heads, a key that has no more is the beginning of the other.
+            // If the heads are equal and one key fits in its head, it is a prefix of the other.
             let is_short = self.bytes.len().min(other.bytes.len()) <= HEAD_BYTES;
             if is_short { self.bytes.len().cmp(&other.bytes.len()) } else { self.bytes.cmp(other.bytes) }
         })

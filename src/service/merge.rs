@@ -1,4 +1,5 @@
-//! Reads layers of entries as one. A layer hides the keys below it that it has too, or has deleted.
+//! Merges layers into one ordered sequence of entries. A layer shadows the keys in lower layers that it has overwritten
+//! or deleted.
 
 use bytes::Bytes;
 
@@ -6,9 +7,9 @@ use crate::component::Key;
 use crate::service::ranges::Span;
 use crate::service::{Base, KeyRange, Order, StoreError};
 
-/// How many entries a scan requests from a base at first, unless it knows that it needs fewer. Most scans are short.
+/// The size of the first page that a scan requests from a base, unless it needs fewer entries. Most scans are short.
 const FIRST_PAGE_ENTRIES: usize = 16;
-/// The most entries that a scan requests from a base at once. Each page is twice as long as the one before.
+/// Maximum number of entries in a page from a base. Each page is twice as long as the previous one.
 const MAX_PAGE_ENTRIES: usize = 1024;
 
 /// A key with its value.
@@ -16,10 +17,10 @@ pub(super) type Entry = (Key, Bytes);
 
 /// One of the layers that are merged.
 pub(super) trait Source {
-    /// The layer's own entries in a range that is not empty.
+    /// Iterates over the layer's own entries in a non-empty range.
     fn cursor(&self, range: &KeyRange, order: Order) -> Cursor<'_>;
 
-    /// A range around this key that the layer has deleted from those below, if it has deleted the key.
+    /// Returns the layer's range tombstone that covers this key, if any.
     fn deleted(&self, key: &[u8]) -> Result<Option<Span>, StoreError>;
 }
 
@@ -32,30 +33,30 @@ pub(super) enum Cursor<'a> {
 /// The entries of all layers in order.
 pub(super) struct Merge<'a> {
     order: Order,
-    /// The range to read, without what was skipped.
+    /// The range to read, minus the part that was skipped.
     range: KeyRange,
     first_page_entries: usize,
-    /// Uppermost first. Empty after an error: without what could not be read, no later entry is certain.
+    /// Topmost first. Cleared after an error, because a layer that cannot be read might shadow any later entry.
     layers: Vec<Input<'a>>,
 }
 
 struct Input<'a> {
     source: &'a dyn Source,
-    /// None once the layer has no more entries.
+    /// `None` once the layer is exhausted.
     cursor: Option<Cursor<'a>>,
-    /// The next entry, if it was read already. Entries are read only when they are needed, since values may be large.
+    /// The next entry, if it has been read. Entries are read lazily, since values can be large.
     head: Option<Entry>,
 }
 
 impl<'a> Merge<'a> {
-    /// Merges layers, the uppermost first.
+    /// Merges layers, given topmost first.
     pub(super) fn new(range: &KeyRange, order: Order, layers: impl Iterator<Item = &'a dyn Source>) -> Self {
         let input = |source: &'a dyn Source| Input { source, cursor: Some(source.cursor(range, order)), head: None };
         let layers = if range.is_empty() { Vec::new() } else { layers.map(input).collect() };
         Self { order, range: range.clone(), first_page_entries: FIRST_PAGE_ENTRIES, layers }
     }
 
-    /// Says how many entries the caller needs, so that no more are read from the disk.
+    /// Hints how many entries the caller needs, so that no more are read from disk.
     pub(super) fn expecting(mut self, entries: usize) -> Self {
         self.first_page_entries = entries.clamp(1, FIRST_PAGE_ENTRIES);
         self
@@ -89,7 +90,7 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// The key that comes next, and the uppermost layer that has it.
+    /// The next key, and the topmost layer that has it.
     fn first_head(&self) -> Option<(usize, &Key)> {
         let heads = self.layers.iter().enumerate().filter_map(|(at, layer)| Some((at, &layer.head.as_ref()?.0)));
         heads.min_by(|(_, key), (_, other)| match self.order {
@@ -140,7 +141,7 @@ pub(super) struct Pages<'a> {
     base: &'a dyn Base,
     order: Order,
     page: std::vec::IntoIter<Entry>,
-    /// What follows the page.
+    /// The part of the range after the current page.
     rest: KeyRange,
     /// The length of the next page. Zero for the first page, and after a seek.
     limit: usize,

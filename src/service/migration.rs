@@ -1,4 +1,4 @@
-//! Migration: a component changes the data that an earlier one has left.
+//! Migrations, in which a new version of a service converts the data of the previous one.
 
 use bytes::Bytes;
 
@@ -8,19 +8,19 @@ use crate::service::limits::MAX_MIGRATION_PIECES;
 use crate::service::overlay::Overlay;
 use crate::service::{Completed, Invocation, Returned, Scratch, State, StoreError};
 
-/// A migration's changes go to disk when they take this much memory.
+/// A migration spills its changes to disk when they use this much memory.
 const MAX_MEMORY_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 32 << 20 };
-/// How many failing timers are rescheduled at a time. Each may have 64 KiB of data.
+/// How many failing timers are rescheduled at a time. Each can have 64 KiB of data.
 const TIMERS_AT_A_TIME: usize = 256;
 
-/// Prepares a state for another component. If that fails, the caller still has the old state, since this one is a clone.
+/// Prepares a state for a new component. The state is a clone, so the caller keeps the original if this fails.
 pub(super) fn upgrade(component: &Component, at: Moment, argument: &Bytes, state: State) -> Result<State, StartError> {
     let mut scratch = None;
     let state = migrate(component, at, argument, state, &mut scratch)?;
     Ok(retry_timers(at, state, &mut scratch).map_err(Fault::from)?)
 }
 
-/// Has the component migrate a state, piece by piece.
+/// Runs the component's migration, step by step.
 fn migrate(
     component: &Component,
     at: Moment,
@@ -56,7 +56,7 @@ fn migrate(
     Err(StartError::Refused(reason))
 }
 
-/// Makes the failing timers due at once: the upgrade may be their fix.
+/// Makes failing timers due immediately, since the upgrade might have fixed them.
 fn retry_timers(at: Moment, mut state: State, scratch: &mut Option<Box<dyn Scratch>>) -> Result<State, StoreError> {
     let mut after = None;
     loop {

@@ -1,20 +1,20 @@
-//! Services: components whose authors write functions, over a store that the host keeps.
+//! Services: components that consist of functions over a store that the host keeps.
 //!
 //! Unlike a backend, a [`Service`] has no state in the component's memory. Each call runs in a fresh instance, as a
 //! [`Transaction`] that is rolled back if the call fails or returns an error.
 //!
-//! - `state`: the ordered keys with their values, and a copy of them in an instant. `layout` says what they mean. Most of
-//!   them are in a database of the node, a [`Base`]. The rest is in layers above it (`layer`, `spill`), which `merge`
-//!   reads as one, skipping what they have deleted (`ranges`).
-//! - `transaction`: what a call reads and writes, within the limits of `limits`. `overlay` holds the changes until they
-//!   take effect.
-//! - `functions`: the interface to whatever runs the component.
+//! - `state`: the ordered keys and values, with copy-on-write snapshots. `layout` defines the keys. Most of the data is
+//!   in the node's database, a [`Base`], and the rest in layers above it (`layer`, `spill`). `merge` reads them as one,
+//!   and skips their range tombstones (`ranges`).
+//! - `transaction`: the reads and writes of a call, within `limits`. `overlay` buffers the writes until they are
+//!   committed.
+//! - `functions`: the interface to the runtime that executes the component.
 //! - `factory` starts a service, and `view` answers its queries.
-//! - `instance`: applies commands. `events` ends lifetimes and fires timers, `migration` has a component change the data
-//!   of an earlier one, `snapshot` makes bytes of the state.
+//! - `instance` applies commands. `events` expires keys and fires timers, `migration` converts the data of an earlier
+//!   version, and `snapshot` serializes the state.
 //!
-//! Replicas must agree on everything here, so nothing may depend on which layer of the state has a key, on how commands
-//! are split into batches, or on anything outside of the log.
+//! Everything here must be deterministic. No result may depend on which layer holds a key, on how commands are batched,
+//! or on anything outside the log.
 
 mod base;
 mod calls;

@@ -1,4 +1,4 @@
-//! Changes over a state that have not taken effect yet.
+//! Uncommitted changes on top of a state.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,14 +13,16 @@ use crate::service::merge::{Cursor, Merge, Source};
 use crate::service::ranges::{Ranges, Span};
 use crate::service::{KeyRange, Order, State, StoreError, reads};
 
-/// A state with changes over it, which are dropped with it, or taken out for the state itself.
+/// A state with buffered changes. Dropping it discards them; [`into_writes`](Self::into_writes) extracts them for a
+/// commit.
 pub(super) struct Overlay {
     state: State,
     /// The new values, and whether the state has each key.
     values: BTreeMap<Key, (Bytes, bool)>,
     /// The deleted keys of the state.
     deleted: BTreeSet<Key>,
-    /// Those of them that were [merged](Self::merge_deletions), for scans to skip. Most calls never need them.
+    /// The deletions that were [merged](Self::merge_deletions) into ranges for scans to skip. Most calls never need
+    /// them.
     ranges: Option<Ranges>,
     unmerged: Vec<Key>,
     pub(super) counters: Counters,
@@ -64,7 +66,7 @@ impl Overlay {
         }
     }
 
-    /// The state without the changes.
+    /// The underlying state, without the changes.
     pub(super) fn state(&self) -> &State {
         &self.state
     }
@@ -73,19 +75,19 @@ impl Overlay {
         self.changed(key).map_or_else(|| self.state.get(key), Ok)
     }
 
-    /// Like [`get`](Self::get), for a key that may be changed next, which then needs no second lookup.
+    /// Like [`get`](Self::get), but caches the result, so that a following write of the key needs no second lookup.
     pub(super) fn get_for_update(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
         self.changed(&key).map_or_else(|| self.get_original(key), Ok)
     }
 
-    /// The value that a key has in the state, whatever has changed since.
+    /// The value that a key had before the overlay's changes.
     pub(super) fn get_original(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
         let value = self.state.get(&key)?;
         self.last_read = Some((key, value.as_ref().map(Bytes::len)));
         Ok(value)
     }
 
-    /// Deletes an entry whose present value has this size.
+    /// Deletes an entry whose current value has this size.
     pub(super) fn delete_existing(&mut self, key: Key, value_bytes: usize) -> Result<(), StoreError> {
         if !self.values.contains_key(&key) {
             self.last_read = Some((key.clone(), Some(value_bytes)));
@@ -93,7 +95,7 @@ impl Overlay {
         self.set(key, None)
     }
 
-    /// Changes an entry. A key that the state lacks and that is deleted again leaves no trace.
+    /// Sets or deletes an entry. Creating a key and deleting it again leaves no trace.
     pub(super) fn set(&mut self, key: Key, value: Option<Bytes>) -> Result<(), StoreError> {
         let key_bytes = key.len();
         let size = |value: &Bytes| (key_bytes + value.len()) as u64;
@@ -140,14 +142,14 @@ impl Overlay {
         Ok(())
     }
 
-    /// The entries of a range as they are now.
+    /// The entries of a range, including the changes.
     pub(super) fn entries(&self, range: &KeyRange, order: Order) -> Merge<'_> {
         let has_changes = !self.values.is_empty() || !self.deleted.is_empty();
         Merge::new(range, order, has_changes.then_some(self as &dyn Source).into_iter().chain(self.state.layers()))
     }
 
-    /// Lets later scans skip runs of the keys that were deleted so far, instead of visiting each. Returns false if
-    /// none was deleted since the last time.
+    /// Lets later scans skip runs of deleted keys instead of visiting each one. Returns false if no key was deleted
+    /// since the previous call.
     pub(super) fn merge_deletions(&mut self) -> Result<bool, StoreError> {
         if self.unmerged.is_empty() {
             return Ok(false);
@@ -164,7 +166,7 @@ impl Overlay {
         if range.is_empty() { 0 } else { self.deleted.range::<Key, _>(range.bounds()).count() }
     }
 
-    /// Lets go of the state below, so that the changes can be made in place.
+    /// Releases the clone of the state, so that the writes can be applied in place.
     pub(super) fn into_writes(self) -> Writes {
         let values =
             self.values.into_iter().map(|(key, (value, replaces))| (key, Write { value: Some(value), replaces }));
@@ -204,10 +206,10 @@ impl fmt::Debug for Overlay {
     }
 }
 
-/// Changes for a state.
+/// The writes of a transaction, ready to be applied to a state.
 #[derive(Debug)]
 pub(super) struct Writes {
-    /// In the order of their keys.
+    /// Sorted by key.
     entries: Vec<(Key, Write)>,
     counters: Counters,
 }
@@ -217,12 +219,12 @@ impl Writes {
         self.entries.is_empty()
     }
 
-    /// The keys of the component's data among them, with the byte that stands before each.
+    /// The written keys of the component's data, including their prefix byte.
     pub(super) fn data_keys(&self) -> impl Iterator<Item = &Key> {
         self.entries.iter().map(|(key, _)| key).take_while(|key| key[0] == layout::DATA)
     }
 
-    /// A digest of all changes: replicas that have written the same have the same digest.
+    /// A digest of all writes. It is equal on replicas that wrote the same data.
     pub(super) fn digest(&self) -> [u8; 16] {
         let size = |(key, write): &(Key, Write)| {
             3 * size_of::<u64>() + key.len() + write.value.as_ref().map_or(0, |value| 1 + value.len())

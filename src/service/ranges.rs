@@ -8,7 +8,7 @@ use crate::service::map::Map;
 use crate::service::merge::Merge;
 use crate::service::{KeyRange, Order, StoreError, layout, reads};
 
-/// From the first key up to, not including, the second.
+/// A half-open range of keys: its inclusive start and exclusive end.
 pub(super) type Span = (Key, Key);
 
 /// Ranges that neither overlap nor touch. A clone takes constant time.

@@ -1,4 +1,4 @@
-//! Remembers what a query has read.
+//! Builds the read set of a query.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub(super) fn add_key(reads: &mut ReadSet, key: Key) {
     limit(reads);
 }
 
-/// Adds a range. Pages that follow each other become one.
+/// Adds a range. Consecutive pages are merged into one range.
 pub(super) fn add_range(reads: &mut ReadSet, range: Range) {
     let joined = reads.ranges.last().and_then(|last| join(last, &range));
     match (joined, reads.ranges.last_mut()) {
@@ -23,8 +23,8 @@ pub(super) fn add_range(reads: &mut ReadSet, range: Range) {
     limit(reads);
 }
 
-/// Makes ranges of neighbouring keys and ranges if there are too many, until half of them are left. The set may then
-/// contain what was not read, but never less than what was.
+/// If the set is too large, halves it by merging neighbouring keys and ranges. The result can cover keys that were not
+/// read, but always covers those that were.
 fn limit(reads: &mut ReadSet) {
     if reads.keys.len() + reads.ranges.len() <= MAX_READS {
         return;
@@ -41,7 +41,7 @@ fn limit(reads: &mut ReadSet) {
     reads.keys = BTreeSet::new();
 }
 
-/// One range for two that overlap or touch.
+/// Returns the union of two ranges that overlap or touch.
 fn join((start, end): &Range, (other_start, other_end): &Range) -> Option<Range> {
     let reaches = |end: &Option<Key>, start: &Key| end.as_ref().is_none_or(|end| start <= end);
     if !reaches(end, other_start) || !reaches(other_end, start) {
@@ -51,7 +51,7 @@ fn join((start, end): &Range, (other_start, other_end): &Range) -> Option<Range>
     Some((start.min(other_start).clone(), end))
 }
 
-/// The first key after this one.
+/// The immediate successor of a key.
 pub(super) fn after(key: &[u8]) -> Key {
     [key, &[0]].concat().into()
 }

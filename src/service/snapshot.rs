@@ -1,6 +1,6 @@
-//! The state as a stream of bytes: a byte with the version of this format, then all entries in order. Each is the length
-//! of its key (2 bytes) and of its value (4 bytes), the highest byte first, then both. The counters come last, so a
-//! stream that ends early is noticed.
+//! The snapshot format of a state: one version byte, then all entries in order. An entry is the length of its key (2
+//! bytes) and of its value (4 bytes), both big-endian, followed by the key and the value. The counters come last, so a
+//! truncated stream is detected.
 
 use std::sync::Arc;
 
@@ -14,18 +14,18 @@ use crate::service::{Base, KeyRange, Order, State};
 
 const FORMAT: u8 = 1;
 
-/// What the host adds to a component's key at most: a kind and a number.
+/// Maximum size of the prefix that the host adds to a component's key: a kind and a number.
 const MAX_PREFIX_BYTES: usize = 9;
 
 const ENDS_EARLY: &str = "it ends too early";
 const MORE_FOLLOWS: &str = "more follows after its end";
 
-/// Reads a state.
+/// Encodes a state as chunks.
 pub(super) struct Reader<'a> {
-    /// None after the last entry.
+    /// `None` after the last entry.
     entries: Option<Merge<'a>>,
     counters: Counters,
-    /// What has been encoded and not returned yet.
+    /// Encoded bytes that have not been returned yet.
     encoded: BytesMut,
 }
 
@@ -59,11 +59,11 @@ impl StateReader for Reader<'_> {
     }
 }
 
-/// Reads the state that a base has, which need not fit into memory. It checks what [`read_entries`] checks, so what it reads
-/// to the end can be restored.
+/// Streams the state in a base, which need not fit in memory. It makes the same checks as [`read_entries`], so a stream
+/// that it completes can be restored.
 pub struct BaseReader {
     base: Arc<dyn Base>,
-    /// None after the last entry.
+    /// `None` after the last entry.
     rest: Option<KeyRange>,
     check: EntryCheck,
     encoded: BytesMut,
@@ -73,7 +73,7 @@ impl BaseReader {
     /// How many entries are read from the base at a time.
     const PAGE_ENTRIES: usize = 256;
 
-    /// Begins to read.
+    /// Starts at the first entry.
     #[must_use]
     pub fn new(base: Arc<dyn Base>) -> Self {
         Self {
@@ -84,10 +84,10 @@ impl BaseReader {
         }
     }
 
-    /// The next chunk of at most so many bytes; none after the last.
+    /// Returns the next chunk of at most `max_bytes`, or `None` after the last.
     ///
     /// # Errors
-    /// Why this node cannot read the base, or why that is no whole state.
+    /// Returns a message if this node cannot read the base, or the base does not hold a complete state.
     pub fn next_chunk(&mut self, max_bytes: usize) -> Result<Option<Bytes>, String> {
         while self.encoded.len() < max_bytes
             && let Some(entries) = self.next_entries()?
@@ -97,10 +97,10 @@ impl BaseReader {
         Ok(next_chunk(&mut self.encoded, max_bytes))
     }
 
-    /// The next entries, for a caller that does not read chunks; none after the last.
+    /// Returns the next entries without encoding them, or `None` after the last.
     ///
     /// # Errors
-    /// As [`next_chunk`](Self::next_chunk).
+    /// Returns a message if this node cannot read the base, or the base does not hold a complete state.
     pub fn next_entries(&mut self) -> Result<Option<Vec<(Key, Bytes)>>, String> {
         let Some(range) = &self.rest else { return Ok(None) };
         // The counters are an entry like any other here, and have the last key.
@@ -114,12 +114,12 @@ impl BaseReader {
     }
 }
 
-/// Checks that entries are those of a whole state: valid, in order, and as many as the counters at their end say.
+/// Checks that entries form a complete state: valid, in order, and consistent with the counters at the end.
 #[derive(Default)]
 struct EntryCheck {
     found: Counters,
     last: Key,
-    /// Whether the counters have come.
+    /// Whether the counters have been read.
     is_complete: bool,
 }
 
@@ -180,11 +180,11 @@ pub(super) fn restore(chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>)
     state.restored(counters).map_err(|error| StartError::Source(error.to_string()))
 }
 
-/// Reads the entries of a state from chunks of any size, and gives each to `sink`, in the order of their keys. Together
-/// they are what a [`Base`] has.
+/// Decodes a state from chunks of any size, and passes each entry to `sink` in key order. The entries are the contents
+/// of a [`Base`].
 ///
 /// # Errors
-/// [`StartError::Source`] if the chunks are no whole state, or the sink refuses an entry.
+/// [`StartError::Source`] if the chunks do not form a complete state, or the sink rejects an entry.
 pub fn read_entries(
     chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
     sink: &mut dyn FnMut(Key, Bytes) -> Result<(), String>,
@@ -213,7 +213,7 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// The next bytes, in memory of their own: a key that stays must not keep a whole chunk.
+    /// Copies the next bytes, so that a long-lived key does not keep a whole chunk alive.
     fn take(&mut self, count: usize) -> Result<Bytes, StartError> {
         let mut bytes = Vec::with_capacity(count);
         while bytes.len() < count {

@@ -1,8 +1,8 @@
-//! A layer in a temporary database, for changes that neither fit into memory nor can be committed yet: those of a
-//! migration, which takes effect as a whole or not at all.
+//! A layer in a temporary database. It holds the changes of a migration, which might not fit in memory but must be
+//! committed atomically.
 //!
-//! Values have their own keys there. A deleted range has its start behind the byte 0, with which no key of a state begins,
-//! and its end as the value.
+//! Values are stored under their own keys. A deleted range is stored under its start, prefixed with the byte 0, and has
+//! its end as the value. No key of a state begins with that byte.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::service::ranges::{Ranges, Span};
 use crate::service::{Base, Change, KeyRange, Order, Scratch, StoreError, layout, reads};
 
 const RANGE: u8 = 0;
-/// How many entries are read at first when the layer is committed.
+/// The size of the first page that is read when the layer is committed.
 const PAGE_ENTRIES: usize = 256;
 
-/// The layer as of one write.
+/// An immutable snapshot of the layer.
 #[derive(Clone)]
 pub(super) struct Spilled {
     entries: Arc<dyn Base>,
@@ -27,7 +27,7 @@ pub(super) struct Spilled {
 }
 
 impl Spilled {
-    /// Adds a layer to what the database has so far, which is `before`.
+    /// Writes a layer on top of `before`, the current contents of the database.
     pub(super) fn write(scratch: &mut dyn Scratch, before: Option<&Self>, layer: &Layer) -> Result<Self, StoreError> {
         let mut merged = Ranges::default();
         for (start, end) in layer.deleted_ranges().iter() {
@@ -49,12 +49,12 @@ impl Spilled {
         })
     }
 
-    /// As [`Layer::size_bytes`], at most.
+    /// An upper bound on the size of the layer's keys and values, in bytes.
     pub(super) fn size_bytes(&self) -> u64 {
         self.size_bytes
     }
 
-    /// As [`Layer::get`].
+    /// Returns `Some(None)` if this layer has deleted the key, and `None` if the lower layers must be consulted.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, StoreError> {
         match self.entries.get(key).map_err(StoreError::Host)? {
             Some(value) => Ok(Some(Some(value))),
@@ -62,7 +62,7 @@ impl Spilled {
         }
     }
 
-    /// As [`Layer::changes`].
+    /// The changes that this layer makes to the lower ones, in the order in which they must be applied.
     pub(super) fn changes(&self) -> impl Iterator<Item = Result<Change, StoreError>> {
         let mut pages = Pages::new(&*self.entries, KeyRange::default(), Order::Ascending);
         let change = |(key, value): (Key, Bytes)| match key.first() {

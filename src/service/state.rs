@@ -1,7 +1,7 @@
 //! The state of a service: one ordered map from bytes to bytes, whose keys `layout` describes.
 //!
-//! It is a stack of layers over a base, such as a database on disk. The top layer takes all writes. Those between are
-//! sealed: they are being committed, their commit has failed, or a migration has spilled them to disk. There are few.
+//! It is a short stack of layers over a base, such as a database on disk. The top layer receives all writes. The layers
+//! in between are sealed: they are being committed, their commit has failed, or a migration has spilled them to disk.
 //!
 //! To commit, [`State::freeze`] seals the top layer, a clone of the state goes to the thread that writes
 //! [`State::frozen`] to the base, and [`State::committed`] replaces the frozen layers by the new base. Neither step changes
@@ -22,18 +22,19 @@ use crate::service::ranges::Span;
 use crate::service::spill::Spilled;
 use crate::service::{Base, Change, KeyRange, Order, Scratch, StoreError};
 
-/// All keys with their values, and what the host keeps with them. A clone takes constant time, and is a snapshot.
+/// The component's keys and values, and the host's metadata about them. Cloning takes constant time and yields a
+/// snapshot.
 #[derive(Clone, Default)]
 pub struct State {
     top: Layer,
     below: Arc<Below>,
-    /// All that was written since the last [`freeze`](Self::freeze), also what was overwritten since.
+    /// The bytes written since the last [`freeze`](Self::freeze), including those that were overwritten.
     written_bytes: u64,
     counters: Counters,
     summary: Summary,
 }
 
-/// What is below the top layer.
+/// The sealed layers and the base.
 #[derive(Clone, Default)]
 struct Below {
     /// Oldest first.
@@ -49,7 +50,7 @@ enum Sealed {
     Spilled(Spilled),
 }
 
-/// What follows from the entries, and is needed too often to be looked up.
+/// Values derived from the entries, cached because they are needed often.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Summary {
     /// When the first key expires.
@@ -62,10 +63,10 @@ pub(super) struct Summary {
 }
 
 impl State {
-    /// The state that a base has.
+    /// Opens the state that is stored in a base.
     ///
     /// # Errors
-    /// [`StoreError::Host`] if the base has none, or cannot be read.
+    /// [`StoreError::Host`] if the base holds no state, or cannot be read.
     pub fn of_base(base: Arc<dyn Base>) -> Result<Self, StoreError> {
         let counters = base.get(&[layout::COUNTERS]).map_err(StoreError::Host)?;
         let counters = Counters::decode(&counters.unwrap_or_default())?;
@@ -73,7 +74,7 @@ impl State {
         Self { below, counters, ..Self::default() }.summarized()
     }
 
-    /// Seals what has changed, to be committed. Returns false, and does nothing, if a commit is under way.
+    /// Seals the current changes for a commit. Returns false, and does nothing, if a commit is in progress.
     pub fn freeze(&mut self) -> bool {
         if self.below.frozen > 0 {
             return false;
@@ -89,12 +90,12 @@ impl State {
         true
     }
 
-    /// Leaves the [frozen](Self::freeze) changes to the next commit, since this one has failed.
+    /// Leaves the [frozen](Self::freeze) changes to the next commit, after this one has failed.
     pub fn thaw(&mut self) {
         Arc::make_mut(&mut self.below).frozen = 0;
     }
 
-    /// What turns the base into the state that was [frozen](Self::freeze), in this order.
+    /// The [frozen](Self::freeze) changes, in the order in which they must be applied to the base.
     pub fn frozen(&self) -> impl Iterator<Item = Result<Change, StoreError>> {
         self.below.sealed[..self.below.frozen].iter().flat_map(|layer| -> Box<dyn Iterator<Item = _> + '_> {
             match layer {
@@ -104,7 +105,7 @@ impl State {
         })
     }
 
-    /// How many bytes of keys and values that sets, at most.
+    /// An upper bound on the size of the frozen keys and values, in bytes.
     #[must_use]
     pub fn frozen_bytes(&self) -> u64 {
         let size_bytes = |layer: &Sealed| match layer {
@@ -114,8 +115,8 @@ impl State {
         self.below.sealed[..self.below.frozen].iter().map(size_bytes).sum()
     }
 
-    /// Replaces the [frozen](Self::freeze) changes by the base that has them. Returns false, and does nothing, if it was
-    /// another state that was frozen.
+    /// Replaces the [frozen](Self::freeze) changes with the base that contains them. Returns false, and does nothing,
+    /// if the commit belongs to another state.
     pub fn committed(&mut self, base: Arc<dyn Base>) -> bool {
         let Below { sealed, frozen, .. } = &*self.below;
         if *frozen == 0 {
@@ -125,14 +126,14 @@ impl State {
         true
     }
 
-    /// How many bytes were written since the last [`freeze`](Self::freeze), with a constant for each key. A key counts
-    /// each time, so this is a measure of the work that a restart would repeat.
+    /// The bytes written since the last [`freeze`](Self::freeze), plus a constant per write. A key counts each time it
+    /// is written, so this measures the work that a restart would replay.
     #[must_use]
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes
     }
 
-    /// About how much memory the changes take that the base does not have yet.
+    /// The approximate memory use of the uncommitted changes, in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let sealed = self.below.sealed.iter().map(|layer| match layer {
@@ -142,7 +143,7 @@ impl State {
         self.top.memory_bytes() + sealed.sum::<u64>()
     }
 
-    /// The bytes of all keys and values, with those that the host keeps for lifetimes and timers.
+    /// The size of all keys and values in bytes, including the host's entries for lifetimes and timers.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.counters.bytes
@@ -172,12 +173,13 @@ impl State {
         self.below.base.as_ref().map_or(Ok(None), |base| base.get(key).map_err(StoreError::Host))
     }
 
-    /// The entries of a range. The range must not reach the [counters](layout::COUNTERS), of which a base has old ones.
+    /// The entries of a range. The range must exclude the [counters](layout::COUNTERS), because the base has a stale
+    /// copy of them.
     pub(super) fn entries(&self, range: &KeyRange, order: Order) -> Merge<'_> {
         Merge::new(range, order, self.layers())
     }
 
-    /// The uppermost first.
+    /// All layers, topmost first.
     pub(super) fn layers(&self) -> impl Iterator<Item = &dyn Source> {
         let top = Some(&self.top as &dyn Source).filter(|_| !self.top.is_empty());
         top.into_iter().chain(self.below.layers())
@@ -193,7 +195,7 @@ impl State {
         Self { counters, ..self }.summarized()
     }
 
-    /// Makes changes, which are in the order of their keys. After an error the state must not be used.
+    /// Applies writes, which must be sorted by key. The state must not be used after an error.
     pub(super) fn apply(&mut self, writes: Vec<(Key, Write)>, counters: Counters) -> Result<(), StoreError> {
         let (mut deleted, mut is_first_deleted) = (Vec::new(), false);
         for (key, Write { value, replaces }) in writes {
@@ -212,8 +214,8 @@ impl State {
         Ok(())
     }
 
-    /// Moves the top layer to disk if it takes more than `max_bytes` of memory. `scratch` is none at first. Later it is the
-    /// database that this state has spilled to, and the state must not be frozen in between.
+    /// Moves the top layer to disk if it uses more than `max_bytes` of memory. Pass `None` as `scratch` the first time,
+    /// and the same database afterwards. The state must not be frozen in between.
     pub(super) fn spill(&mut self, scratch: &mut Option<Box<dyn Scratch>>, max_bytes: u64) -> Result<(), StoreError> {
         let Some(base) = self.below.base.as_ref().filter(|_| self.top.memory_bytes() > max_bytes) else {
             return Ok(());
@@ -261,7 +263,7 @@ impl fmt::Debug for State {
 }
 
 impl Below {
-    /// The uppermost first.
+    /// The sealed layers and the base, topmost first.
     fn layers(&self) -> impl Iterator<Item = &dyn Source> {
         let sealed = self.sealed.iter().rev().map(|layer| match layer {
             Sealed::InMemory(layer) => layer as &dyn Source,
@@ -282,7 +284,8 @@ impl Source for Arc<dyn Base> {
 }
 
 impl Summary {
-    /// Follows a change. Returns false if the first expiry or timer may be gone, so that the next must be looked up.
+    /// Accounts for a write. Returns false if it might have removed the first expiry or timer, so that the next one
+    /// must be looked up.
     fn update(&mut self, key: &Key, value: Option<&Bytes>) -> Result<bool, StoreError> {
         let first_ms = match key[0] {
             layout::EXPIRY => &mut self.expiry_ms,

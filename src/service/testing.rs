@@ -1,4 +1,4 @@
-//! A service in native code, for tests: seats that are held for a while and then sold, and who is present.
+//! A native service for tests. It holds seats for a while, sells them, and tracks who is present.
 //!
 //! Seats are never sold twice: for each event, those held and sold are at most its capacity, unless that was lowered.
 
@@ -14,7 +14,7 @@ use crate::service::{
     Completed, Functions, Invocation, KeyRange, Lifetime, Order, Page, Returned, StoreError, Transaction,
 };
 
-/// For how long seats are held.
+/// How long seats are held.
 pub const HOLD_MS: u64 = 30_000;
 
 /// The functions of the service.
@@ -23,10 +23,10 @@ pub struct Seats {
     interface: Arc<Interface>,
 }
 
-/// What a function returns. An error ends the call, as a trap does.
+/// The result of a function. An error aborts the call, as a trap does.
 type Result<T> = std::result::Result<T, StoreError>;
 
-/// The name of a function, its parameters, and what it returns.
+/// The name, parameters and result type of a function.
 type Signature<'a> = (&'a str, &'a [(&'a str, Type)], Option<Type>);
 
 impl Default for Seats {
@@ -64,10 +64,10 @@ impl Seats {
         Call { window: 1, function: function.to_owned(), digest, arguments: encode_arguments(arguments) }.encode()
     }
 
-    /// What the reply of a function means.
+    /// Decodes the reply of a function.
     ///
     /// # Panics
-    /// If there is no such function, or it returns no such reply.
+    /// If there is no such function, or the reply does not match its result type.
     #[must_use]
     pub fn result(&self, function: &str, reply: &[u8]) -> Option<Value> {
         self.interface.functions[function].decode_result(reply).expect("the reply is a result of this function")
@@ -119,7 +119,7 @@ fn call(store: &mut Transaction, function: &str, arguments: &[Value]) -> Result<
     let refused = |reason: &str| Some(Value::Result(Err(Some(Box::new(Value::String(reason.to_owned()))))));
     Ok(match (function, arguments) {
         ("hold", [Value::String(event), Value::U32(seats)]) => {
-            // A refusal takes this back.
+            // A refusal rolls this back.
             add(store, "held", event, i64::from(*seats))?;
             if free(store, event)? < 0 {
                 return Ok(refused("there are not enough seats"));
@@ -188,7 +188,7 @@ fn fail(store: &mut Transaction, how: &str) -> std::result::Result<Result<Option
     }
 }
 
-/// Adds a seat to each event, one in each piece, and fails at the event that the argument names.
+/// Adds a seat to each event, one event per step, and fails at the event that the argument names.
 fn migrate(store: &mut Transaction, argument: &Bytes, progress: Option<&Bytes>) -> Result<Option<Bytes>> {
     let mut range = prefix("capacity/");
     range.start = progress.cloned().unwrap_or(range.start);
@@ -231,7 +231,7 @@ fn hold_key(id: u64) -> Key {
     format!("hold/{id}").into()
 }
 
-/// All keys that begin with this text, which ends in a slash.
+/// All keys with this prefix, which must end in a slash.
 fn prefix(text: &str) -> KeyRange {
     let end = format!("{}0", text.trim_end_matches('/'));
     KeyRange { start: text.to_owned().into(), end: Some(end.into()) }

@@ -52,7 +52,7 @@ impl Scratch for TestBase {
     }
 }
 
-/// The base that follows when the frozen part of a state is committed.
+/// The base that results from committing the frozen part of a state.
 fn next_base(base: &BTreeMap<Key, Bytes>, state: &State) -> BTreeMap<Key, Bytes> {
     let mut next = base.clone();
     state.frozen().for_each(|change| make(&mut next, change.unwrap()));
@@ -99,7 +99,7 @@ fn apply(service: &mut Service, at: Moment, function: &str, arguments: &[Value])
     service.apply(&[command(at, function, arguments)]).unwrap().remove(0)
 }
 
-/// What a query returns.
+/// Runs a query and decodes its result.
 fn query(service: &mut Service, function: &str, arguments: &[Value]) -> Option<Value> {
     let seats = Seats::default();
     let answer = service.query(Moment::default(), &seats.call(function, arguments)).unwrap();

@@ -1,4 +1,4 @@
-//! The timers of a component, and what is known of those that have failed.
+//! The timers of a service, and the records of their failures.
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ pub(super) struct Timer {
 }
 
 impl Overlay {
-    /// Sets a timer, in place of one with the same name.
+    /// Sets a timer, replacing any timer of the same name.
     pub(super) fn set_timer(&mut self, name: &str, at_ms: u64, data: &[u8]) -> Result<(), StoreError> {
         self.remove_timer(name)?;
         if self.counters.timers >= MAX_TIMERS {
@@ -53,7 +53,7 @@ impl Overlay {
         timer.map(Some).ok_or_else(|| layout::damaged("a timer"))
     }
 
-    /// Sets a timer again that has just failed, for a later time. Returns how often it has failed.
+    /// Schedules a retry of a timer that has just failed. Returns its number of failures.
     pub(super) fn retry_timer(&mut self, mut timer: Timer, now_ms: u64, reason: &str) -> Result<u64, StoreError> {
         let (before, since_ms) = timer.failure.map_or((0, now_ms), |failure| (failure.attempts, failure.since_ms));
         let reason = reason[..reason.floor_char_boundary(MAX_TIMER_REASON_BYTES)].to_owned();
@@ -63,7 +63,7 @@ impl Overlay {
         Ok(before + 1)
     }
 
-    /// Gives a timer another time. Returns false if there is no such timer.
+    /// Changes when a timer is due. Returns false if there is no such timer.
     pub(super) fn reschedule_timer(&mut self, name: &str, at_ms: u64) -> Result<bool, StoreError> {
         let Some(timer) = self.remove_timer(name)? else { return Ok(false) };
         self.put_back(timer, at_ms).map(|()| true)
@@ -90,7 +90,7 @@ impl Overlay {
         self.entries(&range, Order::Ascending).take(limit).map(describe).collect()
     }
 
-    /// How many of the next timers are called one at each entry.
+    /// How many of the next timers run one per entry.
     pub(super) fn lone_timers(&self) -> Result<u64, StoreError> {
         layout::count_or_zero(self.get(&LONE_TIMERS)?.as_ref())
     }
@@ -112,7 +112,7 @@ impl Overlay {
         self.change_count(FAILING_TIMERS, |count| count + 1)
     }
 
-    /// No overlay asks for a failure that it has added itself.
+    /// An overlay never reads a failure that it has recorded itself.
     fn failure_of(&self, name: &str) -> Result<Option<TimerFailure>, StoreError> {
         if self.state().summary().failing_timers == 0 {
             return Ok(None);

@@ -1,6 +1,7 @@
-//! What one call reads and writes.
+//! The reads and writes of one call.
 //!
-//! An operation that fails ends the call: later ones fail as well, and nothing takes effect, whatever the call returns.
+//! A failed operation aborts the call: later operations fail too, and the transaction is rolled back whatever the call
+//! returns.
 
 use bytes::Bytes;
 
@@ -15,46 +16,46 @@ use crate::service::limits::{
 use crate::service::overlay::{Overlay, Writes};
 use crate::service::{KeyRange, Lifetime, Order, State, StoreError, reads};
 
-/// What a call can know besides the state.
+/// The inputs of a call other than its arguments and the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallContext {
     /// The entry being applied; for a query, the last one applied.
     pub at: Moment,
-    /// Who calls.
+    /// The sender of the call.
     pub caller: Caller,
     /// The configuration that the cluster was created with.
     pub config: Bytes,
-    /// The cluster's feature level, by which older entries replay as they ran.
+    /// The cluster's feature level, which lets older entries replay as they ran.
     pub level: FeatureLevel,
 }
 
-/// A part of a range.
+/// One page of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// The keys with their values.
     pub entries: Vec<(Key, Bytes)>,
-    /// What to scan next. None at the end.
+    /// The range to scan next, or `None` if the scan is complete.
     pub rest: Option<KeyRange>,
 }
 
-/// What one call reads and writes. It takes effect only if the call succeeds.
+/// The reads and writes of one call. The writes are committed only if the call succeeds.
 #[derive(Debug)]
 pub struct Transaction {
     context: CallContext,
     overlay: Overlay,
-    /// None for a query.
+    /// `None` for a query.
     writing: Option<Writing>,
-    /// What a query has read. Nobody needs to know it of a command.
+    /// The read set of a query. Commands do not track one.
     reads: ReadSet,
-    /// How many keys that it has deleted its scans have passed over, below [`FeatureLevel::STORE_FUEL`].
+    /// How many of its own deleted keys the call's scans have stepped over, below [`FeatureLevel::STORE_FUEL`].
     passed: usize,
-    /// The fuel for the work of its operations that has not been [taken](Self::take_fuel) yet.
+    /// The fuel that operations have used since it was last [taken](Self::take_fuel).
     fuel: u64,
     fuel_limit: u64,
     failure: Option<StoreError>,
 }
 
-/// What holds for the writes of a command.
+/// The rules and the running total for a command's writes.
 #[derive(Debug)]
 struct Writing {
     puts: Puts,
@@ -66,29 +67,29 @@ struct Writing {
 #[derive(Clone, Copy, Debug)]
 enum Puts {
     Permanent,
-    /// That of this session, if the call creates the key.
+    /// Bound to this session, if the call creates the key.
     Ephemeral(u64),
-    /// The one that it has.
+    /// The key keeps its lifetime.
     Unchanged,
 }
 
 impl Transaction {
-    /// A query of this state.
+    /// Begins a read-only transaction.
     #[must_use]
     pub fn query(state: State, context: CallContext) -> Self {
         let (overlay, reads) = (Overlay::new(state), ReadSet::default());
         Self { context, overlay, writing: None, reads, passed: 0, fuel: 0, fuel_limit: u64::MAX, failure: None }
     }
 
-    /// A command on this state, whose keys and values may take so many bytes after it. If it is ephemeral, `owner` is the
-    /// session whose data it writes.
+    /// Begins a transaction that can write. `max_state_bytes` is the quota for keys and values. For an ephemeral
+    /// command, `owner` is the session that owns what it writes.
     #[must_use]
     pub fn command(state: State, context: CallContext, owner: Option<u64>, max_state_bytes: u64) -> Self {
         let puts = owner.map_or(Puts::Permanent, Puts::Ephemeral);
         Self { writing: Some(Writing { puts, max_state_bytes, written_bytes: 0 }), ..Self::query(state, context) }
     }
 
-    /// Makes it a piece of a migration.
+    /// Turns the transaction into a step of a migration.
     pub(super) fn for_migration(mut self) -> Self {
         if let Some(writing) = self.writing.as_mut().filter(|_| self.context.level >= FeatureLevel::KEPT_LIFETIMES) {
             writing.puts = Puts::Unchanged;
@@ -106,12 +107,13 @@ impl Transaction {
         Ok(state)
     }
 
-    /// What the call has changed.
+    /// Returns the call's writes, unless it must be rolled back.
     pub(super) fn into_writes(self) -> Result<Writes, StoreError> {
         if let Some(failure) = self.failure {
             return Err(failure);
         }
-        // The whole call counts: it may add before it deletes, also in a state that is beyond a lowered quota.
+        // The quota applies to the call as a whole, so it can add before it deletes, even if the state exceeds a
+        // lowered quota.
         if self.context.level >= FeatureLevel::SETTINGS {
             self.check_quota(
                 self.overlay.state().counters().bytes,
@@ -121,13 +123,13 @@ impl Transaction {
         Ok(self.overlay.into_writes())
     }
 
-    /// Why an operation has failed, if one has.
+    /// The error of the operation that aborted the call, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&StoreError> {
         self.failure.as_ref()
     }
 
-    /// What the call can know besides the state.
+    /// The inputs of the call other than its arguments and the state.
     #[must_use]
     pub fn context(&self) -> &CallContext {
         &self.context
@@ -139,13 +141,14 @@ impl Transaction {
         self.writing.is_none()
     }
 
-    /// What a query has read so far. For a command it is empty.
+    /// The read set of a query so far. It is empty for a command.
     #[must_use]
     pub fn reads(&self) -> &ReadSet {
         &self.reads
     }
 
-    /// The time of the call, in milliseconds since the Unix epoch. The answer to a query depends on it from now on.
+    /// The time of the call, in milliseconds since the Unix epoch. Reading it makes a query's answer depend on the
+    /// clock.
     pub fn now_ms(&mut self) -> u64 {
         self.reads.clock |= self.is_read_only();
         self.context.at.time_ms
@@ -156,7 +159,7 @@ impl Transaction {
         self.fuel_limit = fuel;
     }
 
-    /// Returns the fuel for the work of the last operations that neither their arguments nor their results show.
+    /// Returns and resets the fuel used for work that is not evident from the arguments and results of operations.
     pub fn take_fuel(&mut self) -> u64 {
         std::mem::take(&mut self.fuel)
     }
@@ -209,8 +212,8 @@ impl Transaction {
         })
     }
 
-    /// Sets the value of a key that the host deletes by itself. Returns false, and writes nothing, if that session has
-    /// ended or that time has passed.
+    /// Sets the value of a key with a lifetime. Returns false, and writes nothing, if that session has ended or that
+    /// time has passed.
     ///
     /// # Errors
     /// [`StoreError`]
@@ -224,8 +227,8 @@ impl Transaction {
         })
     }
 
-    /// Changes the lifetime of a key; none makes it permanent. Returns false, and changes nothing, if the key does not
-    /// exist, that session has ended or that time has passed.
+    /// Changes the lifetime of a key; `None` makes it permanent. Returns false, and changes nothing, if the key does
+    /// not exist, that session has ended or that time has passed.
     ///
     /// # Errors
     /// [`StoreError`]
@@ -237,7 +240,7 @@ impl Transaction {
                 return Ok(false);
             }
             if call.overlay.lifetime(key)? != lifetime {
-                // With its value, so that live queries see a change of the key.
+                // Rewrite the value too, so that live queries see the key change.
                 call.put_data(key, value, lifetime)?;
             }
             Ok(true)
@@ -263,7 +266,7 @@ impl Transaction {
     pub fn delete_range(&mut self, range: &KeyRange) -> Result<(), StoreError> {
         self.write(|call| {
             check_range(range)?;
-            // With one more, the operation runs out of fuel, so the rest need not be done.
+            // One more entry would exhaust the fuel, so the rest can be skipped.
             let max_entries = if call.charges_fuel() { call.fuel_limit / EXTRA_ENTRY_FUEL + 1 } else { u64::MAX };
             let mut keys = Vec::new();
             let mut written_bytes = call.writing.as_ref().map_or(0, |writing| writing.written_bytes);
@@ -290,7 +293,8 @@ impl Transaction {
             check_range(range)?;
             let limit = MAX_PAGE_ENTRIES.min(limit as usize);
             let (mut page, mut bytes) = (Page::default(), 0);
-            // The answer also depends on the first key that does not fit, since it says that there is more.
+            // The answer also depends on the first key that does not fit, because that key shows that there is another
+            // page.
             let mut read = range.clone();
             call.visit(range, (order, limit + 1), |key, value| {
                 bytes += key.len() + value.len();
@@ -315,7 +319,8 @@ impl Transaction {
         })
     }
 
-    /// Has `events.timer` called at a time, in milliseconds since the Unix epoch. A timer of the same name is replaced.
+    /// Schedules a call of `events.timer`, at a time in milliseconds since the Unix epoch. Replaces any timer of the
+    /// same name.
     ///
     /// # Errors
     /// [`StoreError`]
@@ -324,7 +329,7 @@ impl Transaction {
             check_size("the name of a timer", name.len(), MAX_TIMER_NAME_BYTES)?;
             check_size("the data of a timer", data.len(), MAX_TIMER_DATA_BYTES)?;
             call.charge(name.len() + data.len())?;
-            // One that is due at once would otherwise be called again and again at the same entry.
+            // A timer that is due immediately could otherwise fire forever within one entry.
             let at_ms = at_ms.max(call.context.at.time_ms + 1);
             call.overlay.set_timer(name, at_ms, &data)
         })
@@ -342,8 +347,8 @@ impl Transaction {
         })
     }
 
-    /// Visits the keys of a range that have not expired, of which about `expected` are needed. `each` returns the fuel for
-    /// an entry, and whether to continue.
+    /// Visits the unexpired keys of a range. `expected` estimates how many are needed. `each` returns the fuel for an
+    /// entry, and whether to continue.
     fn visit(
         &mut self,
         range: &KeyRange,
@@ -365,7 +370,7 @@ impl Transaction {
         self.use_fuel(fuel)
     }
 
-    /// Whether a key waits to be deleted, and is hidden meanwhile.
+    /// Whether a key has expired, and is hidden until it is deleted.
     fn is_expired(&self, key: &[u8]) -> Result<bool, StoreError> {
         let first = self.overlay.state().summary().expiry_ms.map(Lifetime::Until);
         if !first.is_some_and(|first| self.has_passed(first)) {
@@ -386,8 +391,8 @@ impl Transaction {
         }
     }
 
-    /// The lifetime of a key that an ephemeral call puts. The caller must not shorten the life of a key that existed before
-    /// the call, also if the call has deleted it first.
+    /// The lifetime of a key that an ephemeral call writes. The call must not shorten the lifetime of a key that
+    /// existed before it, even by deleting the key first.
     fn ephemeral_lifetime(&mut self, key: &Key, session: u64) -> Result<Option<Lifetime>, StoreError> {
         if self.context.level >= FeatureLevel::KEPT_LIFETIMES {
             match self.overlay.original_lifetime(key)? {
@@ -415,7 +420,7 @@ impl Transaction {
         self.overlay.put_data(key, value, lifetime)
     }
 
-    /// Runs an operation, unless an earlier one has failed, and remembers if it fails.
+    /// Runs an operation unless an earlier one has failed, and records its failure.
     fn attempt<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
@@ -425,7 +430,7 @@ impl Transaction {
         result
     }
 
-    /// The same for an operation that writes.
+    /// Runs an operation that writes. Rejects it in a query, and charges fuel for its work.
     fn write<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.attempt(|call| {
             if call.is_read_only() {
@@ -442,7 +447,7 @@ impl Transaction {
         })
     }
 
-    /// What makes the state smaller than `before_bytes` works in a full state too.
+    /// Checks the quota. A change that does not grow the state beyond `before_bytes` passes even if the state is full.
     fn check_quota(&self, before_bytes: u64, advice: &str) -> Result<(), StoreError> {
         match self.writing {
             Some(Writing { max_state_bytes, .. })
@@ -471,7 +476,7 @@ impl Transaction {
         if writing.written_bytes > MAX_WRITTEN_BYTES { Err(writes_too_much()) } else { Ok(()) }
     }
 
-    /// Entries from before scans skipped deleted keys are still refused if they would have passed over too many.
+    /// Enforces [`MAX_PASSED_KEYS`] for entries of the feature levels at which scans stepped over each deleted key.
     fn pass(&mut self, read: &KeyRange) -> Result<(), StoreError> {
         if !self.charges_fuel() {
             self.passed += self.overlay.count_deleted(&layout::inside(DATA, read));
@@ -489,7 +494,7 @@ fn check_key(key: &[u8]) -> Result<(), StoreError> {
     check_size("a key", key.len(), MAX_KEY_BYTES)
 }
 
-/// An end of a range may be the first key after the longest one.
+/// A bound can be the successor of the longest key, which is one byte longer.
 fn check_range(range: &KeyRange) -> Result<(), StoreError> {
     let longest = range.start.len().max(range.end.as_ref().map_or(0, Key::len));
     check_size("an end of a range", longest, MAX_KEY_BYTES + 1)

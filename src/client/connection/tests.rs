@@ -104,7 +104,7 @@ pub(in crate::client) async fn proxy(front: UdpSocket, node: std::net::SocketAdd
     loop {
         tokio::select! {
             Ok((size, from)) = front.recv_from(&mut to_node) => {
-                // One byte is no QUIC packet: it asks whether the process lives, from a socket of its own.
+                // A single byte is not a QUIC packet but a liveness probe, which comes from a separate socket.
                 client = client.filter(|_| size == 1).or(Some(from));
                 if !is_cut.load(Ordering::SeqCst) {
                     back.send_to(&to_node[..size], node).await.unwrap();
@@ -214,7 +214,7 @@ async fn pending_calls_fail_at_once_when_the_process_of_the_node_has_ended() {
     let (client, node, address, _) = client_and_node(Some(advertised));
     let process = tokio::spawn(proxy(front, address, Arc::default()));
     let began = Instant::now();
-    // What the host says of a connection that was just opened is not trusted.
+    // The probe's result is not trusted for a connection that was just opened.
     while began.elapsed() < MIN_SILENCE_TIMEOUT {
         client.call(&node, &query("a"), TIMEOUT).await.unwrap();
     }
@@ -303,7 +303,7 @@ async fn pending_calls_fail_when_the_stream_ends_and_the_connection_is_forgotten
     assert!(client.take_lost(&node) && !client.is_connected(&node));
 }
 
-/// Runs a node that tells each client its identity. It does not serve eve, and takes nothing for old.
+/// Runs a node that answers each client with its identity. It refuses `eve`, and accepts nothing for `old`.
 async fn run_node_for_nodes(endpoint: Endpoint) {
     let connection = endpoint.accept().await.unwrap().connection;
     while let Ok((send, recv)) = connection.accept_bi().await {

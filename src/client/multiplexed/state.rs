@@ -1,5 +1,4 @@
-//! What waits on a multiplexed stream: requests, sessions, and bytes to be written. It also finds out that a node is
-//! silent.
+//! The pending requests, sessions and unwritten bytes of a multiplexed stream, and the detection of a silent node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ pub(super) struct StreamState {
     pub(super) driver: Option<Waker>,
     /// The unanswered requests, by number.
     pub(super) pending_requests: BTreeMap<u64, PendingRequest>,
-    /// The sessions, by number. They stay long, so a map of their own keeps `pending_requests` small and fast.
+    /// The sessions, by number. They are long-lived, so a separate map keeps `pending_requests` small and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
     /// What sessions have sent since the last datagram arrived.
     pub(super) unacked: Option<UnackedSends>,
@@ -79,7 +78,7 @@ impl StreamState {
         Ok(number)
     }
 
-    /// Queues the end of a session that never was.
+    /// Queues a no-op: a `Detach` for an unused number.
     pub(super) fn queue_probe(&mut self) -> Result<(), FrameError> {
         let number = self.next;
         self.next += 1;
@@ -91,7 +90,7 @@ impl StreamState {
         !self.pending_requests.is_empty() || self.unacked.is_some()
     }
 
-    /// Notes that a session sends something.
+    /// Records that a session has sent a frame.
     pub(super) fn note_send(&mut self, stamp: SendStamp) {
         match &mut self.unacked {
             Some(unacked) => unacked.last = stamp,
@@ -110,8 +109,8 @@ impl StreamState {
     /// something was sent at least `silence_timeout` ago. `received` is the number of datagrams that have arrived so
     /// far.
     ///
-    /// A node may acknowledge a request and then fall silent. So a probe follows after the silence timeout, one for all
-    /// requests that wait.
+    /// A node can acknowledge a request and then fall silent. So a probe is sent after the silence timeout, shared by
+    /// all pending requests.
     pub(super) fn handle_timeout(&mut self, now: Instant, received: u64, silence_timeout: Duration) -> bool {
         let (mut is_silent, mut is_probe_due, mut next_timeout) = (false, false, None);
         self.pending_requests.retain(|_, pending| {

@@ -8,7 +8,8 @@ use crate::protocol::HostRefusal;
 /// Why a call of a service failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
-    /// The cluster could not be asked, or has refused. It may have been applied only after [`SessionError::Unknown`].
+    /// The cluster was unreachable or refused the request. The call might have been applied only after
+    /// [`SessionError::Unknown`].
     #[error(transparent)]
     Session(SessionError),
     /// The service has no such function. Nothing was sent.
@@ -19,25 +20,25 @@ pub enum ServiceError {
     NoSuchFunction {
         /// The requested name.
         name: String,
-        /// The functions that it has.
+        /// The functions that the service has.
         functions: Vec<String>,
     },
-    /// The arguments are not those of the function. Nothing was sent.
+    /// The arguments do not match the function. Nothing was sent.
     #[error("{0}")]
     Arguments(String),
-    /// The function has returned an error. Nothing was written.
+    /// The function returned an error. Nothing was written.
     #[error("{}", match .0 { Value::String(text) => text.clone(), error => error.to_string() })]
     Returned(Value),
-    /// The call has failed or exceeded a limit, or it is a query that writes. Nothing was written.
+    /// The call failed, exceeded a limit, or was a query that writes. Nothing was written.
     #[error("{0}")]
     Refused(String),
-    /// An upgrade has changed the function, twice during this call. Nothing was written.
+    /// Upgrades changed the function twice during this call. Nothing was written.
     #[error("the function has changed during the call: call it again")]
     InterfaceChanged,
     /// The request ID was used for another call. Nothing was written by this one.
     #[error("this request ID was used for another command: choose a new one for each command")]
     RequestIdReused,
-    /// The answer cannot be read. A command was applied.
+    /// The answer cannot be decoded. If the call was a command, it was applied.
     #[error("the answer cannot be read: {0}")]
     Malformed(String),
 }
@@ -52,7 +53,7 @@ impl From<SessionError> for ServiceError {
 }
 
 impl ServiceError {
-    /// Whether a call that is repeated with its request ID can get this error because an upgrade has changed its function.
+    /// Whether a retry with a request ID can get this error because an upgrade has changed its function.
     pub(super) fn depends_on_signature(&self) -> bool {
         matches!(self, Self::NoSuchFunction { .. } | Self::Arguments(_) | Self::RequestIdReused)
     }

@@ -1,7 +1,7 @@
-//! Live queries: the answer to a query, again and again.
+//! Live queries: subscriptions to the answer of a query.
 //!
-//! A task follows each of them from node to node. It always reads what the node sends, and keeps the newest answer only:
-//! unread answers would fill the connection, which has other requests as well.
+//! Each has a task that fails over from node to node. The task always reads what the node sends, and keeps only the
+//! newest answer, because unread answers would block other requests on the same connection.
 
 mod follower;
 mod mailbox;
@@ -21,7 +21,7 @@ use mailbox::{Answer, Mailbox, News};
 /// An answer to a live query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LiveAnswer {
-    /// The answer shows the state after this entry.
+    /// The answer reflects the state after this entry.
     pub index: Index,
     /// The answer.
     pub result: Value,
@@ -31,18 +31,18 @@ pub struct LiveAnswer {
 pub struct Live {
     query: Arc<LiveQuery>,
     mailbox: Arc<Mailbox>,
-    /// Asks the nodes. Empty before the first answer is wanted, and after a failure.
+    /// The task that receives answers. Empty until the first answer is requested, and after a failure.
     follower: JoinSet<()>,
     /// How long the query looks for another peer after it has lost one.
     failover_timeout: Duration,
 }
 
-/// What is asked.
+/// The function and arguments of a live query.
 struct LiveQuery {
     service: Service,
     function: String,
     arguments: Value,
-    /// As encoded when the query began.
+    /// The call as it was encoded when the query started.
     call: Arc<Prepared>,
 }
 
@@ -59,12 +59,12 @@ impl Live {
         Self { failover_timeout, ..self }
     }
 
-    /// Waits for the next answer, which differs from the one before. The query goes on at another node if one fails. If
-    /// answers change faster than they are read, the newest one counts. Cancel safe.
+    /// Waits for the next answer, which differs from the previous one. The query fails over to another node if
+    /// necessary. If answers change faster than they are read, only the newest is returned. Cancel safe.
     ///
     /// # Errors
-    /// [`ServiceError`]. Whatever it is, the next call goes on with the query: after [`ServiceError::Returned`] and
-    /// [`ServiceError::Refused`] it waits for another answer, and after all others it asks anew.
+    /// [`ServiceError`]. No error ends the query. After [`ServiceError::Returned`] and [`ServiceError::Refused`] the
+    /// next call waits for another answer, and after any other error it subscribes again.
     pub async fn next(&mut self) -> Result<LiveAnswer, ServiceError> {
         loop {
             match self.mailbox.take() {

@@ -1,4 +1,4 @@
-//! A call as it is sent, and how its answer is read.
+//! Encodes a call and decodes its reply.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::interface::{Call, Function, Interface, ValueError, encode_arguments};
 /// An encoded call of a service.
 #[derive(Clone, Debug)]
 pub struct Prepared {
-    /// What a write or a query of the cluster consists of.
+    /// The bytes to send as a write or a query.
     pub data: Bytes,
     interface: Arc<Interface>,
     /// A function of the interface.
@@ -24,7 +24,7 @@ pub struct Prepared {
 /// The arguments of a call.
 pub(super) enum Arguments<'a> {
     Json(&'a Value),
-    /// As serde makes them of Rust types.
+    /// Serialized from Rust types by serde.
     Rust(Value),
 }
 
@@ -57,7 +57,7 @@ impl Prepared {
         self.interface.find(&self.name).expect("the call was made of it")
     }
 
-    /// Reads the reply to the call: what the function has returned, or null if it returns nothing.
+    /// Decodes the reply to the call: the function's result, or null if it returns nothing.
     ///
     /// # Errors
     /// [`ServiceError::Returned`] if the function has returned an error, or [`ServiceError::Malformed`].

@@ -1,7 +1,7 @@
-//! Calls that are repeated after an upgrade has changed or removed their function.
+//! Retries of calls after an upgrade has changed or removed their function.
 //!
-//! The cluster recognizes a repeated call by its bytes, and keeps the first reply as bytes. Both follow the signature that the
-//! function had then, so the client asks for the former ones.
+//! The cluster recognizes a retry by its bytes, and stores the first reply as bytes. Both depend on the signature that
+//! the function had at the time, so the client fetches the former signatures.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use crate::client::service::{CallKind, Called, Prepared, Service, ServiceError};
 use crate::interface::{Function, Interface};
 use crate::protocol::HostRefusal;
 
-/// How many former signatures a repeated call tries. Each attempt is an entry in the log.
+/// Maximum number of signatures that a retry tries. Each attempt appends an entry to the log.
 const MAX_ATTEMPTS: usize = 16;
 
 impl Service {
-    /// Looks for the first answer to a call that was made by another signature of its function. By a former one it cannot run
-    /// any more: either its request ID is known, or it is refused. The present one is tried too, since this client may have
-    /// missed an upgrade.
+    /// Looks for the first answer to a call that was encoded with another signature of its function. A call with a
+    /// former signature can no longer run: either its request ID is known, or it is refused. The current signature is
+    /// tried too, since this client might have missed an upgrade.
     pub(super) async fn repeat_former(
         &self,
         function: &str,
@@ -53,12 +53,13 @@ impl Service {
         Ok(None)
     }
 
-    /// Reads the reply to a call by the signature that its function had when the call ran. Use it for a call that was repeated
-    /// in a [resumed](crate::client::Session::resume) session, since an upgrade may have come in between.
+    /// Decodes the reply to a call with the signature that its function had when the call ran. Use it for a call that
+    /// was retried in a [resumed](crate::client::Session::resume) session, since an upgrade might have happened in
+    /// between.
     ///
     /// # Errors
-    /// [`ServiceError::Returned`] if the function has returned an error. After any other error the call was applied as well,
-    /// unless the function has returned an error that cannot be read.
+    /// [`ServiceError::Returned`] if the function returned an error. After any other error the call was applied, unless
+    /// the function returned an error that cannot be decoded.
     pub async fn read_earlier(&self, function: &str, written: &Written) -> Result<Value, ServiceError> {
         let signatures = self.session().signatures(function).await?;
         let then = signatures.iter().find(|signature| signature.until.is_none_or(|until| written.index < until));

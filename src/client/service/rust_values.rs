@@ -1,4 +1,4 @@
-//! The JSON that serde makes of Rust types, where it is not that of a service:
+//! Converts between serde's JSON for Rust types and the JSON of services, where the two differ:
 //!
 //! | type | service | serde |
 //! |---|---|---|
@@ -11,14 +11,14 @@ use serde_json::{Map, Value as Json};
 
 use crate::interface::{Function, Type};
 
-/// Arguments as the service takes them.
+/// Converts arguments to the service's representation.
 pub(super) fn arguments(function: &Function, arguments: Json) -> Json {
     match arguments {
         // `()`
         Json::Null => Json::Array(Vec::new()),
         Json::Array(values) => {
             let mut types = function.params.iter().map(|(_, ty)| ty);
-            // Too many are refused later.
+            // Surplus arguments are rejected later.
             values.into_iter().map(|value| map(types.next(), value, from_rust)).collect()
         }
         Json::Object(values) => map_fields(&function.params, values, from_rust),
@@ -26,17 +26,17 @@ pub(super) fn arguments(function: &Function, arguments: Json) -> Json {
     }
 }
 
-/// The result of a function as serde takes it.
+/// Converts the result of a function to serde's representation.
 pub(super) fn result(function: &Function, result: Json) -> Json {
     let ty = match &function.result {
-        // An error has been told as such.
+        // An error has already been reported separately.
         Some(Type::Result { ok, .. }) => ok.as_deref(),
         ty => ty.as_ref(),
     };
     map(ty, result, to_rust)
 }
 
-/// What one side has in place of a value of the other.
+/// Converts one value to the other representation.
 type Convert = fn(&Type, Json) -> Json;
 
 fn from_rust(ty: &Type, json: Json) -> Json {
@@ -71,7 +71,7 @@ fn rename(values: Map<String, Json>, names: [(&str, &str); 2]) -> Json {
     Json::Object(values.into_iter().map(|(name, value)| (renamed(name), value)).collect())
 }
 
-/// Converts a value and all within it. What does not fit its type stays as it is, for errors to name it.
+/// Converts a value recursively. A value that does not match its type is left unchanged, so that errors can name it.
 fn map(ty: Option<&Type>, json: Json, convert: Convert) -> Json {
     let Some(ty) = ty else { return json };
     let inner = match (ty, json) {

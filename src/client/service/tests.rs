@@ -20,7 +20,7 @@ use crate::types::{Index, NodeAddr, PeerId};
 /// A test fails if a single step takes longer.
 const MAX_WAIT: Duration = Duration::from_secs(20);
 
-/// A node whose service has one function. Called, that returns its argument.
+/// A node whose service has one function, which returns its argument.
 struct Node {
     peer: PeerId,
     interface: Arc<Mutex<Interface>>,
@@ -144,7 +144,7 @@ async fn next(live: &mut Live) -> (u64, serde_json::Value) {
 #[tokio::test]
 async fn calls_go_on_by_the_new_interface_after_an_upgrade() {
     let (nodes, service) = nodes_and_service().await;
-    // Programs spawn calls.
+    // Check that calls can be spawned.
     let first = {
         let service = service.clone();
         tokio::spawn(async move { service.call("echo", &json!([7]), Some("1")).await })

@@ -53,7 +53,7 @@ pub enum SessionFailure {
         /// How the backend failed.
         fault: BackendFault,
     },
-    /// The write was not answered in time and stays queued. Do not repeat it: it will run once, as soon as the cluster
+    /// The write was not answered in time and stays queued. Do not retry it: it will run once, as soon as the cluster
     /// can be reached, unless the session ends first. To wait longer, use [`Session::submit`](super::Session::submit).
     #[error(
         "the write was not answered within {} ms; it stays queued and will run once, unless the session ends{}",

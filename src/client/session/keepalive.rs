@@ -33,13 +33,13 @@ pub(super) enum LivenessChange {
 impl Keepalive {
     /// Pings per session timeout, if nothing else confirms the session.
     const PINGS_PER_TIMEOUT: u64 = 4;
-    /// Longest time between two pings, whatever the session timeout.
+    /// Maximum interval between pings, whatever the session timeout.
     const MAX_INTERVAL_MS: u64 = 5000;
-    /// Longest time between two pings while a call waits for an answer, to notice a hanging node soon.
+    /// Maximum interval between pings while a call is waiting for an answer, so that a hung node is noticed soon.
     const MAX_BUSY_INTERVAL_MS: u64 = 500;
     /// How long a ping may stay unanswered before the stream counts as stalled.
     const MAX_SILENCE_MS: u64 = 2000;
-    /// Most unanswered pings. The stream has stalled before there are this many.
+    /// Maximum number of unanswered pings. The stream counts as stalled before this is reached.
     const MAX_PINGS: usize = 4;
 
     pub(super) fn new(timeout_ms: u64) -> Self {
@@ -57,7 +57,7 @@ impl Keepalive {
         (self.timeout_ms / Self::PINGS_PER_TIMEOUT).clamp(1, Self::MAX_INTERVAL_MS)
     }
 
-    /// Notes that the cluster has confirmed a message that was sent at this time.
+    /// Records that the cluster has confirmed a message that was sent at this time.
     pub(super) fn confirmed(&mut self, sent_at_ms: u64) {
         self.confirmed_at_ms = self.confirmed_at_ms.max(Some(sent_at_ms));
     }
@@ -79,7 +79,7 @@ impl Keepalive {
         self.next_ping_ms(is_busy).is_some_and(|at| at <= now_ms)
     }
 
-    /// Notes that a ping is sent. Returns its number.
+    /// Records that a ping is sent, and returns its number.
     pub(super) fn ping(&mut self, now_ms: u64) -> u64 {
         self.last_number += 1;
         self.pinged_at_ms = now_ms;
@@ -109,7 +109,7 @@ impl Keepalive {
         self.stalls_at_ms().is_some_and(|at| at <= now_ms)
     }
 
-    /// Until when the session is certainly alive.
+    /// The time until which the session is certainly alive.
     fn alive_until_ms(&self) -> Option<u64> {
         self.confirmed_at_ms.map(|at| at + self.timeout_ms)
     }

@@ -12,9 +12,8 @@
 //! | `attachment` | a stream to one node |
 //! | `task` | keeps a stream to the leader and delivers notices |
 //!
-//! With a thousand sessions, little of a session is in the processor's caches when it is needed, so each further memory
-//! access costs more than the computation. That is why the data that a write needs is stored together, and rarely used
-//! data is boxed.
+//! With a thousand sessions, little of a session is in the CPU caches when it is needed, so cache misses cost more than
+//! the computation. The data that a write needs is therefore stored together, and rarely used data is boxed.
 
 mod attachment;
 mod failure;
@@ -98,12 +97,12 @@ pub struct Session {
     secret: SessionSecret,
 }
 
-/// What another program needs to go on with a session: see [`Session::resume`].
+/// The credentials with which another program can resume a session: see [`Session::resume`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionTicket {
     /// The session.
     pub session: SessionId,
-    /// Its secret. It is of use only to the identity that has opened the session.
+    /// Its secret. Only the identity that opened the session can use it.
     pub secret: SessionSecret,
 }
 
@@ -137,8 +136,8 @@ impl Future for PendingWrite {
 }
 
 impl Session {
-    /// Opens a session. It expires if the cluster does not hear from this client for `timeout`. Some peers of the
-    /// cluster are enough.
+    /// Opens a session. It expires if the cluster does not hear from this client for `timeout`. A subset of the
+    /// cluster's peers is enough.
     ///
     /// # Errors
     /// [`SessionFailure::AllFailed`], [`SessionFailure::Failed`], [`SessionFailure::NoPeers`] or
@@ -178,9 +177,9 @@ impl Session {
         Self::start(SessionConfig { epoch: Some(0), ..config }, None).await
     }
 
-    /// Goes on with a session that another program has opened, with the same identity and timeout. That program then leaves
-    /// it. `answered` is how many writes of the session are done with: the next write here is the one after them. If it was
-    /// made before, it must be the same again, and gets the first reply.
+    /// Resumes a session that another program opened with the same identity and timeout. That program then loses the
+    /// session. `answered` is the number of the session's writes that are complete: the next write here follows them.
+    /// If that write was sent before, it must be identical, and gets the first reply.
     ///
     /// # Errors
     /// The same as [`Session::connect`]; [`SessionFailure::Ended`] if the session has ended.
@@ -195,8 +194,9 @@ impl Session {
         Self::start(SessionConfig { secret, resumes: Some(session), ..config }, Some(answered)).await
     }
 
-    /// Like [`Session::resume`], but a program with a lower epoch cannot take the session from this one, as it otherwise does
-    /// when it reaches the cluster again after it was cut off. Give each program a higher epoch than the one before.
+    /// Like [`Session::resume`], but fences off programs with a lower epoch. Without epochs, a program that was
+    /// partitioned takes the session back when it reaches the cluster again. Give each program a higher epoch than its
+    /// predecessor.
     ///
     /// # Errors
     /// The same as [`Session::resume`]; [`RequestError::Superseded`](crate::protocol::RequestError::Superseded) if a higher
@@ -239,21 +239,23 @@ impl Session {
         self.status.borrow().session.unwrap_or_default()
     }
 
-    /// Returns what another program needs to [resume](Self::resume) the session. Once one does, the session ends here with
-    /// [`RequestError::Superseded`](crate::protocol::RequestError::Superseded), and goes on there.
+    /// Returns the ticket with which another program can [resume](Self::resume) the session. Once one does, the session
+    /// ends here with [`RequestError::Superseded`](crate::protocol::RequestError::Superseded), and continues there.
     #[must_use]
     pub fn ticket(&self) -> SessionTicket {
         self.shared.lock().may_move = true;
         SessionTicket { session: self.id(), secret: self.secret }
     }
 
-    /// Has the cluster keep the replies to all writes after the first `answered` ones, for a program that resumes the
-    /// session. Call it again with higher numbers: no more than [`MAX_UNANSWERED_WRITES`] are kept, and further writes wait.
+    /// Makes the cluster keep the replies to all writes after the first `answered` ones, for a program that resumes the
+    /// session. Call it again as the number grows: at most [`MAX_UNANSWERED_WRITES`] replies are kept, and further
+    /// writes wait.
     pub fn keep_replies_after(&self, answered: u64) {
         self.shared.keep_replies_after(answered);
     }
 
-    /// Whether no write can run until [`keep_replies_after`](Self::keep_replies_after) names a later one.
+    /// Whether writes are blocked until [`keep_replies_after`](Self::keep_replies_after) is called with a higher
+    /// number.
     #[cfg(feature = "server")]
     pub(crate) fn is_held_back(&self) -> bool {
         self.shared.lock().state.is_held_back()
@@ -266,8 +268,8 @@ impl Session {
         status.is_suspended || status.failure.is_some()
     }
 
-    /// Waits until no node has served the session for this long, though it has not ended. That comes well before
-    /// [`Notice::Suspended`], so there is time to move the session to a program that reaches the cluster.
+    /// Waits until the session, while still open, has not been served by any node for this long. That happens well
+    /// before [`Notice::Suspended`], so there is time to move the session to a program that can reach the cluster.
     pub fn unreachable_for(&self, time: Duration) -> impl Future<Output = ()> + Send + use<> {
         let mut status = self.status.clone();
         let is_served = |status: &SessionStatus| status.is_attached || status.failure.is_some();
@@ -297,9 +299,9 @@ impl Session {
         self.write_and_wait(data.into(), true).await
     }
 
-    /// Queues a write and returns at once, so that further writes can follow it without waiting for its answer. Await
-    /// the returned [`PendingWrite`] for the answer; it has no timeout. This method itself waits only while the queue
-    /// is full.
+    /// Queues a write and returns immediately, so that further writes can follow it without waiting for its answer.
+    /// Await the returned [`PendingWrite`] for the answer; it has no timeout. This method itself waits only while the
+    /// queue is full.
     ///
     /// # Errors
     /// [`SessionFailure`]. The write was not queued and will not run.
@@ -371,7 +373,7 @@ impl Session {
     }
 
     /// Closes the session once all submitted writes are answered, which removes its ephemeral data. Further calls fail
-    /// at once.
+    /// immediately.
     ///
     /// # Errors
     /// [`SessionFailure::Timeout`]. The session keeps trying to close until it is dropped.

@@ -17,7 +17,7 @@ pub struct Watched {
     pub trigger: TriggerId,
 }
 
-/// An event that a session reports by itself.
+/// An asynchronous event of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// A trigger has fired. It does not fire again.
@@ -30,7 +30,7 @@ pub enum Notice {
     /// The client could not reach the cluster for the session's timeout. The session may have expired, and other
     /// clients may hold the locks that it held by ephemeral data. Stop everything that relies on such a lock.
     Suspended,
-    /// The session is alive, and was alive all the time.
+    /// The session is alive, and did not expire while it was suspended.
     Resumed,
     /// The session has ended and its ephemeral data is removed. All triggers have fired, and this is the last notice.
     Ended(Ending),

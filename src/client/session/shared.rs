@@ -1,9 +1,8 @@
 //! The session's state behind a lock, shared by callers, the connection's stream and the session's task.
 //!
-//! Callers and the stream do all follow-up work themselves, under the lock: a caller sends its write at once, and the
-//! stream's task delivers the answer to it. So a write passes through no other task, which with a thousand sessions
-//! would cost much processor time. The session's [task](super::task) is woken only for deadlines, notices, and to find
-//! another node.
+//! Callers and the stream do all follow-up work themselves, under the lock: a caller sends its write immediately, and
+//! the stream's task delivers the answer to it. So a write passes through no other task, which would cost a lot of CPU
+//! time with a thousand sessions. The session's [task](super::task) is woken only for deadlines, notices and failover.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -84,7 +83,7 @@ impl SessionStatus {
     }
 }
 
-/// Decodes a node's answer to the request for a session. A node that cannot read the request answers as to any other.
+/// Decodes a node's answer to the request for a session. A node that cannot decode the request sends a plain [`Reply`].
 fn first_event(frame: &[u8]) -> Result<SessionEvent, DecodeError> {
     codec::decode(frame).or_else(|error| match codec::decode(frame) {
         Ok(Reply::Failed(refusal)) => Ok(SessionEvent::Detached(refusal)),
@@ -124,7 +123,7 @@ pub(super) struct SessionInner {
     next_wakeup_at: Option<Instant>,
     /// Whether the owner has dropped the session.
     is_dropped: bool,
-    /// Whether another program may resume the session. This one then leaves it.
+    /// Whether another program may resume the session, in which case this one gives it up.
     pub(super) may_move: bool,
     /// Whether the session's task has ended.
     is_closed: bool,
@@ -319,7 +318,7 @@ impl SessionInner {
         at.saturating_duration_since(self.started).as_millis().try_into().unwrap_or(u64::MAX)
     }
 
-    /// Another program has made the writes up to this number.
+    /// Continues after the writes up to this number, which another program has sent.
     pub(super) fn go_on_after(&mut self, number: u64) {
         self.state.go_on_after(number);
         self.pending_writes = Outstanding::after(number);
@@ -468,7 +467,7 @@ impl SessionInner {
     fn complete(&mut self, completion: Completion) {
         match completion {
             Completion::Write { seq, result } => {
-                // If the caller has given up, the reply is discarded. The write has run all the same.
+                // If the caller has given up, the reply is discarded. The write has run regardless.
                 self.pending_writes.remove(seq).map(|caller| caller.answer(result));
             }
             Completion::Query { id, result } => {
@@ -493,7 +492,7 @@ impl SessionInner {
         }
     }
 
-    /// Notes that no session could be opened.
+    /// Records that no session could be opened.
     pub(super) fn fail(&mut self, failure: SessionFailure) {
         self.attachment = None;
         self.status.send_modify(|status| status.failure = Some(failure));

@@ -32,7 +32,7 @@ pub(super) struct SessionState {
     keepalive: Keepalive,
     close: Option<Close>,
     /// `None` until the first query or notice. Many sessions only write, and with a thousand sessions the size of each
-    /// decides whether they fit into the processor's caches.
+    /// decides whether they fit in the CPU caches.
     reads: Option<Box<Reads>>,
     ending: Option<Box<Ending>>,
 }
@@ -90,7 +90,7 @@ impl SessionState {
         }
     }
 
-    /// Another program has made the writes up to this number.
+    /// Continues after the writes up to this number, which another program has sent.
     pub(super) fn go_on_after(&mut self, number: u64) {
         self.writes = Writes::after(number);
     }
@@ -100,7 +100,7 @@ impl SessionState {
         self.writes.keep_replies_after(number);
     }
 
-    /// Whether no write can run until fewer replies must be kept.
+    /// Whether writes are blocked until fewer replies must be kept.
     #[cfg(feature = "server")]
     pub(super) fn is_held_back(&self) -> bool {
         self.writes.is_held_back()
@@ -231,7 +231,7 @@ impl SessionState {
             Ok((_, Err(CommandError::Refused(reason)))) => Err(SessionFailure::Refused(reason)),
             Ok((index, Err(CommandError::Fault(fault)))) => Err(SessionFailure::Skipped { index, fault }),
             Ok((_, Err(CommandError::Denied(denied)))) => Err(SessionFailure::Denied(denied)),
-            // Otherwise whoever resumed the session has named a wrong number, and to send it again would never help.
+            // Otherwise the session was resumed with a wrong number, and resending would never help.
             Err(SessionRefusal::OutOfOrder { expected }) if self.writes.can_go_on_with(expected) => {
                 self.writes.send_again(seq);
                 return None;

@@ -24,14 +24,14 @@ pub(super) struct SessionConfig {
     pub(super) options: SessionOptions,
     pub(super) timeout_ms: u64,
     pub(super) secret: SessionSecret,
-    /// The session that another program has opened; `None` to open one.
+    /// The session to resume, or `None` to open a new one.
     pub(super) resumes: Option<SessionId>,
     /// See [`SessionStart::ResumeInEpoch`].
     pub(super) epoch: Option<u64>,
 }
 
 impl SessionConfig {
-    /// For a new session.
+    /// The configuration of a new session.
     pub(super) fn new(client: Client, peers: Vec<PeerId>, timeout: Duration, options: SessionOptions) -> Self {
         let timeout_ms = timeout.as_millis().try_into().unwrap_or(u64::MAX);
         let mut secret = [0; 16];
@@ -45,14 +45,14 @@ pub(super) struct Task {
     config: SessionConfig,
     peers: PeerSelector,
     shared: Arc<SharedSession>,
-    /// The current attempt to have a node serve the session.
+    /// The current attempt to attach the session to a node.
     dialing: Option<Pin<Box<dyn Future<Output = Dialed> + Send>>>,
     notices: mpsc::Sender<Notice>,
     /// The peers that have failed, with the reason, while the session is being opened.
     failed: Vec<(PeerId, String)>,
     /// Failed attempts since the session was last served.
     attempts: u32,
-    /// Whether the current attempt names the epoch.
+    /// Whether the current attempt includes the epoch.
     names_epoch: bool,
 }
 
@@ -66,7 +66,7 @@ enum Retry {
 }
 
 impl Task {
-    /// Longest pause between attempts to reach the cluster.
+    /// Maximum backoff between attempts to reach the cluster.
     const MAX_PAUSE: Duration = Duration::from_secs(1);
 
     pub(super) fn new(config: SessionConfig, shared: Arc<SharedSession>, notices: mpsc::Sender<Notice>) -> Self {
@@ -127,7 +127,7 @@ impl Task {
     /// one.
     fn refused(&mut self, peer: &PeerId, error: RequestError) {
         let reason = reason_of(&error);
-        // It answers, so it does not count as unreachable any more.
+        // The peer answered, so it no longer counts as unreachable.
         self.failed.retain(|(failed, _)| failed != peer);
         let retry = match error {
             // A node of an earlier version.
@@ -233,7 +233,7 @@ impl Task {
         self.dialing = Some(Box::pin(async move {
             tokio::time::sleep(pause).await;
             let began = Instant::now();
-            // Connecting has limits of its own, which allow for long links.
+            // Connecting has its own timeouts, which allow for high-latency links.
             if let Err(error) = client.stream_for_session(peer.node()).await {
                 return (peer, began, Err(AttachError::Call(error)));
             }
@@ -255,7 +255,7 @@ async fn dialed(dialing: &mut Option<Pin<Box<dyn Future<Output = Dialed> + Send>
     maybe(dialing.as_mut()).await
 }
 
-/// Awaits a future, or for ever if there is none.
+/// Awaits a future, or waits forever if there is none.
 async fn maybe<T>(work: Option<impl Future<Output = T>>) -> T {
     match work {
         Some(work) => work.await,

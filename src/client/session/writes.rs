@@ -20,7 +20,8 @@ pub(super) struct Writes {
     next_to_send: u64,
     window: u64,
     backoff_until_ms: u64,
-    /// No later reply may be forgotten, because another program may still need it. `None` if there is none.
+    /// Replies after this number must be kept, because another program might still need them. `None` if there is no
+    /// such program.
     needed_after: Option<u64>,
 }
 
@@ -44,14 +45,14 @@ impl Writes {
     /// How long no write is sent after a node has reported a full disk.
     const BACKOFF_MS: u64 = 1000;
 
-    /// The writes of a session whose earlier ones, up to this number, another program has made.
+    /// Creates the queue for a session in which another program has sent the writes up to this number.
     pub(super) fn after(number: u64) -> Self {
         let unanswered = Outstanding::after(number);
         let window = MAX_UNANSWERED_WRITES as u64;
         Self { next_to_send: unanswered.first(), unanswered, window, backoff_until_ms: 0, needed_after: None }
     }
 
-    /// Keeps the replies after this number until another call names a later one.
+    /// Keeps the replies after this number, until this is called with a higher one.
     pub(super) fn keep_replies_after(&mut self, number: u64) {
         self.needed_after = self.needed_after.max(Some(number));
     }
@@ -65,7 +66,7 @@ impl Writes {
         self.unanswered.is_empty()
     }
 
-    /// The last number up to which all replies have arrived, and nobody else needs them.
+    /// The highest number up to which all replies have arrived and are not needed by another program.
     pub(super) fn acked_up_to(&self) -> u64 {
         let arrived = self.unanswered.first() - 1;
         self.needed_after.map_or(arrived, |needed_after| needed_after.min(arrived))
@@ -88,7 +89,7 @@ impl Writes {
         self.unsent().filter(may_send)
     }
 
-    /// Whether no write can run until the other program [needs](Self::keep_replies_after) fewer replies.
+    /// Whether writes are blocked until the other program [needs](Self::keep_replies_after) fewer replies.
     #[cfg(feature = "server")]
     pub(super) fn is_held_back(&self) -> bool {
         self.unsent().is_some_and(|seq| seq == self.unanswered.first() && seq > self.acked_up_to() + self.window)
@@ -99,7 +100,7 @@ impl Writes {
         (now_ms < self.backoff_until_ms && self.unsent().is_some()).then_some(self.backoff_until_ms)
     }
 
-    /// Notes that the [next write](Self::next_to_send) is sent. Returns its frame.
+    /// Records that the [next write](Self::next_to_send) is sent, and returns its frame.
     pub(super) fn send(&mut self, seq: u64, now_ms: u64) -> Option<SessionRequest> {
         let acked_up_to = self.acked_up_to();
         let write = self.unanswered.get_mut(seq)?;
@@ -114,7 +115,7 @@ impl Writes {
         Some(self.unanswered.remove(seq)?.sent_at_ms.unwrap_or_default())
     }
 
-    /// Has a write sent again that was not run.
+    /// Schedules a write that was not run to be sent again.
     pub(super) fn send_again(&mut self, seq: u64) {
         if let Some(write) = self.unanswered.get_mut(seq) {
             write.sent_at_ms = None;

@@ -5,9 +5,9 @@
 //! value = the write (bincode)
 //! ```
 //!
-//! A client always loses its oldest write first, so the writes that it still has are one range of keys, and all rows between
-//! these ranges are forgotten. The changes to a table therefore follow from the present writes and from the index of the table's
-//! checkpoint. The machine tracks nothing, and a failed commit needs no undo.
+//! A client's writes are always forgotten oldest first, so its remaining writes form one range of keys, and all rows
+//! between these ranges are obsolete. The changes to a table therefore follow from the current writes and the index of
+//! the table's checkpoint. The machine tracks nothing else, and a failed commit needs no undo.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::types::Index;
 /// Greater than every key.
 const END: [u8; 4] = [0xff; 4];
 
-/// What brings a table of request IDs up to date. The default empties it.
+/// The changes that bring a table of request IDs up to date. The default value empties the table.
 #[derive(Debug, Default)]
 pub struct RequestIdChanges {
     /// Each client with its oldest write.
@@ -37,13 +37,13 @@ impl RequestIdChanges {
         self.added.iter().map(|write| (row_key(&write.client, write.index), codec::encode(write).into()))
     }
 
-    /// About how many bytes these rows have.
+    /// The approximate size of the added rows, in bytes.
     #[must_use]
     pub fn added_bytes(&self) -> u64 {
         self.added.iter().map(|write| write.size_bytes() + write.client.len() as u64).sum()
     }
 
-    /// The ranges of keys to delete, each without its end. Most have no rows.
+    /// The half-open ranges of keys to delete. Most of them are empty.
     #[must_use]
     pub fn forgotten(&self) -> Vec<(Key, Key)> {
         let mut oldest: Vec<_> = self.oldest.iter().collect();
@@ -55,7 +55,7 @@ impl RequestIdChanges {
 }
 
 impl RequestIds {
-    /// The changes to a table that has the writes which were remembered at entry `stored_at`.
+    /// The changes to a table that holds the writes as of entry `stored_at`.
     pub(in crate::machine) fn changes_since(&self, stored_at: Index) -> RequestIdChanges {
         let oldest = self.clients.iter().filter_map(|(name, client)| Some((Arc::clone(name), *client.writes.front()?)));
         let added = self.writes.range((Bound::Excluded(stored_at), Bound::Unbounded)).map(|(_, write)| write.clone());
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_table_follows_the_writes_whichever_client_loses_some() {
-        // Their order as strings is not that of their keys.
+        // They sort differently as strings and as keys.
         const CLIENTS: [&str; 4] = ["ann", "b", "", "anne"];
         let (mut ids, mut table, mut stored_at) = (RequestIds::default(), BTreeMap::new(), 0);
         for index in 1..=600 {

@@ -11,8 +11,8 @@ use crate::settings::Budgets;
 
 /// A backend that records everything. Its commands:
 ///
-/// - `at TIME`: something is due then, and is recorded once time has advanced
-/// - `deadly TIME`, `stuck TIME`: what is due then kills it, or stays due
+/// - `at TIME`: sets a deadline, which is recorded once time has advanced
+/// - `deadly TIME`, `stuck TIME`: sets a deadline that causes a fault, or that stays due
 /// - anything else is recorded with its caller
 #[derive(Default)]
 struct Clerk {
@@ -161,7 +161,7 @@ fn entry(index: u64, command: &Command) -> Entry {
     Entry { payload: Payload::Data(command.encode()), ..write(index, "") }
 }
 
-/// An entry by which time advances.
+/// An entry that advances time.
 fn advance(index: u64, time_ms: u64) -> Entry {
     Entry { time_ms, ..entry(index, &Command::AdvanceTime) }
 }
@@ -186,7 +186,7 @@ fn apply(machine: &mut Machine, entries: &[Entry]) -> Vec<Outcome> {
     applied.into_iter().map(|applied| applied.outcome).collect()
 }
 
-/// What the machine's clerk has noted after these entries, however they are cut into batches.
+/// Returns what the backend has recorded after these entries, which must not depend on batching.
 fn notes(name: &'static str, entries: &[Entry]) -> Vec<String> {
     let after = |split: usize| {
         let mut machine = start(name);

@@ -7,13 +7,13 @@ use crate::protocol::{BackendFault, UpgradeRefusal};
 use crate::raft::Upgrade;
 use crate::settings::Budgets;
 
-/// A total that puts its version before every reply, and ends sessions whose end kills other backends.
+/// A total that prefixes every reply with its version, and can end the sessions on which other backends fault.
 struct Named {
     total: Total,
     version: &'static str,
 }
 
-/// Makes totals with this name as their version. Some names stand for backends that fail.
+/// Creates totals with this name as their version. Some names select backends that fail.
 struct NamedFactory(&'static str);
 
 /// A source of all these backends.

@@ -1,4 +1,4 @@
-//! Serves the requests by which administrators read and change the settings of a cluster, and the timers of a service.
+//! Serves administrators' requests to read and change the settings of a cluster and the timers of a service.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, TimerAction, 
 use crate::service::limits::MAX_TIMER_NAME_BYTES;
 use crate::settings::{ClusterSettings, Setting};
 
-/// How often a command is offered to a leader whose cluster lacks the feature level for it.
+/// The interval between retries of a command while the cluster lacks the feature level for it.
 const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Listener {
-    /// Changes settings, if any are given, and returns them all. `client` is none for administrators.
+    /// Applies any given changes, and returns all settings. `client` is `None` for administrators.
     pub(super) async fn settings(
         &self,
         peer: String,
@@ -32,7 +32,7 @@ impl Listener {
             return self.ask(|reply| Event::Settings { peer, client, timeout_ms, reply: reply.into() }).await;
         }
         let not_changed = |reason: String| invalid(format!("the settings were not changed: {reason}"));
-        // The machine would refuse the change as well, but only after it has gone into the log.
+        // The machine would refuse the change too, but only after it was appended to the log.
         ClusterSettings::default().with(&changes).map_err(|error| not_changed(error.to_string()))?;
         let command = Command::ChangeSettings { by: client.clone(), changes };
         let write = AdminWrite { peer, client, command, kind: AdminChange::Settings, timeout_ms };
@@ -69,11 +69,11 @@ impl Listener {
         self.write_as_admin(write).await?.map_err(|reason| invalid(format!("the timer was not changed: {reason}")))
     }
 
-    /// Proposes a command, and returns the reply to it, or the reason why it has changed nothing.
+    /// Proposes a command, and returns its reply or the reason why it changed nothing.
     async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
         let AdminWrite { peer, client, command, kind, timeout_ms } = write;
         let (start, timeout_ms) = (Instant::now(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
-        // This keeps other clients' commands out of the log. Afterwards a new leader also knows the cluster's level.
+        // This keeps unauthorized commands out of the log. It also ensures that a new leader knows the cluster's level.
         let access = self.ask(|reply| Event::Access { peer: peer.clone(), client, timeout_ms, reply: reply.into() });
         if let Reply::Failed(error) = access.await? {
             return Err(error);
@@ -88,9 +88,9 @@ impl Listener {
                 timeout_ms: left_ms,
                 reply: reply.into(),
             };
-            // If the event loop has ended, it is unknown how far the command came.
+            // If the event loop has stopped, the outcome of the command is unknown.
             match self.ask(event).await.unwrap_or(Reply::Failed(RequestError::Unknown)) {
-                // A cluster that was just created or restored may be about to reach the level.
+                // A cluster that was just created or restored might be about to reach the level.
                 Reply::Failed(RequestError::NotUpgraded(refusal @ UpgradeRefusal::NotYet { .. })) => {
                     if start.elapsed() >= FEATURE_LEVEL_TIMEOUT.min(Duration::from_millis(timeout_ms / 2)) {
                         return Ok(Err(refusal.to_string()));
@@ -118,7 +118,7 @@ fn check_timer_name(name: &str) -> Result<(), RequestError> {
 /// A command that needs admin access.
 struct AdminWrite {
     peer: String,
-    /// None for administrators.
+    /// `None` for administrators.
     client: Option<String>,
     command: Command,
     kind: AdminChange,

@@ -1,7 +1,7 @@
 //! Keeps a slow backup from filling the node's disks.
 //!
-//! A backup pins the peer's snapshot and its log. The file of a service stops growing by itself (`store::state_space`), and
-//! the log is released here. If a disk runs short of room all the same, the backup ends, which frees what it has pinned.
+//! A backup pins the peer's snapshot and its log. The store limits the growth of a service's file, and this module
+//! releases the log. If a disk still runs low on space, the backup is aborted, which frees what it has pinned.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,15 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// A backup that takes longer than this releases the log.
 const RELEASE_LOG_AFTER: Duration = Duration::from_secs(2);
 
-/// A backup continues, however full a disk is, until the disk has lost this many bytes: a full node must allow backups.
+/// However full a disk is, a backup continues until the free space has dropped by this many bytes: a full node must
+/// allow backups.
 const MIN_LOST_BYTES: u64 = 8 << 20;
 
-/// The most bytes above `min_free_bytes` at which a backup ends. A checkpoint may write as much between two measurements.
+/// Maximum margin above `min_free_bytes` at which a backup is aborted. A checkpoint can write this much between two
+/// measurements.
 const MAX_MARGIN_BYTES: u64 = 256 << 20;
 
-/// Watches a backup that has just begun. Returns when it must end, with the reason.
+/// Monitors a backup that has just started. Returns the reason when it must be aborted.
 pub(super) async fn watch(store: Store, log: Arc<HeldLog>, min_free_bytes: u64) -> String {
     let mut release_at = Some(Instant::now() + RELEASE_LOG_AFTER);
     let at_start = free_bytes(&store).await;
@@ -51,7 +53,7 @@ async fn free_bytes(store: &Store) -> [Option<u64>; 2] {
     spawn_blocking(measure).await.unwrap_or_default()
 }
 
-/// Whether a disk has less room left than it has lost since the backup began.
+/// Whether a disk has less free space left than it has lost since the backup started.
 fn is_running_out((before_bytes, now_bytes): (u64, u64), min_free_bytes: u64) -> bool {
     let lost_bytes = before_bytes.saturating_sub(now_bytes);
     lost_bytes >= MIN_LOST_BYTES && now_bytes.saturating_sub(min_free_bytes) < lost_bytes.min(MAX_MARGIN_BYTES)

@@ -1,6 +1,7 @@
-//! Sends backups to clients, and receives those from which a cluster is to be created.
+//! Sends backups to clients, and receives backups to restore.
 //!
-//! A thread that may wait for the disk reads a backup ahead of the network. `backup_space` watches what a slow one costs.
+//! A blocking thread reads a backup ahead of the network. `backup_space` monitors the disk space that a slow backup
+//! pins.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,10 +23,10 @@ use crate::store::{BackupHeader, BackupSource, HeldLog};
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
 use crate::types::{Index, PeerId};
 
-/// Chunks of half a megabyte that are read ahead of the network, or wait for the machine that is restored.
+/// How many chunks of half a megabyte are buffered, for the network or for the machine that is being restored.
 const CHUNKS_AHEAD: usize = 4;
 
-/// How long a client that sends a backup may pause. It may get the backup from elsewhere while it sends.
+/// How long a client may pause while it uploads a backup. It might be streaming the backup from elsewhere.
 const UPLOAD_PAUSE: Duration = Duration::from_secs(60);
 
 impl Listener {
@@ -66,7 +67,7 @@ impl Listener {
                     }
                 }
             }
-            // The reader ends at once and frees what it has pinned, even if the client takes nothing any more.
+            // The reader stops immediately and frees what it has pinned, even if the client is no longer reading.
             watching = None;
             chunks.close();
             sending.await?;
@@ -87,7 +88,7 @@ impl Listener {
         finish(writer, Reply::Failed(error)).await
     }
 
-    /// Waits until the peer's machine has applied all that was acknowledged before, and takes its state.
+    /// Waits until the peer's machine has applied all acknowledged writes, and captures its state.
     async fn begin_backup(
         &self,
         identity: &Role,
@@ -114,7 +115,7 @@ impl Listener {
         Ok((slot, plan, state))
     }
 
-    /// Creates a cluster from the backup that a client sends behind its request.
+    /// Creates a cluster from the backup that follows a client's request.
     pub(super) async fn restore(
         &self,
         peers: Vec<PeerId>,
@@ -122,14 +123,14 @@ impl Listener {
     ) -> Result<Result<Reply, RequestError>, FrameError> {
         let (sender, upload) = mpsc::channel(CHUNKS_AHEAD);
         let coordinator = self.coordinator.clone();
-        // A cluster that is complete stays, also if the client goes away.
+        // A completely restored cluster is kept even if the client disconnects.
         let restoring = tokio::spawn(async move { coordinator.restore(peers, upload).await });
         loop {
             let Ok(next) = timeout(UPLOAD_PAUSE, reader.next()).await else {
                 return Ok(Err(invalid(format!("no more of the backup came for {} s", UPLOAD_PAUSE.as_secs()))));
             };
             let Some(chunk) = next? else { break };
-            // An error means that the coordinator needs no more, and has the reason.
+            // An error means that the coordinator has stopped reading. It reports the reason.
             if sender.send(chunk).await.is_err() {
                 break;
             }

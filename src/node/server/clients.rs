@@ -38,7 +38,7 @@ impl Listener {
                 accepted = connection.accept_bi() => accepted,
                 () = &mut closing, if !was_sent_away => {
                     was_sent_away = true;
-                    // An error means that the client has gone already.
+                    // An error means that the client has already disconnected.
                     let _ = connection.go_away().await;
                     continue;
                 }
@@ -82,7 +82,7 @@ impl Listener {
             Ok(client) => client,
             Err(error) => return refuse(writer, error).await,
         };
-        // From here on nothing counts against the node's quota, which its clients would have to share.
+        // From here on, charge the client's quota instead of the node's, which all its clients would have to share.
         let quota = self.quotas.of(&client);
         let reader = reader.charged_to(quota.bytes());
         let mut charge = quota.bytes().charge();
@@ -112,7 +112,7 @@ impl Listener {
             return refuse(writer, RequestError::Overloaded).await;
         };
         let reply = match request {
-            // These have long answers, which are sent piece by piece.
+            // These requests have long answers, which are streamed.
             Request::Backup { peer, timeout_ms } => {
                 return Box::pin(self.send_backup(identity, (peer, timeout_ms), &mut writer)).await;
             }
@@ -129,7 +129,7 @@ impl Listener {
                 // Boxed like the others, so that the task of a live query stays small.
                 let answering = Box::pin(self.answer(identity, request, &mut reader));
                 if is_canary {
-                    // A canary runs for long. It ends if its client goes.
+                    // A canary runs for a long time, so cancel it if its client disconnects.
                     tokio::select! { reply = answering => reply?, () = writer.abandoned() => return Ok(()) }
                 } else {
                     answering.await?
@@ -147,8 +147,8 @@ impl Listener {
         Ok(())
     }
 
-    /// Serves a multiplexed stream, which counts its requests one by one. `is_passed_on`: a node has opened it for this
-    /// client, and must be told that it may use it.
+    /// Serves a multiplexed stream, which charges each request separately. If `is_passed_on` is set, a node has opened
+    /// the stream for this client and expects a confirmation.
     async fn serve_multiplexed(
         &self,
         client: (&Role, &Arc<Quota>),
@@ -167,7 +167,8 @@ impl Listener {
     }
 }
 
-/// The client for whom a node passes a request on. Nodes check the certificate or token that a client shows them by HTTP.
+/// Returns the client on whose behalf a node forwards a request. The node has already verified the client's certificate
+/// or token.
 fn client_behind(sender: &Role, client: &str) -> Result<Role, RequestError> {
     if !sender.is_node() {
         return Err(RequestError::PermissionDenied { identity: sender.to_string() });

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::protocol::{MAX_DATA_BYTES, MAX_FRAME_BYTES, MAX_REQUEST_ID_BYTES, Reply, RequestError};
 
-/// Most bytes of a client's frame: a command, or the description of a cluster with its config.
+/// Maximum size of a client's frame, in bytes: a command, or the description of a cluster with its config.
 pub(super) const MAX_REQUEST_FRAME_BYTES: usize = MAX_DATA_BYTES + (256 << 10);
 
 /// Checks the size of a command or query.
@@ -26,7 +26,7 @@ pub(super) fn check_request_id(id: &str) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Encodes a reply. One that is too large for a frame becomes an error that says so.
+/// Encodes a reply. A reply that is too large for a frame is replaced by an error.
 pub(super) fn encode_reply(reply: Reply) -> [Bytes; 2] {
     let parts = reply.into_parts();
     let size: usize = parts.iter().map(Bytes::len).sum();

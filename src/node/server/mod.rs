@@ -1,13 +1,13 @@
-//! Accepts the connections of clients and of other nodes, and has a task for each. Tasks turn what they receive into
-//! events of the event loop, and send back its answers.
+//! Accepts connections from clients and other nodes, and spawns a task for each. The tasks turn what they receive into
+//! events for the event loop, and send back its answers.
 //!
-//! A client sends a request on a stream of its own ([`clients`], [`requests`]), or many on one [`multiplexed`] stream,
-//! as sessions do. Another node has one connection for Raft messages ([`peers`]), and others for components and for the
-//! requests of a coordinator ([`transfers`]). Snapshots have an endpoint of their own
-//! ([`snapshot_transfer`](crate::node::snapshot_transfer)). Backups go to clients, and come from them ([`backups`]).
-//! Live queries have a stream each ([`services`]). Settings and timers are in [`administration`].
+//! A client sends a request on a stream of its own ([`clients`], [`requests`]), or many requests on one [`multiplexed`]
+//! stream, as sessions do. Another node uses one connection for Raft messages ([`peers`]), and others for components
+//! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
+//! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] serves
+//! each live query on its own stream, and [`administration`] handles settings and timers.
 //!
-//! A node also passes on what clients ask it by HTTP. Such requests have the rights and the quota of the client.
+//! Nodes also forward the requests of their HTTP clients. Such requests have the client's rights and quota.
 
 pub(super) mod administration;
 pub(super) mod backup_space;
@@ -39,12 +39,12 @@ use crate::replica::SessionStreamId;
 use crate::transport::{CloseCode, Endpoint, Incoming, Protocol, Role};
 use crate::types::NodeAddr;
 
-/// Components that a node has in memory for one purpose at a time: those that clients upload, those that other nodes
-/// send, and those that other nodes ask for. The purposes are counted apart: two nodes that create clusters at the same
-/// time, or want a component of each other, must not wait for each other.
+/// Maximum number of components in memory for each purpose: uploads from clients, uploads from other nodes, and
+/// downloads by other nodes. The purposes are counted separately, so that two nodes that create clusters at the same
+/// time, or fetch components from each other, cannot deadlock.
 const MAX_COMPONENTS_IN_MEMORY: usize = 4;
 
-/// Backups that a node sends at a time. It refuses more.
+/// Maximum number of backups that a node sends at a time. Further requests are refused.
 const MAX_BACKUPS: usize = 2;
 
 /// Accepts connections, and holds what their tasks need. Cheap to clone.
@@ -58,14 +58,14 @@ pub(super) struct Listener {
     store_histories: StoreHistories,
     next_session_stream: Arc<AtomicU64>,
     refusal_log: RefusalLog,
-    /// What the node remembers of the last minutes.
+    /// The node's history of the last few minutes.
     pub(super) recent: Recent,
     quotas: Quotas,
     /// For components that clients upload.
     client_upload_slots: Arc<Semaphore>,
     /// For components that other nodes send.
     node_upload_slots: Arc<Semaphore>,
-    /// For components that other nodes ask for.
+    /// For components that other nodes download.
     node_download_slots: Arc<Semaphore>,
     backup_slots: Arc<Semaphore>,
 }
@@ -97,7 +97,7 @@ impl Listener {
         }
     }
 
-    /// The way to the event loop.
+    /// The channel to the event loop.
     pub(super) fn events(&self) -> &mpsc::Sender<Event> {
         &self.events
     }
@@ -132,7 +132,7 @@ impl Listener {
         SessionStreamId(self.next_session_stream.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Sends the event loop an event that it answers, and waits for the answer.
+    /// Sends a request to the event loop, and waits for the answer.
     async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, RequestError> {
         let (reply, answer) = oneshot::channel();
         self.events.send(event(reply)).await.map_err(|_| RequestError::Stopping)?;

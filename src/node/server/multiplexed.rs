@@ -1,9 +1,9 @@
-//! Serves a multiplexed stream. On it, a client sends many requests at a time, and the requests of its sessions. Each
-//! frame carries the number of its request or session. A stream of its own for each would cost more than everything
-//! else that a request takes.
+//! Serves a multiplexed stream, on which a client sends many concurrent requests, including those of its sessions. Each
+//! frame carries the number of its request or session. Opening a stream per request would cost more than all the rest
+//! of the request.
 //!
-//! Answers go back in the order in which they are ready. Those that the client does not read wait here, and the node
-//! reads no further requests while too many wait.
+//! Answers are sent as they become ready. Unread answers are queued here, and the node stops reading requests while the
+//! queue is too long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,10 +27,10 @@ use crate::protocol::{
 use crate::replica::SessionStreamId;
 use crate::transport::{Charge, FrameError, FrameReader, FrameWriter, MultiplexedReader, MultiplexedWriter, Role};
 
-/// Most replies and session events that are taken from the event loop at a time.
+/// Maximum number of replies and session events that are taken from the event loop at a time.
 const MAX_OUTGOING_AT_ONCE: usize = 256;
 
-/// With more bytes queued for the client, the node takes neither replies nor requests.
+/// While more bytes than this are queued for the client, the node accepts neither replies nor requests.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
 /// A multiplexed stream.
@@ -44,7 +44,7 @@ pub(super) struct MultiplexedServer<'a> {
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
     /// Events from the frames that were read last, for the event loop.
     events: Vec<Event>,
-    /// Requests without an answer.
+    /// The number of unanswered requests.
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
@@ -80,7 +80,7 @@ impl<'a> MultiplexedServer<'a> {
     pub(super) async fn serve(mut self, reader: FrameReader) -> Result<(), FrameError> {
         let result = self.run(reader).await;
         for stream in self.sessions.into_values() {
-            // An error means that the event loop has ended, and its sessions with it.
+            // An error means that the event loop has stopped, which has detached its sessions.
             let _ = self.listener.events.send(Event::DetachSession { stream }).await;
         }
         result
@@ -145,7 +145,7 @@ impl<'a> MultiplexedServer<'a> {
                 self.forget_session(number);
                 Ok(Some(Event::DetachSession { stream }))
             }
-            // The session has ended, and the client did not know it yet.
+            // The session has ended, and the client did not know that yet.
             (Ok(MultiplexedRequest::Session(_) | MultiplexedRequest::Detach), None) => Ok(None),
             (Err(error), Some(stream)) => {
                 Ok(Some(Event::EndSessionStream { stream, error: invalid(error.to_string()) }))
@@ -160,12 +160,12 @@ impl<'a> MultiplexedServer<'a> {
         Ok(())
     }
 
-    /// Sends the event loop all events at once.
+    /// Sends the collected events to the event loop in one batch.
     async fn send_events(&mut self) {
         if !self.events.is_empty() {
             let next = Vec::with_capacity(self.events.len());
             let events = std::mem::replace(&mut self.events, next);
-            // If the event loop has ended, dropping the events answers that the node is stopping.
+            // If the event loop has stopped, dropping the events replies that the node is stopping.
             drop(self.listener.events.send(Event::Requests(events)).await);
         }
     }
@@ -223,7 +223,7 @@ impl<'a> MultiplexedServer<'a> {
     fn queue_outgoing(&mut self, outgoing: Outgoing) -> Result<(), FrameError> {
         match outgoing {
             Outgoing::Reply(OpenRequest { number, bytes }, reply, charge) => {
-                // `queue_reply` charges the reply anew, until it is written.
+                // `queue_reply` charges the reply again, until it is written.
                 drop(charge);
                 self.open_requests -= 1;
                 self.permits.release();
@@ -234,7 +234,7 @@ impl<'a> MultiplexedServer<'a> {
                 if event.is_last {
                     self.forget_session(event.number);
                 }
-                // `into_bytes` ends the charge of the waiting event.
+                // `into_bytes` releases the charge of the queued event.
                 let (number, frame) = (event.number, event.into_bytes());
                 self.charge_unwritten(frame.len());
                 self.writer.queue(number, &frame)
@@ -244,8 +244,7 @@ impl<'a> MultiplexedServer<'a> {
         }
     }
 
-    /// Queues a reply. If the budget has no room for it, since the client does not read its replies, an error takes its
-    /// place.
+    /// Queues a reply. If the client's unread replies have exhausted its budget, queues an error instead.
     fn queue_reply(&mut self, number: u64, reply: Reply) -> Result<(), FrameError> {
         let over_budget = over_budget(&reply);
         let is_copied = reply.answer_bytes() <= MAX_COPIED_BYTES;
@@ -283,7 +282,7 @@ fn check(request: &SessionRequest) -> Result<(), RequestError> {
     }
 }
 
-/// Begins the trace of a write, if the log wants it.
+/// Starts tracing a write, if such traces are logged.
 fn begin_trace(identity: &Role, stream: SessionStreamId, request: &SessionRequest) -> Option<Box<RequestTrace>> {
     let SessionRequest::Write { seq, data, .. } = request else { return None };
     RequestTrace::begin(identity, &format_args!("write {seq} of the session on stream {}", stream.0), data)

@@ -15,13 +15,13 @@ impl Listener {
         if self.events.send(Event::Connected { node: from.clone() }).await.is_err() {
             return;
         }
-        // Messages of a node whose files were rolled back or copied do not count.
+        // Ignore messages from a node whose files were rolled back or copied.
         let admission = match self.store_histories.admit(&receiver).await {
             Ok(admission) => admission,
             Err(declined) => return self.decline(from, &connection, declined).await,
         };
         if admission.as_ref().is_some_and(|admission| admission.has_begun_anew) {
-            // An error means that the event loop has ended, which the next event shows.
+            // An error means that the event loop has stopped, which sending the next event detects.
             let _ = self.events.send(Event::History(HistoryEvent::OtherBeganAnew { node: from.clone() })).await;
         }
         while let Ok(frame) = receiver.recv().await {
@@ -58,8 +58,8 @@ impl Listener {
         }
     }
 
-    /// Closes the connection of a node whose messages do not count. If its files are outdated, the event loop is to
-    /// tell it.
+    /// Closes the connection of a node whose messages are ignored. If its files are outdated, asks the event loop to
+    /// notify it.
     async fn decline(&self, from: NodeAddr, connection: &Connection, declined: Declined) {
         connection.close(CloseCode::OUTDATED, &declined.to_string());
         if let Some(unlogged) = self.refusal_log.admit(&from, Refused::History) {
@@ -67,7 +67,7 @@ impl Listener {
             tracing::error!(node = %from, %remote, reason = %declined, unlogged, "a node is not listened to");
         }
         if let Declined::Outdated(seen) = declined {
-            // An error means that the event loop has ended: the node is stopping.
+            // An error means that the event loop has stopped because the node is shutting down.
             let _ = self.events.send(Event::History(HistoryEvent::Tell { node: from, seen })).await;
         }
     }

@@ -1,6 +1,6 @@
-//! Limits what one identity may make a node hold at a time, over all its connections: unanswered requests, and bytes of
-//! requests and replies. Bytes count from their arrival until the reply is written: QUIC's flow control limits only
-//! bytes that were not read.
+//! Limits the resources that one identity can hold on a node, over all its connections: unanswered requests, and the
+//! bytes of requests and replies. Bytes are charged from their arrival until the reply is written, because QUIC's flow
+//! control limits only unread bytes.
 //!
 //! The transport limits connections, and each session limits its own requests.
 
@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::transport::{MemoryBudget, Role};
 
-/// Unanswered requests of one identity.
+/// Maximum number of unanswered requests of one identity.
 const MAX_REQUESTS: usize = 16_384;
 
-/// Bytes of requests and replies of one identity.
+/// Maximum total size of one identity's requests and replies, in bytes.
 const MAX_BYTES: usize = 128 << 20;
 
-/// Ended quotas are removed whenever the number of entries reaches a multiple of this.
+/// Unused quotas are removed whenever the number of entries reaches a multiple of this.
 const PRUNE_INTERVAL: usize = 256;
 
 /// The quotas of all connected identities. Cheap to clone.
@@ -44,7 +44,7 @@ impl Quotas {
         if let Some(quota) = quotas.get(identity).and_then(Weak::upgrade) {
             return quota;
         }
-        // Only now and then, since this visits all identities, and a node that serves browsers has thousands.
+        // Prune only occasionally: this visits all identities, and a node that serves browsers has thousands.
         if quotas.len().is_multiple_of(PRUNE_INTERVAL) {
             quotas.retain(|_, quota| quota.strong_count() > 0);
         }

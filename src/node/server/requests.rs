@@ -1,8 +1,7 @@
 //! Serves client requests that have a stream of their own: status and administration. Reads, writes and sessions share
 //! a [multiplexed stream](super::multiplexed).
 //!
-//! Changes of a cluster run in a task of their own: if the client goes away, a change that has begun is still
-//! completed.
+//! A change to a cluster runs in a separate task, so that it completes even if the client disconnects.
 
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const AUTHORIZE_TIMEOUT_MS: u64 = 5_000;
 
 impl Listener {
-    /// Carries out a request. A component may follow it on `reader`. An error means that the stream has failed.
+    /// Executes a request. A component can follow it on `reader`. An error means that the stream has failed.
     pub(super) async fn answer(
         &self,
         identity: &Role,
@@ -54,7 +53,7 @@ impl Listener {
         Ok(answer.unwrap_or_else(Reply::Failed))
     }
 
-    /// Carries out a request that no component follows.
+    /// Executes a request that has no upload.
     pub(in crate::node) async fn answer_without_upload(
         &self,
         identity: &Role,
@@ -82,7 +81,7 @@ impl Listener {
                 self.ask(|reply| Event::Access { peer, client, timeout_ms, reply: reply.into() }).await
             }
             Request::SetAccess { peer, expected, list, timeout_ms } => match list.check() {
-                // The machine would refuse the list as well, but only after it has gone into the log.
+                // The machine would refuse the list too, but only after it was appended to the log.
                 Err(error) => Err(RequestError::AccessNotSet(AccessRefusal::Invalid(error))),
                 Ok(()) => {
                     let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
@@ -129,9 +128,9 @@ impl Listener {
         }
     }
 
-    /// Checks that an identity may make a request. The access list of a cluster names its admins, who may change the
-    /// cluster. Some requests need an admin's certificate: to create a cluster, to choose its component, and to delete
-    /// it by force, when there may be no majority to confirm the access list.
+    /// Checks that an identity may make a request. A cluster's access list names the admins who may change it. Some
+    /// requests need an admin certificate instead: creating a cluster, choosing its component, and deleting it by
+    /// force, when there might be no majority to confirm the access list.
     async fn authorize(&self, identity: &Role, request: &Request) -> Result<(), RequestError> {
         let denied = || Err(RequestError::PermissionDenied { identity: identity.to_string() });
         let (peer, timeout_ms) = match request {
@@ -158,7 +157,7 @@ impl Listener {
         };
         match identity {
             Role::Admin(_) => Ok(()),
-            // It asks for an administrator, whose certificate its console has checked.
+            // The node acts for an administrator whose certificate its console has verified.
             Role::Node(_) if matches!(request, Request::Transfer { .. } | Request::Delete { .. }) => Ok(()),
             Role::Node(_) => denied(),
             Role::Client(client) => {
@@ -186,7 +185,7 @@ impl Listener {
         Ok(created.map(|cluster| Reply::Created { cluster }))
     }
 
-    /// Upgrades a cluster. If the peer does not lead it, the client learns that before it uploads the component.
+    /// Upgrades a cluster. If the peer is not the leader, the client learns that before it uploads the component.
     async fn upgrade(
         &self,
         peer: String,
@@ -210,7 +209,7 @@ impl Listener {
         Ok(upgrading.await.unwrap_or(Err(RequestError::Stopping)))
     }
 
-    /// Runs a canary. If it may not run, the client learns that before it uploads the component.
+    /// Runs a canary. If the canary is refused, the client learns that before it uploads the component.
     async fn canary(
         &self,
         peer: String,
@@ -225,14 +224,15 @@ impl Listener {
             Err(error) => return Ok(Err(error)),
         };
         let component = match self.upload(canary.upgrade.component_size_bytes, reader).await? {
-            // The slot is free again before the canary runs.
+            // Release the slot before the canary runs.
             Ok((_slot, component)) => component,
             Err(error) => return Ok(Err(error)),
         };
         Ok(self.coordinator.run_canary(plan, canary, component).await.map(Reply::Canary))
     }
 
-    /// Reads the component behind a request. The caller keeps the slot for as long as it keeps the component in memory.
+    /// Reads the component that follows a request. The caller must hold the slot for as long as the component is in
+    /// memory.
     async fn upload(
         &self,
         size_bytes: u64,
@@ -252,7 +252,7 @@ impl Listener {
     }
 }
 
-/// Reads the bytes of a component. None if they end early.
+/// Reads the bytes of a component. Returns `None` if the stream ends early.
 async fn read_component(reader: &mut FrameReader, size_bytes: u64) -> Result<Option<Bytes>, FrameError> {
     let mut component = BytesMut::new();
     while (component.len() as u64) < size_bytes {

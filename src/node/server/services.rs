@@ -1,7 +1,7 @@
-//! Serves what only services have: their interface, and live queries.
+//! Serves the requests that are specific to services: interfaces, signatures and live queries.
 //!
-//! A live query begins as any other query. From then on the peer tells its answer anew whenever that has changed
-//! (`workers::live_queries`), for as long as the client keeps the stream.
+//! A live query starts like any other query. The peer then sends a new answer whenever it changes
+//! (`workers::service::live_queries`), until the client closes the stream.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::node::server::quota::Quota;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::transport::{FrameError, FrameWriter, Role};
 
-/// Answers that wait for the client of a live query. Once it reads again, it needs the newest one only.
+/// Maximum number of answers queued for a live query. A client that resumes reading needs only the newest one.
 const MAX_WAITING_ANSWERS: usize = 1;
 
-/// What a client wants to be told of.
+/// A client's request for a live query.
 pub(super) struct LiveRequest {
     pub(super) peer: String,
     pub(super) request: Bytes,
@@ -60,13 +60,13 @@ impl Listener {
                  use `zraft write` and `zraft query`, or the same calls of a client"
                     .to_owned(),
             )),
-            // Another peer may have the component.
+            // Another peer might have the component.
             Err(error) => Err(RequestError::PeerStopped { reason: format!("its component cannot be read: {error}") }),
         }
     }
 
-    /// Sends the answers to a live query until the client ends the stream. If it ends here, the client has to ask again,
-    /// best at another peer.
+    /// Sends the answers to a live query until the client closes the stream. If the node closes it, the client must
+    /// retry, preferably at another peer.
     pub(super) async fn serve_live(
         &self,
         (identity, quota): (&Role, &Arc<Quota>),
@@ -79,7 +79,7 @@ impl Listener {
             Err(error) => return end(writer, error).await,
         };
         send_answer(quota, first, writer).await?;
-        // A node that shuts down does not wait for live queries: nothing is lost if they go on elsewhere.
+        // A shutdown does not wait for live queries: they lose nothing by failing over.
         drop(drain_guard);
         let mut closing = pin!(self.drain.closing());
         loop {
@@ -96,7 +96,7 @@ impl Listener {
                 Some(LiveUpdate { index, reply }) => {
                     send_answer(quota, Reply::Live { index, reply }, writer).await?;
                 }
-                // The peer has gone, or cannot answer any more.
+                // The peer was removed, or can no longer answer.
                 None => {
                     writer.finish();
                     return Ok(());
@@ -105,7 +105,7 @@ impl Listener {
         }
     }
 
-    /// Returns the first answer, and where the others will arrive.
+    /// Returns the first answer, and the receiver for later ones.
     async fn begin_live(
         &self,
         identity: &Role,

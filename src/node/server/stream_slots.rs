@@ -1,7 +1,7 @@
 //! Limits the long-lived streams of a client's connection, so that short requests always find a stream.
 //!
-//! A node passes on the requests of all its HTTP clients over one connection. That may need tens of thousands of streams, so its
-//! QUIC limit grows with the streams in use.
+//! A node forwards the requests of all its HTTP clients over one connection. That can take tens of thousands of
+//! streams, so the connection's QUIC limit grows with the streams in use.
 
 use std::sync::Arc;
 
@@ -10,16 +10,17 @@ use tokio::sync::Semaphore;
 use crate::protocol::MAX_MULTIPLEXED_STREAMS;
 use crate::transport::{Connection, Role};
 
-/// Most multiplexed streams of another node's connection. It opens one for each client whose requests it passes on.
+/// Maximum number of multiplexed streams on another node's connection. It opens one per client whose requests it
+/// forwards.
 const MAX_MULTIPLEXED_OF_NODE: usize = 24_576;
 
-/// Most live queries of a connection. Only a node has so many streams.
+/// Maximum number of live queries on a connection. Only a node has enough streams to reach it.
 const MAX_LIVE: usize = 65_536;
 
-/// Most streams of a node's connection. At least 8,192 remain for short requests.
+/// Maximum number of streams on a node's connection. At least 8,192 remain for short requests.
 const MAX_STREAMS_OF_NODE: usize = MAX_MULTIPLEXED_OF_NODE + MAX_LIVE + 8_192;
 
-/// The free places for long-lived streams. The task of each open stream has a clone of the `Arc`.
+/// The free slots for long-lived streams. The task of each open stream holds a clone of the `Arc`.
 pub(super) struct StreamSlots {
     pub(super) multiplexed: Semaphore,
     pub(super) live: Semaphore,
@@ -28,7 +29,7 @@ pub(super) struct StreamSlots {
 /// The streams of one connection.
 pub(super) struct StreamLimit {
     slots: Arc<StreamSlots>,
-    /// How many streams the connection was last allowed. None if its limit is fixed.
+    /// The connection's current limit on streams, or `None` if the limit is fixed.
     allowed: Option<usize>,
 }
 

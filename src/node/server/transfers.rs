@@ -1,5 +1,5 @@
-//! Serves bulk requests of other nodes: a coordinator's commands, components that are sent or asked for, and the
-//! question where this node receives snapshots.
+//! Serves the bulk requests of other nodes: a coordinator's commands, uploads and downloads of components, and lookups
+//! of this node's address for snapshots.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! Tests that the bytes on disk and on the network stay the same. The golden files beside it have them.
+//! Checks the encodings on disk and on the network against the golden files in this directory.
 //!
 //! The codec writes no names and no versions, so changing a field of a type changes the format, and no compiler
 //! notices. If a test here fails, a format has changed. Then give it a new version:
@@ -46,7 +46,7 @@ use crate::store::{SeenOpening, SnapshotHeader, SnapshotIdentity};
 use crate::transport::Protocol;
 use crate::types::{ClusterId, Digest, HashChain, Incarnation, Index, LogPosition, PeerId, RoleName, SessionId, Term};
 
-/// The text of a golden file: a name and bytes per line.
+/// The contents of a golden file: one name and its bytes per line.
 #[derive(Default)]
 struct Golden(String);
 
@@ -61,7 +61,7 @@ impl Golden {
         self.0.push('\n');
     }
 
-    /// Adds a line for each value, with a number behind the name.
+    /// Adds a line for each value, with a number appended to the name.
     fn add_each<T: Serialize>(&mut self, name: &str, values: impl IntoIterator<Item = T>) {
         for (number, value) in values.into_iter().enumerate() {
             self.add(&format!("{name}.{number}"), &value);
@@ -126,7 +126,7 @@ fn fault() -> BackendFault {
     BackendFault { kind: GuestFault::BrokenContract, message: name("m") }
 }
 
-/// All values differ, so the test notices fields that have changed places.
+/// All values differ, so that the test detects swapped fields.
 fn settings() -> Settings {
     Settings {
         max_log_count: 11,

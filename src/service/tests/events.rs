@@ -80,7 +80,7 @@ fn below_level_6_a_timer_that_fails_is_dropped_and_writes_nothing() {
     assert_eq!((last_failure(&mut service), service.next_deadline_ms()), (None, None));
 }
 
-/// Twelve timers are due, and the service dies of the third.
+/// Twelve timers are due, and the third one faults.
 #[test]
 fn below_level_6_only_the_timer_that_kills_the_service_is_lost() {
     let mut service = new_service();

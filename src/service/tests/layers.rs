@@ -16,13 +16,13 @@ use crate::service::{Base, CallContext, Change, KeyRange, Lifetime, Order, Scrat
 #[derive(Clone, Debug)]
 enum Step {
     Set(u8, Option<u8>),
-    /// Sets aside what has changed.
+    /// Seals the changes for a commit.
     Freeze,
-    /// Puts it into the base.
+    /// Writes the sealed changes to the base.
     Commit,
-    /// Takes it back.
+    /// Abandons the commit.
     Thaw,
-    /// Moves what has changed to a temporary database.
+    /// Moves the changes to a temporary database.
     Spill,
     /// Deletes a run of keys at once.
     Clear(u8, u8),
@@ -60,7 +60,7 @@ fn write(state: &mut State, number: u8, value: Option<Bytes>) {
     overlay.into_writes().apply(state).unwrap();
 }
 
-/// Commits all of a state that has no base so far.
+/// Commits a whole state that has no base yet.
 fn commit(state: &mut State) -> Arc<TestBase> {
     state.freeze();
     let base = Arc::new(TestBase(next_base(&BTreeMap::new(), state)));

@@ -1,4 +1,4 @@
-//! Keys that end by themselves, and who may change when they do.
+//! Keys with a lifetime, and which calls can change it.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! Replicas that get the same entries in other batches, from snapshots, and with other layers of state agree in
-//! everything, and with a plain model.
+//! Replicas agree with each other and with a simple model, regardless of batching, snapshots and the layering of their
+//! state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,12 +53,12 @@ enum Entry {
     AdvanceTime(Moment),
 }
 
-/// The service in plain maps. Its calls return what the service's reply must mean.
+/// A model of the service in plain maps. Its calls return the expected results.
 #[derive(Default)]
 struct Model {
     capacity: BTreeMap<usize, i64>,
     sold: BTreeMap<usize, i64>,
-    /// With the time of their end. A hold whose time has passed still has its seats until time advances.
+    /// Each hold has its expiry time. An expired hold keeps its seats until time advances.
     holds: BTreeMap<u64, (usize, i64, u64)>,
     here: BTreeMap<u8, u64>,
     sessions: Vec<u64>,
@@ -95,7 +95,7 @@ impl Model {
 /// The function of a command, and the result that the model expects. `None` if it fails.
 type Expected = Option<(&'static str, Option<Value>)>;
 
-/// Makes entries of steps.
+/// Converts steps to entries.
 fn plan(steps: Vec<(Step, u64)>, model: &mut Model) -> Vec<(Entry, Expected)> {
     let mut now_ms = 1_000;
     let mut holds = vec![0];
@@ -150,7 +150,7 @@ fn plan(steps: Vec<(Step, u64)>, model: &mut Model) -> Vec<(Entry, Expected)> {
 /// A reply if the entry has one, and the changed keys.
 type Outcome = (Option<BackendReply>, Vec<Key>);
 
-/// Applies entries, with so many commands at once.
+/// Applies entries, `batch` commands at a time.
 fn run(service: &mut Service, entries: &[Entry], batch: usize) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     let mut commands = Vec::new();

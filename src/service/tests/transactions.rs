@@ -115,13 +115,13 @@ proptest! {
             let value = call.get(&key(number)).unwrap().map(|value| value[0]);
             prop_assert_eq!(value, model.get(&number).copied());
         }
-        // What a lifetime adds goes with it.
+        // The entries for a lifetime are deleted with the key.
         let mut call = command(&state);
         call.delete_range(&KeyRange::default()).unwrap();
         prop_assert_eq!(call.into_state().unwrap().size_bytes(), 0);
     }
 
-    /// If an answer changes, something of what it has read has changed.
+    /// An answer changes only if a key in its read set has changed.
     #[test]
     fn reads_cover_what_a_scan_depends_on(
         stored in prop::collection::btree_set(0u8..40, 0..30),

@@ -79,7 +79,7 @@ fn damaged_snapshots_are_refused() {
     assert_eq!(open(&whole), None);
     assert!((0..whole.len()).all(|length| matches!(open(&whole[..length]), Some(StartError::Source(_)))));
     assert!(matches!(open(&[&whole[..], &[0]].concat()), Some(StartError::Source(_))));
-    // No byte can become any other without a clear end: some changes are data, and none may panic.
+    // Corrupt each byte in turn. Some corruptions yield valid data, but none may panic.
     for position in 0..whole.len() {
         for flipped in [1, 0x80] {
             let mut bytes = whole.clone();

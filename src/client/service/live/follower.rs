@@ -1,4 +1,4 @@
-//! Asks one peer after another for the answers to a live query.
+//! Receives the answers to a live query, failing over from peer to peer.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -20,13 +20,13 @@ use crate::protocol::{HostRefusal, Reply, Request, RequestError};
 use crate::transport::FrameError;
 use crate::types::PeerId;
 
-/// If nothing has arrived from the node for so long, it is asked whether it lives.
+/// The node is probed if nothing has arrived from it for this long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Longest pause between attempts. A peer that has answered for longer has served the query, and the pauses begin anew.
+/// Maximum backoff between attempts. The backoff is reset after a peer has served the query for longer than this.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The time over which a node's live queries at its own peer leave a connection that is being drained.
+/// The period over which a node spreads moving the live queries at its own peer off a draining connection.
 const MOVE_WITHIN_MS: u32 = 30_000;
 
 /// Follows a live query for as long as any peer answers.
@@ -35,18 +35,18 @@ pub(super) struct Follower {
     mailbox: Arc<Mailbox>,
     call: Arc<Prepared>,
     peers: PeerSelector,
-    /// Failed attempts since a peer has last served the query.
+    /// The number of failed attempts since a peer last served the query.
     attempts: u32,
-    /// Since when this peer answers.
+    /// When the current peer first answered.
     answering_since: Option<Instant>,
-    /// Since when no peer answers, and what they say.
+    /// When the current series of failures began.
     failing_since: Instant,
     reasons: Reasons,
 }
 
-/// Why a peer does not go on with the query.
+/// Why a peer stopped serving the query.
 enum Ended {
-    /// The peer has failed. `is_lost`: its node may be down.
+    /// The peer has failed. `is_lost` is set if its node might be down.
     Failed { is_lost: bool, reason: String },
     /// The peer still answers, but on a connection that is being drained.
     Moved,
@@ -67,7 +67,7 @@ impl From<CallError> for Ended {
 impl Follower {
     pub(super) fn new(query: Arc<LiveQuery>, mailbox: Arc<Mailbox>) -> Self {
         let session = query.service.session();
-        // Any peer answers. That of its own choice spreads the clients.
+        // Any peer can answer, so start at the client's random choice to spread the load.
         let peers = PeerSelector::new(session.known_peers(), session.first_choice(), session.options());
         let call = Arc::clone(&query.call);
         let (answering_since, failing_since, reasons) = (None, Instant::now(), Reasons::default());
@@ -79,12 +79,12 @@ impl Follower {
         self.mailbox.fail(error);
     }
 
-    /// Returns why no peer answers.
+    /// Follows the query until no peer can serve it, and returns the reason.
     async fn follow(&mut self, failover_timeout: Duration) -> ServiceError {
         let mut timeout = self.session().options().request_timeout;
         loop {
             let client = self.session().client().clone();
-            // Calls may have found peers that have joined.
+            // Other calls might have discovered new peers.
             let known = self.session().known_peers();
             self.peers.learn(known);
             let chosen = self.peers.choose_unless_lost(client.losses(), |node| client.take_lost(node));
@@ -120,7 +120,7 @@ impl Follower {
         }
     }
 
-    /// Has a peer answer for as long as it does.
+    /// Receives answers from one peer until it stops serving the query.
     async fn ask(&mut self, peer: &PeerId) -> Result<Infallible, Ended> {
         let timeout = self.session().options().attempt_timeout;
         // The node gives up slightly earlier than the client, so that its own error still arrives.
@@ -142,7 +142,7 @@ impl Follower {
             tokio::select! {
                 reply = exchange.reply() => self.receive(peer, reply?)?,
                 () = node.drain.started() => {
-                    // The node stops, or is silent. The others know at least as much.
+                    // The node is stopping or silent. The other peers are at least as up to date.
                     let reason = "its node is silent, or stops".to_owned();
                     return Err(Ended::Failed { is_lost: true, reason });
                 }
@@ -156,8 +156,9 @@ impl Follower {
         }
     }
 
-    /// Receives the answers of a peer in this process. Its silence is only a busy moment, which thousands of queries that fail
-    /// over at once would prolong. So it is not probed, and the queries leave a drained connection one by one.
+    /// Receives the answers of a peer in this process. If it is silent it is merely busy, and thousands of queries
+    /// failing over together would make that worse. So it is not probed, and the queries leave a draining connection
+    /// gradually.
     async fn follow_own(&mut self, peer: &PeerId, mut exchange: Exchange) -> Result<Infallible, Ended> {
         let node = Arc::clone(&exchange.connection);
         let mut is_due = pin!(async {
@@ -189,7 +190,7 @@ impl Follower {
         }
     }
 
-    /// Encodes the call by the interface of this peer, which has refused the old one.
+    /// Encodes the call again with the interface of the peer that rejected it.
     async fn prepare_anew(&mut self, peer: &PeerId) -> Result<(), ServiceError> {
         let LiveQuery { service, function, arguments, .. } = &*self.query;
         match service.refresh_from(peer).await {
@@ -210,7 +211,7 @@ impl Follower {
     }
 }
 
-/// What a peer's refusal means for the query.
+/// Maps a peer's refusal to its effect on the query.
 fn refused(peer: &PeerId, error: RequestError, has_others: bool) -> Ended {
     match error {
         RequestError::NoSuchPeer { .. } if has_others => Ended::Failed { is_lost: false, reason: error.to_string() },

@@ -1,4 +1,4 @@
-//! What a live query has to tell: the newest answer, unless it was told already.
+//! Holds the newest answer of a live query, and suppresses duplicates.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,7 +9,7 @@ use crate::client::ServiceError;
 use crate::client::service::Prepared;
 use crate::types::Index;
 
-/// Between the task that follows a live query and whoever reads its answers.
+/// Passes answers from the task that follows a live query to the query's reader.
 #[derive(Default)]
 pub(super) struct Mailbox {
     content: Mutex<Content>,
@@ -20,7 +20,7 @@ pub(super) struct Mailbox {
 struct Content {
     /// The newest answer, if it has not been read.
     unread: Option<Answer>,
-    /// The answer that was read last. Its index is that of the newest one that says the same.
+    /// The answer that was delivered last. Its index is that of the newest equivalent answer.
     told: Option<Answer>,
     failure: Option<ServiceError>,
 }
@@ -34,7 +34,7 @@ pub(super) struct Answer {
     pub(super) call: Arc<Prepared>,
 }
 
-/// What [`Mailbox::take`] finds.
+/// The result of [`Mailbox::take`].
 #[derive(Debug)]
 pub(super) enum News {
     Answer(Answer),
@@ -42,14 +42,15 @@ pub(super) enum News {
 }
 
 impl Answer {
-    /// Whether both tell the same. The call says how the bytes are read, since an upgrade may have changed the types.
+    /// Whether two answers are equivalent. The calls must match too, because an upgrade can change how the bytes are
+    /// decoded.
     fn says_the_same(&self, other: &Self) -> bool {
         self.reply == other.reply && self.call.data == other.call.data
     }
 }
 
 impl Mailbox {
-    /// Puts an answer in the place of the last one, unless it is older.
+    /// Replaces the previous answer, unless the new one is older.
     pub(super) fn put(&self, answer: Answer) {
         let mut content = self.lock();
         let Content { unread, told, .. } = &mut *content;
@@ -74,7 +75,7 @@ impl Mailbox {
         self.filled.notify_one();
     }
 
-    /// Returns what is new.
+    /// Takes the unread answer or, failing that, the error.
     pub(super) fn take(&self) -> Option<News> {
         let mut content = self.lock();
         if let Some(answer) = content.unread.take() {
@@ -84,7 +85,7 @@ impl Mailbox {
         content.failure.take().map(News::Failed)
     }
 
-    /// Waits until something may be new.
+    /// Waits until there might be an update.
     pub(super) async fn filled(&self) {
         self.filled.notified().await;
     }

@@ -1,4 +1,4 @@
-//! Chooses between a single answer and an event stream by the header `Accept` (RFC 9110, section 12.5.1).
+//! Chooses between a single answer and an event stream, based on the `Accept` header (RFC 9110, section 12.5.1).
 
 use axum::http::{HeaderMap, header};
 
@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, header};
 /// such a client would wait for the end of the response.
 pub(super) fn prefers_events(headers: &HeaderMap) -> bool {
     let events = weight(headers, "text/event-stream").unwrap_or(0.0);
-    // The most specific range counts.
+    // The most specific range takes precedence.
     let json = ["application/json", "application/*", "*/*"].into_iter().find_map(|range| weight(headers, range));
     events > 0.0 && events >= json.unwrap_or(0.0)
 }

@@ -1,4 +1,4 @@
-//! Arguments of functions, from a body or from the query string of an address.
+//! Parses the arguments of a function from a request body or a query string.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,11 @@ use crate::interface::{Function, QueryStyle, Type};
 use crate::node::http::api::error::ApiError;
 use axum::http::StatusCode;
 
-/// The parameter of an address that carries a token.
+/// The query parameter that carries a token.
 pub(super) const ACCESS_TOKEN: &str = "access_token";
 
-/// Reads the body of a call: all arguments in an array, or in an object by their names. No body is no arguments.
+/// Parses the body of a call: an array of all arguments, or an object with their names. An empty body means no
+/// arguments.
 pub(super) fn from_body(body: &[u8]) -> Result<Value, ApiError> {
     if body.is_empty() {
         return Ok(Value::Array(Vec::new()));
@@ -43,7 +44,7 @@ pub(super) fn from_query(query: &str, function: &Function) -> Result<Value, ApiE
                 return Err(twice(&format!("{param}[{field}]")));
             }
         } else {
-            // The check of the arguments reports it, together with the names that exist.
+            // Validation reports the unknown name later, and lists the valid ones.
             arguments.insert(name.clone(), parse(only()?));
         }
     }
@@ -72,7 +73,7 @@ fn field_named<'a>(name: &str, function: &'a Function) -> Option<(&'a str, &'a (
     found.next().filter(|_| found.next().is_none())
 }
 
-/// A whole argument: JSON or, for a string, also the string itself.
+/// Parses a whole argument as JSON. A string can also be given without quotes.
 fn argument(text: &str, param_type: &Type) -> Value {
     match parse(text) {
         Value::Null if text == "null" && matches!(param_type, Type::Option(_)) => Value::Null,
@@ -81,7 +82,7 @@ fn argument(text: &str, param_type: &Type) -> Value {
     }
 }
 
-/// A list: one value with its JSON, or a value for each element.
+/// Parses a list from one JSON value, or from one value per element.
 fn list(texts: &[String], param_type: &Type, element: &Type) -> Value {
     if let [text] = texts {
         let whole = parse(text);
@@ -92,17 +93,17 @@ fn list(texts: &[String], param_type: &Type, element: &Type) -> Value {
     texts.iter().map(|text| scalar(text, element)).collect()
 }
 
-/// An element or a field. A string is taken as it is, with any quotes.
+/// Parses an element or a field. A string is taken literally, including any quotes.
 fn scalar(text: &str, scalar_type: &Type) -> Value {
     if scalar_type.without_option().is_string() { Value::String(text.to_owned()) } else { parse(text) }
 }
 
-/// JSON, or else a text.
+/// Parses JSON, and falls back to a plain string.
 fn parse(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()))
 }
 
-/// The parameters of a query string, decoded as browsers encode them.
+/// Decodes the parameters of a query string as `application/x-www-form-urlencoded`.
 fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(name, value)| (decode(name), decode(value)))

@@ -1,4 +1,4 @@
-//! Bodies: those of requests are read within limits, and those of answers count until the client has read them.
+//! Reads request bodies within limits, and charges response bodies to the client until it has read them.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -15,16 +15,17 @@ use crate::node::http::api::error::ApiError;
 use crate::node::http::api::limits::{Limits, RequestPermit};
 use crate::protocol::MAX_DATA_BYTES;
 
-/// The largest body with arguments. JSON takes more than the command that is made of it: a third more for bytes.
+/// Maximum size of a body with arguments, in bytes. JSON is larger than the command that it encodes: by a third for
+/// binary data.
 pub(super) const MAX_JSON_BYTES: usize = 2 * MAX_DATA_BYTES;
 
-/// How long the whole body of a request may take. The pause between two parts has a limit of its own.
+/// Timeout for the whole body of a request. The gap between two chunks has a separate timeout.
 const MAX_TIME: Duration = Duration::from_secs(30);
 
-/// An answer leaves in parts of this size, so that the rest still counts while the client reads nothing.
+/// A response is sent in chunks of this size, so that the rest stays charged while the client is not reading.
 const PART_BYTES: usize = 64 << 10;
 
-/// Reads the body of a request, which may have `max_bytes`.
+/// Reads a request body of at most `max_bytes`.
 pub(super) async fn read(body: Body, max_bytes: usize, limits: &Limits) -> Result<(Bytes, RequestPermit), ApiError> {
     read_within(MAX_TIME, body, max_bytes, limits).await
 }
@@ -57,7 +58,7 @@ async fn collect(body: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
         |error| ApiError::new(StatusCode::REQUEST_TIMEOUT, format!("the body of the request did not arrive: {error}"));
     let mut parts = body.into_data_stream();
     let first = parts.next().await.transpose().map_err(broken)?.unwrap_or_default();
-    // Most bodies arrive at once, and are not copied.
+    // Most bodies arrive in one chunk, which is not copied.
     let Some(second) = parts.next().await.transpose().map_err(broken)? else { return checked(first, max_bytes) };
     let mut all = BytesMut::from(first);
     all.extend_from_slice(&second);
@@ -78,14 +79,14 @@ fn too_large(max_bytes: usize) -> ApiError {
     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
 }
 
-/// The body of an answer.
+/// The body of a response.
 pub(super) struct AnswerBody {
     rest: Bytes,
     _permit: RequestPermit,
 }
 
 impl AnswerBody {
-    /// Fails if the client has too many unread answers.
+    /// Fails if the client has too many unread responses.
     pub(super) fn with(data: Bytes, mut permit: RequestPermit) -> Result<Body, ApiError> {
         permit.release_bytes();
         permit.hold(data.len())?;

@@ -1,4 +1,4 @@
-//! Calls and queries, typed for services and as bytes for backends.
+//! The handlers for calls and queries: typed for services, and raw bytes for backends.
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -27,7 +27,7 @@ pub(super) async fn call(asked: ClusterRequest, request: Request) -> Result<Resp
     json(&called.result, Some(called.index), permit)
 }
 
-/// Calls a function as a query, once or as often as the answer changes.
+/// Calls a function as a query, either once or whenever the answer changes.
 pub(super) async fn get_query(asked: Result<ClusterRequest, ApiError>, request: Request) -> Result<Response, ApiError> {
     let is_live = accept::prefers_events(request.headers());
     let is_event_source = is_live && live::is_event_source(&request);
@@ -52,7 +52,7 @@ async fn query_by_url(asked: ClusterRequest, request: Request, is_live: bool) ->
     json(&result, None, permit)
 }
 
-/// The same, for arguments that are too long for an address.
+/// Calls a function as a query, with arguments that are too long for a URL.
 pub(super) async fn post_query(asked: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     let (arguments, permit) = read_arguments(&asked, request).await?;
     let querying = async { asked.way.service().await?.query(&asked.function, &arguments).await };
@@ -60,7 +60,7 @@ pub(super) async fn post_query(asked: ClusterRequest, request: Request) -> Resul
     json(&result, None, permit)
 }
 
-/// Sends a backend a command as bytes.
+/// Sends a raw command to a backend.
 pub(super) async fn write(asked: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     let id = request_id(request.headers())?;
     let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &asked.way.limits).await?;
@@ -75,14 +75,14 @@ pub(super) async fn write(asked: ClusterRequest, request: Request) -> Result<Res
     answer((BYTES, written.reply), Some(written.index), permit)
 }
 
-/// Sends a backend a query as bytes.
+/// Sends a raw query to a backend.
 pub(super) async fn raw_query(asked: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &asked.way.limits).await?;
     let reply = asked.in_time(false, asked.way.session().query(data)).await?;
     answer((BYTES, reply), None, permit)
 }
 
-/// Describes the functions of a service, for other tools.
+/// Returns the OpenAPI description of a service.
 pub(super) async fn openapi(asked: ClusterRequest) -> Result<Response, ApiError> {
     let permit = asked.way.limits.request(0)?;
     let service = asked.in_time(false, asked.way.service()).await?;
@@ -94,7 +94,7 @@ async fn read_arguments(asked: &ClusterRequest, request: Request) -> Result<(Val
     let (body, permit) = body::read(request.into_body(), body::MAX_JSON_BYTES, &asked.way.limits).await?;
     let arguments = arguments::from_body(&body)?;
     if body.len() > MAX_DATA_BYTES {
-        // Only the encoded call tells whether such a body is too large. The call itself reports any other mistake.
+        // Only the encoded call shows whether such a body is too large. Running the call reports any other error.
         let service = asked.in_time(false, asked.way.service()).await?;
         let size_bytes = service.prepare(&asked.function, &arguments).map_or(0, |call| call.data.len());
         if size_bytes > MAX_DATA_BYTES {

@@ -1,4 +1,4 @@
-//! What went wrong with a request, and whether anything may have been applied.
+//! The errors of the API. Each says whether the command might have been applied.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -10,14 +10,14 @@ use crate::node::http::problem_type::ProblemType;
 use crate::node::peer::live_clients::TOO_MANY_LIVE_QUERIES;
 use crate::protocol::{HostRefusal, RequestError};
 
-/// When a client that was refused for a moment should try again, in seconds.
+/// The value of `Retry-After` for temporary errors, in seconds.
 const RETRY_AFTER_S: u32 = 1;
 
 /// An error for a client of a service.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ApiError {
     problem: Problem,
-    /// Whether the command may have been applied, or may still be.
+    /// Whether the command might have been applied, or might still be.
     may_be_applied: bool,
 }
 
@@ -27,7 +27,7 @@ impl ApiError {
         Problem::new(status, detail).into()
     }
 
-    /// The client has too much open at a time, or the cluster is busy.
+    /// The client has too many open requests, or the cluster is busy.
     pub(super) fn too_much(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, detail)
     }
@@ -37,12 +37,12 @@ impl ApiError {
         Self::new(StatusCode::UNAUTHORIZED, detail).with_type(ProblemType::InvalidToken)
     }
 
-    /// The same error with a more specific type.
+    /// Gives the error a more specific type.
     pub(super) fn with_type(self, kind: ProblemType) -> Self {
         Self { problem: self.problem.with_type(kind), ..self }
     }
 
-    /// The same, but the command may have been applied.
+    /// Marks the error as one after which the command might have been applied.
     pub(super) fn and_may_be_applied(self) -> Self {
         Self { may_be_applied: true, ..self }
     }

@@ -1,9 +1,9 @@
-//! The way from here to the clusters that have a peer on this node.
+//! Routes requests to the clusters that have a peer on this node.
 //!
-//! All requests share one client with the node's own certificate, which speaks for the callers. What it takes to find a
-//! cluster and the functions of its service is kept for each caller, so most requests need neither this node's status nor
-//! further questions. A second later the cluster is looked up again: it may have been deleted, and another one may have its
-//! name.
+//! All requests share one client, which uses the node's certificate and acts on behalf of the callers. A cluster's
+//! peers and the interface of its service are cached per caller, so most requests need neither this node's status nor
+//! an extra round trip. The cluster is looked up again after a second, because it might have been deleted and its name
+//! reused.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,20 +25,21 @@ use crate::protocol::{PeerStatus, RequestError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, PeerId};
 
-/// From this age on, what is known of a cluster is looked up again, while requests still use it.
+/// Cached metadata of this age is refreshed in the background.
 const CHECK_AFTER: Duration = Duration::from_secs(1);
 
-/// From this age on, requests wait for that.
+/// Cached metadata of this age is no longer used: requests wait for the refresh.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
-/// Ways that are kept, over all clusters and callers. Open streams and sockets do not need theirs to be kept.
+/// Maximum number of cached routes, over all clusters and callers. Open streams and sockets survive the eviction of
+/// theirs.
 const MAX_WAYS: usize = 16_384;
 
-/// How many of the least recently used ways are dropped at that limit. Finding them takes a pass over all.
+/// How many of the least recently used routes are evicted at that limit. Finding them requires a full scan.
 const EVICTED_WAYS: usize = MAX_WAYS / 16;
 
-/// How long a live query looks for another peer after it has lost one. This node may be the one that is cut off, so its client
-/// should soon try another node instead of showing an old answer.
+/// How long a live query looks for another peer after losing one. This node might be the partitioned one, so its client
+/// should soon try another node instead of showing a stale answer.
 const LIVE_FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listener's access to clusters. Cheap to clone.
@@ -54,11 +55,12 @@ struct Shared {
 struct Known {
     /// Opened by the first request, since it belongs to the runtime that serves it.
     client: Option<Client>,
-    /// By the names of their peers on this node.
+    /// Keyed by the name of the cluster's peer on this node.
     clusters: HashMap<String, Cluster>,
-    /// The limits of each caller, over all clusters. They outlive its ways for as long as anything counts against them.
+    /// The limits of each caller, over all clusters. They outlive the caller's routes while anything counts against
+    /// them.
     limits: BTreeMap<Arc<Role>, Limits>,
-    /// Counts uses, to find the oldest.
+    /// A logical clock for finding the least recently used routes.
     uses: u64,
 }
 
@@ -75,19 +77,19 @@ struct Cluster {
 #[derive(Clone, Default)]
 struct SharedInterface(Arc<Mutex<Arc<Interface>>>);
 
-/// What makes the kept ways useless when it changes.
+/// The metadata of a cluster. A change invalidates its cached routes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Facts {
     cluster: ClusterId,
     component: Digest,
-    /// This node's own peer comes first, and is asked first.
+    /// This node's own peer comes first, and is tried first.
     peers: Vec<PeerId>,
 }
 
-/// The way of one caller to one cluster.
+/// The route of one caller to one cluster.
 pub(super) struct Way {
     client: Client,
-    /// This node's own peer is the first.
+    /// This node's own peer comes first.
     peers: Vec<PeerId>,
     session: LightSession,
     service: OnceCell<Service>,
@@ -104,7 +106,7 @@ impl Gateway {
         &self.0.http
     }
 
-    /// The way of a caller to the cluster whose peer on this node has this name.
+    /// Returns a caller's route to the cluster whose peer on this node has this name.
     pub(super) async fn way(&self, name: &str, role: &Arc<Role>) -> Result<Arc<Way>, ApiError> {
         if let Some(way) = self.known_way(name, role)? {
             return Ok(way);
@@ -122,7 +124,7 @@ impl Gateway {
         self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// None if the cluster must be looked up first.
+    /// Returns `None` if the cluster must be looked up first.
     fn known_way(&self, name: &str, role: &Arc<Role>) -> Result<Option<Arc<Way>>, ApiError> {
         let mut known = self.known();
         let Some(cluster) = known.clusters.get_mut(name) else { return Ok(None) };
@@ -132,7 +134,7 @@ impl Gateway {
         }
         if age >= CHECK_AFTER && !std::mem::replace(&mut cluster.is_being_checked, true) {
             let (this, name) = (self.clone(), name.to_owned());
-            // A failure comes back to the requests that wait for the next attempt.
+            // If this fails, requests eventually wait for a lookup and get its error.
             tokio::spawn(async move { drop(this.check(&name).await) });
         }
         if let Some(way) = known.find(name, role) {
@@ -142,7 +144,7 @@ impl Gateway {
         Ok(known.add(name, role, client))
     }
 
-    /// Looks a cluster up.
+    /// Refreshes the cached metadata of a cluster.
     async fn check(&self, name: &str) -> Result<(), ApiError> {
         let status = self.0.http.status().await?;
         let found = status.peers.iter().find(|peer| peer.peer.name() == name);
@@ -150,7 +152,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// The client that all share.
+    /// Returns the shared client, and opens it on first use.
     fn client(&self, known: &mut Known) -> Result<Client, ApiError> {
         if let Some(client) = &known.client {
             return Ok(client.clone());
@@ -200,7 +202,7 @@ impl Facts {
 }
 
 impl Known {
-    /// Notes what a cluster is now; none if there is no such peer any more.
+    /// Stores the result of a lookup. `found` is `None` if the peer no longer exists.
     fn note(&mut self, name: &str, found: Option<(Facts, FeatureLevel)>, now: Instant) {
         let Some((facts, level)) = found else {
             self.clusters.remove(name);
@@ -225,12 +227,12 @@ impl Known {
         Some(Arc::clone(way))
     }
 
-    /// Adds a way for a caller, whose limits hold for all clusters.
+    /// Adds a route for a caller. The caller's limits are shared by all its routes.
     fn add(&mut self, name: &str, role: &Arc<Role>, client: Client) -> Option<Arc<Way>> {
         if self.clusters.values().map(|cluster| cluster.ways.len()).sum::<usize>() >= MAX_WAYS {
             self.forget_oldest();
         }
-        // Only now and then, since this visits all callers.
+        // Prune only occasionally, since this visits all callers.
         if self.limits.len().is_multiple_of(EVICTED_WAYS) {
             self.limits.retain(|_, limits| !limits.are_unused());
         }
@@ -277,7 +279,7 @@ impl Way {
         self.service.get_or_try_init(fetch).await
     }
 
-    /// Begins a live query, which fails soon if this node loses the cluster.
+    /// Starts a live query that fails quickly if this node loses contact with the cluster.
     pub(super) async fn live(&self, function: &str, arguments: &Value) -> Result<Live, ServiceError> {
         let live = self.service().await?.live(function, arguments).await?;
         Ok(live.with_failover_timeout(LIVE_FAILOVER_TIMEOUT))
@@ -288,12 +290,12 @@ impl Way {
         self.peers[0].name()
     }
 
-    /// For commands and queries as bytes.
+    /// The session for raw commands and queries.
     pub(super) fn session(&self) -> &LightSession {
         &self.session
     }
 
-    /// What opens a session takes: a client, and the cluster's peers.
+    /// Returns the client and the peers with which to open a session.
     pub(super) fn for_session(&self) -> (Client, Vec<PeerId>) {
         (self.client.clone(), self.peers.clone())
     }

@@ -2,9 +2,9 @@
 
 use axum::http::HeaderName;
 
-/// The response header with the position in the log: of the entry that has run the command.
+/// The response header with the log index of the entry that ran the command.
 pub(super) const INDEX: HeaderName = HeaderName::from_static("zraft-index");
-/// The request header with the time for an answer, in milliseconds.
+/// The request header with the timeout, in milliseconds.
 pub(super) const TIMEOUT: HeaderName = HeaderName::from_static("zraft-timeout-ms");
 /// The request header with the request ID.
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");

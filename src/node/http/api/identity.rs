@@ -1,8 +1,8 @@
-//! Who asks: the owner of a bearer token, or of the connection's client certificate.
+//! Authenticates a request by its bearer token or by the connection's client certificate.
 //!
-//! Browsers cannot add headers to WebSockets and event sources. So a token may also be among the protocols of a WebSocket,
-//! as `bearer.TOKEN`, or in the address of a GET, as `access_token` (RFC 6750, section 2.3). No parameter of a function can
-//! have that name.
+//! Browsers cannot add headers to WebSockets and event sources. So a token is also accepted as the WebSocket
+//! subprotocol `bearer.TOKEN`, or in the URL of a GET as `access_token` (RFC 6750, section 2.3). No parameter of a
+//! function can have that name.
 
 use std::sync::Arc;
 
@@ -16,22 +16,22 @@ use crate::node::http::state::HttpState;
 use crate::node::http::tokens::{Refusal, ValidToken};
 use crate::transport::Role;
 
-/// Begins the protocol that carries a WebSocket's token.
+/// The prefix of the subprotocol that carries a WebSocket's token.
 const TOKEN_PROTOCOL: &str = "bearer.";
 
 const UNKNOWN: &str = "this needs a token or a client certificate: send `Authorization: Bearer TOKEN` with one that \
                        `zraft token NAME` has made, or connect by HTTPS with a certificate of `zraft cert client NAME`";
 
-/// Who sends a request.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) role: Arc<Role>,
-    /// None for a certificate.
+    /// `None` if the client used a certificate.
     token: Option<ValidToken>,
 }
 
 impl Identity {
-    /// Finds out who sends a request. Waits only if a token's key must be fetched from its issuer.
+    /// Authenticates a request. Waits only if a token's key must be fetched from its issuer.
     pub(super) async fn of(http: &HttpState, parts: &Parts) -> Result<Self, ApiError> {
         if let Some(token) = token(parts)? {
             return Self::of_token(http, &token).await;
@@ -45,7 +45,7 @@ impl Identity {
         Ok(Self { role, token: None })
     }
 
-    /// The same client with a new token. Waits only if the token's key must be fetched from its issuer.
+    /// Authenticates the same client with a new token. Waits only if the token's key must be fetched from its issuer.
     pub(super) async fn renewed(&self, http: &HttpState, token: &str) -> Result<Self, ApiError> {
         let renewed = Self::of_token(http, token).await?;
         if renewed.role != self.role {
@@ -69,7 +69,7 @@ impl Identity {
     async fn of_token(http: &HttpState, token: &str) -> Result<Self, ApiError> {
         match http.tokens().check(token).await {
             Ok(token) => Ok(Self { role: Arc::clone(&token.role), token: Some(token) }),
-            // The token may be valid, so the client should keep it and retry.
+            // The token might be valid, so the client should keep it and retry.
             Err(refusal @ Refusal::KeysUnavailable(_)) => {
                 Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, refusal.to_string()))
             }
@@ -96,8 +96,9 @@ fn token(parts: &Parts) -> Result<Option<String>, ApiError> {
     Ok(in_protocols.or_else(in_address))
 }
 
-/// Whether a WebSocket will be identified by a token that its page has supplied. A page cannot set the header
-/// `Authorization` there: a proxy may have derived that from a cookie, which the browser sends for any page.
+/// Whether a WebSocket will be authenticated by a token that its page supplied. A page cannot set `Authorization` on a
+/// WebSocket, so that header does not count: a proxy might have derived it from a cookie, which the browser sends for
+/// any page.
 pub(in crate::node::http) fn has_token_of_page(headers: &HeaderMap, query: Option<&str>) -> bool {
     let in_url = || query_value(query?, ACCESS_TOKEN);
     !headers.contains_key(header::AUTHORIZATION) && protocol_token(headers).or_else(in_url).is_some()

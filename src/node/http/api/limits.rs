@@ -1,7 +1,7 @@
-//! What one caller may have open on this listener at a time.
+//! Per-caller limits on this listener.
 //!
-//! What its requests make the cluster hold is limited by the same quotas as for clients that come by QUIC. These limits are
-//! for what waits here: bodies, answers that are not read, live queries and WebSockets.
+//! The resources that a caller uses in the cluster fall under the same quotas as those of QUIC clients. These limits
+//! cover what the listener itself holds: request bodies, unread responses, live queries and WebSockets.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use crate::node::http::api::error::ApiError;
 use crate::node::http::problem_type::ProblemType;
 use crate::transport::{Charge, MemoryBudget};
 
-/// Requests that are being answered.
+/// Maximum number of requests in progress.
 const MAX_REQUESTS: usize = 1_024;
 
-/// Bytes of bodies and unread answers.
+/// Maximum total size of request bodies and unread responses, in bytes.
 const MAX_BYTES: usize = 128 << 20;
 
-/// Live queries and WebSockets.
+/// Maximum number of live queries and WebSockets.
 const MAX_STREAMS: usize = 256;
 
 /// The limits of one caller. Cheap to clone.
@@ -28,13 +28,13 @@ pub(super) struct Limits {
     streams: Arc<Semaphore>,
 }
 
-/// A request that counts until this is dropped.
+/// Counts a request against the limits until it is dropped.
 pub(super) struct RequestPermit {
     bytes: Charge,
     _request: OwnedSemaphorePermit,
 }
 
-/// A live query or a WebSocket that counts until this is dropped.
+/// Counts a live query or a WebSocket against the limits until it is dropped.
 pub(super) struct StreamPermit {
     _stream: OwnedSemaphorePermit,
 }
@@ -87,7 +87,7 @@ impl RequestPermit {
         if self.bytes.add(bytes) { Ok(()) } else { Err(too_much("too many bytes in requests and unread answers")) }
     }
 
-    /// The body is gone.
+    /// Releases the bytes of a body that has been dropped.
     pub(super) fn release_bytes(&mut self) {
         self.bytes.clear();
     }

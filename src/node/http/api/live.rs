@@ -1,7 +1,7 @@
 //! Live queries as server-sent events.
 //!
-//! The first event has the present answer, whatever the client has seen before, and each further one another answer. So a
-//! client that connects again misses nothing: it has `Last-Event-ID` only to tell whether anything has changed.
+//! The first event carries the current answer, whatever the client has seen before, and each later event a changed one.
+//! So a client that reconnects misses nothing, and needs `Last-Event-ID` only to detect whether anything has changed.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -24,30 +24,30 @@ use crate::node::http::listener::connections::{Connection, OpenStream};
 use crate::node::http::monitoring::status_counts::CountedAs;
 use crate::protocol::HostRefusal;
 
-/// How often a comment shows that the connection is alive. Proxies end silent ones after half a minute or more.
+/// The interval between keep-alive comments. Proxies close connections that are idle for half a minute or more.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// How soon a client should connect again.
+/// The reconnection delay that clients are asked to use.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// How soon a browser should connect again after a refusal, at the least. A random part of up to as much again spreads the
-/// browsers that were refused together.
+/// The minimum reconnection delay after a refusal. Jitter of up to the same amount spreads out browsers that were
+/// refused together.
 const RETRY_AFTER_REFUSAL_MS: u32 = 1_000;
 
-/// The name of the event that has an error instead of an answer. Browsers use `error` for lost connections.
+/// The name of the event that carries an error instead of an answer. Browsers use `error` for lost connections.
 const PROBLEM: &str = "problem";
 
-/// The answers that are still to come.
+/// The state of an event stream.
 struct Answers {
     live: Live,
     first: Option<Result<LiveAnswer, ServiceError>>,
-    /// Ready when the token is no longer valid or the connection should end.
+    /// Completes when the token becomes invalid or the connection should close.
     ending: Pin<Box<dyn Future<Output = ()> + Send>>,
     _stream: OpenStream,
     _permit: StreamPermit,
 }
 
-/// Answers a query with an event for each answer. If it cannot begin, the status says so.
+/// Streams the answers to a query as events. If the query cannot start, the response has an error status.
 pub(super) async fn events(
     asked: &ClusterRequest,
     arguments: &Value,
@@ -76,9 +76,9 @@ pub(super) async fn events(
     Ok(respond(events))
 }
 
-/// Whether a request for an event stream seems to come from a browser's `EventSource`. That cannot set `Authorization`, so it
-/// has its token in the URL; with a certificate it shows only when it reconnects. Other clients read the status, and use it to
-/// fail over and to give up in time.
+/// Whether a request for an event stream appears to come from a browser's `EventSource`. An `EventSource` cannot set
+/// `Authorization`, so its token is in the URL; one that uses a certificate is recognizable only when it reconnects.
+/// Other clients rely on the status to fail over and to give up in time.
 pub(super) fn is_event_source(request: &Request) -> bool {
     let has_token_in_url = request.uri().query().is_some_and(|query| query_value(query, ACCESS_TOKEN).is_some());
     let headers = request.headers();
@@ -100,14 +100,14 @@ pub(super) fn retry_by_event(error: ApiError) -> Result<Response, ApiError> {
 
 fn respond(events: impl Stream<Item = Result<Event, Infallible>> + Send + 'static) -> Response {
     let mut response = Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response();
-    // Some proxies would collect the events.
+    // Some proxies would buffer the events.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-/// Whether the function itself has failed, which it need not do with other data. A function that writes is the caller's
-/// mistake, and ends the query.
+/// Whether a live query survives this error: the function itself failed, and might succeed with other data. A function
+/// that writes is the caller's mistake, and ends the query.
 pub(super) fn may_go_on(error: &ServiceError) -> bool {
     match error {
         ServiceError::Returned(_) => true,

@@ -1,15 +1,15 @@
 //! `/v1`: calls of services, live queries and sessions, for clients in any language.
 //!
-//! The listener is a client of the cluster, like those that come by QUIC: a request goes to the leader, or to whichever peer
-//! answers, in the name of whoever has sent it. So access lists, quotas and retries are the same.
+//! The listener is a client of the cluster, like any QUIC client. It forwards each request, on behalf of its sender, to
+//! the leader or to any peer that can answer. So the same access lists, quotas and retries apply.
 //!
-//! - `identity`: who asks, by a certificate or a token
-//! - `gateway`: the way to a cluster in a caller's name, which is kept for the next request
-//! - `request`: what all routes read from a request, and the answer
-//! - `accept`: whether a query is answered once, or by an event stream
-//! - `limits`: what a caller may have open at a time
+//! - `identity`: authentication by certificate or token
+//! - `gateway`: the cached route of each caller to each cluster
+//! - `request`, `headers`: what all handlers read from a request, and how they respond
+//! - `accept`: whether a query is answered once or with an event stream
+//! - `limits`: per-caller limits
 //! - `calls`, `live`, `socket`: the handlers
-//! - `error`: what went wrong, as a problem document that says whether anything may have been applied
+//! - `error`: problem documents, which say whether the command might have been applied
 
 mod accept;
 mod arguments;
@@ -40,13 +40,13 @@ use crate::node::http::state::HttpState;
 
 pub(super) use identity::has_token_of_page;
 
-/// Every path here begins with this.
+/// The prefix of every path in this API.
 pub(super) const PREFIX: &str = "/v1/";
 
-/// Smaller answers are not compressed: it would take longer than sending them.
+/// Smaller responses are not compressed, because that would take longer than sending them.
 const MIN_COMPRESSED_BYTES: u16 = 4 << 10;
 
-/// How long browsers may remember what the pages of other origins may do.
+/// How long browsers may cache the result of a CORS preflight request.
 const CORS_MAX_AGE: Duration = Duration::from_secs(3600);
 
 pub(super) fn routes(http: &HttpState) -> Router<HttpState> {
@@ -64,7 +64,8 @@ pub(super) fn routes(http: &HttpState) -> Router<HttpState> {
     routes.with_state(Gateway::new(http.clone()))
 }
 
-/// Lets pages of these origins read the answers. Browsers add no certificates to such requests, so they need tokens.
+/// Lets pages from these origins read the responses. Browsers send no client certificate with such requests, so the
+/// pages need tokens.
 fn cors(origins: Vec<HeaderValue>) -> CorsLayer {
     CorsLayer::new()
         .allow_origin(origins)

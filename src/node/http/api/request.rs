@@ -1,4 +1,4 @@
-//! What every route reads from a request, and how it answers.
+//! Request parsing and responses that all handlers share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +21,13 @@ use crate::node::http::listener::connections::Connection;
 use crate::protocol::MAX_REQUEST_ID_BYTES;
 use crate::types::Index;
 
-/// A request of a known caller to a cluster. It is checked before the body is read.
+/// An authenticated request to a cluster. It is validated before the body is read.
 pub(super) struct ClusterRequest {
     pub(super) identity: Identity,
     pub(super) way: Arc<Way>,
     /// Empty on routes without a function.
     pub(super) function: String,
-    /// None for the usual time, which the way to the cluster has.
+    /// `None` for the default timeout of the route's session.
     timeout: Option<Duration>,
 }
 
@@ -47,7 +47,8 @@ impl FromRequestParts<Gateway> for ClusterRequest {
 }
 
 impl ClusterRequest {
-    /// Waits for the cluster, as long as the caller wants. `may_write`: after a timeout, the command may still be applied.
+    /// Awaits `work` within the caller's timeout. `may_write` is whether a command might still be applied after a
+    /// timeout.
     pub(super) async fn in_time<T, E: Into<ApiError>>(
         &self,
         may_write: bool,
@@ -77,7 +78,7 @@ fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
     timeout.map(Some).ok_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, detail()))
 }
 
-/// The request ID of a command, if it has one. The draft of the header's standard puts it in quotes.
+/// The request ID of a command, if it has one. The IETF draft for the header puts it in quotes.
 pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let Some(value) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default().trim();
@@ -89,12 +90,12 @@ pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<String>, ApiError
     Err(ApiError::new(StatusCode::BAD_REQUEST, detail))
 }
 
-/// Answers with JSON.
+/// Builds a JSON response.
 pub(super) fn json(value: &Value, index: Option<Index>, permit: RequestPermit) -> Result<Response, ApiError> {
     answer(("application/json", value.to_string().into()), index, permit)
 }
 
-/// Answers with bytes. `index` is the entry that has run a command.
+/// Builds a response. `index` is the entry that ran the command, if the request was one.
 pub(super) fn answer(
     (content_type, data): (&'static str, Bytes),
     index: Option<Index>,

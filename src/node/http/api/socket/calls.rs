@@ -1,7 +1,7 @@
-//! The calls of a socket, and the session that they need. They are numbered and answered in the order of their messages.
+//! The calls on a socket, and their session. Calls are numbered and answered in the order of their messages.
 //!
-//! A task of its own does that, since it may have to wait for the cluster. The socket is read meanwhile, so a client that gives
-//! it up is noticed, and its attempt to resume goes no further.
+//! This runs in a separate task, because it can block on the cluster. The socket is still read meanwhile, so the node
+//! notices a client that abandons it, and cancels that client's attempt to resume.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ use crate::node::http::api::socket::session::SocketSession;
 use crate::node::http::problem_type::ProblemType;
 use crate::protocol::{MAX_DATA_BYTES, RequestError};
 
-/// How long the functions are taken for unchanged. A call that comes too early after an upgrade is refused, and changes
+/// How long the cached interface is used. A call encoded with a stale one after an upgrade is refused, and changes
 /// nothing.
 const MAX_INTERFACE_AGE: Duration = Duration::from_secs(2);
 
 /// How long a node tries to resume a session. The client must have time left to try another node.
 const MAX_RESUME: Duration = Duration::from_secs(4);
 
-/// How long a node tries to run the last calls and close the session. It then expires.
+/// How long a node tries to run the last calls and close the session. After that, the session is left to expire.
 const MAX_CLOSE: Duration = Duration::from_secs(10);
 
 /// A request that needs the session.
@@ -45,13 +45,13 @@ pub(super) enum Request {
 
 pub(super) struct Call {
     pub(super) function: String,
-    /// The arguments and the room that they take, or why the call is refused.
+    /// The arguments with their permit, or why the call is refused.
     pub(super) admitted: Result<(Value, RequestPermit), ApiError>,
     pub(super) is_ephemeral: bool,
     pub(super) answered: Option<u64>,
 }
 
-/// What the task has for the socket.
+/// A message from the task to the socket.
 pub(super) enum Output {
     /// The answer to the oldest request.
     Answer(String),
@@ -79,7 +79,7 @@ impl Calls {
 
     /// Queues a request. At most [`MAX_OPEN`] may be unanswered.
     pub(super) fn add(&self, id: String, request: Request) {
-        // This fails only if the task has ended, which its last output says.
+        // This fails only if the task has ended, which its last output reports.
         let _ = self.requests.try_send((id, request));
     }
 
@@ -88,7 +88,7 @@ impl Calls {
         self.outputs.recv().await.unwrap_or_else(|| Output::End(End::failed("the session has failed")))
     }
 
-    /// Runs the calls that have come, and ends the session with all data that lives as long.
+    /// Runs the queued calls, and then closes the session, which deletes its ephemeral data.
     pub(super) async fn close(self) {
         let Self { requests, outputs, mut task } = self;
         drop((requests, outputs));
@@ -123,7 +123,7 @@ impl Task {
                 return end;
             }
         }
-        // Clients of the first version would give the session up if no node reaches the cluster.
+        // Clients of the first version would abandon the session if no node can reach the cluster.
         let session = self.session.as_ref().filter(|_| self.version >= Version::Second);
         let unreachable = OptionFuture::from(session.map(SocketSession::unreachable));
         let serving = async {
@@ -139,7 +139,7 @@ impl Task {
         }
     }
 
-    /// Handles what comes next.
+    /// Handles the next answer, notice or request.
     async fn step(&mut self, requests: &mut mpsc::Receiver<(String, Request)>) -> Result<(), End> {
         let has_calls = !self.answers.is_empty();
         let notice = OptionFuture::from(self.session.as_mut().map(|session| session.notice(has_calls)));
@@ -171,7 +171,7 @@ impl Task {
     async fn notice(&mut self, notice: Notice) -> Result<(), End> {
         let state = match notice {
             Notice::Ended(ending) => {
-                // Some of the last calls may still be answered.
+                // Some of the last calls might still be answered.
                 while let Some(Ok(answer)) = self.answers.next().await {
                     self.send(Output::Answer(answer)).await;
                 }
@@ -179,7 +179,7 @@ impl Task {
             }
             Notice::Suspended => "suspended",
             Notice::Resumed => "resumed",
-            // Live queries have their own way.
+            // Live queries do not use triggers.
             Notice::Fired { .. } => return Ok(()),
         };
         self.send(Output::Notice(messages::session(state))).await;
@@ -201,7 +201,7 @@ impl Task {
         Ok(())
     }
 
-    /// Gives a call its number. The first call that is not refused opens the session, and those before it have none.
+    /// Assigns a call its number. The first call that is not refused opens the session; earlier calls get no number.
     async fn call(&mut self, id: String, call: Call) -> Result<(), End> {
         let Call { function, admitted, is_ephemeral, answered } = call;
         let (prepared, permit) = match admitted {
@@ -219,7 +219,7 @@ impl Task {
             },
         };
         session.note_answered(answered).map_err(End::failed)?;
-        // The placeholder is empty, which no service takes for a call.
+        // The placeholder is empty, which is never a valid call.
         let data = prepared.as_ref().map(|prepared| prepared.data.clone()).unwrap_or_default();
         let pending = session.submit(data, is_ephemeral && prepared.is_ok()).await.map_err(End::failed)?;
         let call = NumberedCall { way: Arc::clone(&self.way), function, prepared, is_repeated: session.is_repeating() };
@@ -234,7 +234,7 @@ impl Task {
         Ok(())
     }
 
-    /// Encodes a call. An upgrade may have changed the functions since they were last asked for.
+    /// Encodes a call. An upgrade might have changed the interface since it was last fetched.
     async fn prepare(&mut self, function: &str, arguments: &Value) -> Result<Prepared, ApiError> {
         let service = self.way.service().await?;
         if self.interface_known_at.elapsed() >= MAX_INTERFACE_AGE {
@@ -249,13 +249,13 @@ impl Task {
     }
 }
 
-/// Opens a session for a first call, unless that is refused.
+/// Opens a session for the first call, unless that call is refused.
 async fn open(way: &Way, call: &Result<Prepared, ApiError>) -> Result<SocketSession, ApiError> {
     call.as_ref().map_err(ApiError::clone)?;
     Ok(SocketSession::open(way).await?)
 }
 
-/// 410 is final, so it is only for a session that the cluster has ended.
+/// Maps a failure to resume. Status 410 is final, so it is reserved for sessions that the cluster has ended.
 fn not_resumed(failure: SessionFailure) -> ApiError {
     match failure {
         SessionFailure::Ended(Ending::Closed | Ending::Expired) => ApiError::new(StatusCode::GONE, failure.to_string()),

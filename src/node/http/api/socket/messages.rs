@@ -12,16 +12,17 @@ use crate::node::http::api::error::ApiError;
 use crate::node::http::api::socket::session::parse_ticket;
 use crate::types::Index;
 
-/// Longest ID of a message, in bytes of JSON.
+/// Maximum size of a message's ID, in bytes of JSON.
 const MAX_ID_BYTES: usize = 128;
 
-/// Longest reason for a refusal. It may quote the message, and is kept until the log has settled the call.
+/// Maximum size of the reason for a refusal, in bytes. It can quote the message, and is kept until the log has settled
+/// the call.
 const MAX_REASON_BYTES: usize = 1 << 10;
 
-/// What a client wants.
+/// A message from the client.
 #[derive(Debug, PartialEq)]
 pub(super) struct ClientMessage {
-    /// As JSON. `null` if the message has no usable one.
+    /// The ID as JSON, or `null` if the message has no usable one.
     pub(super) id: String,
     pub(super) wish: Wish,
 }
@@ -43,7 +44,7 @@ pub(super) enum Wish {
         token: String,
     },
     Ping,
-    /// The message is no call, and wrong for this reason.
+    /// The message is not a call, and is invalid for this reason.
     Invalid(String),
 }
 
@@ -51,20 +52,20 @@ pub(super) enum Wish {
 pub(super) struct Call {
     /// Empty if it cannot be read.
     pub(super) function: String,
-    /// Or what is wrong with the message. The client has counted the call in any case.
+    /// The arguments, or why the message is invalid. The client has counted the call either way.
     pub(super) arguments: Result<Value, String>,
     pub(super) is_ephemeral: bool,
-    /// The client has the answers to this many calls of the session, if it says so.
+    /// How many calls of the session the client has answers to, if it reports that.
     pub(super) answered: Option<u64>,
 }
 
-/// The session that a client goes on with.
+/// A request to resume a session.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Resumption {
     pub(super) ticket: SessionTicket,
-    /// How many calls of the session it has sent.
+    /// How many calls the client has sent in the session.
     pub(super) calls: u64,
-    /// How many of them have an answer. It sends the others again.
+    /// How many of them were answered. The client resends the others.
     pub(super) answered: u64,
     /// Never lower than that of an earlier attempt.
     pub(super) epoch: u64,
@@ -87,7 +88,7 @@ struct Fields {
     ephemeral: bool,
     resume: Option<String>,
     token: Option<String>,
-    // Small enough for all that is computed with them.
+    // 32 bits, so that arithmetic on them cannot overflow.
     calls: Option<u32>,
     answered: Option<u32>,
     epoch: Option<u32>,
@@ -106,8 +107,8 @@ impl ClientMessage {
         })
     }
 
-    /// Reads of a wrong message what the answer and the numbering of calls need. Each member is read alone, since the others
-    /// may have what no value can hold, such as half a surrogate pair.
+    /// Extracts from an invalid message what is needed to answer it and to number calls. Each member is parsed
+    /// separately, because the others can be unrepresentable, such as half a surrogate pair.
     fn salvage(text: &str, reason: String) -> Self {
         #[derive(Deserialize)]
         struct Id {
@@ -122,7 +123,7 @@ impl ClientMessage {
             answered: u32,
         }
         fn read<T: DeserializeOwned>(text: &str) -> Option<T> {
-            // serde takes an array for a struct too.
+            // serde would also accept an array for a struct.
             serde_json::from_str(text).ok().filter(|_| text.trim_start().starts_with('{'))
         }
         let id = read(text).and_then(|Id { id }| id_text(&id).ok()).unwrap_or_else(|| "null".to_owned());
@@ -176,7 +177,8 @@ impl Fields {
             let (calls, answered) =
                 calls.map(u64::from).zip(answered).ok_or("'resume' needs 'calls' and 'answered'")?;
             let ticket = parse_ticket(&ticket).ok_or("'resume' must be the ticket of a session")?;
-            // Neither number ever falls, so they order the attempts of a client that counts none, though not all of them.
+            // Neither number ever decreases, so their sum partially orders the attempts of a client that sends no
+            // epoch.
             let epoch = epoch.map_or(1 + calls + answered, u64::from);
             Wish::Resume(Resumption { ticket, calls, answered, epoch })
         } else if let Some(token) = token {
@@ -194,7 +196,7 @@ pub(super) fn done(id: &str) -> String {
     result(id, None, &Value::Null)
 }
 
-/// A function's result. `index` is the entry that has run the call, or the last one that the answer shows.
+/// A function's result. `index` is the entry that ran the call, or the last entry that a query's answer reflects.
 pub(super) fn result(id: &str, index: Option<Index>, result: &Value) -> String {
     let index = index.map(|Index(index)| format!(r#""index":{index},"#)).unwrap_or_default();
     format!(r#"{{"id":{id},{index}"result":{result}}}"#)
@@ -214,13 +216,13 @@ pub(super) fn cancelled(id: &str) -> String {
     format!(r#"{{"id":{id},"cancelled":true}}"#)
 }
 
-/// How to resume the session, and for how long.
+/// Announces a new session, with its ticket and the time within which it can be resumed.
 pub(super) fn opened(ticket: &str, timeout: Duration) -> String {
     json!({ "session": "opened", "ticket": ticket, "timeout_ms": timeout.as_millis() as u64 }).to_string()
 }
 
-/// What has become of the session: `suspended` while the node cannot reach the cluster, so that others may hold what this
-/// session held, and then `resumed`.
+/// Reports the state of the session: `suspended` while the node cannot reach the cluster, so that other clients might
+/// hold this session's locks, and then `resumed`.
 pub(super) fn session(state: &str) -> String {
     json!({ "session": state }).to_string()
 }

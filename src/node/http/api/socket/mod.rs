@@ -1,14 +1,15 @@
 //! A session over a WebSocket: calls that run exactly once and in order, ephemeral data, and live queries.
 //!
-//! `docs/reference/websocket.md` has the protocol. A client that closes the socket ends the session, and all data that lives as long. If
-//! the socket is lost, or the node ends it, the client can resume the session on another one.
+//! `docs/reference/websocket.md` describes the protocol. A client that closes the socket ends the session, which
+//! deletes its ephemeral data. If the connection is lost, or the node closes it, the client can resume the session on
+//! another socket.
 //!
 //! | file | content |
 //! |---|---|
-//! | `messages` | their JSON |
-//! | `work` | passes requests on, and runs queries and live queries |
+//! | `protocol`, `messages` | versions, limits and close codes; the JSON of messages |
+//! | `work` | dispatches requests, and runs queries and live queries |
 //! | `calls` | opens or resumes the session, and numbers and answers calls in order |
-//! | `outcome` | what the client is told about a call |
+//! | `outcome` | the answer to a call |
 //! | `renewal` | the token, which the client can replace |
 //! | `session` | the session, and its ticket |
 
@@ -44,16 +45,16 @@ use work::Work;
 /// The names of the protocol's versions, the preferred one first. A client that names none gets the first version.
 const PROTOCOLS: [&str; 2] = ["zraft.2", "zraft"];
 
-/// What is read at once. The default of 128 KiB would be most of what an idle socket takes.
+/// The size of the read buffer. The default of 128 KiB would be most of an idle socket's memory.
 const READ_BUFFER_BYTES: usize = 4 << 10;
 
-/// How often the client is asked whether it is still there.
+/// The interval between pings.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a client may be silent. Its session then waits for it on another socket.
+/// A client that is silent for this long is disconnected. It can resume its session on another socket.
 const MAX_SILENCE: Duration = Duration::from_secs(12);
 
-/// How long a connection stays after its last message, so that the close frame arrives before a reset.
+/// How long a connection stays open after its last message, so that the close frame arrives before a reset.
 const LINGER: Duration = Duration::from_secs(1);
 
 pub(super) async fn open(
@@ -64,7 +65,7 @@ pub(super) async fn open(
 ) -> Result<Response, ApiError> {
     let upgrade = upgrade.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
     let permit = asked.way.limits.stream()?;
-    // Whoever asks for a cluster without a service learns it by the status.
+    // Reject a cluster that runs no service while an HTTP status can still be sent.
     asked.in_time(false, asked.way.service()).await?;
     let stream = connection.open_stream()?;
     let upgrade = upgrade.protocols(PROTOCOLS).read_buffer_size(READ_BUFFER_BYTES);
@@ -76,7 +77,8 @@ pub(super) async fn open(
     }))
 }
 
-/// Serves a socket until either side ends it. The session ends if the client wants that.
+/// Serves a socket until either side closes it. The session ends only if the client is done with it or cannot continue
+/// it.
 async fn serve(
     mut socket: WebSocket,
     way: Arc<Way>,
@@ -94,7 +96,7 @@ async fn serve(
     };
     match end {
         End::Closed => drop(tokio::join!(hang_up(socket, stream, &end), work.close())),
-        // A client that learns of it earlier could resume the session, and would send the same message again.
+        // Close the session first. Otherwise the client could resume it, and would send the same message again.
         End::TooLarge => {
             work.close().await;
             hang_up(socket, stream, &end).await;
@@ -106,14 +108,14 @@ async fn serve(
     }
 }
 
-/// Sends a close frame, or the answer to the client's.
+/// Sends a close frame, or replies to the client's.
 async fn hang_up(mut socket: WebSocket, _stream: OpenStream, end: &End) {
     let closing = async {
         if let Some(frame) = end.frame() {
-            // A client that is gone needs no reason.
+            // Sending fails if the client has disconnected.
             let _ = socket.send(Message::Close(Some(frame))).await;
         }
-        // Reading also sends the answer to a close frame. It ends with the handshake.
+        // Reading also sends the reply to a close frame. The loop ends with the closing handshake.
         while let Some(Ok(_)) = socket.recv().await {}
         if matches!(end, End::TooLarge) {
             // The rest of the message cannot be read.
@@ -133,7 +135,7 @@ fn is_done(frame: Option<&CloseFrame>) -> bool {
     frame.is_none_or(|frame| matches!(frame.code, close_code::NORMAL | close_code::AWAY))
 }
 
-/// Passes messages on in both directions. Returns why the socket ends.
+/// Relays messages in both directions. Returns why the socket ends.
 async fn exchange(socket: &mut WebSocket, work: &mut Work, connection: &Connection) -> End {
     let mut pings = tokio::time::interval(PING_INTERVAL);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -162,7 +164,7 @@ async fn exchange(socket: &mut WebSocket, work: &mut Work, connection: &Connecti
                 Err(end) => return end,
             },
             _ = pings.tick() => {
-                // On a slow link, the answer to a ping waits behind a large message.
+                // On a slow link, a pong can be queued behind a large message.
                 if connection.received_bytes() != heard_bytes {
                     (heard_at, heard_bytes) = hear();
                 }

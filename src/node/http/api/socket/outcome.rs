@@ -1,7 +1,8 @@
-//! What a client is told about a call of its session.
+//! Determines the answer to a call in a socket's session.
 //!
-//! The same call may be on its way through several nodes, of which one refuses it and another does not. Only the log says which
-//! came first. So a refused call takes its number with a placeholder, and every answer follows from the reply to that number.
+//! The same call can be in flight through several nodes, and one might refuse it while another accepts it. Only the log
+//! decides which came first. So a node submits a placeholder for a call that it refuses, and derives every answer from
+//! the reply to the call's number.
 
 use std::sync::Arc;
 
@@ -17,13 +18,13 @@ use crate::types::Index;
 
 const REFUSED_BEFORE: &str = "a node refused this call when it was sent before: make it again, as a new call";
 
-/// A call that has its number.
+/// A call that has been assigned its number.
 pub(super) struct NumberedCall {
     pub(super) way: Arc<Way>,
     pub(super) function: String,
-    /// The call as it was submitted, or why a placeholder was.
+    /// The submitted call, or why a placeholder was submitted instead.
     pub(super) prepared: Result<Prepared, ApiError>,
-    /// Whether it may have come before, on another socket.
+    /// Whether the call might be a retry of one that was sent on another socket.
     pub(super) is_repeated: bool,
 }
 
@@ -32,9 +33,9 @@ pub(super) type Answer = Result<(Index, Value), ApiError>;
 /// Why a call gets no answer on this socket.
 #[derive(Debug, PartialEq)]
 pub(super) enum Unanswered {
-    /// Its outcome is not known here. The client learns it by resuming.
+    /// This node does not know the outcome. The client learns it by resuming.
     Unsettled(String),
-    /// The cluster expects an earlier number than the client says is next, so no call of the session can ever run.
+    /// The cluster expects a lower number than the client sends next, so no call of the session can ever run.
     Gap(String),
 }
 
@@ -54,7 +55,7 @@ impl NumberedCall {
                 async { self.way.service().await?.read_earlier(&self.function, written).await }.await
             }
             Ok(prepared) => prepared.read(&written.reply),
-            // The client has sent more calls than it said when it resumed.
+            // The client had sent more calls than it reported when it resumed.
             Err(error) => return Ok(Err(error.and_may_be_applied())),
         };
         match result {
@@ -64,7 +65,7 @@ impl NumberedCall {
     }
 }
 
-/// The error for a call without a result. `refusal` is why this node has submitted a placeholder, if it has.
+/// The error for a call without a result. `refusal` is why this node submitted a placeholder, if it did.
 fn error_of(failure: SessionFailure, refusal: Option<ApiError>, is_repeated: bool) -> Result<ApiError, Unanswered> {
     match failure {
         SessionFailure::Refused(reason) if let Some(HostRefusal::NotACall { .. }) = HostRefusal::decode(&reason) => {

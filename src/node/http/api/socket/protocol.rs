@@ -4,13 +4,13 @@ use axum::extract::ws::{CloseFrame, close_code};
 
 use crate::node::http::api::body::MAX_JSON_BYTES;
 
-/// Calls and queries without an answer. The socket is not read while there are so many.
+/// Maximum number of unanswered calls and queries. The socket is not read while the limit is reached.
 pub(super) const MAX_OPEN: usize = 256;
 
-/// Largest message of a client: arguments and their envelope.
+/// Maximum size of a client's message, in bytes: the arguments and their envelope.
 pub(super) const MAX_MESSAGE_BYTES: usize = MAX_JSON_BYTES + (4 << 10);
 
-/// The longest reason that fits into a close frame.
+/// Maximum size of the reason in a close frame, in bytes.
 const MAX_REASON_BYTES: usize = 123;
 
 /// A version of the protocol.
@@ -24,15 +24,15 @@ pub(super) enum Version {
 pub(super) enum End {
     /// The client is done with the session.
     Closed,
-    /// The client has vanished, or goes on with the session on another socket.
+    /// The client has disconnected, or has resumed the session on another socket.
     Lost,
     /// A message is too large to be read. If it is a call, the later ones cannot be numbered.
     TooLarge,
-    /// The client's numbers of calls have a gap, as described.
+    /// The client's call numbers have a gap, which the string describes.
     Gap(String),
-    /// This node does not reach the cluster.
+    /// This node cannot reach the cluster.
     Unreachable,
-    /// The node ends it, with this code and reason.
+    /// The node closes the socket with this code and reason.
     ByNode(u16, String),
 }
 
@@ -41,12 +41,12 @@ impl End {
         Self::ByNode(close_code::ERROR, reason.into())
     }
 
-    /// Whether the session ends too. One that cannot continue must not keep its locks.
+    /// Whether the session ends too. A session that cannot continue must not keep its locks.
     pub(super) fn closes_session(&self) -> bool {
         matches!(self, Self::Closed | Self::TooLarge | Self::Gap(_))
     }
 
-    /// What tells the client, unless that has ended the socket itself.
+    /// The close frame to send, unless the client has closed the socket or disconnected.
     pub(super) fn frame(&self) -> Option<CloseFrame> {
         let (code, reason) = match self {
             Self::Closed | Self::Lost => return None,

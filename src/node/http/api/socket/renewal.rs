@@ -18,7 +18,7 @@ impl RenewableIdentity {
         Self { http, present: watch::Sender::new(identity) }
     }
 
-    /// Replaces the token. After an error the former one still holds.
+    /// Replaces the token. After an error, the previous token stays in effect.
     pub(super) async fn renew(&self, token: &str) -> Result<(), ApiError> {
         let present = self.present.borrow().clone();
         self.present.send_replace(present.renewed(&self.http, token).await?);

@@ -1,8 +1,8 @@
-//! The session of a socket. It outlives the socket, unless the client closes that.
+//! The session of a socket. It outlives the socket, unless the client closes the socket deliberately.
 //!
-//! A client that has lost its socket opens another one, at any node, and names the session there by its ticket. It sends the
-//! calls again that have no answer. The cluster knows them by their numbers, so each runs once, and its reply is kept until the
-//! client has it. The calls of a session are numbered in the order of their messages, on all sockets.
+//! A client that has lost its socket opens another one, at any node, and presents the session's ticket. It then resends
+//! its unanswered calls. The cluster recognizes them by their numbers, so each runs once, and keeps each reply until
+//! the client has it. Calls are numbered in the order of their messages, across all sockets of the session.
 
 use std::time::Duration;
 
@@ -15,28 +15,28 @@ use crate::node::http::api::socket::messages::{self, Resumption};
 use crate::protocol::SessionSecret;
 use crate::types::SessionId;
 
-/// The session expires after this time without a node that keeps it alive.
+/// The session expires if no node keeps it alive for this long.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// For how long a client can resume the session: nodes keep it alive every 4 s.
+/// How long a client has to resume the session. Nodes send a keepalive every 4 s.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After this time without the leader, the client had better go to another node. A silent leader is noticed within 6 s, so
-/// about half of the session's timeout is left for that.
+/// After this long without a leader, the client should try another node. A silent leader is detected within 6 s, which
+/// leaves about half of the session's timeout to fail over.
 const MAX_UNREACHABLE: Duration = Duration::from_secs(2);
 
-/// How long a client has to acknowledge answers that hold its later calls back.
+/// How long a client has to acknowledge answers that block its later calls.
 const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_millis(500);
 
-/// A session whose calls have numbers.
+/// A session with the numbering of its calls.
 pub(super) struct SocketSession {
     session: Session,
     notices: Notices,
     /// The number of the last call.
     last_call: u64,
-    /// The client has the answers to the calls up to this number. `None` if it does not say so.
+    /// The client has the answers to the calls up to this number. `None` if it does not report that.
     answered: Option<u64>,
-    /// Calls up to this number may have come before, on another socket.
+    /// Calls up to this number might be retries of calls that were sent on another socket.
     last_repeated: u64,
 }
 
@@ -55,12 +55,12 @@ impl SocketSession {
         Ok(Self { session, notices, last_call: answered, answered: None, last_repeated: calls })
     }
 
-    /// Tells the client how to resume the session.
+    /// The message that gives the client its ticket.
     pub(super) fn opened(&self) -> String {
         messages::opened(&ticket_text(self.session.ticket()), RESUME_TIMEOUT)
     }
 
-    /// Notes that the client has the answers up to this number. Fails if it lets too many be kept.
+    /// Records that the client has the answers up to this number. Fails if too many answers are unacknowledged.
     pub(super) fn note_answered(&mut self, answered: Option<u64>) -> Result<(), String> {
         self.answered = self.answered.max(answered);
         let Some(answered) = self.answered else { return Ok(()) };
@@ -79,20 +79,20 @@ impl SocketSession {
         submitted.map_err(|failure| failure.to_string())
     }
 
-    /// Whether the last call may have come before, on another socket.
+    /// Whether the last call might be a retry of one that was sent on another socket.
     pub(super) fn is_repeating(&self) -> bool {
         self.last_call <= self.last_repeated
     }
 
-    /// Waits until this node has not reached the cluster for so long that another one should be tried.
+    /// Waits until the cluster has been unreachable for so long that the client should try another node.
     pub(super) fn unreachable(&self) -> impl Future<Output = ()> + Send + use<> {
         self.session.unreachable_for(MAX_UNREACHABLE)
     }
 
     /// Waits for the next notice. Cancel safe.
     ///
-    /// Fails if calls wait because the cluster keeps as many answers as it may. The socket must then end: a client that has
-    /// sent all its calls acknowledges answers only when it resumes.
+    /// Fails if calls are blocked because the cluster holds the maximum number of unacknowledged answers. The socket
+    /// must then close: a client that has sent all its calls acknowledges answers only when it resumes.
     pub(super) async fn notice(&mut self, has_calls: bool) -> Result<Notice, &'static str> {
         let held_back = async {
             loop {
@@ -105,12 +105,12 @@ impl SocketSession {
         tokio::select! {
             Some(notice) = self.notices.next() => Ok(notice),
             reason = held_back, if has_calls => Err(reason),
-            // The last one was told.
+            // The last notice has been delivered.
             else => std::future::pending().await,
         }
     }
 
-    /// Ends the session, and with it all data that lives as long.
+    /// Closes the session, which deletes its ephemeral data.
     pub(super) async fn close(self) {
         if let Err(error) = self.session.close().await {
             tracing::debug!(%error, "the session of a WebSocket was not closed, and expires");
@@ -122,7 +122,7 @@ fn ticket_text(SessionTicket { session, secret }: SessionTicket) -> String {
     format!("{}.{:032x}", session.0, secret.0)
 }
 
-/// Reads what a client has been told by [`SocketSession::opened`].
+/// Parses a ticket from [`SocketSession::opened`].
 pub(super) fn parse_ticket(text: &str) -> Option<SessionTicket> {
     let (session, secret) = text.split_once('.')?;
     let secret = SessionSecret(u128::from_str_radix(secret, 16).ok()?);

@@ -1,4 +1,4 @@
-//! What a socket's client has asked for and is not answered yet.
+//! The requests in progress on a socket.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -21,12 +21,12 @@ use crate::node::http::api::socket::protocol::{End, MAX_OPEN, Version};
 use crate::node::http::api::socket::renewal::RenewableIdentity;
 use crate::transport::Charge;
 
-/// Live queries on one socket.
+/// Maximum number of live queries on one socket.
 const MAX_LIVE: usize = 256;
 
 type Task = Pin<Box<dyn Future<Output = Done> + Send>>;
 
-/// The work of one socket.
+/// The requests in progress on one socket.
 pub(super) struct Work {
     way: Arc<Way>,
     identity: RenewableIdentity,
@@ -35,24 +35,24 @@ pub(super) struct Work {
     calls: Option<Calls>,
     /// Queries, live queries and renewals.
     tasks: FuturesUnordered<Task>,
-    /// Requests in `calls`, and those in `tasks` that have one answer.
+    /// The number of requests in `calls`, plus the tasks that have a single answer.
     open: usize,
     /// The live queries in `tasks`, by their IDs.
     live: BTreeMap<String, LiveQuery>,
 }
 
 struct LiveQuery {
-    /// `None` once it was used.
+    /// `None` once the query has been cancelled.
     cancel: Option<oneshot::Sender<()>>,
     _arguments: Charge,
 }
 
-/// What a task has come to.
+/// The result of a task.
 enum Done {
     Answered {
         answer: String,
     },
-    /// The live query goes on.
+    /// A live query has a new answer, and continues.
     Live {
         id: String,
         answer: String,
@@ -76,7 +76,7 @@ impl Work {
         self.open < MAX_OPEN
     }
 
-    /// Begins what a message asks for. Returns the answer if there is one at once.
+    /// Starts the request in a message. Returns the answer if it is available immediately.
     pub(super) fn begin(&mut self, text: &str) -> Option<String> {
         let ClientMessage { id, wish } = ClientMessage::parse(text);
         let invalid = |reason| ApiError::new(StatusCode::BAD_REQUEST, reason);
@@ -84,7 +84,7 @@ impl Work {
             Wish::Ping => return Some(messages::done(&id)),
             Wish::Invalid(reason) => Err(invalid(reason)),
             Wish::Cancel => {
-                // If the query has just ended, its last answer is on its way.
+                // If the query has just ended, its last answer is already pending.
                 let cancel = self.live.get_mut(&id).and_then(|live| live.cancel.take());
                 cancel.map(|cancel| cancel.send(()));
                 Ok(())
@@ -124,7 +124,7 @@ impl Work {
         self.tasks.push(Box::pin(async move {
             let beginning = async {
                 match version {
-                    // Its client would not go to another node, so the query waits for the cluster longer.
+                    // Clients of this version do not fail over, so the query waits longer for the cluster.
                     Version::First => way.service().await?.live(&function, &arguments).await,
                     Version::Second => way.live(&function, &arguments).await,
                 }
@@ -151,7 +151,7 @@ impl Work {
         self.answer_once(id, token.len(), async move { identity.renew(&token).await.map(|()| Value::Null) })
     }
 
-    /// Begins a request of this size that has one answer.
+    /// Starts a request that has a single answer, and charges `bytes` for it.
     fn answer_once(
         &mut self,
         id: &str,
@@ -207,7 +207,7 @@ impl Work {
         }
     }
 
-    /// The client is done. Ends the session, and with it all data that lives as long.
+    /// Closes the session after the client is done, which deletes its ephemeral data.
     pub(super) async fn close(self) {
         drop(self.tasks);
         if let Some(calls) = self.calls {
