@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_page_begins_behind_the_last_key_and_stays_within_the_prefix() {
+    fn the_next_page_begins_after_the_last_key_and_stays_within_the_prefix() {
         let range = |after: Option<&[u8]>| match KvPage::query(b"a/", after, 7) {
             KvQuery::Range { start, end, limit: 7 } => (start, end.unwrap()),
             query => panic!("{query:?}"),

@@ -372,7 +372,8 @@ impl LightSession {
             if rounds % self.peers().len() == 0 {
                 tokio::time::sleep(self.options.retry_pause).await;
             }
-            (began, peer) = (Instant::now(), self.choose()?);
+            began = Instant::now();
+            peer = self.choose()?;
         }
     }
 
@@ -550,7 +551,7 @@ mod tests {
     use crate::transport::issue::CertificateAuthority;
 
     #[tokio::test]
-    async fn a_call_is_repeated_until_its_time_is_up_and_one_that_is_too_large_is_not_sent() {
+    async fn a_call_is_retried_until_it_times_out_and_an_oversized_one_is_not_sent() {
         let ca = CertificateAuthority::create("test CA", 1).unwrap();
         let issued = ca.issue_client("ann", 1).unwrap();
         let pem = [&ca.pem().cert_pem, &issued.cert_pem, &issued.key_pem].map(|pem| pem.as_bytes());

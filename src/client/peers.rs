@@ -110,7 +110,9 @@ impl PeerSelector {
     /// Records that a peer has answered. `is_leader` is set if it did something that only the leader can do.
     pub(super) fn succeeded(&mut self, peer: &PeerId, is_leader: bool) {
         let known = self.health(peer);
-        (known.failed_at, known.is_lost, known.answered_at) = (None, false, Some(Instant::now()));
+        known.failed_at = None;
+        known.is_lost = false;
+        known.answered_at = Some(Instant::now());
         if is_leader && self.leader.as_ref() != Some(peer) {
             self.leader = Some(peer.clone());
         }
@@ -163,7 +165,8 @@ impl PeerSelector {
 
     /// Records that the peer that was asked knows no leader. Another peer might know it.
     pub(super) fn lost_leader(&mut self) {
-        (self.leader, self.last_responder) = (None, None);
+        self.leader = None;
+        self.last_responder = None;
     }
 
     /// Returns whether each peer is among the failed attempts.

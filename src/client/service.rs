@@ -3,7 +3,7 @@
 mod error;
 mod live;
 mod prepared;
-mod repeated;
+mod retry;
 mod rust_values;
 #[cfg(all(test, feature = "server"))]
 mod tests;
@@ -39,13 +39,13 @@ pub struct Service {
 
 struct Shared {
     session: LightSession,
-    interface: Mutex<Known>,
+    interface: Mutex<CachedInterface>,
 }
 
 /// The most recently fetched interface.
-struct Known {
+struct CachedInterface {
     interface: Arc<Interface>,
-    since: Instant,
+    fetched_at: Instant,
 }
 
 /// How a call is sent.
@@ -78,14 +78,14 @@ impl Service {
     /// cluster.
     #[must_use]
     pub fn with_interface(session: LightSession, interface: Arc<Interface>) -> Self {
-        let interface = Mutex::new(Known { interface, since: Instant::now() });
+        let interface = Mutex::new(CachedInterface { interface, fetched_at: Instant::now() });
         Self { shared: Arc::new(Shared { session, interface }) }
     }
 
     /// The most recently fetched interface.
     #[must_use]
     pub fn interface(&self) -> Arc<Interface> {
-        Arc::clone(&self.known().interface)
+        Arc::clone(&self.cached().interface)
     }
 
     /// Fetches the interface again. Calls do so automatically when it has changed.
@@ -120,7 +120,7 @@ impl Service {
         match (self.run(function, &Arguments::Json(arguments), kind).await, request_id) {
             (Ok((call, Written { index, reply })), _) => Ok(Called { index, result: call.read(&reply)? }),
             (Err(error), Some(id)) if error.depends_on_signature() => {
-                self.repeat_former(function, arguments, id).await?.ok_or(error)
+                self.retry_with_former_signatures(function, arguments, id).await?.ok_or(error)
             }
             (Err(error), _) => Err(error),
         }
@@ -183,7 +183,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError`] if the arguments do not match the function. [`Live::next`] reports all other errors.
     pub async fn live(&self, function: &str, arguments: &Value) -> Result<Live, ServiceError> {
-        let call = self.prepare_anew(function, &Arguments::Json(arguments)).await?;
+        let call = self.prepare_with_refresh(function, &Arguments::Json(arguments)).await?;
         Ok(Live::new(self.clone(), function, arguments.clone(), call))
     }
 
@@ -217,7 +217,7 @@ impl Service {
         arguments: &Arguments<'_>,
         kind: CallKind<'_>,
     ) -> Result<(Prepared, Written), ServiceError> {
-        let call = self.prepare_anew(function, arguments).await?;
+        let call = self.prepare_with_refresh(function, arguments).await?;
         match self.send(&call, kind).await {
             Err(ServiceError::InterfaceChanged) => {
                 let call = Prepared::new(self.refresh().await?, function, arguments)?;
@@ -239,12 +239,12 @@ impl Service {
     }
 
     /// Encodes a call. If it does not match the cached interface, refreshes the interface and tries again.
-    async fn prepare_anew(&self, function: &str, arguments: &Arguments<'_>) -> Result<Prepared, ServiceError> {
+    async fn prepare_with_refresh(&self, function: &str, arguments: &Arguments<'_>) -> Result<Prepared, ServiceError> {
         let refused = match Prepared::new(self.interface(), function, arguments) {
             Err(error) => error,
             prepared => return prepared,
         };
-        if self.known().since.elapsed() < MIN_INTERFACE_AGE {
+        if self.cached().fetched_at.elapsed() < MIN_INTERFACE_AGE {
             return Err(refused);
         }
         Prepared::new(self.refresh().await?, function, arguments)
@@ -256,11 +256,11 @@ impl Service {
 
     fn learn(&self, interface: Interface) -> Arc<Interface> {
         let interface = Arc::new(interface);
-        *self.known() = Known { interface: Arc::clone(&interface), since: Instant::now() };
+        *self.cached() = CachedInterface { interface: Arc::clone(&interface), fetched_at: Instant::now() };
         interface
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn cached(&self) -> MutexGuard<'_, CachedInterface> {
         self.shared.interface.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

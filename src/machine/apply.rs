@@ -16,8 +16,8 @@ use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
 use crate::component::BackendReply;
 use crate::feature_level::FeatureLevel;
 use crate::machine::command::unsupported;
-use crate::machine::request_ids::{Known, Retention};
-use crate::machine::session::{Admission, Admitted, SessionCursor, Sessions};
+use crate::machine::request_ids::{Lookup, Retention};
+use crate::machine::session::{Admission, Admitted, SessionCursor};
 use crate::machine::step::{Batch, Step};
 use crate::machine::{
     Applied, BackendCommand, BackendOutcome, Budget, Caller, Command, ComponentSource, Fault, GuestFault, Instance,
@@ -161,7 +161,7 @@ impl Machine {
                 (Step::Level(self.level), None)
             }
             Command::WriteOnce { identity, id, data } => {
-                (self.decide_once(at, (identity, id), data, skipped(), commands), None)
+                (self.decide_once(at, identity, id, data, skipped(), commands), None)
             }
             Command::AdvanceTime => match skipped() {
                 Some(fault) => (Step::SkipDue(fault), None),
@@ -220,7 +220,8 @@ impl Machine {
     fn decide_once(
         &mut self,
         at: Moment,
-        (identity, id): (String, String),
+        identity: String,
+        id: String,
         data: Bytes,
         fault: Option<BackendFault>,
         commands: &mut Vec<BackendCommand>,
@@ -228,9 +229,9 @@ impl Machine {
         let evicts_own = self.level >= FeatureLevel::SETTINGS;
         let retention = Retention { ttl_ms: self.extended.request_id_ttl_ms, evicts_own };
         match self.request_ids.look_up(&identity, &id, &data, at.time_ms, retention) {
-            Known::Ran(index, reply) => return Step::RanBefore { index, reply },
-            Known::Refused(reason) => return Step::RefuseId(reason),
-            Known::New => {}
+            Lookup::Ran(index, reply) => return Step::RanBefore { index, reply },
+            Lookup::Refused(reason) => return Step::RefuseId(reason),
+            Lookup::New => {}
         }
         if let Err(denied) = self.access.list.check_identity(&identity, Access::Write) {
             return Step::Deny(denied);
@@ -325,29 +326,24 @@ impl Machine {
             changed = keys;
             reply.map_err(CommandError::Refused)
         };
-        let remember = |sessions: &mut Sessions, session, seq, reply: CommandReply| {
-            let at = cursor.expect("a session whose command is run has a cursor");
-            sessions.remember(seq, entry.index, &reply, at);
-            Outcome::Answered { session, seq, index: entry.index, reply }
-        };
         let outcome = match step {
             Step::Pass => Outcome::Nothing,
             Step::Run => Outcome::Written(next_reply()),
-            Step::RunInSession { session, seq } => remember(&mut self.sessions, session, seq, next_reply()),
+            Step::RunInSession { session, seq } => self.answer_in_session(entry, cursor, session, seq, next_reply()),
             Step::Skip(fault) => Outcome::Written(Err(CommandError::Fault(fault))),
             Step::SkipInSession { session, seq, fault } => {
-                remember(&mut self.sessions, session, seq, Err(CommandError::Fault(fault)))
+                self.answer_in_session(entry, cursor, session, seq, Err(CommandError::Fault(fault)))
             }
             Step::Deny(denied) => Outcome::Written(Err(CommandError::Denied(denied))),
             Step::DenyInSession { session, seq, denied } => {
-                remember(&mut self.sessions, session, seq, Err(CommandError::Denied(denied)))
+                self.answer_in_session(entry, cursor, session, seq, Err(CommandError::Denied(denied)))
             }
             Step::RefuseEphemeral { session, seq } => {
-                remember(&mut self.sessions, session, seq, refused(HostRefusal::NoEphemeralCalls))
+                self.answer_in_session(entry, cursor, session, seq, refused(HostRefusal::NoEphemeralCalls))
             }
             Step::Duplicate { session, seq } => {
                 let (index, reply) = self.sessions.reply(session, seq);
-                cursor.into_iter().for_each(|at| self.sessions.forget(at));
+                self.forget_acknowledged(cursor);
                 Outcome::Answered { session, seq, index, reply }
             }
             Step::RunOnce { identity, id, data, fault } => {
@@ -360,7 +356,7 @@ impl Machine {
             Step::RanBefore { index, reply } => Outcome::WrittenBefore { index, reply },
             Step::RefuseId(refusal) => Outcome::Written(refused(refusal)),
             Step::Refuse(refusal) => {
-                cursor.into_iter().for_each(|at| self.sessions.forget(at));
+                self.forget_acknowledged(cursor);
                 Outcome::Refused(refusal)
             }
             Step::Open(terms) => {
@@ -369,19 +365,10 @@ impl Machine {
                 }
                 Outcome::Opened(terms)
             }
-            Step::AdvanceTime => {
-                changed = self.advance_time(at)?;
-                Outcome::Nothing
-            }
-            Step::SkipDue(fault) => {
-                changed = self.skip_due(at)?;
-                Outcome::Written(Err(CommandError::Fault(fault)))
-            }
+            Step::AdvanceTime => return Ok((Outcome::Nothing, self.advance_time(at)?)),
+            Step::SkipDue(fault) => return Ok((Outcome::Written(Err(CommandError::Fault(fault))), self.skip_due(at)?)),
             Step::ChangeTimer { name, action } => match self.change_timer(at, &name, action)? {
-                Some(keys) => {
-                    changed = keys;
-                    Outcome::TimerChanged
-                }
+                Some(changed) => return Ok((Outcome::TimerChanged, changed)),
                 None => Outcome::NoSuchTimer,
             },
             Step::NotAllowed(denied) => Outcome::Denied(denied),
@@ -401,6 +388,27 @@ impl Machine {
             }
         };
         Ok((outcome, changed))
+    }
+
+    /// Remembers the reply to a session's command, and returns it as an outcome.
+    fn answer_in_session(
+        &mut self,
+        entry: &Entry,
+        cursor: Option<SessionCursor>,
+        session: SessionId,
+        seq: u64,
+        reply: CommandReply,
+    ) -> Outcome {
+        let cursor = cursor.expect("a session whose command is run has a cursor");
+        self.sessions.remember(seq, entry.index, &reply, cursor);
+        Outcome::Answered { session, seq, index: entry.index, reply }
+    }
+
+    /// Forgets the replies that a session's command has acknowledged, if the session is open.
+    fn forget_acknowledged(&mut self, cursor: Option<SessionCursor>) {
+        if let Some(cursor) = cursor {
+            self.sessions.forget(cursor);
+        }
     }
 
     /// Adds an applied entry to the hash chain and to `applied`.

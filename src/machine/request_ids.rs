@@ -89,7 +89,7 @@ impl RememberedWrite {
 
 /// The result of looking up a request ID.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Known {
+pub(super) enum Lookup {
     /// The write has not run.
     New,
     /// The write ran at this entry, with this reply.
@@ -120,21 +120,21 @@ impl RequestIds {
         data: &[u8],
         now_ms: u64,
         retention: Retention,
-    ) -> Known {
+    ) -> Lookup {
         while self.forget_oldest(None, retention.ttl_ms, now_ms) {}
         if let Some(index) = self.by_key.get(&key(identity, id)) {
             let write = &self.writes[index];
             let is_same = write.data == XxHash3_64::oneshot(data);
-            let ran = || Known::Ran(write.index, write.reply.clone().into());
-            return if is_same { ran() } else { Known::Refused(HostRefusal::RequestIdReused) };
+            let ran = || Lookup::Ran(write.index, write.reply.clone().into());
+            return if is_same { ran() } else { Lookup::Refused(HostRefusal::RequestIdReused) };
         }
         let evicted_client = (retention.evicts_own && self.is_at_limit(identity)).then_some(identity);
         while self.is_at_limit(identity) || self.bytes >= MAX_BYTES {
             if !self.forget_oldest(evicted_client, REQUEST_ID_MIN_KEPT_MS, now_ms) {
-                return Known::Refused(HostRefusal::RequestIdsFull);
+                return Lookup::Refused(HostRefusal::RequestIdsFull);
             }
         }
-        Known::New
+        Lookup::New
     }
 
     /// Remembers a write that was new.
@@ -260,27 +260,27 @@ mod tests {
     const DEFAULT: Retention = Retention { ttl_ms: REQUEST_ID_KEPT_MS, evicts_own: true };
 
     /// Sends a write whose reply is remembered if it is new.
-    fn write(ids: &mut RequestIds, identity: &str, index: u64, now_ms: u64, reply: &CommandReply) -> Known {
+    fn write(ids: &mut RequestIds, identity: &str, index: u64, now_ms: u64, reply: &CommandReply) -> Lookup {
         let id = index.to_string();
-        let known = ids.look_up(identity, &id, b"", now_ms, DEFAULT);
-        if known == Known::New {
+        let lookup = ids.look_up(identity, &id, b"", now_ms, DEFAULT);
+        if lookup == Lookup::New {
             ids.remember((identity, &id), (Index(index), now_ms), b"", reply);
         }
-        known
+        lookup
     }
 
     #[test]
     fn a_write_is_remembered_for_its_client_and_its_time() {
         let mut ids = RequestIds::default();
-        assert_eq!(ids.look_up("ann", "1", b"data", 5, DEFAULT), Known::New);
+        assert_eq!(ids.look_up("ann", "1", b"data", 5, DEFAULT), Lookup::New);
         ids.remember(("ann", "1"), (Index(7), 5), b"data", &Ok("reply".into()));
-        let ran = Known::Ran(Index(7), Ok("reply".into()));
+        let ran = Lookup::Ran(Index(7), Ok("reply".into()));
         assert_eq!(ids.look_up("ann", "1", b"data", 4 + REQUEST_ID_KEPT_MS, DEFAULT), ran);
-        assert!(matches!(ids.look_up("ann", "1", b"other", 6, DEFAULT), Known::Refused(_)));
-        assert_eq!(ids.look_up("bob", "1", b"data", 6, DEFAULT), Known::New);
-        assert_eq!(ids.look_up("an", "n1", b"data", 6, DEFAULT), Known::New);
+        assert!(matches!(ids.look_up("ann", "1", b"other", 6, DEFAULT), Lookup::Refused(_)));
+        assert_eq!(ids.look_up("bob", "1", b"data", 6, DEFAULT), Lookup::New);
+        assert_eq!(ids.look_up("an", "n1", b"data", 6, DEFAULT), Lookup::New);
         assert!(ids.is_valid(Index(7)) && !ids.is_valid(Index(6)));
-        assert_eq!(ids.look_up("ann", "1", b"data", 5 + REQUEST_ID_KEPT_MS, DEFAULT), Known::New);
+        assert_eq!(ids.look_up("ann", "1", b"data", 5 + REQUEST_ID_KEPT_MS, DEFAULT), Lookup::New);
         assert_eq!(ids, RequestIds::default());
     }
 
@@ -305,18 +305,18 @@ mod tests {
         let mut ids = RequestIds::default();
         let reply = Ok(vec![0; MAX_BYTES as usize / 16].into());
         let mut add = |identity: &str, index: u64, now_ms: u64| write(&mut ids, identity, index, now_ms, &reply);
-        let full = Known::Refused(HostRefusal::RequestIdsFull);
-        assert!((1..=12).all(|index| add("ann", index, 0) == Known::New));
+        let full = Lookup::Refused(HostRefusal::RequestIdsFull);
+        assert!((1..=12).all(|index| add("ann", index, 0) == Lookup::New));
         assert_eq!(add("ann", 13, REQUEST_ID_MIN_KEPT_MS - 1), full, "one client leaves room for others");
-        assert!((14..=17).all(|index| add("bob", index, 1) == Known::New));
+        assert!((14..=17).all(|index| add("bob", index, 1) == Lookup::New));
         assert_eq!(add("cid", 18, REQUEST_ID_MIN_KEPT_MS - 1), full, "all room is taken");
-        assert!(matches!(add("ann", 1, REQUEST_ID_MIN_KEPT_MS), Known::Ran(Index(1), _)), "a known one needs no room");
-        assert_eq!(add("cid", 18, REQUEST_ID_MIN_KEPT_MS), Known::New);
+        assert!(matches!(add("ann", 1, REQUEST_ID_MIN_KEPT_MS), Lookup::Ran(Index(1), _)), "a known one needs no room");
+        assert_eq!(add("cid", 18, REQUEST_ID_MIN_KEPT_MS), Lookup::New);
         assert!(
-            matches!(add("ann", 2, REQUEST_ID_MIN_KEPT_MS), Known::Ran(Index(2), _)),
+            matches!(add("ann", 2, REQUEST_ID_MIN_KEPT_MS), Lookup::Ran(Index(2), _)),
             "no more than needed are gone"
         );
-        assert_eq!(add("ann", 1, REQUEST_ID_MIN_KEPT_MS), Known::New);
+        assert_eq!(add("ann", 1, REQUEST_ID_MIN_KEPT_MS), Lookup::New);
     }
 
     #[test]
@@ -327,18 +327,18 @@ mod tests {
         (2..=13).for_each(|index| drop(write(&mut ids, "ann", index, 1, &large)));
         let remembered = |retention, now_ms| {
             let mut ids = ids.clone();
-            let known = ids.look_up("ann", "next", b"", now_ms, retention);
-            (known, ids.writes.keys().take(2).map(|index| index.0).collect::<Vec<_>>())
+            let lookup = ids.look_up("ann", "next", b"", now_ms, retention);
+            (lookup, ids.writes.keys().take(2).map(|index| index.0).collect::<Vec<_>>())
         };
         assert_eq!(
             remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS),
-            (Known::Refused(HostRefusal::RequestIdsFull), vec![1, 2])
+            (Lookup::Refused(HostRefusal::RequestIdsFull), vec![1, 2])
         );
-        assert_eq!(remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS + 1), (Known::New, vec![1, 3]));
+        assert_eq!(remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS + 1), (Lookup::New, vec![1, 3]));
         let earlier_levels = Retention { evicts_own: false, ..DEFAULT };
-        assert_eq!(remembered(earlier_levels, REQUEST_ID_MIN_KEPT_MS + 1), (Known::New, vec![3, 4]));
+        assert_eq!(remembered(earlier_levels, REQUEST_ID_MIN_KEPT_MS + 1), (Lookup::New, vec![3, 4]));
 
-        assert_eq!(write(&mut ids, "ann", 14, REQUEST_ID_MIN_KEPT_MS + 1, &large), Known::New);
+        assert_eq!(write(&mut ids, "ann", 14, REQUEST_ID_MIN_KEPT_MS + 1, &large), Lookup::New);
         assert!(codec::decode::<RequestIds>(&codec::encode(&ids)).unwrap() == ids, "also with a gap");
     }
 
@@ -349,7 +349,7 @@ mod tests {
         let reply = Ok("a short reply".into());
         for index in 1..=CALLS_PER_SECOND * 150 {
             let now_ms = index * 1_000 / CALLS_PER_SECOND;
-            assert_eq!(write(&mut ids, "zraft://client/web", index, now_ms, &reply), Known::New, "after {now_ms} ms");
+            assert_eq!(write(&mut ids, "zraft://client/web", index, now_ms, &reply), Lookup::New, "after {now_ms} ms");
         }
         assert!(ids.bytes <= MAX_BYTES_OF_ONE + WRITE_BYTES);
     }

@@ -378,7 +378,8 @@ impl Runner {
         source: &mut P,
     ) -> Result<(), RunError<P::Error>> {
         // Drop the old machine first, because two states might not fit in memory.
-        (self.machine, self.is_unloaded) = (None, false);
+        self.machine = None;
+        self.is_unloaded = false;
         self.target.at = (to, chain);
         self.machine = self.target.replay(source)?.map(Box::new);
         Ok(())

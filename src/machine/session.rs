@@ -313,7 +313,8 @@ impl Sessions {
     /// Undoes the admission of a command that has not run.
     pub(super) fn rewind(&mut self, to: SessionCursor) {
         if let Some(session) = self.open.get_mut(to.session) {
-            (session.next, session.acked_up_to) = (to.next, to.acked_up_to);
+            session.next = to.next;
+            session.acked_up_to = to.acked_up_to;
         }
     }
 

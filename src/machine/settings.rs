@@ -47,7 +47,8 @@ impl Machine {
         } else if let Err(reason) = self.restart_backend(at, budgets, budget, components)? {
             return Ok(Outcome::SettingsNotChanged(reason));
         }
-        (self.genesis.settings, self.extended) = (settings.base, settings.extended);
+        self.genesis.settings = settings.base;
+        self.extended = settings.extended;
         // Postponed work might succeed within the new budgets.
         self.postponed = Postponed::default();
         Ok(Outcome::SettingsChanged(changes))

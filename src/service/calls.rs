@@ -129,7 +129,9 @@ fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), F
         Err(reason) => return Ok((Err(reason), None)),
     };
     let mut reply = Vec::new();
-    value.iter().for_each(|value| value.encode(&mut reply));
+    if let Some(value) = &value {
+        value.encode(&mut reply);
+    }
     if reply.len() > MAX_REPLY_BYTES {
         return Ok((Err(format!("the result exceeds {} MiB: return it in parts", MAX_REPLY_BYTES >> 20)), None));
     }

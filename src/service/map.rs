@@ -311,7 +311,7 @@ mod tests {
 
         /// Inserts and removes long runs of adjacent keys, so that the tree gains and loses levels.
         #[test]
-        fn it_has_what_a_plain_map_has_and_clones_stay_as_they_are(
+        fn it_matches_a_plain_map_and_clones_are_unaffected_by_writes(
             runs in prop::collection::vec((any::<bool>(), 0u16..3_000, 1u16..1_500, any::<bool>()), 1..12),
             ranges in prop::collection::vec((0u16..4_600, prop::option::of(0u16..4_600)), 8),
         ) {

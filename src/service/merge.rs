@@ -159,7 +159,8 @@ impl<'a> Pages<'a> {
             if let Some((last, _)) = page.last() {
                 self.rest = self.rest.after(last, self.order);
             }
-            (self.page, self.limit) = (page.into_iter(), MAX_PAGE_ENTRIES.min(2 * limit));
+            self.page = page.into_iter();
+            self.limit = MAX_PAGE_ENTRIES.min(2 * limit);
         }
         Ok(self.page.next())
     }
@@ -169,7 +170,8 @@ impl<'a> Pages<'a> {
             self.page.next();
         }
         if self.page.len() == 0 {
-            (self.rest, self.limit) = (rest.clone(), 0);
+            self.rest = rest.clone();
+            self.limit = 0;
         }
     }
 }

@@ -86,7 +86,8 @@ impl State {
             Some(Sealed::InMemory(last)) => last.absorb(&top),
             _ => below.sealed.push(Sealed::InMemory(top)),
         }
-        (below.frozen, self.written_bytes) = (below.sealed.len(), 0);
+        below.frozen = below.sealed.len();
+        self.written_bytes = 0;
         true
     }
 

@@ -270,7 +270,7 @@ impl Transaction {
             let max_entries = if call.charges_fuel() { call.fuel_limit / EXTRA_ENTRY_FUEL + 1 } else { u64::MAX };
             let mut keys = Vec::new();
             let mut written_bytes = call.writing.as_ref().map_or(0, |writing| writing.written_bytes);
-            call.visit(range, (Order::Ascending, usize::MAX), |key, value| {
+            call.visit(range, Order::Ascending, usize::MAX, |key, value| {
                 written_bytes += WRITE_COST + key.len();
                 if written_bytes > MAX_WRITTEN_BYTES {
                     return Err(writes_too_much());
@@ -279,7 +279,9 @@ impl Transaction {
                 Ok((value.len() as u64, keys.len() as u64 <= max_entries))
             })?;
             call.pass(range)?;
-            call.writing.iter_mut().for_each(|writing| writing.written_bytes = written_bytes);
+            if let Some(writing) = &mut call.writing {
+                writing.written_bytes = written_bytes;
+            }
             call.overlay.delete_visited(&keys, max_entries)
         })
     }
@@ -296,7 +298,7 @@ impl Transaction {
             // The answer also depends on the first key that does not fit, because that key shows that there is another
             // page.
             let mut read = range.clone();
-            call.visit(range, (order, limit + 1), |key, value| {
+            call.visit(range, order, limit + 1, |key, value| {
                 bytes += key.len() + value.len();
                 if page.entries.len() < limit && (bytes <= MAX_PAGE_BYTES || page.entries.is_empty()) {
                     page.entries.push((key, value));
@@ -352,7 +354,8 @@ impl Transaction {
     fn visit(
         &mut self,
         range: &KeyRange,
-        (order, expected): (Order, usize),
+        order: Order,
+        expected: usize,
         mut each: impl FnMut(Key, Bytes) -> Result<(u64, bool), StoreError>,
     ) -> Result<(), StoreError> {
         let mut fuel = if self.overlay.merge_deletions()? { SCAN_AFTER_DELETE_FUEL } else { 0 };

@@ -152,7 +152,7 @@ async fn a_silent_node_is_skipped_and_a_slow_one_is_not() {
 }
 
 #[tokio::test]
-async fn a_request_that_may_be_repeated_fails_when_its_node_freezes_after_receiving_it() {
+async fn a_retryable_request_fails_when_its_node_freezes_after_receiving_it() {
     let front = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let advertised = front.local_addr().unwrap().to_string().parse().unwrap();
     let (client, node, address, _) = client_and_node(Some(advertised));
@@ -259,7 +259,7 @@ async fn a_request_is_sent_at_once_only_on_a_usable_stream_of_its_own_client_tha
 }
 
 #[tokio::test]
-async fn a_request_that_was_not_applied_because_the_leader_changed_is_repeated() {
+async fn a_request_that_was_not_applied_because_the_leader_changed_is_retried() {
     let (client, node, ..) = client_and_node(None);
     let peer = PeerId::new("kv", node).unwrap();
     let set = client.set_access(&peer, &AccessList::default(), Index(7), TIMEOUT).await;

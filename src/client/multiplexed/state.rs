@@ -123,7 +123,8 @@ impl StreamState {
         });
         if is_probe_due {
             for pending in self.pending_requests.values_mut().filter(|pending| pending.received != received) {
-                (pending.sent_at, pending.received) = (now, received);
+                pending.sent_at = now;
+                pending.received = received;
             }
             next_timeout = next_timeout.into_iter().chain([now + silence_timeout]).min();
             // An error means that the stream has ended, which fails all requests.

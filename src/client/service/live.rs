@@ -16,7 +16,7 @@ use crate::client::service::Prepared;
 use crate::client::{Service, ServiceError};
 use crate::types::Index;
 use follower::Follower;
-use mailbox::{Answer, Mailbox, News};
+use mailbox::{Answer, Mailbox, Update};
 
 /// An answer to a live query.
 #[derive(Clone, Debug, PartialEq)]
@@ -68,11 +68,11 @@ impl Live {
     pub async fn next(&mut self) -> Result<LiveAnswer, ServiceError> {
         loop {
             match self.mailbox.take() {
-                Some(News::Answer(Answer { index, reply, call })) => {
+                Some(Update::Answer(Answer { index, reply, call })) => {
                     let reply = reply.map_err(ServiceError::refused)?;
                     return Ok(LiveAnswer { index, result: call.read(&reply)? });
                 }
-                Some(News::Failed(error)) => {
+                Some(Update::Failed(error)) => {
                     self.follower.shutdown().await;
                     return Err(error);
                 }

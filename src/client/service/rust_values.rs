@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn rust_values_survive_the_way_to_a_service_and_back() {
+    fn rust_values_survive_a_round_trip_to_a_service() {
         let function =
             Function { params: vec![("order".to_owned(), order())], result: Some(order()), ..Function::default() };
         let orders = [

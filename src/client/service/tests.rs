@@ -142,7 +142,7 @@ async fn next(live: &mut Live) -> (u64, serde_json::Value) {
 }
 
 #[tokio::test]
-async fn calls_go_on_by_the_new_interface_after_an_upgrade() {
+async fn calls_use_the_new_interface_after_an_upgrade() {
     let (nodes, service) = nodes_and_service().await;
     // Check that calls can be spawned.
     let first = {
@@ -163,7 +163,7 @@ async fn calls_go_on_by_the_new_interface_after_an_upgrade() {
 }
 
 #[tokio::test]
-async fn a_live_query_goes_on_at_another_node_and_tells_nothing_twice() {
+async fn a_live_query_fails_over_and_delivers_no_answer_twice() {
     let (mut nodes, service) = nodes_and_service().await;
     let mut live = service.live("echo", &json!([0])).await.unwrap();
     let [first, second] = &mut nodes;
@@ -192,7 +192,7 @@ async fn a_live_query_goes_on_at_another_node_and_tells_nothing_twice() {
 }
 
 #[tokio::test]
-async fn a_live_query_goes_on_by_the_new_interface_after_an_upgrade() {
+async fn a_live_query_uses_the_new_interface_after_an_upgrade() {
     let (mut nodes, service) = nodes_and_service().await;
     let mut live = service.live("echo", &json!([0])).await.unwrap();
     nodes.iter().for_each(|node| *node.interface.lock().unwrap() = interface("echo", Type::String));
@@ -222,7 +222,7 @@ async fn a_live_query_goes_on_by_the_new_interface_after_an_upgrade() {
 }
 
 #[tokio::test]
-async fn a_live_query_that_no_peer_answers_says_why_and_goes_on() {
+async fn a_live_query_that_no_peer_answers_reports_why_and_continues() {
     let options = SessionOptions { request_timeout: Duration::from_millis(500), ..SessionOptions::default() };
     let (mut nodes, service) = nodes_and_service_with(options).await;
     let mut live = service.live("echo", &json!([0])).await.unwrap();

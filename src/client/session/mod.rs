@@ -219,7 +219,9 @@ impl Session {
         let (notifier, receiver) = mpsc::channel(1);
         let (publisher, status) = watch::channel(SessionStatus::default());
         let shared = Arc::new(SharedSession::new(timeout_ms, options.request_timeout, publisher));
-        answered.into_iter().for_each(|answered| shared.lock().go_on_after(answered));
+        if let Some(answered) = answered {
+            shared.lock().resume_after(answered);
+        }
         tokio::spawn(Task::new(config, Arc::clone(&shared), notifier).run());
         let session = Self {
             shared,

@@ -319,8 +319,8 @@ impl SessionInner {
     }
 
     /// Continues after the writes up to this number, which another program has sent.
-    pub(super) fn go_on_after(&mut self, number: u64) {
-        self.state.go_on_after(number);
+    pub(super) fn resume_after(&mut self, number: u64) {
+        self.state.resume_after(number);
         self.pending_writes = Outstanding::after(number);
         self.may_move = true;
     }
@@ -486,7 +486,9 @@ impl SessionInner {
         let current = (session, is_suspended, is_attached, ending.is_some());
         if std::mem::replace(&mut self.published, current) != current {
             self.status.send_modify(|status| {
-                (status.session, status.is_suspended, status.is_attached) = (session, is_suspended, is_attached);
+                status.session = session;
+                status.is_suspended = is_suspended;
+                status.is_attached = is_attached;
                 status.failure = status.failure.take().or_else(|| ending.cloned().map(SessionFailure::Ended));
             });
         }
@@ -572,7 +574,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_time_out_at_their_deadline_and_the_others_go_on_waiting() {
+    async fn calls_time_out_at_their_deadline_and_the_others_keep_waiting() {
         let (shared, _status) = attached_session();
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(60));
         let [(first, mut late), (second, without_deadline), (third, in_time)] =

@@ -91,7 +91,7 @@ impl SessionState {
     }
 
     /// Continues after the writes up to this number, which another program has sent.
-    pub(super) fn go_on_after(&mut self, number: u64) {
+    pub(super) fn resume_after(&mut self, number: u64) {
         self.writes = Writes::after(number);
     }
 
@@ -196,7 +196,9 @@ impl SessionState {
             reads.watches.detached();
         }
         self.keepalive.detached();
-        self.close.iter_mut().for_each(|close| close.is_sent = false);
+        if let Some(close) = &mut self.close {
+            close.is_sent = false;
+        }
     }
 
     /// Handles an event from the node that serves the session. Returns the call that it completes, if any.
@@ -232,7 +234,7 @@ impl SessionState {
             Ok((index, Err(CommandError::Fault(fault)))) => Err(SessionFailure::Skipped { index, fault }),
             Ok((_, Err(CommandError::Denied(denied)))) => Err(SessionFailure::Denied(denied)),
             // Otherwise the session was resumed with a wrong number, and resending would never help.
-            Err(SessionRefusal::OutOfOrder { expected }) if self.writes.can_go_on_with(expected) => {
+            Err(SessionRefusal::OutOfOrder { expected }) if self.writes.can_continue_with(expected) => {
                 self.writes.send_again(seq);
                 return None;
             }

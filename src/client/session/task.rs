@@ -61,7 +61,7 @@ type Dialed = (PeerId, Instant, Result<(), AttachError>);
 
 /// When to try the next peer.
 enum Retry {
-    AtOnce,
+    Immediately,
     Later,
 }
 
@@ -141,7 +141,7 @@ impl Task {
             RequestError::NoSuchPeer { .. } | RequestError::PeerStopped { .. } => {
                 return self.fail_over((peer, Instant::now()), false, reason);
             }
-            RequestError::NotLeader { leader: Some(leader) } if self.follow_leader_hint(&leader) => Retry::AtOnce,
+            RequestError::NotLeader { leader: Some(leader) } if self.follow_leader_hint(&leader) => Retry::Immediately,
             RequestError::NotLeader { .. } => {
                 self.peers.lost_leader();
                 Retry::Later
@@ -185,7 +185,7 @@ impl Task {
                 return self.shared.lock().fail(SessionFailure::AllFailed(lines.join("; ")));
             }
         }
-        self.redial(Retry::AtOnce, format!("{peer}: {reason}"));
+        self.redial(Retry::Immediately, format!("{peer}: {reason}"));
     }
 
     fn redial(&mut self, retry: Retry, trouble: String) {
@@ -197,8 +197,8 @@ impl Task {
         self.attempts = self.attempts.saturating_add(1);
         let pause = match retry {
             // Peers may name each other as the leader: pause after each round through all of them.
-            Retry::AtOnce if !(self.attempts as usize).is_multiple_of(self.peers.len()) => Duration::ZERO,
-            Retry::AtOnce | Retry::Later => self.pause(),
+            Retry::Immediately if !(self.attempts as usize).is_multiple_of(self.peers.len()) => Duration::ZERO,
+            Retry::Immediately | Retry::Later => self.pause(),
         };
         self.dial(pause);
     }

@@ -73,7 +73,7 @@ impl Writes {
     }
 
     /// Whether the cluster can run the unanswered writes if it expects this number next.
-    pub(super) fn can_go_on_with(&self, expected: u64) -> bool {
+    pub(super) fn can_continue_with(&self, expected: u64) -> bool {
         expected >= self.unanswered.first()
     }
 
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(writes.acked_up_to(), 5);
         writes.keep_replies_after(9);
         assert_eq!(writes.acked_up_to(), 6);
-        assert!(writes.can_go_on_with(7) && !writes.can_go_on_with(6));
+        assert!(writes.can_continue_with(7) && !writes.can_continue_with(6));
     }
 
     #[test]

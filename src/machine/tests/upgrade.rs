@@ -150,7 +150,7 @@ fn a_snapshot_names_the_backend_that_wrote_it() {
 }
 
 #[test]
-fn a_refusal_is_an_outcome_and_the_old_backend_goes_on() {
+fn a_refusal_is_an_outcome_and_the_old_backend_continues() {
     let mut machine = machine();
     let outcomes = apply(&mut machine, &[write(1, "20"), upgrade(2, "total", "refuses", None), write(3, "1")]);
     let Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)) = &outcomes[1] else { panic!("{outcomes:?}") };

@@ -18,7 +18,7 @@ fn last_failure(service: &mut Service) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn a_hold_ends_though_nobody_writes() {
+fn a_hold_expires_without_any_write() {
     let mut service = new_service();
     apply(&mut service, at(1, 1_000), "set-capacity", &[text("show"), Value::U32(5)]).reply.unwrap();
     assert_eq!(service.next_deadline_ms(), None);
@@ -106,7 +106,7 @@ fn below_level_6_only_the_timer_that_kills_the_service_is_lost() {
 }
 
 #[test]
-fn the_end_of_a_session_takes_its_keys_and_is_told() {
+fn ending_a_session_deletes_its_keys_and_notifies_the_service() {
     let mut service = new_service();
     let present = |index, session, name: &str| {
         let session = Some(session);

@@ -50,7 +50,7 @@ fn keys(call: &mut Transaction, order: Order) -> Vec<Key> {
 }
 
 #[test]
-fn no_read_sees_a_key_whose_time_has_come() {
+fn no_read_sees_an_expired_key() {
     let mut call = command(&state(), 0, None);
     for number in 0..=MAX_EXPIRED_KEYS {
         call.put_for(key(&format!("row {number}")), VALUE, Lifetime::Until(100)).unwrap();

@@ -191,7 +191,7 @@ fn data(service: &Service) -> BTreeMap<Key, Bytes> {
 
 proptest! {
     #[test]
-    fn replicas_agree_however_they_came_to_their_state(
+    fn replicas_agree_however_they_reached_their_state(
         steps in prop::collection::vec(step(), 1..80),
         cuts in prop::collection::vec((1usize..20, 1usize..6, prop::option::of(1u32..200), any::<bool>()), 80),
     ) {

@@ -92,7 +92,7 @@ fn damaged_snapshots_are_refused() {
 }
 
 #[test]
-fn wrong_calls_are_refused() {
+fn invalid_calls_are_refused() {
     let mut service = new_service();
     let good = Call::decode(&Seats::default().call("free", &[text("a")])).unwrap();
     let mut refusal = |data: Bytes| {
@@ -111,7 +111,7 @@ fn wrong_calls_are_refused() {
 }
 
 #[test]
-fn what_fails_writes_nothing() {
+fn a_failed_call_writes_nothing() {
     let mut service = new_service();
     let empty = snapshot(&mut service, 100);
     for (how, is_refusal) in [("error", false), ("trap", true), ("refused", true)] {
@@ -127,7 +127,7 @@ fn what_fails_writes_nothing() {
 }
 
 #[test]
-fn a_view_stays_as_it_is() {
+fn a_view_is_unaffected_by_later_writes() {
     let mut service = with_events();
     let view = service.view();
     apply(&mut service, at(8, 8), "set-capacity", &[text("a"), Value::U32(9)]).reply.unwrap();

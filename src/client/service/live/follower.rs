@@ -92,14 +92,15 @@ impl Follower {
             let began = Instant::now();
             let Err(ended) = self.ask(&peer).await;
             if let Some(since) = self.answering_since.take() {
-                (self.failing_since, timeout) = (Instant::now(), failover_timeout);
+                self.failing_since = Instant::now();
+                timeout = failover_timeout;
                 self.attempts = if since.elapsed() > MAX_PAUSE { 0 } else { self.attempts };
             }
             match ended {
                 Ended::Refused(error) => return error,
                 Ended::Moved => continue,
                 Ended::InterfaceChanged => {
-                    if let Err(error) = Box::pin(self.prepare_anew(&peer)).await {
+                    if let Err(error) = Box::pin(self.prepare_with_refresh(&peer)).await {
                         return error;
                     }
                 }
@@ -191,7 +192,7 @@ impl Follower {
     }
 
     /// Encodes the call again with the interface of the peer that rejected it.
-    async fn prepare_anew(&mut self, peer: &PeerId) -> Result<(), ServiceError> {
+    async fn prepare_with_refresh(&mut self, peer: &PeerId) -> Result<(), ServiceError> {
         let LiveQuery { service, function, arguments, .. } = &*self.query;
         match service.refresh_from(peer).await {
             Ok(interface) => {

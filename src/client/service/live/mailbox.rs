@@ -21,7 +21,7 @@ struct Content {
     /// The newest answer, if it has not been read.
     unread: Option<Answer>,
     /// The answer that was delivered last. Its index is that of the newest equivalent answer.
-    told: Option<Answer>,
+    delivered: Option<Answer>,
     failure: Option<ServiceError>,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Answer {
 
 /// The result of [`Mailbox::take`].
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum Update {
     Answer(Answer),
     Failed(ServiceError),
 }
@@ -44,7 +44,7 @@ pub(super) enum News {
 impl Answer {
     /// Whether two answers are equivalent. The calls must match too, because an upgrade can change how the bytes are
     /// decoded.
-    fn says_the_same(&self, other: &Self) -> bool {
+    fn is_equivalent(&self, other: &Self) -> bool {
         self.reply == other.reply && self.call.data == other.call.data
     }
 }
@@ -53,13 +53,13 @@ impl Mailbox {
     /// Replaces the previous answer, unless the new one is older.
     pub(super) fn put(&self, answer: Answer) {
         let mut content = self.lock();
-        let Content { unread, told, .. } = &mut *content;
-        if unread.as_ref().or(told.as_ref()).is_some_and(|newest| answer.index < newest.index) {
+        let Content { unread, delivered, .. } = &mut *content;
+        if unread.as_ref().or(delivered.as_ref()).is_some_and(|newest| answer.index < newest.index) {
             return;
         }
-        match told {
-            Some(told) if told.says_the_same(&answer) => {
-                told.index = answer.index;
+        match delivered {
+            Some(delivered) if delivered.is_equivalent(&answer) => {
+                delivered.index = answer.index;
                 *unread = None;
             }
             _ => {
@@ -76,13 +76,13 @@ impl Mailbox {
     }
 
     /// Takes the unread answer or, failing that, the error.
-    pub(super) fn take(&self) -> Option<News> {
+    pub(super) fn take(&self) -> Option<Update> {
         let mut content = self.lock();
         if let Some(answer) = content.unread.take() {
-            content.told = Some(answer.clone());
-            return Some(News::Answer(answer));
+            content.delivered = Some(answer.clone());
+            return Some(Update::Answer(answer));
         }
-        content.failure.take().map(News::Failed)
+        content.failure.take().map(Update::Failed)
     }
 
     /// Waits until there might be an update.
@@ -103,13 +103,13 @@ mod tests {
 
     fn take(mailbox: &Mailbox) -> Option<(u64, Bytes)> {
         match mailbox.take()? {
-            News::Answer(answer) => Some((answer.index.0, answer.reply.unwrap())),
-            News::Failed(error) => panic!("{error}"),
+            Update::Answer(answer) => Some((answer.index.0, answer.reply.unwrap())),
+            Update::Failed(error) => panic!("{error}"),
         }
     }
 
     #[test]
-    fn nothing_is_told_twice_and_nothing_older_than_what_was_told() {
+    fn duplicate_and_stale_answers_are_not_delivered() {
         let mut interface = Interface::default();
         interface.functions.insert("free".to_owned(), Function::default());
         let arguments = serde_json::json!([]);
@@ -119,20 +119,20 @@ mod tests {
             let reply = Ok(Bytes::from_static(reply.as_bytes()));
             mailbox.put(Answer { index: Index(index), reply, call: Arc::clone(&call) });
         };
-        let told = |index, reply: &'static str| Some((index, Bytes::from_static(reply.as_bytes())));
+        let delivered = |index, reply: &'static str| Some((index, Bytes::from_static(reply.as_bytes())));
         put(5, "a");
         put(6, "b");
-        assert_eq!(take(&mailbox), told(6, "b"), "the newest one counts");
+        assert_eq!(take(&mailbox), delivered(6, "b"), "the newest one counts");
         put(7, "b");
         put(6, "a");
         assert_eq!(take(&mailbox), None, "another peer says the same, and then one that is behind answers");
         put(8, "c");
         put(9, "b");
-        assert_eq!(take(&mailbox), None, "it is again as it was told");
+        assert_eq!(take(&mailbox), None, "it has changed back to the delivered answer");
         put(9, "d");
         mailbox.fail(ServiceError::InterfaceChanged);
-        assert_eq!(take(&mailbox), told(9, "d"));
-        assert!(matches!(mailbox.take(), Some(News::Failed(_))));
+        assert_eq!(take(&mailbox), delivered(9, "d"));
+        assert!(matches!(mailbox.take(), Some(Update::Failed(_))));
         assert!(mailbox.take().is_none());
     }
 }

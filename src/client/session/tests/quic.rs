@@ -240,7 +240,7 @@ async fn unanswered_requests_are_sent_again_on_the_next_stream() {
 }
 
 #[tokio::test]
-async fn another_program_goes_on_with_a_session_and_the_first_one_leaves_it() {
+async fn another_program_resumes_a_session_and_the_first_one_loses_it() {
     let (nodes, client) = nodes_and_client();
     let (session, mut notices, first) = open(&nodes, client.clone(), LONG).await;
     let ticket = session.ticket();

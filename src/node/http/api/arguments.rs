@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_query_string_has_json_and_plain_texts() {
+    fn the_query_string_has_json_and_plain_strings() {
         let option = |inner| Type::Option(Box::new(inner));
         let params = [
             ("event", Type::String),

@@ -33,10 +33,10 @@ const MAX_AGE: Duration = Duration::from_secs(5);
 
 /// Maximum number of cached routes, over all clusters and callers. Open streams and sockets survive the eviction of
 /// theirs.
-const MAX_WAYS: usize = 16_384;
+const MAX_ROUTES: usize = 16_384;
 
 /// How many of the least recently used routes are evicted at that limit. Finding them requires a full scan.
-const EVICTED_WAYS: usize = MAX_WAYS / 16;
+const EVICTED_ROUTES: usize = MAX_ROUTES / 16;
 
 /// How long a live query looks for another peer after losing one. This node might be the partitioned one, so its client
 /// should soon try another node instead of showing a stale answer.
@@ -48,11 +48,11 @@ pub(super) struct Gateway(Arc<Shared>);
 
 struct Shared {
     http: HttpState,
-    known: Mutex<Known>,
+    cache: Mutex<Cache>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Cache {
     /// Opened by the first request, since it belongs to the runtime that serves it.
     client: Option<Client>,
     /// Keyed by the name of the cluster's peer on this node.
@@ -65,12 +65,12 @@ struct Known {
 }
 
 struct Cluster {
-    facts: Facts,
+    metadata: Metadata,
     level: FeatureLevel,
     checked_at: Instant,
     is_being_checked: bool,
     interface: SharedInterface,
-    ways: BTreeMap<Arc<Role>, (u64, Arc<Way>)>,
+    routes: BTreeMap<Arc<Role>, (u64, Arc<Route>)>,
 }
 
 /// The functions of a cluster's service as last fetched, so that thousands of callers share one copy of them.
@@ -79,7 +79,7 @@ struct SharedInterface(Arc<Mutex<Arc<Interface>>>);
 
 /// The metadata of a cluster. A change invalidates its cached routes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Facts {
+struct Metadata {
     cluster: ClusterId,
     component: Digest,
     /// This node's own peer comes first, and is tried first.
@@ -87,7 +87,7 @@ struct Facts {
 }
 
 /// The route of one caller to one cluster.
-pub(super) struct Way {
+pub(super) struct Route {
     client: Client,
     /// This node's own peer comes first.
     peers: Vec<PeerId>,
@@ -99,7 +99,7 @@ pub(super) struct Way {
 
 impl Gateway {
     pub(super) fn new(http: HttpState) -> Self {
-        Self(Arc::new(Shared { http, known: Mutex::default() }))
+        Self(Arc::new(Shared { http, cache: Mutex::default() }))
     }
 
     pub(super) fn http(&self) -> &HttpState {
@@ -107,27 +107,27 @@ impl Gateway {
     }
 
     /// Returns a caller's route to the cluster whose peer on this node has this name.
-    pub(super) async fn way(&self, name: &str, role: &Arc<Role>) -> Result<Arc<Way>, ApiError> {
-        if let Some(way) = self.known_way(name, role)? {
-            return Ok(way);
+    pub(super) async fn route(&self, name: &str, role: &Arc<Role>) -> Result<Arc<Route>, ApiError> {
+        if let Some(route) = self.cached_route(name, role)? {
+            return Ok(route);
         }
         self.check(name).await?;
-        if let Some(cluster) = self.known().clusters.get(name) {
+        if let Some(cluster) = self.cache().clusters.get(name) {
             cluster.check_level(role)?;
         }
         let missing = || RequestError::NoSuchPeer { name: name.to_owned(), node: self.0.http.node().clone() }.into();
-        self.known_way(name, role)?.ok_or_else(missing)
+        self.cached_route(name, role)?.ok_or_else(missing)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn cache(&self) -> MutexGuard<'_, Cache> {
         // Each change is complete before anything can panic.
-        self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns `None` if the cluster must be looked up first.
-    fn known_way(&self, name: &str, role: &Arc<Role>) -> Result<Option<Arc<Way>>, ApiError> {
-        let mut known = self.known();
-        let Some(cluster) = known.clusters.get_mut(name) else { return Ok(None) };
+    fn cached_route(&self, name: &str, role: &Arc<Role>) -> Result<Option<Arc<Route>>, ApiError> {
+        let mut cache = self.cache();
+        let Some(cluster) = cache.clusters.get_mut(name) else { return Ok(None) };
         let age = cluster.checked_at.elapsed();
         if age >= MAX_AGE || cluster.check_level(role).is_err() {
             return Ok(None);
@@ -137,24 +137,24 @@ impl Gateway {
             // If this fails, requests eventually wait for a lookup and get its error.
             tokio::spawn(async move { drop(this.check(&name).await) });
         }
-        if let Some(way) = known.find(name, role) {
-            return Ok(Some(way));
+        if let Some(route) = cache.find(name, role) {
+            return Ok(Some(route));
         }
-        let client = self.client(&mut known)?.on_behalf_of(role);
-        Ok(known.add(name, role, client))
+        let client = self.client(&mut cache)?.on_behalf_of(role);
+        Ok(cache.add(name, role, client))
     }
 
     /// Refreshes the cached metadata of a cluster.
     async fn check(&self, name: &str) -> Result<(), ApiError> {
         let status = self.0.http.status().await?;
         let found = status.peers.iter().find(|peer| peer.peer.name() == name);
-        self.known().note(name, found.map(|peer| (Facts::of(peer), peer.level)), Instant::now());
+        self.cache().update(name, found.map(|peer| (Metadata::of(peer), peer.level)), Instant::now());
         Ok(())
     }
 
     /// Returns the shared client, and opens it on first use.
-    fn client(&self, known: &mut Known) -> Result<Client, ApiError> {
-        if let Some(client) = &known.client {
+    fn client(&self, cache: &mut Cache) -> Result<Client, ApiError> {
+        if let Some(client) = &cache.client {
             return Ok(client.clone());
         }
         let mut credentials = self.0.http.credentials();
@@ -163,13 +163,13 @@ impl Gateway {
             let detail = format!("this node cannot reach its clusters: {error}");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail)
         })?;
-        known.client = Some(client.clone());
+        cache.client = Some(client.clone());
         let renewed = client.clone();
         tokio::spawn(async move {
             while credentials.changed().await.is_ok() {
                 let new = credentials.borrow_and_update().clone();
                 if let Err(error) = renewed.renew(new) {
-                    tracing::warn!(%error, "calls by HTTP go on with the old certificate");
+                    tracing::warn!(%error, "HTTP calls continue with the old certificate");
                 }
             }
         });
@@ -193,7 +193,7 @@ impl Cluster {
     }
 }
 
-impl Facts {
+impl Metadata {
     fn of(status: &PeerStatus) -> Self {
         let others = status.members.iter().filter(|peer| **peer != status.peer);
         let peers = [&status.peer].into_iter().chain(others).cloned().collect();
@@ -201,53 +201,55 @@ impl Facts {
     }
 }
 
-impl Known {
+impl Cache {
     /// Stores the result of a lookup. `found` is `None` if the peer no longer exists.
-    fn note(&mut self, name: &str, found: Option<(Facts, FeatureLevel)>, now: Instant) {
-        let Some((facts, level)) = found else {
+    fn update(&mut self, name: &str, found: Option<(Metadata, FeatureLevel)>, now: Instant) {
+        let Some((metadata, level)) = found else {
             self.clusters.remove(name);
             return;
         };
         match self.clusters.get_mut(name) {
-            Some(cluster) if cluster.facts == facts => {
-                (cluster.level, cluster.checked_at, cluster.is_being_checked) = (level, now, false);
+            Some(cluster) if cluster.metadata == metadata => {
+                cluster.level = level;
+                cluster.checked_at = now;
+                cluster.is_being_checked = false;
             }
             _ => {
-                let (interface, ways) = Default::default();
-                let cluster = Cluster { facts, level, checked_at: now, is_being_checked: false, interface, ways };
+                let (interface, routes) = Default::default();
+                let cluster = Cluster { metadata, level, checked_at: now, is_being_checked: false, interface, routes };
                 self.clusters.insert(name.to_owned(), cluster);
             }
         }
     }
 
-    fn find(&mut self, name: &str, role: &Arc<Role>) -> Option<Arc<Way>> {
+    fn find(&mut self, name: &str, role: &Arc<Role>) -> Option<Arc<Route>> {
         self.uses += 1;
-        let (used, way) = self.clusters.get_mut(name)?.ways.get_mut(role)?;
+        let (used, route) = self.clusters.get_mut(name)?.routes.get_mut(role)?;
         *used = self.uses;
-        Some(Arc::clone(way))
+        Some(Arc::clone(route))
     }
 
     /// Adds a route for a caller. The caller's limits are shared by all its routes.
-    fn add(&mut self, name: &str, role: &Arc<Role>, client: Client) -> Option<Arc<Way>> {
-        if self.clusters.values().map(|cluster| cluster.ways.len()).sum::<usize>() >= MAX_WAYS {
-            self.forget_oldest();
+    fn add(&mut self, name: &str, role: &Arc<Role>, client: Client) -> Option<Arc<Route>> {
+        if self.clusters.values().map(|cluster| cluster.routes.len()).sum::<usize>() >= MAX_ROUTES {
+            self.evict_oldest();
         }
         // Prune only occasionally, since this visits all callers.
-        if self.limits.len().is_multiple_of(EVICTED_WAYS) {
+        if self.limits.len().is_multiple_of(EVICTED_ROUTES) {
             self.limits.retain(|_, limits| !limits.are_unused());
         }
         let cluster = self.clusters.get_mut(name)?;
         let limits = self.limits.entry(Arc::clone(role)).or_default().clone();
-        let way = Arc::new(Way::new(client, cluster, limits));
-        cluster.ways.insert(Arc::clone(role), (self.uses, Arc::clone(&way)));
-        Some(way)
+        let route = Arc::new(Route::new(client, cluster, limits));
+        cluster.routes.insert(Arc::clone(role), (self.uses, Arc::clone(&route)));
+        Some(route)
     }
 
-    fn forget_oldest(&mut self) {
-        let ways = self.clusters.values().flat_map(|cluster| cluster.ways.values());
-        let mut uses: Vec<u64> = ways.map(|(used, _)| *used).collect();
-        let (_, &mut oldest_kept, _) = uses.select_nth_unstable(EVICTED_WAYS);
-        self.clusters.values_mut().for_each(|cluster| cluster.ways.retain(|_, (used, _)| *used >= oldest_kept));
+    fn evict_oldest(&mut self) {
+        let routes = self.clusters.values().flat_map(|cluster| cluster.routes.values());
+        let mut uses: Vec<u64> = routes.map(|(used, _)| *used).collect();
+        let (_, &mut oldest_kept, _) = uses.select_nth_unstable(EVICTED_ROUTES);
+        self.clusters.values_mut().for_each(|cluster| cluster.routes.retain(|_, (used, _)| *used >= oldest_kept));
     }
 }
 
@@ -262,9 +264,9 @@ impl SharedInterface {
     }
 }
 
-impl Way {
+impl Route {
     fn new(client: Client, cluster: &Cluster, limits: Limits) -> Self {
-        let (peers, interface) = (cluster.facts.peers.clone(), cluster.interface.clone());
+        let (peers, interface) = (cluster.metadata.peers.clone(), cluster.interface.clone());
         let session = session(&client, &peers);
         Self { client, peers, session, service: OnceCell::new(), interface, limits }
     }
@@ -312,25 +314,25 @@ mod tests {
     use crate::transport::issue::CertificateAuthority;
 
     #[tokio::test]
-    async fn a_callers_limits_outlive_its_way_while_it_has_streams() {
+    async fn a_callers_limits_outlive_its_route_while_it_has_streams() {
         let authority = CertificateAuthority::create("test CA", 1).unwrap();
         let (ca, issued) = (authority.pem().cert_pem.as_bytes(), authority.issue_client("ann", 1).unwrap());
         let credentials = Credentials::from_pem(ca, issued.cert_pem.as_bytes(), issued.key_pem.as_bytes());
         let client = Client::new(credentials.unwrap()).unwrap();
         let peers = vec!["seats@127.0.0.1:7400".parse().unwrap()];
-        let mut known = Known::default();
-        let facts = Facts { cluster: ClusterId(1), component: Digest::of(b""), peers };
-        known.note("seats", Some((facts, FeatureLevel::NEWEST)), Instant::now());
+        let mut cache = Cache::default();
+        let metadata = Metadata { cluster: ClusterId(1), component: Digest::of(b""), peers };
+        cache.update("seats", Some((metadata, FeatureLevel::NEWEST)), Instant::now());
         let role = |number: usize| Arc::new(Role::Client(number.to_string()));
-        let mut way = |number| {
+        let mut route = |number| {
             let role = role(number);
-            known.find("seats", &role).or_else(|| known.add("seats", &role, client.clone())).unwrap()
+            cache.find("seats", &role).or_else(|| cache.add("seats", &role, client.clone())).unwrap()
         };
-        let _streams: Vec<_> = std::iter::from_fn(|| way(0).limits.stream().ok()).collect();
-        let evicted = Arc::downgrade(&way(0));
-        (1..=MAX_WAYS).for_each(|number| drop(way(number)));
+        let _streams: Vec<_> = std::iter::from_fn(|| route(0).limits.stream().ok()).collect();
+        let evicted = Arc::downgrade(&route(0));
+        (1..=MAX_ROUTES).for_each(|number| drop(route(number)));
         assert!(evicted.upgrade().is_none());
-        assert!(way(0).limits.stream().is_err());
-        assert!(known.limits.len() < MAX_WAYS && known.clusters["seats"].ways.len() < MAX_WAYS);
+        assert!(route(0).limits.stream().is_err());
+        assert!(cache.limits.len() < MAX_ROUTES && cache.clusters["seats"].routes.len() < MAX_ROUTES);
     }
 }

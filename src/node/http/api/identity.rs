@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_in_a_header_a_protocol_or_the_address_of_a_get() {
+    fn a_token_is_in_a_header_a_protocol_or_the_url_of_a_get() {
         let token = |method: &str, uri: &str, headers: &[(&str, &str)]| {
             let builder = Request::builder().method(method).uri(uri);
             let builder = headers.iter().fold(builder, |builder, (name, value)| builder.header(*name, *value));

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_caller_has_open_is_limited_until_it_ends() {
+    fn open_requests_and_streams_count_against_the_limits_until_they_end() {
         let limits = Limits::default();
         let requests: Vec<_> = (0..MAX_REQUESTS).map(|_| limits.request(0).ok().unwrap()).collect();
         assert_eq!(limits.request(0).err().unwrap().status(), StatusCode::TOO_MANY_REQUESTS);

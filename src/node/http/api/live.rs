@@ -49,22 +49,22 @@ struct Answers {
 
 /// Streams the answers to a query as events. If the query cannot start, the response has an error status.
 pub(super) async fn events(
-    asked: &ClusterRequest,
+    target: &ClusterRequest,
     arguments: &Value,
     extensions: &Extensions,
 ) -> Result<Response, ApiError> {
     let missing = || ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "the connection is unknown; a defect of zraft");
     let stream = extensions.get::<Connection>().ok_or_else(missing)?.open_stream()?;
-    let permit = asked.way.limits.stream()?;
+    let permit = target.route.limits.stream()?;
     let beginning = async {
-        let mut live = asked.way.live(&asked.function, arguments).await?;
+        let mut live = target.route.live(&target.function, arguments).await?;
         match live.next().await {
-            Err(error) if !may_go_on(&error) => Err(error),
+            Err(error) if !is_recoverable(&error) => Err(error),
             first => Ok((live, first)),
         }
     };
-    let (live, first) = asked.in_time(false, beginning).await?;
-    let (ended, expired) = (stream.ending(), asked.identity.expiry());
+    let (live, first) = target.in_time(false, beginning).await?;
+    let (ended, expired) = (stream.ending(), target.identity.expiry());
     let ending = Box::pin(async move {
         tokio::select! {
             () = ended => {}
@@ -108,7 +108,7 @@ fn respond(events: impl Stream<Item = Result<Event, Infallible>> + Send + 'stati
 
 /// Whether a live query survives this error: the function itself failed, and might succeed with other data. A function
 /// that writes is the caller's mistake, and ends the query.
-pub(super) fn may_go_on(error: &ServiceError) -> bool {
+pub(super) fn is_recoverable(error: &ServiceError) -> bool {
     match error {
         ServiceError::Returned(_) => true,
         ServiceError::Refused(reason) => HostRefusal::decode(reason) != Some(HostRefusal::QueryWrites),
@@ -124,8 +124,8 @@ async fn next(mut answers: Answers) -> Option<(Result<Event, Infallible>, Option
         answer = answers.live.next() => answer,
         () = &mut answers.ending => return None,
     };
-    let goes_on = answer.as_ref().err().is_none_or(may_go_on);
-    Some((Ok(event(answer)), goes_on.then_some(answers)))
+    let continues = answer.as_ref().err().is_none_or(is_recoverable);
+    Some((Ok(event(answer)), continues.then_some(answers)))
 }
 
 fn event(answer: Result<LiveAnswer, ServiceError>) -> Event {

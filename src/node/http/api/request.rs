@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::client::SessionOptions;
 use crate::node::http::api::body::AnswerBody;
 use crate::node::http::api::error::ApiError;
-use crate::node::http::api::gateway::{Gateway, Way};
+use crate::node::http::api::gateway::{Gateway, Route};
 use crate::node::http::api::headers::{IDEMPOTENCY_KEY, INDEX, TIMEOUT};
 use crate::node::http::api::identity::Identity;
 use crate::node::http::api::limits::RequestPermit;
@@ -24,7 +24,7 @@ use crate::types::Index;
 /// An authenticated request to a cluster. It is validated before the body is read.
 pub(super) struct ClusterRequest {
     pub(super) identity: Identity,
-    pub(super) way: Arc<Way>,
+    pub(super) route: Arc<Route>,
     /// Empty on routes without a function.
     pub(super) function: String,
     /// `None` for the default timeout of the route's session.
@@ -41,8 +41,8 @@ impl FromRequestParts<Gateway> for ClusterRequest {
         let path = RawPathParams::from_request_parts(parts, gateway).await;
         let path = path.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         let param = |name: &str| path.iter().find(|(found, _)| *found == name).map_or("", |(_, value)| value);
-        let way = gateway.way(param("cluster"), &identity.role).await?;
-        Ok(Self { way, function: param("function").to_owned(), identity, timeout })
+        let route = gateway.route(param("cluster"), &identity.role).await?;
+        Ok(Self { route, function: param("function").to_owned(), identity, timeout })
     }
 }
 
@@ -92,12 +92,13 @@ pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<String>, ApiError
 
 /// Builds a JSON response.
 pub(super) fn json(value: &Value, index: Option<Index>, permit: RequestPermit) -> Result<Response, ApiError> {
-    answer(("application/json", value.to_string().into()), index, permit)
+    answer("application/json", value.to_string().into(), index, permit)
 }
 
 /// Builds a response. `index` is the entry that ran the command, if the request was one.
 pub(super) fn answer(
-    (content_type, data): (&'static str, Bytes),
+    content_type: &'static str,
+    data: Bytes,
     index: Option<Index>,
     permit: RequestPermit,
 ) -> Result<Response, ApiError> {
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_have_the_request_id_and_the_time_for_an_answer() {
+    fn headers_carry_the_request_id_and_the_timeout() {
         let headers = |name, value: &str| HeaderMap::from_iter([(name, HeaderValue::from_str(value).unwrap())]);
         let id = |value: &str| request_id(&headers(IDEMPOTENCY_KEY, value)).map_err(|error| error.status());
         assert_eq!((id("\"a b\""), id("a-1")), (Ok(Some("a b".to_owned())), Ok(Some("a-1".to_owned()))));

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::client::{Ending, Notice, Prepared, SessionFailure};
 use crate::node::http::api::error::ApiError;
-use crate::node::http::api::gateway::Way;
+use crate::node::http::api::gateway::Route;
 use crate::node::http::api::limits::RequestPermit;
 use crate::node::http::api::socket::messages::{self, Resumption};
 use crate::node::http::api::socket::outcome::{NumberedCall, Unanswered};
@@ -68,10 +68,11 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) fn start(way: Arc<Way>, version: Version) -> Self {
+    pub(super) fn start(route: Arc<Route>, version: Version) -> Self {
         let ((requests, receiver), (sender, outputs)) = (mpsc::channel(MAX_OPEN), mpsc::channel(1));
         let answers = FuturesOrdered::new();
-        let state = Task { way, version, session: None, interface_known_at: Instant::now(), answers, outputs: sender };
+        let state =
+            Task { route, version, session: None, interface_known_at: Instant::now(), answers, outputs: sender };
         let mut task = JoinSet::new();
         task.spawn(state.run(receiver));
         Self { requests, outputs, task }
@@ -99,7 +100,7 @@ impl Calls {
 type PendingAnswer = Pin<Box<dyn Future<Output = Result<String, Unanswered>> + Send>>;
 
 struct Task {
-    way: Arc<Way>,
+    route: Arc<Route>,
     version: Version,
     /// Opened by the first call, or resumed.
     session: Option<SocketSession>,
@@ -195,7 +196,7 @@ impl Task {
         if self.session.is_some() {
             return Err(ApiError::new(StatusCode::BAD_REQUEST, "this socket has a session: use another one to resume"));
         }
-        let resumed = timeout(MAX_RESUME, SocketSession::resume(&self.way, resumption)).await;
+        let resumed = timeout(MAX_RESUME, SocketSession::resume(&self.route, resumption)).await;
         let resumed = resumed.unwrap_or(Err(SessionFailure::Timeout { after: MAX_RESUME, trouble: None }));
         self.session = Some(resumed.map_err(not_resumed)?);
         Ok(())
@@ -210,7 +211,7 @@ impl Task {
         };
         let session = match &mut self.session {
             Some(session) => session,
-            None => match open(&self.way, &prepared).await {
+            None => match open(&self.route, &prepared).await {
                 Ok(session) => {
                     self.send(Output::Notice(session.opened())).await;
                     self.session.insert(session)
@@ -222,7 +223,7 @@ impl Task {
         // The placeholder is empty, which is never a valid call.
         let data = prepared.as_ref().map(|prepared| prepared.data.clone()).unwrap_or_default();
         let pending = session.submit(data, is_ephemeral && prepared.is_ok()).await.map_err(End::failed)?;
-        let call = NumberedCall { way: Arc::clone(&self.way), function, prepared, is_repeated: session.is_repeating() };
+        let call = NumberedCall { route: Arc::clone(&self.route), function, prepared, is_retry: session.is_retry() };
         self.answers.push_back(Box::pin(async move {
             let answer = call.settle(pending).await?;
             drop(permit);
@@ -236,7 +237,7 @@ impl Task {
 
     /// Encodes a call. An upgrade might have changed the interface since it was last fetched.
     async fn prepare(&mut self, function: &str, arguments: &Value) -> Result<Prepared, ApiError> {
-        let service = self.way.service().await?;
+        let service = self.route.service().await?;
         if self.interface_known_at.elapsed() >= MAX_INTERFACE_AGE {
             service.refresh().await?;
             self.interface_known_at = Instant::now();
@@ -250,9 +251,9 @@ impl Task {
 }
 
 /// Opens a session for the first call, unless that call is refused.
-async fn open(way: &Way, call: &Result<Prepared, ApiError>) -> Result<SocketSession, ApiError> {
+async fn open(route: &Route, call: &Result<Prepared, ApiError>) -> Result<SocketSession, ApiError> {
     call.as_ref().map_err(ApiError::clone)?;
-    Ok(SocketSession::open(way).await?)
+    Ok(SocketSession::open(route).await?)
 }
 
 /// Maps a failure to resume. Status 410 is final, so it is reserved for sessions that the cluster has ended.

@@ -24,11 +24,11 @@ const MAX_REASON_BYTES: usize = 1 << 10;
 pub(super) struct ClientMessage {
     /// The ID as JSON, or `null` if the message has no usable one.
     pub(super) id: String,
-    pub(super) wish: Wish,
+    pub(super) request: ClientRequest,
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Wish {
+pub(super) enum ClientRequest {
     Call(Call),
     Query {
         function: String,
@@ -101,7 +101,7 @@ fn none() -> Value {
 impl ClientMessage {
     pub(super) fn parse(text: &str) -> Self {
         let fields = serde_json::from_str::<Fields>(text).map_err(|error| error.to_string());
-        let parsed = fields.and_then(|fields| Ok(Self { id: id_text(&fields.id)?, wish: fields.wish()? }));
+        let parsed = fields.and_then(|fields| Ok(Self { id: id_text(&fields.id)?, request: fields.request()? }));
         parsed.unwrap_or_else(|reason| {
             Self::salvage(text, reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].to_owned())
         })
@@ -127,8 +127,8 @@ impl ClientMessage {
             serde_json::from_str(text).ok().filter(|_| text.trim_start().starts_with('{'))
         }
         let id = read(text).and_then(|Id { id }| id_text(&id).ok()).unwrap_or_else(|| "null".to_owned());
-        let wish = match read(text) {
-            Some(Called { call: Some(IgnoredAny) }) => Wish::Call(Call {
+        let request = match read(text) {
+            Some(Called { call: Some(IgnoredAny) }) => ClientRequest::Call(Call {
                 function: read(text)
                     .and_then(|Called { call }| call)
                     .filter(|name: &String| name.len() <= MAX_FUNCTION_NAME_BYTES)
@@ -137,9 +137,9 @@ impl ClientMessage {
                 is_ephemeral: false,
                 answered: read(text).map(|Answered { answered }| answered.into()),
             }),
-            _ => Wish::Invalid(reason),
+            _ => ClientRequest::Invalid(reason),
         };
-        Self { id, wish }
+        Self { id, request }
     }
 }
 
@@ -150,7 +150,7 @@ fn id_text(id: &Value) -> Result<String, String> {
 }
 
 impl Fields {
-    fn wish(self) -> Result<Wish, String> {
+    fn request(self) -> Result<ClientRequest, String> {
         let Self {
             call, query, live, cancel, ping, resume, token, arguments, ephemeral, calls, answered, epoch, ..
         } = self;
@@ -168,11 +168,11 @@ impl Fields {
             return Err(format!("the name of a function may have {MAX_FUNCTION_NAME_BYTES} bytes"));
         }
         Ok(if let Some(function) = call {
-            Wish::Call(Call { function, arguments: Ok(arguments), is_ephemeral: ephemeral, answered })
+            ClientRequest::Call(Call { function, arguments: Ok(arguments), is_ephemeral: ephemeral, answered })
         } else if let Some(function) = query {
-            Wish::Query { function, arguments }
+            ClientRequest::Query { function, arguments }
         } else if let Some(function) = live {
-            Wish::Live { function, arguments }
+            ClientRequest::Live { function, arguments }
         } else if let Some(ticket) = resume {
             let (calls, answered) =
                 calls.map(u64::from).zip(answered).ok_or("'resume' needs 'calls' and 'answered'")?;
@@ -180,13 +180,13 @@ impl Fields {
             // Neither number ever decreases, so their sum partially orders the attempts of a client that sends no
             // epoch.
             let epoch = epoch.map_or(1 + calls + answered, u64::from);
-            Wish::Resume(Resumption { ticket, calls, answered, epoch })
+            ClientRequest::Resume(Resumption { ticket, calls, answered, epoch })
         } else if let Some(token) = token {
-            Wish::Renew { token }
+            ClientRequest::Renew { token }
         } else if cancel {
-            Wish::Cancel
+            ClientRequest::Cancel
         } else {
-            Wish::Ping
+            ClientRequest::Ping
         })
     }
 }
@@ -235,9 +235,9 @@ mod tests {
     use crate::protocol::SessionSecret;
     use crate::types::SessionId;
 
-    fn parse(text: &str) -> (String, Wish) {
-        let ClientMessage { id, wish } = ClientMessage::parse(text);
-        (id, wish)
+    fn parse(text: &str) -> (String, ClientRequest) {
+        let ClientMessage { id, request } = ClientMessage::parse(text);
+        (id, request)
     }
 
     #[test]
@@ -245,28 +245,28 @@ mod tests {
         let function = || "free".to_owned();
         let call = Call { function: function(), arguments: Ok(json!(["a"])), is_ephemeral: true, answered: Some(3) };
         let text = r#"{"id":1,"call":"free","arguments":["a"],"ephemeral":true,"answered":3}"#;
-        assert_eq!(parse(text), ("1".to_owned(), Wish::Call(call)));
+        assert_eq!(parse(text), ("1".to_owned(), ClientRequest::Call(call)));
         let ticket = SessionTicket { session: SessionId(7), secret: SessionSecret(10) };
-        let resume = |epoch| Wish::Resume(Resumption { ticket, calls: 7, answered: 5, epoch });
+        let resume = |epoch| ClientRequest::Resume(Resumption { ticket, calls: 7, answered: 5, epoch });
         assert_eq!(parse(r#"{"id":1,"resume":"7.a","calls":7,"answered":5,"epoch":2}"#).1, resume(2));
         assert_eq!(parse(r#"{"id":1,"resume":"7.a","calls":7,"answered":5}"#).1, resume(13));
-        let live = Wish::Live { function: function(), arguments: json!([]) };
+        let live = ClientRequest::Live { function: function(), arguments: json!([]) };
         assert_eq!(parse(r#"{"id":"a\"b","live":"free"}"#), (r#""a\"b""#.to_owned(), live));
-        assert_eq!(parse(r#"{"id":1,"cancel":true}"#).1, Wish::Cancel);
-        assert_eq!(parse(r#"{"id":0,"ping":true}"#).1, Wish::Ping);
+        assert_eq!(parse(r#"{"id":1,"cancel":true}"#).1, ClientRequest::Cancel);
+        assert_eq!(parse(r#"{"id":0,"ping":true}"#).1, ClientRequest::Ping);
     }
 
     #[test]
-    fn little_is_kept_of_a_large_wrong_call() {
+    fn a_large_invalid_call_is_truncated() {
         let long = "é".repeat(100_000);
         for text in [json!({ "id": 1, "call": long }), json!({ "id": 1, "call": "free", "ephemeral": long })] {
-            let Wish::Call(call) = parse(&text.to_string()).1 else { panic!("it is no call") };
+            let ClientRequest::Call(call) = parse(&text.to_string()).1 else { panic!("it is no call") };
             assert!(call.function.len() + call.arguments.unwrap_err().len() < 2 * MAX_REASON_BYTES);
         }
     }
 
     #[test]
-    fn a_wrong_message_keeps_its_id() {
+    fn an_invalid_message_keeps_its_id() {
         let long_id = format!(r#"{{"id":"{}","cancel":true}}"#, "x".repeat(200));
         for (text, expected) in [
             ("", "null"),
@@ -279,12 +279,12 @@ mod tests {
             (r#"{"id":1,"resume":"7.a"}"#, "1"),
             (r#"{"id":1,"resume":"7","calls":7,"answered":5}"#, "1"),
         ] {
-            assert!(matches!(parse(text), (id, Wish::Invalid(_)) if id == expected), "{text}");
+            assert!(matches!(parse(text), (id, ClientRequest::Invalid(_)) if id == expected), "{text}");
         }
     }
 
     #[test]
-    fn a_wrong_call_is_still_a_call() {
+    fn an_invalid_call_is_still_a_call() {
         let deep = format!(r#"{{"id":1,"call":"free","arguments":{}{}}}"#, "[".repeat(999), "]".repeat(999));
         for (text, expected) in [
             (r#"{"call":"free"}"#, ("null", "free", None)),
@@ -295,7 +295,7 @@ mod tests {
             (r#"{"id":1,"call":"\ud83d"}"#, ("1", "", None)),
             (&deep, ("1", "free", None)),
         ] {
-            let (id, Wish::Call(Call { function, arguments: Err(_), answered, .. })) = parse(text) else {
+            let (id, ClientRequest::Call(Call { function, arguments: Err(_), answered, .. })) = parse(text) else {
                 panic!("{text}")
             };
             assert_eq!((id.as_str(), function.as_str(), answered), expected, "{text}");
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_json_with_the_id_of_the_question() {
+    fn answers_are_json_with_the_id_of_the_request() {
         let read = |text: String| serde_json::from_str::<Value>(&text).unwrap();
         let id = json!("a\"b").to_string();
         assert_eq!(read(result(&id, Some(Index(7)), &json!([1]))), json!({ "id": "a\"b", "index": 7, "result": [1] }));

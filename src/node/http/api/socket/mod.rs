@@ -35,7 +35,7 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_tungstenite::tungstenite;
 
 use crate::node::http::api::error::ApiError;
-use crate::node::http::api::gateway::{Gateway, Way};
+use crate::node::http::api::gateway::{Gateway, Route};
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::listener::connections::{Connection, OpenStream};
 use protocol::{End, MAX_MESSAGE_BYTES, Version};
@@ -59,20 +59,20 @@ const LINGER: Duration = Duration::from_secs(1);
 
 pub(super) async fn open(
     State(gateway): State<Gateway>,
-    asked: ClusterRequest,
+    target: ClusterRequest,
     Extension(connection): Extension<Connection>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, ApiError> {
     let upgrade = upgrade.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-    let permit = asked.way.limits.stream()?;
+    let permit = target.route.limits.stream()?;
     // Reject a cluster that runs no service while an HTTP status can still be sent.
-    asked.in_time(false, asked.way.service()).await?;
+    target.in_time(false, target.route.service()).await?;
     let stream = connection.open_stream()?;
     let upgrade = upgrade.protocols(PROTOCOLS).read_buffer_size(READ_BUFFER_BYTES);
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
-    let identity = RenewableIdentity::new(gateway.http().clone(), asked.identity);
+    let identity = RenewableIdentity::new(gateway.http().clone(), target.identity);
     Ok(upgrade.on_upgrade(|socket| async move {
-        serve(socket, asked.way, identity, &connection, stream).await;
+        serve(socket, target.route, identity, &connection, stream).await;
         drop(permit);
     }))
 }
@@ -81,14 +81,14 @@ pub(super) async fn open(
 /// it.
 async fn serve(
     mut socket: WebSocket,
-    way: Arc<Way>,
+    route: Arc<Route>,
     identity: RenewableIdentity,
     connection: &Connection,
     stream: OpenStream,
 ) {
     let version =
         if socket.protocol().is_some_and(|name| name == PROTOCOLS[0]) { Version::Second } else { Version::First };
-    let mut work = Work::new(way, identity.clone(), version);
+    let mut work = Work::new(route, identity.clone(), version);
     let end = tokio::select! {
         end = exchange(&mut socket, &mut work, connection) => end,
         () = stream.ending() => End::ByNode(close_code::RESTART, "the node is stopping, or has a new certificate".to_owned()),

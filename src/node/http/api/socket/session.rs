@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::client::session::MAX_UNANSWERED_WRITES;
 use crate::client::{Notice, Notices, PendingWrite, Session, SessionFailure, SessionTicket};
-use crate::node::http::api::gateway::Way;
+use crate::node::http::api::gateway::Route;
 use crate::node::http::api::socket::messages::{self, Resumption};
 use crate::protocol::SessionSecret;
 use crate::types::SessionId;
@@ -37,22 +37,22 @@ pub(super) struct SocketSession {
     /// The client has the answers to the calls up to this number. `None` if it does not report that.
     answered: Option<u64>,
     /// Calls up to this number might be retries of calls that were sent on another socket.
-    last_repeated: u64,
+    last_retry: u64,
 }
 
 impl SocketSession {
-    pub(super) async fn open(way: &Way) -> Result<Self, SessionFailure> {
-        let (client, peers) = way.for_session();
+    pub(super) async fn open(route: &Route) -> Result<Self, SessionFailure> {
+        let (client, peers) = route.for_session();
         let (session, notices) = Session::connect_in_first_epoch(client, peers, SESSION_TIMEOUT).await?;
-        Ok(Self { session, notices, last_call: 0, answered: None, last_repeated: 0 })
+        Ok(Self { session, notices, last_call: 0, answered: None, last_retry: 0 })
     }
 
-    pub(super) async fn resume(way: &Way, resumption: &Resumption) -> Result<Self, SessionFailure> {
-        let (client, peers) = way.for_session();
+    pub(super) async fn resume(route: &Route, resumption: &Resumption) -> Result<Self, SessionFailure> {
+        let (client, peers) = route.for_session();
         let Resumption { ticket, calls, answered, epoch } = *resumption;
         let (session, notices) =
             Session::resume_in_epoch(client, peers, SESSION_TIMEOUT, ticket, answered, epoch).await?;
-        Ok(Self { session, notices, last_call: answered, answered: None, last_repeated: calls })
+        Ok(Self { session, notices, last_call: answered, answered: None, last_retry: calls })
     }
 
     /// The message that gives the client its ticket.
@@ -80,8 +80,8 @@ impl SocketSession {
     }
 
     /// Whether the last call might be a retry of one that was sent on another socket.
-    pub(super) fn is_repeating(&self) -> bool {
-        self.last_call <= self.last_repeated
+    pub(super) fn is_retry(&self) -> bool {
+        self.last_call <= self.last_retry
     }
 
     /// Waits until the cluster has been unreachable for so long that the client should try another node.

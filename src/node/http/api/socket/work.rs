@@ -13,10 +13,10 @@ use tokio::sync::oneshot;
 
 use crate::client::{Live, LiveAnswer, ServiceError};
 use crate::node::http::api::error::ApiError;
-use crate::node::http::api::gateway::Way;
-use crate::node::http::api::live::may_go_on;
+use crate::node::http::api::gateway::Route;
+use crate::node::http::api::live::is_recoverable;
 use crate::node::http::api::socket::calls::{self, Calls, Output, Request};
-use crate::node::http::api::socket::messages::{self, Call, ClientMessage, Wish};
+use crate::node::http::api::socket::messages::{self, Call, ClientMessage, ClientRequest};
 use crate::node::http::api::socket::protocol::{End, MAX_OPEN, Version};
 use crate::node::http::api::socket::renewal::RenewableIdentity;
 use crate::transport::Charge;
@@ -28,7 +28,7 @@ type Task = Pin<Box<dyn Future<Output = Done> + Send>>;
 
 /// The requests in progress on one socket.
 pub(super) struct Work {
-    way: Arc<Way>,
+    route: Arc<Route>,
     identity: RenewableIdentity,
     version: Version,
     /// Started by the first request that needs a session. Queries need none.
@@ -67,8 +67,8 @@ enum Done {
 }
 
 impl Work {
-    pub(super) fn new(way: Arc<Way>, identity: RenewableIdentity, version: Version) -> Self {
-        Self { way, identity, version, calls: None, tasks: FuturesUnordered::new(), open: 0, live: BTreeMap::new() }
+    pub(super) fn new(route: Arc<Route>, identity: RenewableIdentity, version: Version) -> Self {
+        Self { route, identity, version, calls: None, tasks: FuturesUnordered::new(), open: 0, live: BTreeMap::new() }
     }
 
     /// Whether the client may send more.
@@ -78,27 +78,27 @@ impl Work {
 
     /// Starts the request in a message. Returns the answer if it is available immediately.
     pub(super) fn begin(&mut self, text: &str) -> Option<String> {
-        let ClientMessage { id, wish } = ClientMessage::parse(text);
+        let ClientMessage { id, request } = ClientMessage::parse(text);
         let invalid = |reason| ApiError::new(StatusCode::BAD_REQUEST, reason);
-        let begun = match wish {
-            Wish::Ping => return Some(messages::done(&id)),
-            Wish::Invalid(reason) => Err(invalid(reason)),
-            Wish::Cancel => {
+        let begun = match request {
+            ClientRequest::Ping => return Some(messages::done(&id)),
+            ClientRequest::Invalid(reason) => Err(invalid(reason)),
+            ClientRequest::Cancel => {
                 // If the query has just ended, its last answer is already pending.
                 let cancel = self.live.get_mut(&id).and_then(|live| live.cancel.take());
                 cancel.map(|cancel| cancel.send(()));
                 Ok(())
             }
-            Wish::Live { function, arguments } => self.begin_live(&id, text.len(), function, arguments),
-            Wish::Query { function, arguments } => self.begin_query(&id, text.len(), function, arguments),
-            Wish::Renew { token } => self.begin_renewal(&id, token),
-            Wish::Call(Call { function, arguments, is_ephemeral, answered }) => {
-                let admit = |arguments| Ok((arguments, self.way.limits.request(text.len())?));
+            ClientRequest::Live { function, arguments } => self.begin_live(&id, text.len(), function, arguments),
+            ClientRequest::Query { function, arguments } => self.begin_query(&id, text.len(), function, arguments),
+            ClientRequest::Renew { token } => self.begin_renewal(&id, token),
+            ClientRequest::Call(Call { function, arguments, is_ephemeral, answered }) => {
+                let admit = |arguments| Ok((arguments, self.route.limits.request(text.len())?));
                 let admitted = arguments.map_err(invalid).and_then(admit);
                 self.queue(&id, Request::Call(calls::Call { function, admitted, is_ephemeral, answered }));
                 Ok(())
             }
-            Wish::Resume(resumption) => {
+            ClientRequest::Resume(resumption) => {
                 self.queue(&id, Request::Resume(resumption));
                 Ok(())
             }
@@ -108,7 +108,9 @@ impl Work {
 
     fn queue(&mut self, id: &str, request: Request) {
         self.open += 1;
-        self.calls.get_or_insert_with(|| Calls::start(Arc::clone(&self.way), self.version)).add(id.to_owned(), request);
+        self.calls
+            .get_or_insert_with(|| Calls::start(Arc::clone(&self.route), self.version))
+            .add(id.to_owned(), request);
     }
 
     fn begin_live(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
@@ -119,14 +121,15 @@ impl Work {
             return Err(ApiError::too_much(format!("a socket has at most {MAX_LIVE} live queries")));
         }
         let (cancel, mut cancelled) = oneshot::channel();
-        self.live.insert(id.to_owned(), LiveQuery { cancel: Some(cancel), _arguments: self.way.limits.bytes(bytes)? });
-        let (id, way, version) = (id.to_owned(), Arc::clone(&self.way), self.version);
+        self.live
+            .insert(id.to_owned(), LiveQuery { cancel: Some(cancel), _arguments: self.route.limits.bytes(bytes)? });
+        let (id, route, version) = (id.to_owned(), Arc::clone(&self.route), self.version);
         self.tasks.push(Box::pin(async move {
             let beginning = async {
                 match version {
                     // Clients of this version do not fail over, so the query waits longer for the cluster.
-                    Version::First => way.service().await?.live(&function, &arguments).await,
-                    Version::Second => way.live(&function, &arguments).await,
+                    Version::First => route.service().await?.live(&function, &arguments).await,
+                    Version::Second => route.live(&function, &arguments).await,
                 }
             };
             let begun = tokio::select! {
@@ -142,8 +145,8 @@ impl Work {
     }
 
     fn begin_query(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
-        let way = Arc::clone(&self.way);
-        self.answer_once(id, bytes, async move { Ok(way.service().await?.query(&function, &arguments).await?) })
+        let route = Arc::clone(&self.route);
+        self.answer_once(id, bytes, async move { Ok(route.service().await?.query(&function, &arguments).await?) })
     }
 
     fn begin_renewal(&mut self, id: &str, token: String) -> Result<(), ApiError> {
@@ -158,7 +161,7 @@ impl Work {
         bytes: usize,
         work: impl Future<Output = Result<Value, ApiError>> + Send + 'static,
     ) -> Result<(), ApiError> {
-        let (id, permit) = (id.to_owned(), self.way.limits.request(bytes)?);
+        let (id, permit) = (id.to_owned(), self.route.limits.request(bytes)?);
         self.open += 1;
         self.tasks.push(Box::pin(async move {
             let answer = match work.await {
@@ -233,7 +236,7 @@ async fn next_live(id: String, mut live: Box<Live>, mut cancelled: oneshot::Rece
     };
     let answer = match next {
         Ok(LiveAnswer { index, result }) => messages::result(&id, Some(index), &result),
-        Err(error) if may_go_on(&error) => messages::error(&id, &error.into()),
+        Err(error) if is_recoverable(&error) => messages::error(&id, &error.into()),
         Err(error) => return Done::live_failed(id, error),
     };
     Done::Live { id, answer, live, cancelled }

@@ -20,7 +20,7 @@ impl Service {
     /// Looks for the first answer to a call that was encoded with another signature of its function. A call with a
     /// former signature can no longer run: either its request ID is known, or it is refused. The current signature is
     /// tried too, since this client might have missed an upgrade.
-    pub(super) async fn repeat_former(
+    pub(super) async fn retry_with_former_signatures(
         &self,
         function: &str,
         arguments: &Value,
