@@ -1,8 +1,8 @@
 //! Checks of the source tree: the layers of modules, files that must be equal in two places, and the tables of golden
 //! scripts. Clippy's lists of disallowed items cannot do this: they apply to a whole package.
 
-mod node;
 mod packed_crate;
+mod structure;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
