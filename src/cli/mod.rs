@@ -1,7 +1,6 @@
 //! The command line. Each family of commands has its own file. `main` parses the arguments, runs one command and exits.
 
 mod access;
-mod backend;
 mod backup;
 mod bench;
 mod call;
@@ -9,6 +8,7 @@ mod cert;
 mod command_line;
 mod compile;
 mod completions;
+mod component;
 mod component_file;
 mod config;
 mod connect;
@@ -81,10 +81,10 @@ enum Command {
     Token(token::Token),
     /// Create, build, inspect and check a service or a backend.
     #[command(subcommand)]
-    Component(backend::Component),
+    Component(component::Component),
     /// The former name of `component`.
     #[command(subcommand, hide = true)]
-    Backend(backend::Component),
+    Backend(component::Component),
     /// Generate a typed client for a service, or its OpenAPI document.
     Generate(generate::Generate),
     /// Create a cluster from a component or a backup.
@@ -158,8 +158,8 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Config(config) => config.run(output),
         Command::Cert(cert) => cert.run(output),
         Command::Token(token) => token.run(output),
-        Command::Component(component) => component.run(backend::FileName::ByKind, output),
-        Command::Backend(component) => component.run(backend::FileName::Backend, output),
+        Command::Component(component) => component.run(component::FileName::ByKind, output),
+        Command::Backend(component) => component.run(component::FileName::Backend, output),
         Command::Generate(generate) => generate.run(output),
         Command::Create(create) => create.run(output),
         Command::Backup(backup) => backup.run(output),

@@ -130,7 +130,7 @@ fn ci_runs_the_commands_that_are_left_to_it() {
 /// The templates are built and run by `tests/languages/run` and by the commands of the pages.
 #[test]
 fn code_in_the_pages_is_code_that_is_tested() {
-    let templates = "src/cli/backend/templates";
+    let templates = "src/cli/component/templates";
     let service = [&format!("{templates}/service/wit"), &format!("{templates}/service/src")].map(|path| sources(path));
     check_code("README.md", &[service.concat(), sources("tests/docs/programs")].concat());
     check_code("docs/guides/rust-client.md", &sources("tests/docs/programs"));

@@ -37,13 +37,13 @@ pub(super) const SERVICE_CONTRACT: &str = include_str!("../../../wit/service.wit
 pub(super) static SERVICE_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/service");
 
 /// The project template for services.
-pub(super) static SERVICE: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/backend/templates/service");
+pub(super) static SERVICE: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/service");
 
-static RUST: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/backend/templates/rust");
-static C: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/backend/templates/c");
-static PYTHON: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/backend/templates/python");
-static JS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/backend/templates/js");
-static GO: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/backend/templates/go");
+static RUST: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/rust");
+static C: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/c");
+static PYTHON: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/python");
+static JS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/js");
+static GO: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/go");
 
 impl Language {
     /// Detects the language of the project in a directory by its main file.
