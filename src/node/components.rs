@@ -16,7 +16,7 @@ use crate::wasm::{ComponentError, Meter, Wasm, WasmComponent};
 
 /// Why a component cannot run on this node.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum BackendError {
+pub(super) enum RegistryError {
     /// The component is at fault.
     #[error(transparent)]
     Component(#[from] ComponentError),
@@ -44,7 +44,7 @@ pub(super) struct MissingComponent {
 }
 
 /// The components of one node.
-pub(super) struct Backends {
+pub(super) struct ComponentRegistry {
     wasm: Wasm,
     files: Components,
     compiled: Mutex<BTreeMap<Digest, WasmComponent>>,
@@ -52,7 +52,7 @@ pub(super) struct Backends {
     native: BTreeMap<Digest, Factory>,
 }
 
-impl Backends {
+impl ComponentRegistry {
     pub(super) fn new(wasm: Wasm, files: Components) -> Self {
         Self { wasm, files, compiled: Mutex::default(), native: BTreeMap::new() }
     }
@@ -64,10 +64,10 @@ impl Backends {
 
     /// Compiles an uploaded component, checks that the cluster's machine starts with it, and stores it. This runs the
     /// component, so the calling thread needs a stack that is large enough for guests.
-    pub(super) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, BackendError> {
+    pub(super) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, RegistryError> {
         let compiled = self.compile(bytes)?;
         if let WasmComponent::Backend(_) = compiled {
-            genesis.settings.budgets.check_linear_memory().map_err(BackendError::Memory)?;
+            genesis.settings.budgets.check_linear_memory().map_err(RegistryError::Memory)?;
         }
         let factory = compiled.factory(genesis.cluster, genesis.settings.budgets, Arc::default());
         Machine::start(genesis.clone(), &factory)?;
@@ -78,12 +78,12 @@ impl Backends {
 
     /// Returns the factory for a component given as bytes. The component need not be stored: the node deletes
     /// components that no peer runs yet.
-    pub(super) fn factory(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, BackendError> {
+    pub(super) fn factory(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, RegistryError> {
         Ok(self.compile(bytes)?.factory(genesis.cluster, genesis.settings.budgets, Arc::default()))
     }
 
     /// Returns the factory for a stored component. The meter records the resource usage of its instances.
-    pub(super) fn load(&self, genesis: &Genesis, meter: &Arc<Meter>) -> Result<Factory, BackendError> {
+    pub(super) fn load(&self, genesis: &Genesis, meter: &Arc<Meter>) -> Result<Factory, RegistryError> {
         if let Some(native) = self.native.get(&genesis.component) {
             return Ok(native.clone());
         }
@@ -93,7 +93,7 @@ impl Backends {
 
     /// Returns the interface of a stored service, or `None` for a backend. Like [`Self::load`], it compiles the
     /// component if no peer runs it yet.
-    pub(super) fn interface(&self, component: Digest) -> Result<Option<Arc<Interface>>, BackendError> {
+    pub(super) fn interface(&self, component: Digest) -> Result<Option<Arc<Interface>>, RegistryError> {
         if self.native.contains_key(&component) {
             return Ok(None);
         }
@@ -114,7 +114,7 @@ impl Backends {
     }
 
     /// Deletes all components except those in `in_use`.
-    pub(super) fn keep_only(&self, in_use: &BTreeSet<Digest>) -> Result<(), BackendError> {
+    pub(super) fn keep_only(&self, in_use: &BTreeSet<Digest>) -> Result<(), RegistryError> {
         self.lock().retain(|digest, _| in_use.contains(digest));
         self.wasm.forget_all_but(in_use)?;
         for unused in self.files.list()?.into_iter().filter(|digest| !in_use.contains(digest)) {
@@ -132,7 +132,7 @@ impl Backends {
         self.compiled(Digest::of(bytes)).map_or_else(|| self.wasm.compile_component(bytes), Ok)
     }
 
-    fn compile_stored(&self, component: Digest) -> Result<WasmComponent, BackendError> {
+    fn compile_stored(&self, component: Digest) -> Result<WasmComponent, RegistryError> {
         if let Some(compiled) = self.compiled(component) {
             return Ok(compiled);
         }
@@ -177,7 +177,7 @@ mod tests {
         Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() }
     }
 
-    fn backends(dir: &std::path::Path) -> Backends {
+    fn registry(dir: &std::path::Path) -> ComponentRegistry {
         let options = StoreOptions {
             log_dir: dir.join("log"),
             snapshot_dir: dir.join("snapshots"),
@@ -187,56 +187,56 @@ mod tests {
             snapshot_backup_count: 0,
         };
         let (store, _) = Store::open(options, Box::new(Ignore)).unwrap();
-        Backends::new(Wasm::in_process(&dir.join("compiled")).unwrap(), store.components())
+        ComponentRegistry::new(Wasm::in_process(&dir.join("compiled")).unwrap(), store.components())
     }
 
     #[test]
     fn a_component_is_stored_only_under_its_own_digest() {
         let dir = tempfile::tempdir().unwrap();
-        let backends = backends(dir.path());
+        let registry = registry(dir.path());
         let other = genesis(Digest::of(b"another component"));
-        let error = backends.prepare(&other, &Bytes::from_static(KV)).err().expect("it has another digest");
-        assert!(matches!(error, BackendError::Store(StoreError::WrongDigest { .. })), "{error}");
-        assert!(backends.load(&other, &Arc::default()).is_err());
-        assert_eq!(backends.files.list().unwrap(), []);
+        let error = registry.prepare(&other, &Bytes::from_static(KV)).err().expect("it has another digest");
+        assert!(matches!(error, RegistryError::Store(StoreError::WrongDigest { .. })), "{error}");
+        assert!(registry.load(&other, &Arc::default()).is_err());
+        assert_eq!(registry.files.list().unwrap(), []);
     }
 
     #[test]
     fn a_backend_cannot_have_the_memory_of_a_service() {
         let dir = tempfile::tempdir().unwrap();
-        let backends = backends(dir.path());
+        let registry = registry(dir.path());
         let mut kv = genesis(Digest::of(KV));
         kv.settings.budgets.memory_bytes = 2 << 30;
-        let error = backends.prepare(&kv, &Bytes::from_static(KV)).err().expect("it has 1 GiB at most");
+        let error = registry.prepare(&kv, &Bytes::from_static(KV)).err().expect("it has 1 GiB at most");
         assert!(error.to_string().starts_with("memory_bytes must be between 1048576 and 1073741824"), "{error}");
-        assert_eq!(backends.files.list().unwrap(), []);
+        assert_eq!(registry.files.list().unwrap(), []);
         kv.settings.budgets.memory_bytes = 1 << 30;
-        backends.prepare(&kv, &Bytes::from_static(KV)).unwrap();
-        assert_eq!(backends.interface(kv.component).unwrap(), None);
+        registry.prepare(&kv, &Bytes::from_static(KV)).unwrap();
+        assert_eq!(registry.interface(kv.component).unwrap(), None);
     }
 
     #[test]
     fn clusters_with_the_same_component_share_its_machine_code() {
         let dir = tempfile::tempdir().unwrap();
-        let backends = backends(dir.path());
+        let registry = registry(dir.path());
         let kv = genesis(Digest::of(KV));
-        backends.prepare(&kv, &Bytes::from_static(KV)).unwrap();
+        registry.prepare(&kv, &Bytes::from_static(KV)).unwrap();
         let compiled = || dir.path().join("compiled").read_dir().unwrap().map(|file| file.unwrap().path());
         compiled().for_each(|file| std::fs::remove_file(file).unwrap());
-        backends.prepare(&Genesis { cluster: ClusterId(2), ..kv }, &Bytes::from_static(KV)).unwrap();
+        registry.prepare(&Genesis { cluster: ClusterId(2), ..kv }, &Bytes::from_static(KV)).unwrap();
         assert_eq!(compiled().count(), 0, "it was not compiled again");
     }
 
     #[test]
     fn components_that_no_peer_runs_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
-        let backends = backends(dir.path());
+        let registry = registry(dir.path());
         let kv = genesis(Digest::of(KV));
-        backends.prepare(&kv, &Bytes::from_static(KV)).unwrap();
-        backends.keep_only(&BTreeSet::from([kv.component])).unwrap();
-        backends.load(&kv, &Arc::default()).unwrap();
-        backends.keep_only(&BTreeSet::new()).unwrap();
-        assert!(backends.load(&kv, &Arc::default()).is_err());
+        registry.prepare(&kv, &Bytes::from_static(KV)).unwrap();
+        registry.keep_only(&BTreeSet::from([kv.component])).unwrap();
+        registry.load(&kv, &Arc::default()).unwrap();
+        registry.keep_only(&BTreeSet::new()).unwrap();
+        assert!(registry.load(&kv, &Arc::default()).is_err());
         assert_eq!(dir.path().join("compiled").read_dir().unwrap().count(), 0);
     }
 }

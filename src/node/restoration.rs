@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use crate::machine::{
     Budget, ComponentSource, Factory, Fault, Genesis, HostPart, Kind, Machine, Rulings, SnapshotHead, StartError,
 };
-use crate::node::components::{BackendError, Backends};
+use crate::node::components::{ComponentRegistry, RegistryError};
 use crate::node::service_state;
 use crate::node::workers::backend::snapshot::{SnapshotFailure, write_machine};
 use crate::node::workers::rebuild::snapshot_header;
@@ -38,7 +38,7 @@ const MAX_COMPONENTS_BYTES: usize = 1 << 30;
 
 /// The new cluster, as far as it is known before the backup is read.
 pub(super) struct Restoration {
-    pub(super) backends: Arc<Backends>,
+    pub(super) registry: Arc<ComponentRegistry>,
     pub(super) snapshots: Snapshots,
     /// Disk space that the snapshot must leave free, in bytes.
     pub(super) min_free_bytes: u64,
@@ -63,7 +63,7 @@ pub(super) enum RestorationError {
     #[error("the backup cannot be used: {0}")]
     Invalid(String),
     #[error("a component of the backup cannot run here: {0}")]
-    Backend(#[from] BackendError),
+    Backend(#[from] RegistryError),
     #[error("the state in the backup cannot be restored: {0}")]
     Start(#[from] StartError),
     #[error(
@@ -98,7 +98,7 @@ impl Restoration {
         let header = backup.header()?;
         self.check(&header)?;
         let mut components =
-            Components { backends: &self.backends, genesis: &header.genesis, uploaded: BTreeMap::new() };
+            Components { registry: &self.registry, genesis: &header.genesis, uploaded: BTreeMap::new() };
         let ReplayStart { mut machine, mut checkpoint, mut next } = self.begin(&mut components, &mut backup)?;
         let rulings = Rulings { budget: Budget::Unlimited, rulings: header.rulings.clone() };
         while let Some(part) = next {
@@ -237,7 +237,7 @@ fn apply(
 
 /// The components that have been read from the backup so far.
 struct Components<'a> {
-    backends: &'a Backends,
+    registry: &'a ComponentRegistry,
     /// What the old cluster was created with.
     genesis: &'a Genesis,
     uploaded: BTreeMap<Digest, Bytes>,
@@ -251,7 +251,7 @@ impl Components<'_> {
             return Err(RestorationError::Invalid("its components are too large".to_owned()));
         }
         let digest = Digest::of(&component);
-        let factory = self.backends.prepare(&self.genesis.running(digest, budgets), &component)?;
+        let factory = self.registry.prepare(&self.genesis.running(digest, budgets), &component)?;
         self.uploaded.insert(digest, component);
         Ok(factory)
     }
@@ -277,7 +277,7 @@ impl ComponentSource for Components<'_> {
     fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
         let missing = || Fault::Host(format!("the backup lacks component {component}"));
         let bytes = self.uploaded.get(&component).ok_or_else(missing)?;
-        let factory = self.backends.factory(&self.genesis.running(component, budgets), bytes);
+        let factory = self.registry.factory(&self.genesis.running(component, budgets), bytes);
         factory.map_err(|error| Fault::Host(error.to_string()))
     }
 }

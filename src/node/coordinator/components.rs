@@ -29,7 +29,7 @@ impl Coordinator {
     /// Loads a component from disk, or else fetches it from one of the other nodes. Returns whether it is compiled and
     /// ready.
     pub(in crate::node) async fn fetch_component(&self, genesis: &Genesis, others: &[NodeAddr]) -> bool {
-        if self.backends.is_loaded(genesis.component) {
+        if self.registry.is_loaded(genesis.component) {
             return true;
         }
         let _slot = self.search_slots.acquire().await.expect("the semaphore is never closed");
@@ -53,9 +53,9 @@ impl Coordinator {
 
     /// Returns the interface of a component that a local peer runs, or `None` for a backend.
     pub(in crate::node) async fn interface(&self, component: Digest) -> Result<Option<Arc<Interface>>, String> {
-        let backends = Arc::clone(&self.backends);
+        let registry = Arc::clone(&self.registry);
         // This might have to read and compile the component.
-        let read = tokio::task::spawn_blocking(move || backends.interface(component)).await;
+        let read = tokio::task::spawn_blocking(move || registry.interface(component)).await;
         read.map_err(|_| "reading the component was aborted".to_owned())?.map_err(|error| error.to_string())
     }
 
@@ -74,8 +74,8 @@ impl Coordinator {
         genesis: Genesis,
         to: &NodeAddr,
     ) -> Result<(), NodeCallError> {
-        let (backends, component) = (Arc::clone(&self.backends), genesis.component);
-        let read = tokio::task::spawn_blocking(move || backends.bytes(component)).await;
+        let (registry, component) = (Arc::clone(&self.registry), genesis.component);
+        let read = tokio::task::spawn_blocking(move || registry.bytes(component)).await;
         let bytes =
             read.map_err(|_| NodeCallError::Refused("reading the component's file was aborted".to_owned()))??;
         self.send_component(to, genesis, bytes).await
@@ -98,7 +98,7 @@ impl Coordinator {
 
     /// Loads a component from this node's files, and compiles it if the compiled form is missing.
     async fn load_component(&self, genesis: &Genesis) -> bool {
-        let (backends, genesis) = (Arc::clone(&self.backends), genesis.clone());
-        tokio::task::spawn_blocking(move || backends.load(&genesis, &Arc::default()).is_ok()).await.unwrap_or(false)
+        let (registry, genesis) = (Arc::clone(&self.registry), genesis.clone());
+        tokio::task::spawn_blocking(move || registry.load(&genesis, &Arc::default()).is_ok()).await.unwrap_or(false)
     }
 }

@@ -177,8 +177,8 @@ impl Coordinator {
     }
 
     async fn read_component(&self, digest: Digest) -> Result<Bytes, RequestError> {
-        let backends = Arc::clone(&self.backends);
-        let read = tokio::task::spawn_blocking(move || backends.bytes(digest)).await;
+        let registry = Arc::clone(&self.registry);
+        let read = tokio::task::spawn_blocking(move || registry.bytes(digest)).await;
         let reason = |error| format!("the leader's node cannot read the cluster's component: {error}");
         read.map_err(|_| RequestError::Stopping)?.map_err(|error| RequestError::Invalid { reason: reason(error) })
     }

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use crate::feature_level::FeatureLevel;
 use crate::machine::Genesis;
-use crate::node::components::Backends;
+use crate::node::components::ComponentRegistry;
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::{BulkRequest, ClusterSpec, shorten_reason};
 use crate::node::network::{NodeCallError, call};
@@ -52,7 +52,7 @@ pub(in crate::node) struct Coordinator {
     node: NodeAddr,
     pub(in crate::node) endpoint: Endpoint,
     pub(in crate::node) events: mpsc::Sender<Event>,
-    backends: Arc<Backends>,
+    registry: Arc<ComponentRegistry>,
     /// Only one component is compiled and test-started at a time.
     prepare_slot: Arc<Semaphore>,
     search_slots: Arc<Semaphore>,
@@ -70,7 +70,7 @@ impl Coordinator {
         node: NodeAddr,
         endpoint: Endpoint,
         events: mpsc::Sender<Event>,
-        backends: Arc<Backends>,
+        registry: Arc<ComponentRegistry>,
         snapshots: Snapshots,
         min_free_bytes: u64,
         feature_level: FeatureLevel,
@@ -80,7 +80,7 @@ impl Coordinator {
             node,
             endpoint,
             events,
-            backends,
+            registry,
             prepare_slot: slots(1),
             search_slots: slots(MAX_COMPONENT_SEARCHES),
             canary_slots: slots(MAX_CANARIES),
@@ -185,8 +185,8 @@ impl Coordinator {
     async fn prepare_backend(&self, genesis: Genesis, component: Bytes) -> Result<(), String> {
         let _slot = self.prepare_slot.acquire().await.expect("the semaphore is never closed");
         let (done, result) = oneshot::channel();
-        let backends = Arc::clone(&self.backends);
-        let prepare = move || drop(done.send(backends.prepare(&genesis, &component).map(drop)));
+        let registry = Arc::clone(&self.registry);
+        let prepare = move || drop(done.send(registry.prepare(&genesis, &component).map(drop)));
         let thread = std::thread::Builder::new().name("zraft-prepare".to_owned());
         let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(prepare);
         spawned.map_err(|error| format!("this node cannot start a thread to prepare the component: {error}"))?;

@@ -96,7 +96,7 @@ impl Coordinator {
         upload: mpsc::Receiver<Bytes>,
     ) -> Result<RestoredCluster, String> {
         let restoration = Restoration {
-            backends: Arc::clone(&self.backends),
+            registry: Arc::clone(&self.registry),
             snapshots: self.snapshots.clone(),
             min_free_bytes: self.min_free_bytes,
             cluster: spec.cluster,

@@ -45,9 +45,9 @@ impl EventLoop {
         if self.parts.store_histories.is_outdated(incarnation) {
             replica.mark_rolled_back();
         }
-        let (backends, store) = (Arc::clone(&self.parts.backends), self.parts.store.clone());
+        let (registry, store) = (Arc::clone(&self.parts.registry), self.parts.store.clone());
         let (isolation, capture_budget) = (self.parts.isolation, self.parts.capture_budget.clone());
-        let host = MachineHost::new(incarnation, record.genesis.clone(), backends, store, isolation, capture_budget);
+        let host = MachineHost::new(incarnation, record.genesis.clone(), registry, store, isolation, capture_budget);
         let (memory_bytes, state_usage, usage) =
             (host.memory_bytes(), host.state_usage(), PeerUsage::new(host.meter()));
         let first_query_machine = snapshot.as_ref().and_then(|snapshot| host.first_query_machine(snapshot));
@@ -188,7 +188,7 @@ impl EventLoop {
         let hosted = self.peers.values().flat_map(HostedPeer::components);
         let starting = self.starting.iter().map(|starting| starting.spec.component);
         let in_use = hosted.chain(starting).chain(self.reservations.components()).collect();
-        if let Err(error) = self.parts.backends.keep_only(&in_use) {
+        if let Err(error) = self.parts.registry.keep_only(&in_use) {
             tracing::warn!(%error, "could not delete components that no peer runs");
         }
     }

@@ -154,8 +154,8 @@ impl EventLoop {
         for (_, stream) in self.session_streams {
             stream.sender.end(RequestError::Stopping);
         }
-        let Parts { worker_threads, store, network, backends, .. } = self.parts;
-        backends.stop();
+        let Parts { worker_threads, store, network, registry, .. } = self.parts;
+        registry.stop();
         network.close().await;
         let snapshots = store.snapshots();
         let workers = tokio::task::spawn_blocking(move || {

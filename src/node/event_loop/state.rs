@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::feature_level::FeatureLevel;
-use crate::node::components::Backends;
+use crate::node::components::ComponentRegistry;
 use crate::node::config::Isolation;
 use crate::node::coordinator::Coordinator;
 use crate::node::event_loop::liveness::Quiescence;
@@ -56,7 +56,7 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) store: Store,
     pub(in crate::node) workers: WorkerPool,
     pub(in crate::node) worker_threads: WorkerThreads,
-    pub(in crate::node) backends: Arc<Backends>,
+    pub(in crate::node) registry: Arc<ComponentRegistry>,
     pub(in crate::node) isolation: Isolation,
     /// The memory that the machines of all peers share for snapshots.
     pub(in crate::node) capture_budget: CaptureBudget,

@@ -66,7 +66,7 @@ fn log() -> Vec<Entry> {
 
 struct Fixture {
     store: Store,
-    backends: Arc<Backends>,
+    registry: Arc<ComponentRegistry>,
     genesis: Genesis,
     /// The machine of the old cluster.
     old: Machine,
@@ -88,10 +88,10 @@ impl Fixture {
         };
         let (store, _) = Store::open(options, Box::new(Ignore)).unwrap();
         let wasm = Wasm::in_process(&dir.path().join("compiled")).unwrap();
-        let backends = Arc::new(Backends::new(wasm, store.components()));
+        let registry = Arc::new(ComponentRegistry::new(wasm, store.components()));
         let component = Digest::of(COUNTER);
         let genesis = Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() };
-        let factory = backends.prepare(&genesis, &Bytes::from_static(COUNTER)).unwrap();
+        let factory = registry.prepare(&genesis, &Bytes::from_static(COUNTER)).unwrap();
         let mut old = Machine::start(genesis.clone(), &factory).unwrap();
         let log = log();
         apply_to(&mut old, &log[..SNAPSHOT]);
@@ -101,14 +101,14 @@ impl Fixture {
         write_machine(&mut old, writer, &|| {}).unwrap();
         apply_to(&mut old, &log[SNAPSHOT..]);
         let restoration = Restoration {
-            backends: Arc::clone(&backends),
+            registry: Arc::clone(&registry),
             snapshots: store.snapshots(),
             min_free_bytes: 0,
             cluster: ClusterId(2),
             first: NEW_PEER,
             configuration: Configuration::of([(NEW_PEER, "kv@h:1".parse().unwrap())].into()),
         };
-        Self { store, backends, genesis, old, restoration, _dir: dir }
+        Self { store, registry, genesis, old, restoration, _dir: dir }
     }
 
     /// Creates a backup that claims this hash chain.
@@ -162,7 +162,7 @@ fn a_new_cluster_continues_with_the_state_and_the_hash_chain_of_the_old_one() {
         assert_eq!((cluster, &meta, chain), (ClusterId(2), &restored.meta, fixture.old.chain()));
         assert_eq!(host, fixture.old.encode_host_part(), "sessions, access list and settings");
         let head = SnapshotHead { meta, cluster, backend, chain, host: HostPart::decode(&host).unwrap() };
-        let factory = fixture.backends.prepare(&restored.genesis, &restored.component).unwrap();
+        let factory = fixture.registry.prepare(&restored.genesis, &restored.component).unwrap();
         let mut new = Machine::restore(head, &factory, &mut || snapshot.next().map_err(|e| e.to_string())).unwrap();
         assert_eq!(new.query(b"null").unwrap(), fixture.old.query(b"null").unwrap());
         fixture.store.snapshots().remove(NEW_PEER).unwrap();

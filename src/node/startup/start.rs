@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::machine::Factory;
-use crate::node::components::Backends;
+use crate::node::components::ComponentRegistry;
 use crate::node::config::{Config, Isolation, Listen};
 use crate::node::coordinator::Coordinator;
 use crate::node::error::NodeError;
@@ -113,7 +113,7 @@ fn start_parts(
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
     let native = native.into_iter().map(|(digest, factory)| (digest, Factory::Backend(factory))).collect();
-    let backends = open_backends(Backends::new(wasm, store.components()).with_native(native), peers);
+    let registry = open_registry(ComponentRegistry::new(wasm, store.components()).with_native(native), peers);
 
     let limits =
         Limits { clients: tuning.max_connections, per_client: tuning.max_connections_per_client, ..Limits::default() };
@@ -135,7 +135,7 @@ fn start_parts(
         node.clone(),
         endpoint.clone(),
         events.clone(),
-        Arc::clone(&backends),
+        Arc::clone(&registry),
         store.snapshots(),
         tuning.min_free_bytes,
         tuning.feature_level,
@@ -152,7 +152,7 @@ fn start_parts(
         store,
         workers,
         worker_threads,
-        backends,
+        registry,
         isolation: tuning.isolation,
         capture_budget: CaptureBudget::new(),
         feature_level: tuning.feature_level,
@@ -262,14 +262,14 @@ fn open_store(config: &Config, sink: StoreEvents) -> Result<(Store, Vec<Restored
 
 /// Deletes the components that no peer runs. They can be left over from a cluster that was being created or deleted
 /// when the node was killed.
-fn open_backends(backends: Backends, peers: &[RestoredPeer]) -> Arc<Backends> {
+fn open_registry(registry: ComponentRegistry, peers: &[RestoredPeer]) -> Arc<ComponentRegistry> {
     let in_use = peers.iter().flat_map(RestoredPeer::components).collect();
     // If any peer's component is unknown, keep them all.
     let is_known = peers.iter().all(|peer| peer.base_component.is_some());
-    if is_known && let Err(error) = backends.keep_only(&in_use) {
+    if is_known && let Err(error) = registry.keep_only(&in_use) {
         tracing::warn!(%error, "could not delete components that no peer runs");
     }
-    Arc::new(backends)
+    Arc::new(registry)
 }
 
 fn raft_config(quiesce: bool) -> raft::Config {

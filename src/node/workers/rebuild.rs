@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::machine::{
     ComponentSource, Factory, Fault, Genesis, HostPart, Machine, Rebuild, RunError, SnapshotHead, StartError,
 };
-use crate::node::components::{BackendError, Backends, MissingComponent};
+use crate::node::components::{ComponentRegistry, MissingComponent, RegistryError};
 use crate::node::service_state;
 use crate::raft::{Entry, LogRead, LogReadPurpose, SnapshotMeta};
 use crate::settings::Budgets;
@@ -23,7 +23,7 @@ const BACKGROUND_READ_BYTES: usize = 16 << 10;
 #[derive(Debug, thiserror::Error)]
 pub(in crate::node) enum RebuildError {
     #[error(transparent)]
-    Backend(BackendError),
+    Backend(RegistryError),
     #[error(transparent)]
     MissingComponent(MissingComponent),
     #[error(transparent)]
@@ -43,7 +43,7 @@ pub(super) type HostError = RunError<RebuildError>;
 pub(super) struct RebuildSource {
     pub(super) incarnation: Incarnation,
     pub(super) genesis: Genesis,
-    pub(super) backends: Arc<Backends>,
+    pub(super) registry: Arc<ComponentRegistry>,
     pub(super) store: Store,
     /// Records what all instances of the peer's component use.
     pub(super) meter: Arc<Meter>,
@@ -95,9 +95,14 @@ impl ComponentSource for RebuildSource {
 }
 
 impl RebuildSource {
-    pub(super) fn new(incarnation: Incarnation, genesis: Genesis, backends: Arc<Backends>, store: Store) -> Self {
+    pub(super) fn new(
+        incarnation: Incarnation,
+        genesis: Genesis,
+        registry: Arc<ComponentRegistry>,
+        store: Store,
+    ) -> Self {
         let meter = Arc::default();
-        Self { incarnation, genesis, backends, store, meter, snapshot: None, checkpoint: None, is_background: false }
+        Self { incarnation, genesis, registry, store, meter, snapshot: None, checkpoint: None, is_background: false }
     }
 
     /// Returns a copy for a low-priority thread.
@@ -144,8 +149,8 @@ impl RebuildSource {
 
     fn load_component(&self, genesis: &Genesis) -> Result<Factory, RebuildError> {
         let component = genesis.component;
-        self.backends.load(genesis, &self.meter).map_err(|error| match error {
-            BackendError::Store(error) => {
+        self.registry.load(genesis, &self.meter).map_err(|error| match error {
+            RegistryError::Store(error) => {
                 RebuildError::MissingComponent(MissingComponent { component, reason: error.to_string() })
             }
             error => RebuildError::Backend(error),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::machine::{Genesis, Kind, Machine, Rebuild as _, Runner};
-use crate::node::components::Backends;
+use crate::node::components::ComponentRegistry;
 use crate::node::config::Isolation;
 use crate::node::workers::backend::build::{Built, FirstQueryMachine};
 use crate::node::workers::backend::capture::CaptureBudget;
@@ -54,13 +54,13 @@ impl MachineHost {
     pub(in crate::node) fn new(
         incarnation: Incarnation,
         genesis: Genesis,
-        backends: Arc<Backends>,
+        registry: Arc<ComponentRegistry>,
         store: Store,
         isolation: Isolation,
         capture_budget: CaptureBudget,
     ) -> Self {
         Self {
-            common: Common::new(RebuildSource::new(incarnation, genesis, backends, store)),
+            common: Common::new(RebuildSource::new(incarnation, genesis, registry, store)),
             runtime: Runtime::Backend(BackendHost::new(isolation, capture_budget.clone())),
             isolation,
             capture_budget,

@@ -198,17 +198,17 @@ fn a_checkpoint_that_is_ahead_of_the_log_is_the_snapshot() {
         end(&mut host, task);
     }
     drop(host);
-    let TestPeer { folder, store, backends, genesis, .. } = peer;
-    drop(backends);
+    let TestPeer { folder, store, registry, genesis, .. } = peer;
+    drop(registry);
     store.close();
 
     let (sender, durable) = channel();
     let options = options(folder.path());
     let (store, stored) = Store::open(options, Box::new(Sink(sender))).unwrap();
     assert_eq!(stored[0].restored.snapshot, Some(meta(7)));
-    let backends =
-        Arc::new(Backends::new(Wasm::in_process(&folder.path().join("unused")).unwrap(), store.components()));
-    let peer = TestPeer { folder, store, durable, backends, genesis }.with_service(Arc::new(Seats::default()));
+    let registry =
+        Arc::new(ComponentRegistry::new(Wasm::in_process(&folder.path().join("unused")).unwrap(), store.components()));
+    let peer = TestPeer { folder, store, durable, registry, genesis }.with_service(Arc::new(Seats::default()));
     let mut host = peer.new_host(Isolation::Separate);
     host.run(MachineJob::Start(Some(meta(7))));
     assert_eq!(host.at().0, Index(7));

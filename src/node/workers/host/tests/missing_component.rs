@@ -7,11 +7,11 @@ impl TestPeer {
     /// Returns a host after a restart of the node, which has loaded no component yet.
     fn restarted_host(&self) -> MachineHost {
         let wasm = Wasm::in_process(&self.folder.path().join("compiled")).unwrap();
-        let backends = Arc::new(Backends::new(wasm, self.store.components()));
+        let registry = Arc::new(ComponentRegistry::new(wasm, self.store.components()));
         MachineHost::new(
             PEER,
             self.genesis.clone(),
-            backends,
+            registry,
             self.store.clone(),
             Isolation::Separate,
             CaptureBudget::new(),

@@ -69,7 +69,7 @@ struct TestPeer {
     folder: TempDir,
     store: Store,
     durable: Receiver<Completion>,
-    backends: Arc<Backends>,
+    registry: Arc<ComponentRegistry>,
     genesis: Genesis,
 }
 
@@ -84,10 +84,10 @@ impl TestPeer {
         let compiled = folder.path().join("compiled");
         let wasm = Wasm::in_process(&compiled).unwrap();
         std::fs::write(compiled.join(&COMPILED.0), &COMPILED.1).unwrap();
-        let backends = Arc::new(Backends::new(wasm, store.components()));
+        let registry = Arc::new(ComponentRegistry::new(wasm, store.components()));
         let genesis = Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() };
         store.create_peer(PEER, Bytes::new(), Write::bootstrap(Configuration::default(), 0));
-        let peer = Self { folder, store, durable, backends, genesis };
+        let peer = Self { folder, store, durable, registry, genesis };
         peer.durable.recv().unwrap();
         peer.append((2..).zip(words).map(|(index, word)| entry(index, word)).collect());
         peer
@@ -99,7 +99,7 @@ impl TestPeer {
         let native =
             BTreeMap::from([(self.genesis.component, Factory::Service(ServiceFactory::new(functions, 1 << 30)))]);
         let wasm = Wasm::in_process(&self.folder.path().join("unused")).unwrap();
-        self.backends = Arc::new(Backends::new(wasm, self.store.components()).with_native(native));
+        self.registry = Arc::new(ComponentRegistry::new(wasm, self.store.components()).with_native(native));
         self
     }
 
@@ -113,8 +113,8 @@ impl TestPeer {
     }
 
     fn new_host(&self, isolation: Isolation) -> MachineHost {
-        let (genesis, backends, store) = (self.genesis.clone(), Arc::clone(&self.backends), self.store.clone());
-        let mut host = MachineHost::new(PEER, genesis, backends, store, isolation, CaptureBudget::new());
+        let (genesis, registry, store) = (self.genesis.clone(), Arc::clone(&self.registry), self.store.clone());
+        let mut host = MachineHost::new(PEER, genesis, registry, store, isolation, CaptureBudget::new());
         // On a busy CPU, any query can be slow.
         host.backend().query_machines.iter_mut().for_each(|machines| machines.long_query = Duration::MAX);
         host
