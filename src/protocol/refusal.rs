@@ -27,6 +27,8 @@ pub const REQUEST_IDS_FULL: &str = "too many writes with request IDs are remembe
 pub const NO_EPHEMERAL_CALLS: &str = "this cluster takes no ephemeral calls: make an ordinary call, or have an \
      administrator allow them with `zraft settings PEER --ephemeral-calls on`";
 
+/// The start of the refusal of a live query that exceeds a limit.
+const TOO_MANY_LIVE_QUERIES: &str = "too many live queries";
 /// Precedes the quota in [`HostRefusal::StateFull`].
 const BEFORE_QUOTA: &str = ": its keys and values may take ";
 /// Precedes the advice in [`HostRefusal::StateFull`].
@@ -53,6 +55,8 @@ pub(crate) enum HostRefusal<'a> {
     RequestIdsFull,
     /// The cluster's settings do not allow ephemeral commands.
     NoEphemeralCalls,
+    /// A client, a peer or a node has its maximum number of live queries.
+    TooManyLiveQueries { advice: &'a str },
 }
 
 impl<'a> HostRefusal<'a> {
@@ -69,6 +73,7 @@ impl<'a> HostRefusal<'a> {
             Self::RequestIdReused => REQUEST_ID_REUSED.to_owned(),
             Self::RequestIdsFull => REQUEST_IDS_FULL.to_owned(),
             Self::NoEphemeralCalls => NO_EPHEMERAL_CALLS.to_owned(),
+            Self::TooManyLiveQueries { advice } => format!("{TOO_MANY_LIVE_QUERIES}: {advice}"),
         }
     }
 
@@ -86,6 +91,9 @@ impl<'a> HostRefusal<'a> {
         if let Some(rest) = reason.strip_prefix(STATE_FULL) {
             let (quota, advice) = rest.strip_prefix(BEFORE_QUOTA)?.split_once(BEFORE_ADVICE)?;
             return Some(Self::StateFull { quota_bytes: quota.parse().ok()?, advice });
+        }
+        if let Some(rest) = reason.strip_prefix(TOO_MANY_LIVE_QUERIES) {
+            return Some(Self::TooManyLiveQueries { advice: rest.strip_prefix(": ")? });
         }
         match reason {
             INTERFACE_CHANGED => Some(Self::InterfaceChanged),
@@ -111,7 +119,8 @@ mod tests {
     use crate::protocol::fault::{BackendFault, GuestFault};
 
     /// Every variant with the text that clients, nodes and logs already have.
-    const ENCODINGS: [(HostRefusal<'static>, &str); 8] = [
+    const ENCODINGS: [(HostRefusal<'static>, &str); 9] = [
+        (HostRefusal::TooManyLiveQueries { advice: "end one" }, "too many live queries: end one"),
         (HostRefusal::InterfaceChanged, "the interface has changed: ask for it again"),
         (HostRefusal::NoSuchFunction { name: "a\"b" }, "the service has no function \"a\"b\""),
         (HostRefusal::NotACall { error: "it is empty" }, "this is no call of a function: it is empty"),

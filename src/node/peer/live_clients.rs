@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::node::timing::ELECTION_TICKS;
+use crate::protocol::HostRefusal;
 use crate::types::Index;
 
 /// Maximum number of live queries per peer.
@@ -13,9 +14,6 @@ pub(in crate::node) const MAX_LIVE_QUERIES: usize = 65_536;
 
 /// Maximum number of live queries per client and peer. All administrators count as one client.
 pub(in crate::node) const MAX_LIVE_QUERIES_OF_CLIENT: usize = 1024;
-
-/// The prefix of the error when a live query exceeds one of these limits.
-pub(in crate::node) const TOO_MANY_LIVE_QUERIES: &str = "too many live queries";
 
 /// Clients without live queries are removed whenever the number of clients reaches a multiple of this.
 const PRUNE_INTERVAL: usize = 256;
@@ -50,14 +48,13 @@ impl LiveClients {
             self.counts.retain(|_, count| Arc::strong_count(count) > 1);
         }
         if self.count() >= MAX_LIVE_QUERIES {
-            return Err(format!(
-                "{TOO_MANY_LIVE_QUERIES}: a peer answers {MAX_LIVE_QUERIES} at a time: try another peer"
-            ));
+            let advice = format!("a peer answers {MAX_LIVE_QUERIES} at a time: try another peer");
+            return Err(HostRefusal::TooManyLiveQueries { advice: &advice }.encode());
         }
         let count = self.counts.entry(client).or_default();
         if Arc::strong_count(count) > MAX_LIVE_QUERIES_OF_CLIENT {
-            let limit = MAX_LIVE_QUERIES_OF_CLIENT;
-            return Err(format!("{TOO_MANY_LIVE_QUERIES}: a client may have {limit} at a peer: end one of them first"));
+            let advice = format!("a client may have {MAX_LIVE_QUERIES_OF_CLIENT} at a peer: end one of them first");
+            return Err(HostRefusal::TooManyLiveQueries { advice: &advice }.encode());
         }
         Ok(LiveQueryPermit { _of_client: Arc::clone(count), _of_all: Arc::clone(&self.all) })
     }

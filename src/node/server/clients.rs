@@ -7,14 +7,13 @@ use bytes::Bytes;
 
 use crate::codec;
 use crate::node::messages::replies::over_budget;
-use crate::node::peer::live_clients::TOO_MANY_LIVE_QUERIES;
 use crate::node::server::Listener;
 use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid};
 use crate::node::server::multiplexed::MultiplexedServer;
 use crate::node::server::quota::Quota;
 use crate::node::server::services::LiveRequest;
 use crate::node::server::stream_slots::{StreamLimit, StreamSlots};
-use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
+use crate::protocol::{HostRefusal, MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, Role, SendStream};
 
 /// Streams of a connection that are accepted before other tasks get a turn: a client that opens hundreds at once must
@@ -118,7 +117,8 @@ impl Listener {
             }
             Request::Live { peer, request, timeout_ms } => {
                 let Ok(_slot) = slots.live.try_acquire() else {
-                    let reason = format!("{TOO_MANY_LIVE_QUERIES} come from this node: use another one");
+                    let advice = "this node forwards its maximum: use another node";
+                    let reason = HostRefusal::TooManyLiveQueries { advice }.encode();
                     return refuse(writer, invalid(reason)).await;
                 };
                 let live = LiveRequest { peer, request, timeout_ms };

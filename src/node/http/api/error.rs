@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use crate::client::{ServiceError, SessionError, SessionFailure};
 use crate::node::http::problem::Problem;
 use crate::node::http::problem_type::ProblemType;
-use crate::node::peer::live_clients::TOO_MANY_LIVE_QUERIES;
 use crate::protocol::{HostRefusal, RequestError};
 
 /// The value of `Retry-After` for temporary errors, in seconds.
@@ -95,7 +94,9 @@ fn status_of(refusal: HostRefusal<'_>) -> Option<(StatusCode, ProblemType)> {
         HostRefusal::RequestIdReused => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
         HostRefusal::QueryWrites => (StatusCode::BAD_REQUEST, ProblemType::QueryWrites),
         HostRefusal::StateFull { .. } => (StatusCode::INSUFFICIENT_STORAGE, ProblemType::QuotaExceeded),
-        HostRefusal::NoSuchFunction { .. } | HostRefusal::NotACall { .. } => return None,
+        HostRefusal::NoSuchFunction { .. } | HostRefusal::NotACall { .. } | HostRefusal::TooManyLiveQueries { .. } => {
+            return None;
+        }
     })
 }
 
@@ -153,7 +154,9 @@ impl From<RequestError> for ApiError {
                 Self::function_failed(error.to_string())
             }
             RequestError::Overloaded | RequestError::TooMuch => Self::too_much(error.to_string()),
-            RequestError::Invalid { reason } if reason.starts_with(TOO_MANY_LIVE_QUERIES) => {
+            RequestError::Invalid { reason }
+                if matches!(HostRefusal::decode(&reason), Some(HostRefusal::TooManyLiveQueries { .. })) =>
+            {
                 Self::too_much(reason).with_type(ProblemType::TooManyStreams)
             }
             RequestError::Unknown => Self::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).and_may_be_applied(),
@@ -213,7 +216,7 @@ mod tests {
         let fault = BackendFault { kind: GuestFault::Trap, message: "unreachable".to_owned() };
         let skipped = RequestError::Skipped { index: Index(7), fault };
         let full = HostRefusal::StateFull { quota_bytes: 1, advice: "raise the limit" }.encode();
-        let too_many = RequestError::Invalid { reason: format!("{TOO_MANY_LIVE_QUERIES}: end one") };
+        let too_many = RequestError::Invalid { reason: HostRefusal::TooManyLiveQueries { advice: "end one" }.encode() };
         let disk_full = RequestError::DiskFull { nodes: Vec::new() };
         for (error, status, kind, applied) in [
             (ApiError::from(SessionError::Unknown("lost".to_owned())), 504, "timeout", "maybe"),
