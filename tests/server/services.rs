@@ -116,6 +116,25 @@ fn a_backend_has_no_functions() {
 }
 
 #[test]
+fn every_peer_knows_the_new_functions_once_an_upgrade_has_returned() {
+    let nodes = Nodes::start(3);
+    nodes.create("seats", "seats", &[]);
+    runtime().block_on(async {
+        let (client, peers) = (nodes.client(), nodes.peers("seats"));
+        let options = SessionOptions { request_timeout: MAX_WAIT, ..SessionOptions::default() };
+        let sessions = peers.iter().map(|peer| LightSession::with_options(nodes.client(), vec![peer.clone()], options));
+        let mut services = Vec::new();
+        for session in sessions {
+            services.push(Service::new(session).await.unwrap());
+        }
+        client.upgrade(&peers[0], SEATS_2.into(), None, 4 * MAX_WAIT).await.unwrap();
+        for service in services {
+            assert!(service.refresh().await.unwrap().find("held").is_some());
+        }
+    });
+}
+
+#[test]
 fn calls_go_on_during_an_upgrade() {
     let nodes = Nodes::start(3);
     nodes.create("seats", "seats", &[]);

@@ -211,10 +211,10 @@ impl EventLoop {
                 self.write(&peer, ClientWrite { kind, needed, command, trace }, timeout_ms, reply);
             }
             Event::Query { peer, client, request, timeout_ms, reply } => {
-                self.query(&peer, client, RequestKind::Query, request, timeout_ms, reply);
+                self.query(&peer, client, RequestKind::Query, Wanted::Answer(request), timeout_ms, reply);
             }
             Event::FirstLive { peer, client, request, timeout_ms, reply } => {
-                self.query(&peer, client, RequestKind::Live, request, timeout_ms, reply);
+                self.query(&peer, client, RequestKind::Live, Wanted::Answer(request), timeout_ms, reply);
             }
             Event::Component { peer, client, reply } => {
                 drop(reply.send(self.component_of(&peer, client.as_deref())));
@@ -230,6 +230,9 @@ impl EventLoop {
             }
             Event::Timers { peer, client, page, timeout_ms, reply } => {
                 self.read_from_leader(&peer, client, RequestKind::Timers, Wanted::Timers(page), timeout_ms, reply);
+            }
+            Event::ReadBarrier { peer, timeout_ms, reply } => {
+                self.query(&peer, None, RequestKind::Access, Wanted::Access, timeout_ms, reply);
             }
             Event::Signatures { peer, client, function, timeout_ms, reply } => {
                 let wanted = Wanted::Signatures(function);

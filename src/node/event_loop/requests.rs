@@ -70,13 +70,13 @@ impl EventLoop {
         name: &str,
         client: Option<String>,
         kind: RequestKind,
-        request: Bytes,
+        wanted: Wanted,
         timeout_ms: u64,
         reply: ReplyTo,
     ) {
         let deadline_ms = self.now().monotonic_ms + timeout_ms;
         if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
-            peer.replica.query(ticket, client, Wanted::Answer(request), deadline_ms);
+            peer.replica.query(ticket, client, wanted, deadline_ms);
         }
     }
 
@@ -94,10 +94,7 @@ impl EventLoop {
             reply.send(Reply::Failed(error));
             return;
         }
-        let deadline_ms = self.now().monotonic_ms + timeout_ms;
-        if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
-            peer.replica.query(ticket, client, wanted, deadline_ms);
-        }
+        self.query(name, client, kind, wanted, timeout_ms, reply);
     }
 
     /// Returns the component that a peer's machine runs, if the peer's local access list lets the client read.

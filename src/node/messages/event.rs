@@ -77,6 +77,8 @@ pub(in crate::node) enum Event {
     Settings { peer: String, client: Option<String>, timeout_ms: u64, reply: ReplyTo },
     /// Returns timers of a service. If `client` is set, it must be an admin of the cluster.
     Timers { peer: String, client: Option<String>, page: Box<TimerPage>, timeout_ms: u64, reply: ReplyTo },
+    /// Replies once a peer has applied every entry that was committed before this request.
+    ReadBarrier { peer: String, timeout_ms: u64, reply: ReplyTo },
     /// Returns the signatures of a service's function. If `client` is set, it must have read access.
     Signatures { peer: String, client: Option<String>, function: String, timeout_ms: u64, reply: ReplyTo },
     /// Proposes an administrator's encoded command, if the cluster has the feature level for it.

@@ -20,6 +20,9 @@ use crate::node::server::quota::Quota;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::transport::{FrameError, FrameWriter, Role};
 
+/// How long a request for the interface waits for the peer to catch up, in milliseconds.
+const INTERFACE_BARRIER_TIMEOUT_MS: u64 = 1_000;
+
 /// Maximum number of answers queued for a live query. A client that resumes reading needs only the newest one.
 const MAX_WAITING_ANSWERS: usize = 1;
 
@@ -49,6 +52,10 @@ impl Listener {
     /// The functions of a peer's service.
     pub(super) async fn interface(&self, identity: &Role, peer: String) -> Result<Reply, RequestError> {
         let client = identity.client();
+        // A follower may not have applied an upgrade that the client knows of. Without a leader, its last interface is
+        // better than none, so a failure is ignored.
+        let timeout_ms = INTERFACE_BARRIER_TIMEOUT_MS;
+        self.ask(|reply| Event::ReadBarrier { peer: peer.clone(), timeout_ms, reply: reply.into() }).await?;
         let component = self.ask(|reply| Event::Component { peer, client, reply }).await??;
         match self.coordinator.interface(component).await {
             Ok(Some(interface)) => match serde_json::to_string(&*interface) {
