@@ -54,10 +54,11 @@ pub(super) fn is_service(component: &[u8]) -> bool {
         match payload {
             Payload::Version { .. } => depth += 1,
             Payload::End(_) => depth -= 1,
-            Payload::ComponentExportSection(exports) if depth == 1 => {
-                if exports.into_iter().map_while(Result::ok).any(|export| is_machine(export.name.name)) {
-                    return false;
-                }
+            Payload::ComponentExportSection(exports)
+                if depth == 1
+                    && exports.clone().into_iter().map_while(Result::ok).any(|export| is_machine(export.name.name)) =>
+            {
+                return false;
             }
             _ => {}
         }

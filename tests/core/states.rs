@@ -6,11 +6,11 @@ use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::interface::Value;
-use zraft::machine::{BackendCommand, Moment, Origin, RequestIdChanges};
+use zraft::machine::{BackendCommand, Moment, RequestIdChanges};
 use zraft::raft::{Configuration, SnapshotMeta, Write};
 use zraft::service::Service;
 use zraft::service::testing::Seats;
-use zraft::service::{Base, ServiceFactory, State, VERSION};
+use zraft::service::{Base, ServiceFactory, State};
 use zraft::store::{
     Checkpoint, Disk, Operation, PurgeLimits, SnapshotHeader, Snapshots, StorageEngine, StoreError, StoreOptions,
 };

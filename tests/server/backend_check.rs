@@ -1,4 +1,4 @@
-//! Tests `zraft backend check` the way people and scripts use it.
+//! Tests `zraft component check` the way people and scripts use it.
 
 use std::process::{Command, Output};
 

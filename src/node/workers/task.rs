@@ -29,9 +29,9 @@ pub(super) enum ReadTask {
 /// A snapshot to take in the background.
 pub(super) enum SnapshotTask {
     /// Writes the state of a backend to a file.
-    Write(WriteTask),
+    Write(Box<WriteTask>),
     /// Commits the changes of a service to its database.
-    Commit(CommitTask),
+    Commit(Box<CommitTask>),
 }
 
 impl ReadTask {

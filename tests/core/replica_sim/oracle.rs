@@ -1,7 +1,6 @@
 //! The test oracle: the history that all replicas must agree on, and against which answers to clients are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use zraft::machine::{

@@ -116,7 +116,7 @@ impl BackendHost {
             }
         };
         let (source, restore_count) = (common.source.in_background(), common.restore_count);
-        common.tasks.snapshot = Some(SnapshotTask::Write(WriteTask { meta, state, source, restore_count }));
+        common.tasks.snapshot = Some(SnapshotTask::Write(Box::new(WriteTask { meta, state, source, restore_count })));
         Ok(())
     }
 

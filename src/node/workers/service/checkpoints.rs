@@ -53,7 +53,7 @@ impl Checkpoints {
         let Some(task) = freeze(common, meta) else { return common.events.push(MachineEvent::SnapshotDeclined) };
         self.is_committing = true;
         self.has_asked = false;
-        common.tasks.snapshot = Some(SnapshotTask::Commit(task));
+        common.tasks.snapshot = Some(SnapshotTask::Commit(Box::new(task)));
     }
 
     pub(in crate::node::workers) fn commit_ended(&mut self) {

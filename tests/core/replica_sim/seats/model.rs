@@ -77,7 +77,7 @@ impl Model {
         let has_hidden = self.held.len() < held;
         self.apply(entry, applied);
         let failing = self.timers.values().filter(|(_, failures)| *failures > 0).count() as u64;
-        let usage = machine.usage().expect("a service has a usage");
+        let usage = machine.service().map(|service| service.usage()).expect("a service has a usage");
         assert_eq!((usage.timers, usage.failing_timers), (self.timers.len() as u64, failing), "at {}", entry.index);
         let view = machine.view().expect("a service has views");
         let mut news = Vec::new();

@@ -8,11 +8,11 @@ use crate::machine::{
     StartError, StateReader,
 };
 use crate::node::workers::backend::capture::{Capturer, MAX_CAPTURED, MAX_CAPTURED_BYTES, MAX_IN_A_ROW, MAX_READ_TIME};
-use crate::node::workers::backend::snapshot::{StateSource, WriteTask};
+use crate::node::workers::backend::snapshot::StateSource;
 
 impl SnapshotTask {
     fn is_captured(&self) -> bool {
-        matches!(self, Self::Write(WriteTask { state: StateSource::Captured(_), .. }))
+        matches!(self, Self::Write(task) if matches!(task.state, StateSource::Captured(_)))
     }
 }
 
