@@ -8,8 +8,6 @@ use crate::processes::Process;
 use crate::table::Table;
 use crate::{DURATION, KEYS, VALUE_BYTES, WARM_UP};
 
-/// The number of runs of each scenario on each system. Results are medians.
-const RUNS: usize = 5;
 /// The duration of a run with `--quick`.
 const QUICK_DURATION: Duration = Duration::from_secs(2);
 
@@ -99,6 +97,8 @@ pub struct Comparison<'a> {
     pub systems: Vec<&'a dyn System>,
     /// The candidate numbers of connections. Each scenario uses the one that suits the system best.
     pub connections: &'a [usize],
+    /// The number of runs of each scenario on each system. Results are medians.
+    pub runs: usize,
     /// Whether to do only one short run of each scenario.
     pub is_quick: bool,
     /// Selects the scenarios whose name contains this string.
@@ -106,8 +106,8 @@ pub struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Runs the scenarios, printing each row as it completes. Returns the table.
-    pub fn run(&self, scenarios: &[Scenario]) -> String {
+    /// Runs the scenarios, printing each row as it completes.
+    pub fn run(&self, scenarios: &[Scenario]) -> Table {
         for system in &self.systems {
             println!("{}: {}", system.name(), system.about());
             self.use_before(*system);
@@ -118,7 +118,7 @@ impl Comparison<'_> {
             let plan = scenario.plan(self.is_quick);
             let connections: Vec<_> = self.systems.iter().map(|system| self.best_connections(*system, &plan)).collect();
             let mut measured: Vec<Vec<Measurement>> = self.systems.iter().map(|_| Vec::new()).collect();
-            for _ in 0..if self.is_quick { 1 } else { RUNS } {
+            for _ in 0..if self.is_quick { 1 } else { self.runs } {
                 for ((system, connections), measured) in self.systems.iter().zip(&connections).zip(&mut measured) {
                     measured.push(system.measure(&plan, *connections));
                 }
@@ -126,7 +126,7 @@ impl Comparison<'_> {
             println!("{}", table.add(scenario, &connections, &measured));
         }
         println!();
-        table.markdown()
+        table
     }
 
     fn use_before(&self, system: &dyn System) {

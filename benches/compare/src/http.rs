@@ -46,7 +46,7 @@ pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String
     let mut systems: Vec<&dyn System> = vec![&seats, &kv];
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
     let scenario = |kind| Scenario { kind, clients: CLIENTS, targets: vec![TARGET] };
-    arguments.comparison(systems, &[CLIENTS]).run(&[Kind::Writes, Kind::Reads].map(scenario))
+    arguments.comparison(systems, &[CLIENTS]).run(&[Kind::Writes, Kind::Reads].map(scenario)).markdown()
 }
 
 /// The cluster [`SEATS`] or [`KV`].

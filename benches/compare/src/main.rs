@@ -16,6 +16,7 @@
 //! Data goes to a new directory under `target/`, which must be on a real disk. Other load on the machine distorts the
 //! results. `--own` compares zraft with itself (see [`own::Section`]), and `--beside` compares two builds of zraft.
 
+mod chart;
 mod comparison;
 mod etcd;
 mod http;
@@ -29,6 +30,7 @@ mod usage;
 mod zookeeper;
 mod zraft_nodes;
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -58,6 +60,9 @@ struct Arguments {
     /// What to compare.
     #[arg(value_enum, default_value = "systems")]
     subject: Subject,
+    /// The number of runs of each scenario. Results are medians.
+    #[arg(long, default_value = "5")]
+    runs: NonZeroUsize,
     /// Run each scenario only once, and for a shorter time.
     #[arg(long)]
     quick: bool,
@@ -79,6 +84,9 @@ struct Arguments {
     /// Also write the table to this file as Markdown. With `--own memory`, write a chart instead.
     #[arg(long)]
     out: Option<PathBuf>,
+    /// With `systems`, also draw the throughput to this SVG file.
+    #[arg(long)]
+    chart: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -134,11 +142,16 @@ impl Arguments {
         for system in comparison.systems {
             println!("{}: {} MiB of memory at the end", system.name(), system.memory_bytes() >> 20);
         }
-        table
+        if let Some(path) = &self.chart
+            && let Err(error) = chart::draw(path, &table)
+        {
+            eprintln!("cannot draw {}: {error}", path.display());
+        }
+        table.markdown()
     }
 
     fn comparison<'a>(&'a self, systems: Vec<&'a dyn System>, connections: &'a [usize]) -> Comparison<'a> {
-        Comparison { systems, connections, is_quick: self.quick, only: &self.only }
+        Comparison { systems, connections, runs: self.runs.get(), is_quick: self.quick, only: &self.only }
     }
 
     fn etcd(&self, run_dir: &RunDir) -> Option<Etcd> {

@@ -56,7 +56,7 @@ fn commands(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
         let target = (clients == TARGET.0).then(|| Target::new(etcd::NAME, TARGET.1));
         Scenario { kind: Kind::Writes, clients, targets: target.into_iter().collect() }
     };
-    arguments.comparison(systems, &CONNECTIONS).run(&CLIENTS.map(scenario))
+    arguments.comparison(systems, &CONNECTIONS).run(&CLIENTS.map(scenario)).markdown()
 }
 
 /// Compares a node that runs queries on all CPUs with a node that runs them on one.
@@ -68,10 +68,10 @@ fn queries(arguments: &Arguments, binary: &Path) -> String {
     };
     let (all, one) = (start(&run_dirs[0], cpus), start(&run_dirs[1], 1));
     let about = format!("one node with {cpus} threads for queries");
-    let all = Hosted::create(&all, LEDGER, "all processors", &about);
-    let one = Hosted::create(&one, LEDGER, "one processor", "one node with one thread for queries");
+    let all = Hosted::create(&all, LEDGER, "all CPUs", &about);
+    let one = Hosted::create(&one, LEDGER, "one CPU", "one node with one thread for queries");
     let scenario = Scenario { kind: Kind::Reads, clients: ASKING, targets: Vec::new() };
-    arguments.comparison(vec![&all, &one], &CONNECTIONS).run(&[scenario])
+    arguments.comparison(vec![&all, &one], &CONNECTIONS).run(&[scenario]).markdown()
 }
 
 /// A service on some nodes.

@@ -1,4 +1,4 @@
-//! The table of results, with the columns of `docs/benchmarks.md`.
+//! The results of a comparison, as a Markdown table.
 
 use zraft::load::Measurement;
 
@@ -7,7 +7,15 @@ use crate::comparison::{Scenario, Target};
 /// Rows of medians: requests per second with their p99 latency, and the first system's ratio to each of the others.
 pub struct Table {
     systems: Vec<&'static str>,
-    rows: Vec<String>,
+    rows: Vec<Row>,
+}
+
+/// The results of one scenario.
+pub struct Row {
+    pub scenario: Scenario,
+    /// Requests per second, for each system.
+    pub throughputs: Vec<f64>,
+    markdown: String,
 }
 
 impl Table {
@@ -15,10 +23,18 @@ impl Table {
         Self { systems, rows: Vec::new() }
     }
 
+    pub fn systems(&self) -> &[&'static str] {
+        &self.systems
+    }
+
+    pub fn rows(&self) -> &[Row] {
+        &self.rows
+    }
+
     pub fn head(&self) -> String {
         let first = self.systems.first().copied().unwrap_or_default();
         format!(
-            "| a second (p99 in ms) | {first} | compared with | ratio (target) | connections |\n|---|---|---|---|---|"
+            "| per second (p99 in ms) | {first} | compared with | ratio (target) | connections |\n|---|---|---|---|---|"
         )
     }
 
@@ -35,12 +51,14 @@ impl Table {
         let connections: Vec<_> = connections.iter().map(ToString::to_string).collect();
         let columns = [scenario.name(), first.figures(), figures.join(", "), ratios.join(", "), connections.join(", ")];
         let row = format!("| {} |", columns.join(" | "));
-        self.rows.push(row.clone());
+        let throughputs = medians.iter().map(|medians| medians.throughput).collect();
+        self.rows.push(Row { scenario: scenario.clone(), throughputs, markdown: row.clone() });
         row
     }
 
     pub fn markdown(&self) -> String {
-        format!("{}\n{}\n", self.head(), self.rows.join("\n"))
+        let rows: Vec<_> = self.rows.iter().map(|row| row.markdown.as_str()).collect();
+        format!("{}\n{}\n", self.head(), rows.join("\n"))
     }
 }
 
