@@ -33,8 +33,8 @@ fn main() -> ExitCode {
 }
 
 fn measure() -> bool {
-    let folder = tempfile::tempdir().unwrap();
-    let wasm = Wasm::in_process(folder.path()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let wasm = Wasm::in_process(dir.path()).unwrap();
     let component = factory(&wasm);
     let held = [calls::measure(&component), growth::measure(&component), loading::measure()];
     states::measure(&component);

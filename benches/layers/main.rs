@@ -56,7 +56,7 @@ fn encoding(criterion: &mut Criterion) {
 
 /// Benchmarks the whole machine (sessions, hash chain and backend), with the backend as native code and as a component.
 fn applying(criterion: &mut Criterion) {
-    let dir = tempfile::tempdir().expect("a folder can be made");
+    let dir = tempfile::tempdir().expect("a directory can be made");
     let wasm = Wasm::in_process(dir.path()).expect("the engine starts");
     let component = wasm.compile(include_bytes!("../../guests/dist/kv.wasm")).expect("it is a component");
     let component = component.factory(ClusterId(1), Budgets::default());
@@ -85,7 +85,7 @@ fn applying(criterion: &mut Criterion) {
 }
 
 fn committing(criterion: &mut Criterion) {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder can be made");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory can be made");
     let options = StoreOptions {
         log_dir: dir.path().join("log"),
         snapshot_dir: dir.path().join("snapshots"),

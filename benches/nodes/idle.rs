@@ -60,7 +60,7 @@ pub fn measure(dir: &Path) -> bool {
         SETTLING.as_secs()
     );
     println!(
-        "clusters | % of a processor | MiB at first, quiet | KiB a peer at first, quiet | datagrams/s | created in, s | restarted: up, led, s"
+        "clusters | % of a CPU | MiB at first, quiet | KiB a peer at first, quiet | datagrams/s | created in, s | restarted: up, led, s"
     );
     let none = usage_of(&nodes);
     print_row(0, &none, none.memory_bytes, &none, None);
@@ -79,7 +79,7 @@ pub fn measure(dir: &Path) -> bool {
     }
     std::thread::sleep(SETTLING);
     let restarted = usage_of(&nodes);
-    println!("after the restart: {:.2} % of a processor, {} MiB", restarted.percent, restarted.memory_bytes >> 20);
+    println!("after the restart: {:.2} % of a CPU, {} MiB", restarted.percent, restarted.memory_bytes >> 20);
     let among = busy(&nodes);
     drop(nodes);
     let alone_after = alone(&dir.join("after"));
@@ -88,7 +88,7 @@ pub fn measure(dir: &Path) -> bool {
     );
     let ratio = 2.0 * among / (alone_before + alone_after);
     let is_cheap = percent <= MOST_PERCENT;
-    let is_cheap = judge("processor of 1,000 idle clusters: at most 10 % of one", percent, " %", is_cheap);
+    let is_cheap = judge("CPU of 1,000 idle clusters: at most 10 % of one", percent, " %", is_cheap);
     judge("p50 among 1,000 idle clusters / alone: at most 1.5", ratio, "", ratio <= MOST_OF_ALONE) && is_cheap
 }
 

@@ -3,23 +3,23 @@
 //! ```text
 //! cargo bench --bench nodes -- state         # snapshots of 1 MB, 100 MB and a full kv under load; ten minutes
 //! cargo bench --bench nodes -- state 100     # of 100 MB
-//!     cargo bench --bench nodes -- transfer      # sending a snapshot of a full kv, versus plain TCP; five minutes
+//! cargo bench --bench nodes -- transfer      # sending a snapshot of a full kv, versus plain TCP; five minutes
 //! cargo bench --bench nodes -- transfer 100  # of 100 MB
 //! cargo bench --bench nodes -- neighbours    # writes beside clusters with hostile components; three minutes
 //! cargo bench --bench nodes -- queries       # requests beside long queries of the same cluster; two minutes
 //! cargo bench --bench nodes -- hostile       # writes beside hostile clients; five minutes
 //! cargo bench --bench nodes -- hostile unread  # one kind: garbage, forged, reconnects, unfinished or unread
 //! cargo bench --bench nodes -- native        # writes with kv as a component and natively; two minutes
-//!     cargo bench --bench nodes -- failover      # time without writes after losing the leader; seven minutes
-//!     cargo bench --bench nodes -- failover 3600 # with an hour of full load first, which must cause no election
+//! cargo bench --bench nodes -- failover      # time without writes after losing the leader; seven minutes
+//! cargo bench --bench nodes -- failover 3600 # with an hour of full load first, which must cause no election
 //! cargo bench --bench nodes -- idle          # 1, 100 and 1,000 unused clusters; ten minutes
 //! cargo bench --bench nodes -- start         # a node's start with a full kv and a long log; four minutes
 //! cargo bench --bench nodes -- start 100     # with 100 MB
-//!     cargo bench --bench nodes -- backup        # a backup of a full kv under load, versus a file copy; three minutes
+//! cargo bench --bench nodes -- backup        # a backup of a full kv under load, versus a file copy; three minutes
 //! cargo bench --bench nodes -- backup 100    # of 100 MB
 //! cargo bench --bench nodes -- full          # requests to a full kv, and its restart; two minutes
 //! cargo bench --bench nodes -- scrape        # /metrics of a node with 1,000 clusters; three minutes
-//!     cargo bench --bench nodes -- streams       # 10,000 event streams; three minutes; needs `ulimit -Hn` of 16,000
+//! cargo bench --bench nodes -- streams       # 10,000 event streams; three minutes; needs `ulimit -Hn` of 16,000
 //! cargo bench --bench nodes -- streams tls   # one scenario: plain, tls or broadcast
 //! cargo bench --bench nodes -- service       # a service with 20 GB of state: memory and restarts; five minutes
 //! cargo bench --bench nodes -- service 2     # with 2 GB

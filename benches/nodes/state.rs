@@ -44,7 +44,7 @@ const SNAPSHOT_THREAD: &str = "zraft-snapshot";
 pub fn measure(root: &Path, megabytes: &[usize]) -> bool {
     println!(
         "{NODES} nodes, values of {VALUE_BYTES} bytes, {RATE} writes a second where they are timed. \
-         Memory and processor time are those of the node with the highest figure."
+         Memory and CPU time are those of the node with the highest figure."
     );
     let mut held = true;
     for megabytes in megabytes {
@@ -92,7 +92,7 @@ impl Scenario {
 
         let (without, cost) = self.without_snapshot().await;
         print_latencies("without a snapshot", &without);
-        println!("processor, of the guests      {:>8.1} us a write", cost.as_secs_f64() * 1e6);
+        println!("CPU time of components        {:>8.1} us a write", cost.as_secs_f64() * 1e6);
         if self.is_separate { self.in_background(&without).await } else { self.in_between().await }
     }
 
@@ -137,7 +137,7 @@ impl Scenario {
         print_latencies("during a snapshot", &during);
         let cost = (self.snapshot_time() - cost) / made as u32;
         println!("a snapshot takes              {:>8.2} s", took.as_secs_f64() / made as f64);
-        println!("processor, of a snapshot      {:>8.2} s", cost.as_secs_f64());
+        println!("CPU time of a snapshot        {:>8.2} s", cost.as_secs_f64());
         println!("memory, at most meanwhile     {:>8.0} MiB", peak);
         let ratio = during.percentile(99) / without.percentile(99);
         if self.megabytes < JUDGED_FROM_MEGABYTES {

@@ -130,7 +130,7 @@ impl Scenario {
         self.nodes.start_node_with(BEHIND, settings);
         self.until_received();
         let cpu_time = Process(self.nodes.process_id(BEHIND)).time_of(TRANSFER_THREAD);
-        println!("processor time of the thread that received: {cpu_time:.2?}");
+        println!("CPU time of the thread that received: {cpu_time:.2?}");
         self.rates().pop().expect("one was received")
     }
 

@@ -29,16 +29,16 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let held = match arguments.as_slice() {
-        [] => commits::measure(folder().path()),
-        ["open"] => reopen::measure(folder().path()),
-        ["verify"] => verification::measure(folder().path()),
+        [] => commits::measure(data_dir().path()),
+        ["open"] => reopen::measure(data_dir().path()),
+        ["verify"] => verification::measure(data_dir().path()),
         [child @ ("write" | "reopen"), dir, shape] => reopen::child(child, dir.as_ref(), shape.parse().unwrap()),
         _ => panic!("usage: cargo bench --bench store [-- open | verify], not {arguments:?}"),
     };
     if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn folder() -> TempDir {
+fn data_dir() -> TempDir {
     let above = std::env::var_os("ZRAFT_BENCH_DIR").unwrap_or_else(|| env!("CARGO_TARGET_TMPDIR").into());
     std::fs::create_dir_all(&above).unwrap();
     TempDir::with_prefix_in("store-", PathBuf::from(above)).unwrap()

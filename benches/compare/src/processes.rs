@@ -22,13 +22,13 @@ impl RunDir {
     pub fn new() -> Self {
         let above = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");
         std::fs::create_dir_all(&above).expect("target/ can be made");
-        Self(TempDir::with_prefix_in("compare-", above).expect("a folder can be made in target/"))
+        Self(TempDir::with_prefix_in("compare-", above).expect("a directory can be made in target/"))
     }
 
     /// Creates a subdirectory.
     pub fn make(&self, name: &str) -> PathBuf {
         let path = self.0.path().join(name);
-        std::fs::create_dir_all(&path).expect("a folder can be made");
+        std::fs::create_dir_all(&path).expect("a directory can be made");
         path
     }
 }

@@ -50,8 +50,8 @@ impl ZooKeeper {
                  dataDir={}\nclientPort={client}\n{members}",
                 data.display()
             );
-            std::fs::write(data.join("myid"), (number + 1).to_string()).expect("the folder can be written");
-            std::fs::write(&config, text).expect("the folder can be written");
+            std::fs::write(data.join("myid"), (number + 1).to_string()).expect("the directory can be written");
+            std::fs::write(&config, text).expect("the directory can be written");
             let mut command = Command::new(SERVER);
             command
                 .arg("start-foreground")

@@ -74,7 +74,7 @@ impl Zraft {
                 certs = certs.display(),
                 stem = stem.display(),
             );
-            std::fs::write(&config, text).expect("the folder can be written");
+            std::fs::write(&config, text).expect("the directory can be written");
             let mut command = Command::new(&binary);
             Process::start(command.args(["serve", "--config"]).arg(&config), &data)
         };

@@ -21,7 +21,7 @@ pub fn measure(zraft: &Zraft) {
         let [ratio, cost] = [0, 1].map(|part| median(turns.iter().map(|turn| turn[1][part] / turn[0][part]).collect()));
         println!(
             "writes of {clients} clients: {:.0} a second through light sessions, {:.0} through sessions, ratio {ratio:.2}; \
-             processor time for each {:.1} and {:.1} us, ratio {cost:.2}",
+             CPU time for each {:.1} and {:.1} us, ratio {cost:.2}",
             light[0], exact[0], light[1], exact[1],
         );
     }
