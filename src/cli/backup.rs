@@ -94,7 +94,7 @@ pub(super) fn report(contents: &Contents, file: &Path, output: Output) {
 
 fn parse_rate(text: &str) -> Result<u64, String> {
     match parse_size(text)? {
-        1..MIN_RATE => Err("a backup needs at least 1MiB a second; 0 is no limit".to_owned()),
+        1..MIN_RATE => Err("a backup needs at least 1MiB a second; 0 means no limit".to_owned()),
         rate => Ok(rate),
     }
 }

@@ -247,7 +247,7 @@ impl LightSession {
         };
         match self.run(request, CallKind::Query).await {
             Ok(Reply::Answered { reply: Ok(reply) }) if let Ok(signatures) = codec::decode(&reply) => Ok(signatures),
-            Ok(_) => Err(invalid("the answer is no list of signatures; this is a bug in zraft".to_owned())),
+            Ok(_) => Err(invalid("the answer is not a list of signatures; this is a bug in zraft".to_owned())),
             Err(SessionError::Failed(RequestError::Invalid { .. })) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
@@ -521,7 +521,7 @@ fn read_interface(answer: Result<Reply, SessionError>) -> Result<Interface, Sess
     match answer {
         Ok(Reply::Interface(json)) => serde_json::from_str(&json)
             .map_err(|error| invalid(format!("the interface of the service cannot be read: {error}"))),
-        Ok(_) => Err(invalid("the answer is no interface; this is a bug in zraft".to_owned())),
+        Ok(_) => Err(invalid("the answer is not an interface; this is a bug in zraft".to_owned())),
         Err(SessionError::Failed(error)) => {
             Err(SessionError::Failed(explained(error, "a node of the cluster", NO_SERVICES)))
         }

@@ -165,7 +165,7 @@ const tests = {
       await rowOf(page, "kv").locator("button").first().click();
       await rowOf(page, "kv").locator(".members").waitFor();
       assert.equal(await page.locator("[data-action=transfer], [data-action=delete]").count(), 0);
-      await page.locator("footer", { hasText: "look and not act" }).waitFor();
+      await page.locator("footer", { hasText: "the console is read-only" }).waitFor();
       page.isCalm = false;
       const status = await page.evaluate(async () => {
         const order = {

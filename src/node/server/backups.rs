@@ -52,7 +52,7 @@ impl Listener {
         let reading = tokio::task::spawn_blocking(move || {
             let _slot = slot;
             let source = BackupSource { header, incarnation, snapshot: state.snapshot, log: &*log };
-            source.write(&mut |chunk| sender.blocking_send(chunk).map_err(|_| "nobody reads".to_owned()))
+            source.write(&mut |chunk| sender.blocking_send(chunk).map_err(|_| "the client stopped reading".to_owned()))
         });
         let mut lack_of_space = None;
         while let Some(chunk) = chunks.recv().await {

@@ -213,7 +213,7 @@ impl Trust {
             CertificateError::InvalidPurposeContext { required, .. } => {
                 let missing = match required {
                     ExtendedKeyPurpose::ClientAuth => "clientAuth, without which it cannot dial nodes",
-                    _ => "serverAuth, without which nobody can dial it",
+                    _ => "serverAuth, which it needs to accept connections",
                 };
                 format!(
                     "the certificate lacks the extended key usage {missing}; have one issued with clientAuth, and for \

@@ -54,61 +54,63 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 const BUILD: Family = gauge("zraft_build_info", "Always 1; the labels are the version of zraft and of its engine.");
-const STARTED: Family = gauge("zraft_start_timestamp_seconds", "When the node was started, in seconds since 1970.");
-const STARTING: Family = gauge("zraft_starting_peers", "Peers whose state is still being restored after the start.");
+const STARTED: Family = gauge("zraft_start_timestamp_seconds", "Start time of the node, in Unix seconds.");
+const STARTING: Family = gauge("zraft_starting_peers", "Peers that are still restoring their state after startup.");
 const WARNINGS: Family = gauge("zraft_warnings", "Warnings that `zraft status` shows.");
 const CONNECTIONS: Family = gauge("zraft_connections", "Open connections, by kind: QUIC clients and HTTP.");
 const REFUSED: Family = counter("zraft_refused_connections_total", "QUIC connections that were refused.");
 const HTTP_MAX_CONNECTIONS: Family =
-    gauge("zraft_http_max_connections", "The most HTTP connections, by the setting and the limit of open files.");
+    gauge("zraft_http_max_connections", "Maximum number of HTTP connections, given the open-file limit.");
 const HTTP_REQUESTS: Family =
     counter("zraft_http_requests_total", "HTTP requests that were answered, by status: `code`.");
 const CLOCK: Family = gauge(
     "zraft_clock_offset_seconds",
-    "How far the clock is ahead of the majority's; missing while too few nodes tell theirs.",
+    "Offset of the clock from the majority's; absent while too few nodes report theirs.",
 );
 const CERTIFICATE: Family =
-    gauge("zraft_certificate_expiry_timestamp_seconds", "When the node's certificate expires, in seconds since 1970.");
-const DISK_SIZE: Family = gauge("zraft_disk_size_bytes", "Size of the disk, by folder: `log_dir` and `snapshot_dir`.");
-const DISK_FREE: Family = gauge("zraft_disk_free_bytes", "Free space on the disk, by folder.");
-const DISK_MIN: Family = gauge("zraft_disk_min_free_bytes", "With less free space for the log, writes are refused.");
+    gauge("zraft_certificate_expiry_timestamp_seconds", "Expiry of the node's certificate, in Unix seconds.");
+const DISK_SIZE: Family = gauge("zraft_disk_size_bytes", "Size of the disk, by `folder`: `log_dir` or `snapshot_dir`.");
+const DISK_FREE: Family = gauge("zraft_disk_free_bytes", "Free space on the disk, by `folder`.");
+const DISK_MIN: Family = gauge("zraft_disk_min_free_bytes", "Free space for the log below which writes are refused.");
 const DISK_FULL: Family = gauge("zraft_disk_full", "1 while the node refuses writes because its disk is full.");
 const MEMORY: Family = gauge("process_resident_memory_bytes", "Resident memory of the process.");
-const CPU: Family = counter("process_cpu_seconds_total", "Processor time of the process.");
+const CPU: Family = counter("process_cpu_seconds_total", "CPU time of the process.");
 const FILES: Family = gauge("process_open_fds", "Open files and sockets of the process.");
-const MAX_FILES: Family = gauge("process_max_fds", "The most that it may have open.");
+const MAX_FILES: Family = gauge("process_max_fds", "Maximum number of open files and sockets.");
 const FSYNC: Family = histogram("zraft_fsync_duration_seconds", "Time to write a commit batch of the log and sync it.");
 const COMMIT: Family =
     histogram("zraft_commit_duration_seconds", "Time from a leader's proposal of entries to their commit.");
 const APPLY: Family =
-    histogram("zraft_apply_duration_seconds", "Time in which the component applies a batch of entries.");
+    histogram("zraft_apply_duration_seconds", "Time that the component takes to apply a batch of entries.");
 const REQUEST: Family =
     histogram("zraft_request_duration_seconds", "Time from the arrival of a client's request to its answer, by kind.");
-const FAILED: Family = counter(
-    "zraft_failed_requests_total",
-    "Clients' requests that failed, by kind, without those sent on to the leader.",
-);
+const FAILED: Family =
+    counter("zraft_failed_requests_total", "Failed client requests, by kind, excluding redirects to the leader.");
 
 /// Reads a metric's value, or returns `None` if this node does not know it.
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
 const BY_CLUSTER: [(Family, ClusterValue); 22] = [
-    (gauge("zraft_cluster_ready", "1 if the cluster is served here, as `/readyz` says."), |cluster| {
+    (gauge("zraft_cluster_ready", "1 if this node serves the cluster, as in `/readyz`."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
     }),
-    (gauge("zraft_cluster_has_leader", "1 if the peer here knows a leader."), |cluster| Some(flag(cluster.has_leader))),
-    (gauge("zraft_cluster_is_leader", "1 if the peer here leads."), |cluster| Some(flag(cluster.leader.is_some()))),
-    (gauge("zraft_cluster_term", "Raft's term: it rises with each election."), |cluster| number(cluster.term)),
+    (gauge("zraft_cluster_has_leader", "1 if the local peer knows a leader."), |cluster| {
+        Some(flag(cluster.has_leader))
+    }),
+    (gauge("zraft_cluster_is_leader", "1 if the local peer is the leader."), |cluster| {
+        Some(flag(cluster.leader.is_some()))
+    }),
+    (gauge("zraft_cluster_term", "Raft term, which increases with each election."), |cluster| number(cluster.term)),
     (gauge("zraft_cluster_voters", "Peers that vote."), |cluster| number(cluster.voters)),
-    (gauge("zraft_cluster_silent_members", "Leader only: members that it does not hear."), |cluster| {
+    (gauge("zraft_cluster_silent_members", "Leader only: members that are not responding."), |cluster| {
         number(cluster.leader?.silent_members)
     }),
-    (gauge("zraft_cluster_lag_entries", "Leader only: entries that the slowest member lacks."), |cluster| {
+    (gauge("zraft_cluster_lag_entries", "Leader only: lag of the slowest member, in entries."), |cluster| {
         number(cluster.leader?.lag_entries)
     }),
-    (gauge("zraft_cluster_commit_index", "The last committed entry."), |cluster| number(cluster.commit)),
-    (gauge("zraft_cluster_applied_index", "The last entry that the component has applied here."), |cluster| {
+    (gauge("zraft_cluster_commit_index", "Index of the last committed entry."), |cluster| number(cluster.commit)),
+    (gauge("zraft_cluster_applied_index", "Index of the last entry applied on this node."), |cluster| {
         number(cluster.applied)
     }),
     (gauge("zraft_cluster_log_entries", "Entries in the log."), |cluster| number(cluster.log_entries)),
@@ -116,35 +118,31 @@ const BY_CLUSTER: [(Family, ClusterValue); 22] = [
         number(cluster.log_bytes)
     }),
     (
-        gauge(
-            "zraft_cluster_snapshot_timestamp_seconds",
-            "The time of the last snapshot's state, in seconds since 1970.",
-        ),
+        gauge("zraft_cluster_snapshot_timestamp_seconds", "Time of the state in the last snapshot, in Unix seconds."),
         |cluster| Some(seconds(cluster.snapshot_time_ms?)),
     ),
     (gauge("zraft_cluster_sessions", "Open sessions."), |cluster| number(cluster.sessions)),
-    (gauge("zraft_cluster_live_queries", "Live queries that are answered here."), |cluster| {
-        number(cluster.live_queries)
-    }),
-    (counter("zraft_cluster_writes_total", "Writes of clients that came to the leader here."), |cluster| {
+    (gauge("zraft_cluster_live_queries", "Live queries served by this node."), |cluster| number(cluster.live_queries)),
+    (counter("zraft_cluster_writes_total", "Client writes received by this node as the leader."), |cluster| {
         number(cluster.writes)
     }),
-    (counter("zraft_cluster_queries_total", "Queries of clients that came here."), |cluster| number(cluster.queries)),
-    (counter("zraft_cluster_faults_total", "Commands and queries of which the component died here."), |cluster| {
-        number(cluster.faults)
+    (counter("zraft_cluster_queries_total", "Client queries received by this node."), |cluster| {
+        number(cluster.queries)
     }),
-    (counter("zraft_cluster_fuel_total", "Fuel that the component has used here, for whatever it did."), |cluster| {
+    (
+        counter("zraft_cluster_faults_total", "Commands and queries that crashed the component on this node."),
+        |cluster| number(cluster.faults),
+    ),
+    (counter("zraft_cluster_fuel_total", "Total fuel that the component has used on this node."), |cluster| {
         number(cluster.fuel)
     }),
     (gauge("zraft_cluster_state_bytes", "Services only: size of the keys and values."), |cluster| {
         number(cluster.service?.state_bytes)
     }),
-    (gauge("zraft_cluster_quota_bytes", "Services only: the most that the keys and values may take."), |cluster| {
+    (gauge("zraft_cluster_quota_bytes", "Services only: maximum size of the keys and values."), |cluster| {
         number(cluster.service?.quota_bytes)
     }),
-    (gauge("zraft_cluster_timers", "Services only: timers that have yet to run."), |cluster| {
-        number(cluster.service?.timers)
-    }),
+    (gauge("zraft_cluster_timers", "Services only: pending timers."), |cluster| number(cluster.service?.timers)),
     (
         gauge("zraft_cluster_failing_timers", "Services only: timers that have failed and wait for a retry."),
         |cluster| number(cluster.service?.failing_timers),

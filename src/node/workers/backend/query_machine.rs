@@ -164,7 +164,7 @@ impl QueryMachine {
         let has_died = !matches!(outcome, Ok(RunOutcome { died: None, .. }));
         if has_died || runner.at() != at {
             tracing::error!(entry = %at.0, has_died,
-                "the query machine differs from the one that applies: a query has damaged its state; it is made again");
+                "a query changed the state of the query machine, so the query machine is rebuilt");
             self.runner = None;
         }
         Ok(())

@@ -11,8 +11,8 @@ export function visitor({ visitor: { identity, is_admin: isAdmin } }) {
     identity !== null
       ? [...you, ", and only administrators can act here."]
       : location.protocol === "https:"
-        ? ["Your browser has shown no certificate, so you can look and not act."]
-        : ["Over plain HTTP nobody is an administrator, so you can look and not act."];
+        ? ["Your browser sent no certificate, so the console is read-only."]
+        : ["Plain HTTP cannot identify an administrator, so the console is read-only."];
   return [h("p", {}, ...why), h("details", {}, h("summary", {}, "How to act here"), steps())];
 }
 

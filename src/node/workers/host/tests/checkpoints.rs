@@ -37,7 +37,7 @@ impl TestPeer {
     }
 
     fn state_dir(&self) -> PathBuf {
-        self.folder.path().join("snapshots").join(format!("{:016x}", PEER.0))
+        self.dir.path().join("snapshots").join(format!("{:016x}", PEER.0))
     }
 
     fn files(&self) -> Vec<String> {
@@ -198,17 +198,17 @@ fn a_checkpoint_that_is_ahead_of_the_log_is_the_snapshot() {
         end(&mut host, task);
     }
     drop(host);
-    let TestPeer { folder, store, registry, genesis, .. } = peer;
+    let TestPeer { dir, store, registry, genesis, .. } = peer;
     drop(registry);
     store.close();
 
     let (sender, durable) = channel();
-    let options = options(folder.path());
+    let options = options(dir.path());
     let (store, stored) = Store::open(options, Box::new(Sink(sender))).unwrap();
     assert_eq!(stored[0].restored.snapshot, Some(meta(7)));
     let registry =
-        Arc::new(ComponentRegistry::new(Wasm::in_process(&folder.path().join("unused")).unwrap(), store.components()));
-    let peer = TestPeer { folder, store, durable, registry, genesis }.with_service(Arc::new(Seats::default()));
+        Arc::new(ComponentRegistry::new(Wasm::in_process(&dir.path().join("unused")).unwrap(), store.components()));
+    let peer = TestPeer { dir, store, durable, registry, genesis }.with_service(Arc::new(Seats::default()));
     let mut host = peer.new_host(Isolation::Separate);
     host.run(MachineJob::Start(Some(meta(7))));
     assert_eq!(host.at().0, Index(7));

@@ -6,7 +6,7 @@ use crate::store::Components;
 impl TestPeer {
     /// Returns a host after a restart of the node, which has loaded no component yet.
     fn restarted_host(&self) -> MachineHost {
-        let wasm = Wasm::in_process(&self.folder.path().join("compiled")).unwrap();
+        let wasm = Wasm::in_process(&self.dir.path().join("compiled")).unwrap();
         let registry = Arc::new(ComponentRegistry::new(wasm, self.store.components()));
         MachineHost::new(
             PEER,
@@ -70,7 +70,7 @@ fn jobs_wait_for_a_missing_component() {
 #[test]
 fn a_damaged_component_counts_as_missing() {
     let peer = TestPeer::with_log(&["a", "b"]);
-    let path = Components::path_in(&peer.folder.path().join("log"), peer.genesis.component);
+    let path = Components::path_in(&peer.dir.path().join("log"), peer.genesis.component);
     std::fs::write(path, b"damaged").unwrap();
     let events = peer.restarted_host().run(MachineJob::Start(None));
     assert!(missing(&events).reason.contains("is damaged"), "{events:?}");

@@ -46,9 +46,9 @@ const PEER: Incarnation = Incarnation(7);
 
 /// The name and contents of the component's cache file. Compiling it takes longer than most tests.
 static COMPILED: LazyLock<(OsString, Vec<u8>)> = LazyLock::new(|| {
-    let folder = tempfile::tempdir().unwrap();
-    Wasm::in_process(folder.path()).unwrap().compile(HOSTILE).unwrap();
-    let file = folder.path().read_dir().unwrap().next().unwrap().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    Wasm::in_process(dir.path()).unwrap().compile(HOSTILE).unwrap();
+    let file = dir.path().read_dir().unwrap().next().unwrap().unwrap();
     (file.file_name(), std::fs::read(file.path()).unwrap())
 });
 
@@ -66,7 +66,7 @@ impl DurableSink for Sink {
 
 /// The store and the component of a peer.
 struct TestPeer {
-    folder: TempDir,
+    dir: TempDir,
     store: Store,
     durable: Receiver<Completion>,
     registry: Arc<ComponentRegistry>,
@@ -76,18 +76,18 @@ struct TestPeer {
 impl TestPeer {
     /// Creates a peer whose log has its first entry and one for each word.
     fn with_log(words: &[&'static str]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let (sender, durable) = channel();
-        let (store, _) = Store::open(options(folder.path()), Box::new(Sink(sender))).unwrap();
+        let (store, _) = Store::open(options(dir.path()), Box::new(Sink(sender))).unwrap();
         let component = Digest::of(HOSTILE);
         store.components().put(component, HOSTILE).unwrap();
-        let compiled = folder.path().join("compiled");
+        let compiled = dir.path().join("compiled");
         let wasm = Wasm::in_process(&compiled).unwrap();
         std::fs::write(compiled.join(&COMPILED.0), &COMPILED.1).unwrap();
         let registry = Arc::new(ComponentRegistry::new(wasm, store.components()));
         let genesis = Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() };
         store.create_peer(PEER, Bytes::new(), Write::bootstrap(Configuration::default(), 0));
-        let peer = Self { folder, store, durable, registry, genesis };
+        let peer = Self { dir, store, durable, registry, genesis };
         peer.durable.recv().unwrap();
         peer.append((2..).zip(words).map(|(index, word)| entry(index, word)).collect());
         peer
@@ -98,7 +98,7 @@ impl TestPeer {
         self.genesis.component = Digest::of(b"service");
         let native =
             BTreeMap::from([(self.genesis.component, Factory::Service(ServiceFactory::new(functions, 1 << 30)))]);
-        let wasm = Wasm::in_process(&self.folder.path().join("unused")).unwrap();
+        let wasm = Wasm::in_process(&self.dir.path().join("unused")).unwrap();
         self.registry = Arc::new(ComponentRegistry::new(wasm, self.store.components()).with_native(native));
         self
     }
@@ -131,10 +131,10 @@ impl TestPeer {
     }
 }
 
-fn options(folder: &Path) -> StoreOptions {
+fn options(dir: &Path) -> StoreOptions {
     StoreOptions {
-        log_dir: folder.join("log"),
-        snapshot_dir: folder.join("snapshots"),
+        log_dir: dir.join("log"),
+        snapshot_dir: dir.join("snapshots"),
         node: "127.0.0.1:7400".parse().unwrap(),
         cache_bytes: 1 << 20,
         max_segment_bytes: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,

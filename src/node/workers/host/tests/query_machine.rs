@@ -37,7 +37,7 @@ fn only_queries_fail_if_the_query_machine_cannot_be_made() {
     assert!(matches!(take_snapshot_at(&mut host, 3)[..], [MachineEvent::SnapshotTaken(..)]));
     // Otherwise it would be copied from the main machine.
     host.backend().capturer.forbid();
-    let [snapshots, moved] = ["snapshots", "moved"].map(|name| peer.folder.path().join(name));
+    let [snapshots, moved] = ["snapshots", "moved"].map(|name| peer.dir.path().join(name));
     std::fs::rename(&snapshots, &moved).unwrap();
     let answers = ask(&mut host, &["x", "y"]);
     assert!(answers.iter().all(|answer| matches!(answer, Err(RequestError::BackendFault { .. }))), "{answers:?}");

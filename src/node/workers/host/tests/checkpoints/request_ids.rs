@@ -55,7 +55,7 @@ fn host_part(host: &MachineHost) -> Bytes {
 fn restart(peer: &TestPeer, host: MachineHost) -> (MachineHost, u8) {
     let (index, before) = (host.at().0.0, host_part(&host));
     drop(host);
-    let copy = peer.folder.path().join("copy.redb");
+    let copy = peer.dir.path().join("copy.redb");
     fs::copy(peer.state_dir().join("state.redb"), &copy).unwrap();
     let database = redb::Database::open(copy).unwrap();
     let table = database.begin_read().unwrap().open_table(TableDefinition::<&str, &[u8]>::new("meta")).unwrap();
@@ -151,7 +151,7 @@ fn exports_and_backups_have_all_request_ids_in_their_header() {
     restored.run(MachineJob::Replica(Job::Restore(meta(8))));
     assert!(host_part(&restored) == host_part(&host) && header_bytes(&restored) < 1_000);
     drop(restart(&follower, restored));
-    let offline = SnapshotReader::open_in(&follower.folder.path().join("snapshots"), PEER, position).unwrap();
+    let offline = SnapshotReader::open_in(&follower.dir.path().join("snapshots"), PEER, position).unwrap();
     assert_eq!(offline.full_header().unwrap().host, host_part(&host));
 }
 
@@ -201,7 +201,7 @@ fn find_damage(is_scrubbed: bool, reason: &str) {
     transaction.open_table(table).unwrap().insert(&b"last"[..], &b"no checksum"[..]).unwrap();
     transaction.commit().unwrap();
     drop(database);
-    let checked = SnapshotReader::open_in(&peer.folder.path().join("snapshots"), PEER, meta(202).position);
+    let checked = SnapshotReader::open_in(&peer.dir.path().join("snapshots"), PEER, meta(202).position);
     assert!(checked.unwrap().full_header().unwrap_err().to_string().contains("checksum"));
     let mut host = peer.new_host(Isolation::Separate);
     if is_scrubbed {
