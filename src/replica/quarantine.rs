@@ -91,8 +91,7 @@ impl Replica {
         }
     }
 
-    /// The last quarantine that has ended: its entry, and when it began, by
-    /// [`Now::monotonic_ms`](crate::replica::Now::monotonic_ms).
+    /// The last quarantine that has ended: its entry, and when it began, by [`Now::monotonic_ms`].
     #[must_use]
     pub fn past_quarantine(&self) -> Option<(Index, u64)> {
         self.divergence.latest_quarantine.filter(|_| self.divergence.quarantine.is_none())

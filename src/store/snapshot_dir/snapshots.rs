@@ -130,7 +130,7 @@ impl Snapshots {
 
     /// Opens a peer's snapshot file for sending, exporting it first if necessary, and returns it with its identity. The
     /// content is not verified, because the receiver does that. The file is always opened on the real file system,
-    /// regardless of the [`Disk`](crate::store::Disk), and stays readable even if it is removed.
+    /// regardless of the [`Disk`], and stays readable even if it is removed.
     ///
     /// # Errors
     /// [`StoreError::SnapshotMissing`], [`StoreError::Corrupt`], [`StoreError::State`], [`StoreError::Io`].
