@@ -272,8 +272,8 @@ pub enum Request {
         /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
-    /// Runs or drops a timer of a service. Only the leader accepts it; another peer answers [`RequestError::NotLeader`].
-    /// Nodes of earlier versions answer [`RequestError::Invalid`].
+    /// Runs or drops a timer of a service. Only the leader accepts it; another peer answers
+    /// [`RequestError::NotLeader`]. Nodes of earlier versions answer [`RequestError::Invalid`].
     ChangeTimer {
         /// The peer's name on the node.
         peer: String,
@@ -284,9 +284,9 @@ pub enum Request {
         /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
-    /// Asks for the signatures that a function of a service has had. The answer is [`Reply::Answered`], with an encoded list
-    /// of [`Signature`], oldest first. Only the leader answers; another peer answers [`RequestError::NotLeader`]. Nodes of
-    /// earlier versions answer [`RequestError::Invalid`].
+    /// Asks for the signatures that a function of a service has had. The answer is [`Reply::Answered`], with an encoded
+    /// list of [`Signature`], oldest first. Only the leader answers; another peer answers [`RequestError::NotLeader`].
+    /// Nodes of earlier versions answer [`RequestError::Invalid`].
     Signatures {
         /// The peer's name on the node.
         peer: String,
@@ -367,7 +367,7 @@ pub enum Reply {
     Failed(RequestError),
     /// The cluster runs the requested backend.
     Upgraded {
-        /// The index of the upgrade's entry; `None` if the cluster ran that backend already.
+        /// The index of the upgrade's entry; `None` if the cluster was already running that component.
         index: Option<Index>,
     },
     /// The result of a canary.

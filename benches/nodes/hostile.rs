@@ -210,7 +210,7 @@ async fn leave_unfinished(credentials: Credentials, node: &NodeAddr, attacks: &A
         for _ in 0..UNFINISHED {
             let Ok((mut send, recv)) = connection.open_bi().await else { break };
             let size = 1_000_000_u32;
-            // The node might have refused the request already.
+            // The node might have already refused the request.
             let _ = send.write_all(&size.to_le_bytes()).await;
             let _ = send.write_all(&[0; 1000]).await;
             begun.push((send, recv));

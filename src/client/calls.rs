@@ -110,8 +110,8 @@ impl Client {
         }
     }
 
-    /// Sends a request on the multiplexed stream. Await the returned future for the answer. The timeout begins once there
-    /// is a connection.
+    /// Sends a request on the multiplexed stream. Await the returned future for the answer. The timeout begins once
+    /// there is a connection.
     pub(super) async fn ask(
         &self,
         node: &NodeAddr,

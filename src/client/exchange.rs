@@ -56,7 +56,7 @@ impl Exchange {
         self.reader.next().await.map_err(|source| self.lost(source))
     }
 
-    /// The next frame, as a reply. Cancel safe.
+    /// Reads the next frame as a reply. Cancel safe.
     pub(super) async fn reply(&mut self) -> Result<Reply, CallError> {
         let frame = self.frame().await?.ok_or_else(|| self.lost(FrameError::Finished))?;
         codec::decode(&frame).map_err(|source| CallError::Malformed { node: self.node.clone(), source })

@@ -35,8 +35,8 @@ pub struct SessionOptions {
     pub request_timeout: Duration,
     /// Limit for one attempt at one peer, doubled whenever all peers have taken longer. Default: 2 s.
     ///
-    /// A write without a request ID cannot be retried once it is sent. For it this only limits the time to connect, and it
-    /// waits for its answer until `request_timeout` is up.
+    /// A write without a request ID cannot be retried once it is sent. For it this only limits the time to connect, and
+    /// it waits for its answer until `request_timeout` is up.
     pub attempt_timeout: Duration,
     /// How long a failed peer is skipped while other peers are left to ask. Default: 5 s.
     pub fail_timeout: Duration,

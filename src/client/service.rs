@@ -108,8 +108,8 @@ impl Service {
     /// upgrade has changed or removed the function.
     ///
     /// # Errors
-    /// [`ServiceError`]. After [`SessionError::Unknown`](crate::client::SessionError::Unknown) the command may have been
-    /// applied.
+    /// [`ServiceError`]. After [`SessionError::Unknown`](crate::client::SessionError::Unknown) the command may have
+    /// been applied.
     pub async fn call(
         &self,
         function: &str,

@@ -9,8 +9,8 @@ use crate::settings::{ClusterSettings, Setting};
 use crate::types::PeerId;
 
 impl Client {
-    /// Returns the settings of a cluster. `peer` is any of its peers. Needs an admin certificate, or admin access to the
-    /// cluster.
+    /// Returns the settings of a cluster. `peer` is any of its peers. Needs an admin certificate, or admin access to
+    /// the cluster.
     ///
     /// # Errors
     /// [`MembershipError`].
@@ -18,9 +18,10 @@ impl Client {
         self.change_settings(peer, &[], timeout).await
     }
 
-    /// Changes some settings of a running cluster by one log entry, and returns all settings. The others keep their values,
-    /// so concurrent changes of different settings do not undo each other. `peer` is any peer of the cluster. Needs an admin
-    /// certificate, or admin access to the cluster, and [feature level](crate::feature_level::FeatureLevel::SETTINGS) 6.
+    /// Changes some settings of a running cluster in one log entry, and returns all settings. The others keep their
+    /// values, so concurrent changes of different settings do not undo each other. `peer` is any peer of the cluster.
+    /// Needs an admin certificate, or admin access to the cluster, and
+    /// [feature level](crate::feature_level::FeatureLevel::SETTINGS) 6.
     ///
     /// ```no_run
     /// # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -34,8 +35,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`MembershipError`]. After [`RequestError::Invalid`] no setting was changed. After [`MembershipError::Unknown`] and
-    /// [`RequestError::Unknown`] the change may have been made, or may still be: read the settings.
+    /// [`MembershipError`]. After [`RequestError::Invalid`] no setting was changed. After [`MembershipError::Unknown`]
+    /// and [`RequestError::Unknown`] the change might have been applied, or might still be: read the settings.
     ///
     /// [`RequestError::Invalid`]: crate::protocol::RequestError::Invalid
     /// [`RequestError::Unknown`]: crate::protocol::RequestError::Unknown

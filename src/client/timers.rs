@@ -10,8 +10,8 @@ use crate::types::PeerId;
 const NO_TIMERS: &str = "cannot list or change timers";
 
 impl Client {
-    /// Returns a page of a service's timers, in the order of their names. A page with fewer than `page.limit` timers is the
-    /// last one. `peer` is any peer of the cluster. Needs an admin certificate, or admin access to the cluster.
+    /// Returns a page of a service's timers, in the order of their names. A page with fewer than `page.limit` timers is
+    /// the last one. `peer` is any peer of the cluster. Needs an admin certificate, or admin access to the cluster.
     ///
     /// # Errors
     /// [`MembershipError`], including when the cluster does not run a service.
@@ -32,13 +32,15 @@ impl Client {
         }
     }
 
-    /// Makes a timer of a service due, or drops it, by a log entry. Returns whether the timer existed. A timer that is made
-    /// due runs right afterwards, and is retried if it fails. `peer` is any peer of the cluster. Needs an admin certificate,
-    /// or admin access to the cluster, and [feature level](crate::feature_level::FeatureLevel::TIMER_RETRIES) 6.
+    /// Makes a service's timer due, or drops it, through a log entry. Returns whether the timer existed. A timer that
+    /// is made due runs right afterwards, and is retried if it fails. `peer` is any peer of the cluster. Needs an admin
+    /// certificate, or admin access to the cluster, and
+    /// [feature level](crate::feature_level::FeatureLevel::TIMER_RETRIES) 6.
     ///
     /// # Errors
     /// [`MembershipError`]. After [`MembershipError::Unknown`] and
-    /// [`RequestError::Unknown`](crate::protocol::RequestError::Unknown) the timer may have been changed, or may still be.
+    /// [`RequestError::Unknown`](crate::protocol::RequestError::Unknown) the timer may have been changed, or may still
+    /// be.
     pub async fn change_timer(
         &self,
         peer: &PeerId,

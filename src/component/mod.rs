@@ -1,7 +1,7 @@
 //! The types that the replicated machine exchanges with components, and the interface of backends.
 //!
-//! There are two kinds of component. A [`Backend`] keeps its own state. A service (`crate::service`) consists of functions
-//! over a state that the host keeps.
+//! There are two kinds of component. A [`Backend`] keeps its own state. A service (`crate::service`) consists of
+//! functions over a state that the host keeps.
 
 mod backend;
 mod call;

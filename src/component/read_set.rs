@@ -23,7 +23,8 @@ impl ReadSet {
     /// Maximum number of individual keys that a session's trigger watches.
     const MAX_TRIGGER_KEYS: usize = 256;
 
-    /// The keys for a session's trigger to watch. Triggers have no ranges, so a query that read one watches every change.
+    /// The keys for a session's trigger to watch. Triggers have no ranges, so a query that read one watches every
+    /// change.
     #[must_use]
     pub fn into_trigger_keys(self) -> Vec<Key> {
         if self.ranges.is_empty() && self.keys.len() <= Self::MAX_TRIGGER_KEYS {

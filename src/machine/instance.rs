@@ -59,7 +59,7 @@ pub type Chunks<'a> = &'a mut dyn FnMut() -> Result<Option<Bytes>, String>;
 
 /// Provides the components that upgrades and changes of settings in the log need.
 pub trait ComponentSource {
-    /// The factory for instances of this component with these budgets.
+    /// Returns the factory for instances of this component with these budgets.
     ///
     /// # Errors
     /// [`Fault::Host`] if this node does not have the component.

@@ -103,7 +103,8 @@ pub(super) enum Lookup {
 pub(super) struct Retention {
     /// How long a write is kept if there is room.
     pub(super) ttl_ms: u64,
-    /// Whether a client at its own limit loses only its own writes. Below feature level 6 it evicts the oldest of all clients.
+    /// Whether a client at its own limit loses only its own writes. Below feature level 6 it evicts the oldest of all
+    /// clients.
     pub(super) evicts_own: bool,
 }
 

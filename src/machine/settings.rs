@@ -5,8 +5,8 @@
 //!
 //! - A backend can read its memory budget once and cache it. Replicas whose instances started before and after the
 //!   change would then diverge.
-//! - The move proves that the state can be written and restored within the lower budgets. Otherwise the cluster could take
-//!   no more snapshots.
+//! - The move proves that the state can be written and restored within the lower budgets. Otherwise the cluster could
+//!   take no more snapshots.
 //!
 //! The memory use of the new instance can differ between replicas, so only the leader's first run of the entry checks
 //! it against a lowered budget. If the state does not fit, that is a fault, and the leader's verdict makes all replicas

@@ -35,8 +35,8 @@ impl FormerSignatures {
         self.0.is_empty()
     }
 
-    /// Keeps the signatures that an upgrade replaces, and forgets those that no request ID can need any more. `new` is `None`
-    /// for a backend.
+    /// Keeps the signatures that an upgrade replaces, and forgets those that no request ID can need any more. `new` is
+    /// `None` for a backend.
     pub(super) fn upgraded(&mut self, at: Moment, old: &Interface, new: Option<&Interface>) {
         self.0.retain(|former| at.time_ms.saturating_sub(former.until_ms) <= ExtendedSettings::MAX_REQUEST_ID_TTL_MS);
         for (name, function) in &old.functions {

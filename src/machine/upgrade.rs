@@ -1,5 +1,5 @@
-//! Upgrades: an instance of another component takes over the state, at one entry of the log. A service takes the state as
-//! it is. A backend restores it from the chunks that the previous instance writes.
+//! Upgrades: an instance of another component takes over the state, at one entry of the log. A service takes the state
+//! as it is. A backend restores it from the chunks that the previous instance writes.
 //!
 //! Whether the new component accepts the state depends only on the state, so all replicas agree. A refusal is an
 //! outcome, and a fault is handled like that of any command (`replica::apply_control`). In both cases the current

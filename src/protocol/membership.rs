@@ -33,14 +33,14 @@ impl Membership {
 pub struct ChangeMembers {
     /// The new members, in any order.
     pub new: Vec<PeerId>,
-    /// The expected current members, in any order. If the cluster has others, nothing is changed.
+    /// The expected current members, in any order. If they differ, nothing is changed.
     pub old: Vec<PeerId>,
 }
 
 /// Why the members of a cluster were not changed, or why the change was not seen to complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ChangeRefusal {
-    /// The cluster has other members than expected. Nothing was changed.
+    /// The current members differ from the expected ones. Nothing was changed.
     #[error("the peers were not changed: they are {} now, and not the expected ones", format_peers(now))]
     PeersChanged {
         /// The current members.

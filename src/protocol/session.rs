@@ -63,9 +63,9 @@ pub enum SessionStart {
         /// The secret from when the session was opened.
         secret: SessionSecret,
     },
-    /// Resumes a session that moves between programs, unless the leader has served it in a higher epoch: then the answer is
-    /// [`RequestError::Superseded`]. So a program that was cut off cannot take the session back from its successor. Nodes of
-    /// earlier versions answer [`RequestError::Invalid`], in a [`Reply`](super::Reply).
+    /// Resumes a session that moves between programs, unless the leader has served it in a higher epoch: then the
+    /// answer is [`RequestError::Superseded`]. So a program that was cut off cannot take the session back from its
+    /// successor. Nodes of earlier versions answer [`RequestError::Invalid`], in a [`Reply`](super::Reply).
     ResumeInEpoch {
         /// The session.
         session: SessionId,

@@ -147,7 +147,8 @@ impl ServiceUsage {
     #[cfg(feature = "server")]
     const NEARLY_FULL_PERCENT: u64 = 80;
 
-    /// The share of the quota that the state takes, in percent. It is above 100 if the quota was lowered below the state.
+    /// The share of the quota that the state takes, in percent. It is above 100 if the quota was lowered below the
+    /// state.
     #[must_use]
     pub fn full_percent(&self) -> u64 {
         self.state_bytes.saturating_mul(100) / self.quota_bytes.max(1)

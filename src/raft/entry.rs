@@ -112,7 +112,7 @@ impl HardState {
     /// No real peer has this incarnation. Storing the marker as a vote lets every version of zraft open the files, and
     /// keeps versions that do not know it from voting again in this term.
     pub const ROLLED_BACK: Incarnation = Incarnation(u64::MAX);
-    /// Stored in place of the vote of a peer that has committed entries which its cluster has lost.
+    /// Stored in place of the vote if the peer holds committed entries that its cluster has lost.
     pub const CONTRADICTED: Incarnation = Incarnation(u64::MAX - 1);
     /// Stored in place of the vote of a [rolled-back](Self::ROLLED_BACK) peer that might have acknowledged entries on
     /// its own since the rollback.

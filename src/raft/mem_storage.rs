@@ -16,7 +16,7 @@ impl MemStorage {
     /// Makes a write durable.
     ///
     /// # Errors
-    /// [`InvalidWrite`]; the storage must not be used any more.
+    /// [`InvalidWrite`]; the storage must no longer be used.
     pub fn write(&mut self, write: &Write) -> Result<(), InvalidWrite> {
         self.restored.replay(write)?;
         if let Some(base) = write.discard_through {

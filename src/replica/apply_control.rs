@@ -69,7 +69,7 @@ impl Replica {
         (has_passed || has_failed()).then_some(has_passed)
     }
 
-    /// Processes the information on a message of `term`. Raft has processed the message already.
+    /// Handles the data that was piggybacked on a message of `term`, after Raft has processed the message.
     pub(super) fn on_piggyback(&mut self, piggyback: Piggyback, from: Incarnation, term: Term) {
         if term != self.raft.term() {
             return;

@@ -5,8 +5,8 @@
 //! the query runs again. Queries that do not depend on the time add no entries.
 //!
 //! Only the leader knows the log's clock. A follower marks its next request for a read index
-//! ([`NeedsTime`](super::Piggyback::NeedsTime)), and the leader holds that request back until it has applied an entry with the current
-//! time. A follower's clock therefore only determines when it asks.
+//! ([`NeedsTime`](super::Piggyback::NeedsTime)), and the leader holds that request back until it has applied an entry
+//! with the current time. A follower's clock therefore only determines when it asks.
 //!
 //! Live queries that have read the clock periodically request a later time in the same way.
 

@@ -9,7 +9,7 @@ use crate::service::{KeyRange, Order};
 
 /// An immutable set of entries below the layers in memory.
 pub trait Base: Send + Sync {
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
     /// Returns a message if this node cannot read it.

@@ -36,7 +36,8 @@ impl ServiceFactory {
     /// Starts a service from the chunks of a snapshot. `chunks` returns `None` after the last one.
     ///
     /// # Errors
-    /// [`StartError`] if the snapshot is a backend's or cannot be read, or if the migration that `origin` asks for fails.
+    /// [`StartError`] if the snapshot is a backend's or cannot be read, or if the migration that `origin` asks for
+    /// fails.
     pub fn restore(
         &self,
         at: Moment,
@@ -53,8 +54,8 @@ impl ServiceFactory {
         migrate(self.start(origin.config.clone(), snapshot::restore(chunks)?), at, origin.migration.as_ref())
     }
 
-    /// Starts a service on a copy-on-write clone of another one's state, and migrates it with `argument`, if there is one.
-    /// The migration runs at the feature level and within the budgets of the previous service.
+    /// Starts a service on a copy-on-write clone of another one's state, and migrates it with `argument`, if there is
+    /// one. The migration runs at the feature level and within the budgets of the previous service.
     ///
     /// # Errors
     /// [`StartError`] if the migration fails. The previous service is unchanged.

@@ -23,8 +23,8 @@ const FUEL_PER_BYTE: u64 = 16;
 
 /// A running service.
 ///
-/// Each entry is a transaction: after a [`Fault::Guest`] the service is still usable, and has the state from before that
-/// entry. After a [`Fault::Host`] it must be dropped.
+/// Each entry is a transaction: after a [`Fault::Guest`] the service is still usable, and has the state from before
+/// that entry. After a [`Fault::Host`] it must be dropped.
 pub struct Service {
     pub(super) component: Component,
     pub(super) state: State,

@@ -24,8 +24,8 @@ impl Overlay {
         self.set(layout::named(DATA, key), None)
     }
 
-    /// Deletes the keys that an ascending scan has just found, each with the size of its value, and stops once more than
-    /// `max_entries` entries have changed. It looks up neither the values nor the lifetimes one by one.
+    /// Deletes the keys that an ascending scan has just found, each with the size of its value, and stops once more
+    /// than `max_entries` entries have changed. It looks up neither the values nor the lifetimes one by one.
     pub(super) fn delete_visited(&mut self, keys: &[(Key, usize)], max_entries: u64) -> Result<(), StoreError> {
         let (Some((first, _)), Some((last, _))) = (keys.first(), keys.last()) else { return Ok(()) };
         let mut with_lifetime = Vec::new();

@@ -22,9 +22,9 @@ pub const MAX_WRITTEN_BYTES: usize = 16 << 20;
 /// delete up to 260,000 keys.
 pub const WRITE_COST: usize = 64;
 
-/// Fuel for each entry that an operation changes or passes over besides the key that it names: the keys of a range, keys
-/// that have expired, and the entries of lifetimes and timers. The bytes of a value that the host reads for its own purposes
-/// cost one unit each.
+/// Fuel for each entry that an operation changes or passes over besides the key that it names: the keys of a range,
+/// keys that have expired, and the entries of lifetimes and timers. The bytes of a value that the host reads for its
+/// own purposes cost one unit each.
 pub const EXTRA_ENTRY_FUEL: u64 = 3_000;
 
 /// Fuel for a scan to seek to its first key in each layer of the state.

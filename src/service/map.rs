@@ -45,7 +45,7 @@ impl<V> Map<V> {
         self.len
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
         let (mut node, key) = (&*self.root, SearchKey::of(key));
         loop {

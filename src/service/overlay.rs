@@ -26,7 +26,8 @@ pub(super) struct Overlay {
     ranges: Option<Ranges>,
     unmerged: Vec<Key>,
     pub(super) counters: Counters,
-    /// The key that was last read from the state, with the size of its value. Most calls write what they have just read.
+    /// The key that was last read from the state, with the size of its value. Most calls write what they have just
+    /// read.
     last_read: Option<(Key, Option<usize>)>,
     /// False only if no key has a lifetime.
     pub(super) may_have_lifetimes: bool,
@@ -80,7 +81,7 @@ impl Overlay {
         self.changed(&key).map_or_else(|| self.get_original(key), Ok)
     }
 
-    /// The value that a key had before the overlay's changes.
+    /// Returns the value that a key had before the overlay's changes.
     pub(super) fn get_original(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
         let value = self.state.get(&key)?;
         self.last_read = Some((key, value.as_ref().map(Bytes::len)));

@@ -1,7 +1,7 @@
 //! Range tombstones: the keys that a layer has deleted from the layers below it.
 //!
-//! The range of a deleted key extends to the next key that exists below. If that one is deleted too, the two ranges touch
-//! and are merged. So a run of deleted keys is one range however long it is, and a scan skips it in one step.
+//! The range of a deleted key extends to the next key that exists below. If that one is deleted too, the two ranges
+//! touch and are merged. So a run of deleted keys is one range however long it is, and a scan skips it in one step.
 
 use crate::component::Key;
 use crate::service::map::Map;

@@ -4,8 +4,8 @@
 //! in between are sealed: they are being committed, their commit has failed, or a migration has spilled them to disk.
 //!
 //! To commit, [`State::freeze`] seals the top layer, a clone of the state goes to the thread that writes
-//! [`State::frozen`] to the base, and [`State::committed`] replaces the frozen layers by the new base. Neither step changes
-//! what the top layer sees below it.
+//! [`State::frozen`] to the base, and [`State::committed`] replaces the frozen layers by the new base. Neither step
+//! changes what the top layer sees below it.
 
 use std::fmt;
 use std::sync::Arc;

@@ -170,8 +170,8 @@ fn call(store: &mut Transaction, function: &str, arguments: &[Value]) -> Result<
     })
 }
 
-/// Writes something, and then fails in one of the ways in which a call can: by an `error`, a `trap`, an `overflow` of the
-/// stack, a failure of the `node`, or an operation that is `refused` and whose error the call ignores.
+/// Writes something, and then fails in one of the ways in which a call can: by an `error`, a `trap`, an `overflow` of
+/// the stack, a failure of the `node`, or an operation that is `refused` and whose error the call ignores.
 fn fail(store: &mut Transaction, how: &str) -> std::result::Result<Result<Option<Value>>, Fault> {
     let written = store.put(Key::from_static(b"failed"), how.to_owned().into());
     match how {

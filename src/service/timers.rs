@@ -120,7 +120,7 @@ impl Overlay {
         self.get(&layout::timer_failure(name))?.map(|value| layout::decode_failure(&value)).transpose()
     }
 
-    /// A count of zero has no entry.
+    /// Updates the count under `key`. A count of zero is stored as no entry.
     fn change_count(&mut self, key: Key, change: impl FnOnce(u64) -> u64) -> Result<(), StoreError> {
         let count = change(layout::count_or_zero(self.get_for_update(key.clone())?.as_ref())?);
         self.set(key, (count > 0).then(|| layout::encode_count(count)))

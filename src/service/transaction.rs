@@ -164,7 +164,7 @@ impl Transaction {
         std::mem::take(&mut self.fuel)
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
     /// [`StoreError`]
@@ -182,7 +182,7 @@ impl Transaction {
         })
     }
 
-    /// The lifetime of a key. None if it is permanent or does not exist.
+    /// Returns the lifetime of a key, or `None` if it is permanent or does not exist.
     ///
     /// # Errors
     /// [`StoreError`]

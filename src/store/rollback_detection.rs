@@ -11,7 +11,7 @@
 //! such a cluster gains peers on other nodes ([`RollbackDetector::add_opening`]).
 //!
 //! ```text
-//! log_dir/openings          this store's own history, and the peers that must not vote any more
+//! log_dir/openings          this store's own history, and the peers that must no longer vote
 //! log_dir/openings-alone    the peers that were alone when the files were found to be outdated
 //! log_dir/openings-seen     the histories of other nodes' stores
 //! ```

@@ -9,7 +9,7 @@ use quinn::VarInt;
 pub struct CloseCode(pub u64);
 
 impl CloseCode {
-    /// The connection is not needed any more.
+    /// The connection is no longer needed.
     pub const DONE: Self = Self(0);
     /// The endpoint is shutting down.
     pub const SHUTDOWN: Self = Self(1);
@@ -19,7 +19,7 @@ impl CloseCode {
     pub const LIMIT: Self = Self(3);
     /// The other side violated the protocol.
     pub const VIOLATION: Self = Self(4);
-    /// The other side's certificate is not trusted any more.
+    /// The other side's certificate is no longer trusted.
     pub const NOT_TRUSTED: Self = Self(5);
     /// The other side uses an older copy of its files.
     pub const OUTDATED: Self = Self(6);

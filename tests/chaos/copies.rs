@@ -63,7 +63,7 @@ impl ClonedNode {
 
 impl Drop for ClonedNode {
     fn drop(&mut self) {
-        // The process might have exited already.
+        // The process might have already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

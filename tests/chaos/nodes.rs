@@ -192,7 +192,7 @@ impl Nodes {
         if status.signal() == Some(9) { Ok(()) } else { Err(self.unexpected(number, status)) }
     }
 
-    /// Kills a node that might have exited already.
+    /// Kills a node that might have already exited.
     pub fn end(&self, number: usize) -> Result<(), String> {
         let process = self.state(number).process.take();
         let mut process = process.ok_or_else(|| format!("node {number} does not run"))?;
@@ -312,7 +312,7 @@ impl Nodes {
     pub fn kill_all(&self) {
         for number in 0..self.nodes.len() {
             if let Some(mut process) = self.state(number).process.take() {
-                // The process might have exited already.
+                // The process might have already exited.
                 let _ = process.kill();
                 let _ = process.wait();
             }

@@ -10,8 +10,8 @@
 //! | `output` | The preceding block must print exactly this to stdout. `…` matches one word or number. |
 //!
 //! Paths are relative to the shell's current directory. On a page that writes files, `$CHECKOUT` is the root of the
-//! repository, and `python3` can import the client in `clients/python`. A page can hide a further check from its readers
-//! by putting the block in an HTML comment.
+//! repository, and `python3` can import the client in `clients/python`. A page can hide a further check from its
+//! readers by putting the block in an HTML comment.
 
 use std::process::Command;
 use std::sync::LazyLock;

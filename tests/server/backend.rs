@@ -1,4 +1,5 @@
-//! Tests `zraft component`, under its former name, the way authors use it. `tests/languages/run` tests the builds in each language.
+//! Tests `zraft component`, under its former name, the way authors use it. `tests/languages/run` tests the builds in
+//! each language.
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -21,7 +21,7 @@ use crate::harness::{MAX_WAIT, Nodes, runtime};
 pub const FAR: u64 = 1_000_000;
 const REFUSED: &str = "refused a message of a peer";
 
-/// The messages between nodes, as in `node::wire`.
+/// The messages between nodes, as in `node::messages::wire`.
 #[derive(Serialize)]
 enum NodeFrame {
     Peer(PeerFrame),

@@ -30,7 +30,7 @@ const ENDLESS_BYTES: usize = 256 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
 const MAX_GROWTH_BYTES: u64 = 64 << 20;
 
-/// The requests and replies of bulk transfers, as in `node::wire`.
+/// The requests and replies of bulk transfers, as in `node::messages::wire`.
 #[derive(Serialize)]
 enum BulkRequest {
     WhereSnapshots,

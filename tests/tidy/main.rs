@@ -142,7 +142,7 @@ fn the_lower_layers_do_no_io() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The README of each folder of golden scripts lists every script by subject.
+/// The README of each directory of golden scripts lists every script by subject.
 #[test]
 fn every_golden_script_is_in_the_table_once() {
     for folder in ["tests/raft", "tests/machine"] {

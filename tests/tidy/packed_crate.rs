@@ -1,5 +1,5 @@
-//! What `cargo package` packs. Cargo leaves out every folder with a manifest of its own, so `bundled` links to what the
-//! program embeds of `guests`.
+//! What `cargo package` packs. Cargo leaves out every directory with a manifest of its own, so `bundled` links to what
+//! the program embeds of `guests`.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -13,7 +13,7 @@ fn packed() -> Vec<PathBuf> {
     line.split('"').skip(1).step_by(2).map(|path| root().join(path.trim_start_matches('/'))).collect()
 }
 
-/// The files and folders that a source file embeds, tests left out.
+/// The files and directories that a source file embeds, excluding its tests.
 fn embedded(file: &Path) -> Vec<PathBuf> {
     let text = std::fs::read_to_string(file).unwrap();
     let code = text.split("#[cfg(test)]\nmod tests").next().unwrap();

@@ -53,7 +53,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The process might have exited already.
+        // The process might have already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

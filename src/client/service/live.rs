@@ -53,7 +53,8 @@ impl Live {
         Self { query: Arc::new(query), mailbox: Arc::default(), follower: JoinSet::new(), failover_timeout }
     }
 
-    /// Sets how long the query looks for another peer after it has lost one. The first answer still has the session's timeout.
+    /// Sets how long the query looks for another peer after it has lost one. The first answer still has the session's
+    /// timeout.
     #[cfg(feature = "server")]
     pub(crate) fn with_failover_timeout(self, failover_timeout: Duration) -> Self {
         Self { failover_timeout, ..self }

@@ -199,8 +199,8 @@ impl Session {
     /// predecessor.
     ///
     /// # Errors
-    /// The same as [`Session::resume`]; [`RequestError::Superseded`](crate::protocol::RequestError::Superseded) if a higher
-    /// epoch has the session.
+    /// The same as [`Session::resume`]; [`RequestError::Superseded`](crate::protocol::RequestError::Superseded) if a
+    /// higher epoch has the session.
     pub async fn resume_in_epoch(
         client: Client,
         peers: Vec<PeerId>,

@@ -55,7 +55,7 @@ impl Watches {
         true
     }
 
-    /// Removes a trigger that has fired. Returns false if it was not wanted any more.
+    /// Removes a trigger that has fired. Returns false if it was no longer wanted.
     pub(super) fn fired(&mut self, id: TriggerId) -> bool {
         self.to_disarm.remove(&id);
         self.remove(id).is_some()
@@ -69,7 +69,7 @@ impl Watches {
         }
     }
 
-    /// Disarms a trigger on the node whose query has failed.
+    /// Disarms the trigger of a failed query on the node.
     pub(super) fn disarm_on_node(&mut self, id: TriggerId) {
         self.to_disarm.insert(id);
     }

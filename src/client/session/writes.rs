@@ -128,7 +128,7 @@ impl Writes {
         self.window = (self.window / 2).max(1);
     }
 
-    /// Stops sending for a while: a disk of the cluster is full.
+    /// Pauses sending, because one of the cluster's disks is full.
     pub(super) fn back_off(&mut self, now_ms: u64) {
         self.backoff_until_ms = now_ms + Self::BACKOFF_MS;
     }

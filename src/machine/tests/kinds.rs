@@ -1,4 +1,5 @@
-//! Tests of what differs between the two kinds of component: callers, time, views, and upgrades from one kind to the other.
+//! Tests of what differs between the two kinds of component: callers, time, views, and upgrades from one kind to the
+//! other.
 
 use std::sync::Arc;
 
@@ -22,8 +23,8 @@ struct Clerk {
 
 struct ClerkFactory;
 
-/// A service with one function. It returns its caller, and how many commands came before. In a session it also says whether
-/// a key can end with that session.
+/// A service with one function. It returns its caller, and how many commands came before. In a session it also says
+/// whether a key can end with that session.
 struct Porter(Arc<Interface>);
 
 /// Provides the service under the name `porter`, and the backend under any other.

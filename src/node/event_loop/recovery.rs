@@ -54,7 +54,7 @@ impl EventLoop {
         let Some(from) = missing else { return self.remove_former_member(this) };
         let (store, events, node) = (self.parts.store.clone(), self.parts.events.clone(), node.clone());
         tokio::task::spawn_blocking(move || {
-            // Otherwise the peer stays. It will ask again, also after a restart.
+            // Otherwise the peer stays. It will ask again, even after a restart.
             if let Ok(false) = has_commands(&store, this, from, last) {
                 let frame = RemovalCheckFrame { cluster, from: other, to: this, content: RemovalCheck::Left { term } };
                 // Sending only fails if the event loop has ended.

@@ -105,8 +105,8 @@ struct Reading {
 
 impl Clock {
     /// `logged_ms` is the newest time in the logs of clusters whose other nodes will soon report their time. If the
-    /// local clock is far ahead of it, either the node was down for long or its clock is wrong. Time then continues
-    /// from the logged time until another node confirms the clock.
+    /// local clock is far ahead of it, either the node was down for a long time or its clock is wrong. Time then
+    /// continues from the logged time until another node confirms the clock.
     fn new(node: NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
         let own = offset(clocks.wall_ms, clocks.monotonic_ms);
         let confirmed = logged_ms.map(|logged_ms| offset(logged_ms, clocks.monotonic_ms));

@@ -16,7 +16,7 @@ use crate::node::server::stream_slots::{StreamLimit, StreamSlots};
 use crate::protocol::{HostRefusal, MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, Role, SendStream};
 
-/// Streams of a connection that are accepted before other tasks get a turn: a client that opens hundreds at once must
+/// Maximum number of streams accepted on a connection before other tasks get a turn. A client that opens hundreds must
 /// not delay the others.
 const STREAMS_PER_TURN: usize = 8;
 

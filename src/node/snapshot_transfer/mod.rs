@@ -170,7 +170,7 @@ impl SnapshotTransferThread {
     /// Closes the endpoint and waits for the thread to end.
     pub(super) async fn stop(self) {
         drop(self.endpoint);
-        // An error means that the thread has ended already.
+        // An error means that the thread has already ended.
         let _ = self.stop.send(());
         let _ = self.ended.await;
     }

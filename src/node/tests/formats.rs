@@ -6,8 +6,8 @@
 //! - on disk or in the log: a new version number, or a new variant at the end of the enum;
 //! - on the network: a new name for ALPN ([`Protocol::alpn`]).
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --lib node::tests::formats` then rewrites the golden files. `store::format` has such a
-//! test for the commit batches of the log.
+//! `UPDATE_GOLDENFILES=1 cargo test --lib node::tests::formats` then rewrites the golden files. `store::log::format`
+//! has such a test for the commit batches of the log.
 //!
 //! [`Protocol::alpn`]: crate::transport::Protocol::alpn
 

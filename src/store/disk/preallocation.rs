@@ -26,7 +26,7 @@ pub struct Preallocated<S> {
 }
 
 impl<S: StorageBackend> Preallocated<S> {
-    /// Wraps a file. Its present content counts as written.
+    /// Wraps a file. Its existing content counts as written.
     #[must_use]
     pub fn new(storage: S) -> Self {
         Self { storage, unwritten: Mutex::default() }

@@ -253,7 +253,7 @@ impl Pieces {
         }
     }
 
-    /// Sets the new location of a moved entry. Its old batch may be deleted already.
+    /// Sets the new location of a moved entry. Its old batch might already be deleted.
     fn relocate(&mut self, index: Index, location: Location) -> Result<(), String> {
         match self.0.range_mut(..=index).next_back() {
             Some((_, piece)) if piece.last() >= index => {

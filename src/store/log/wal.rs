@@ -323,7 +323,7 @@ mod tests {
         }
         // The seventh batch has overwritten the first three.
         assert_eq!(found(&dir, 4).unwrap(), batches[3..]);
-        // The database may have some batches of the half already.
+        // The database might already have some batches of this half.
         assert_eq!(found(&dir, 5).unwrap(), batches[4..]);
         assert_eq!(found(&dir, 7).unwrap(), batches[6..]);
         assert_eq!(found(&dir, 8).unwrap(), []);

@@ -176,7 +176,7 @@ impl StoreCheck {
         self.batches(database, path)
     }
 
-    /// Checks every batch, also after a damaged one. After damage the state of the peers cannot be derived.
+    /// Checks every batch, even after a damaged one. After damage the state of the peers cannot be derived.
     fn batches(&mut self, database: &Database, path: &Path) -> Result<(), StoreError> {
         let transaction = database.begin_read().map_err(StoreError::database(path))?;
         let table = transaction.open_table(BATCHES).map_err(StoreError::database(path))?;

@@ -143,7 +143,7 @@ impl Checkpoint {
     /// Like [`commit`](Self::commit), but fails if the disk is full. Use it for a database that can be discarded.
     ///
     /// # Errors
-    /// [`StoreError`]. The database cannot be used any more.
+    /// [`StoreError`]. The database can no longer be used.
     pub fn commit_without_waiting(
         &self,
         state: &State,

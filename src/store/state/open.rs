@@ -114,7 +114,7 @@ impl OpenStates {
 
     /// Whether a write to a peer's database is waiting for disk space. Does not block.
     pub(in crate::store) fn is_waiting_for_space(&self, peer: Incarnation) -> bool {
-        // The slot is only locked for long while a file is being opened or replaced.
+        // The slot is locked for a long time only while a file is being opened or replaced.
         self.lock().get(&peer).is_some_and(|slot| slot.0.try_lock().is_ok_and(|open| open.space_wait.is_waiting()))
     }
 

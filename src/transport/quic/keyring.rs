@@ -35,7 +35,7 @@ pub(super) struct Keyring {
     connections: Mutex<WatchedConnections>,
 }
 
-/// The connections to check after a renewal. Some may be closed already.
+/// The connections to check after a renewal. Some might already be closed.
 #[derive(Default)]
 struct WatchedConnections {
     connections: Vec<Weak<quinn::Connection>>,

@@ -283,7 +283,7 @@ impl Streams {
     async fn open(endpoint: &Endpoint, node: &NodeAddr, greeting: &Bytes) -> Result<Self, OpenError> {
         let connection = endpoint.connect_unless_silent(node, Protocol::Peer, SILENCE_TIMEOUT).await?;
         let stream = connection.open_uni().await.map_err(FrameError::from)?;
-        // An error means that the stream is closed already. The first write reports that better.
+        // An error means that the stream is already closed. The first write reports that better.
         drop(stream.set_priority(URGENT_PRIORITY));
         let mut urgent = FrameWriter::new(stream, MAX_PEER_FRAME_BYTES);
         urgent.write(URGENT).await?;
@@ -455,7 +455,7 @@ impl PeerReceiver {
         &self.connection
     }
 
-    /// The next frame, urgent ones first. Cancel safe.
+    /// Receives the next frame, urgent ones first. Cancel safe.
     ///
     /// # Errors
     /// [`FrameError`] when the connection is lost or a frame is too large. Drop the receiver then: a running sender

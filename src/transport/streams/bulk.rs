@@ -167,7 +167,7 @@ impl BulkBody {
         self.size
     }
 
-    /// The next 256 KiB, or the rest; `None` when exactly the announced number of bytes was returned.
+    /// Reads the next 256 KiB, or the rest. Returns `None` after exactly the announced number of bytes.
     ///
     /// # Errors
     /// [`BulkError`] when the sender fails, stalls, or does not send as many bytes as announced.
@@ -204,7 +204,7 @@ impl BulkBody {
 
 impl Drop for BulkBody {
     fn drop(&mut self) {
-        // An error means that the stream has ended already.
+        // An error means that the stream has already ended.
         drop(self.stream.stop(CODE_ANSWERED.into()));
     }
 }

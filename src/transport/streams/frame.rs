@@ -135,8 +135,9 @@ impl FrameReader {
         }
     }
 
-    /// The next frame; `None` when the sender has finished the stream after a complete frame. Waits without limit for a
-    /// frame to begin, but not for it to be completed. Cancel safe: no data is lost if it is dropped while waiting.
+    /// Reads the next frame. Returns `None` when the sender has finished the stream after a complete frame. Waits
+    /// without limit for a frame to begin, but not for it to be completed. Cancel safe: no data is lost if it is
+    /// dropped while waiting.
     ///
     /// # Errors
     /// [`FrameError`]. The stream cannot be used afterwards.
@@ -152,7 +153,7 @@ impl FrameReader {
         }
     }
 
-    /// The next frame, if it was received together with the last one. Does not wait.
+    /// Returns the next frame, if it was received together with the last one. Does not wait.
     ///
     /// # Errors
     /// [`FrameError::TooLarge`]. The stream cannot be used afterwards.
@@ -160,7 +161,7 @@ impl FrameReader {
         self.take().inspect(|frame| self.begun = self.begun.filter(|_| frame.is_none()))
     }
 
-    /// The next frame, if the buffer holds all of it.
+    /// Returns the next frame, if the buffer holds all of it.
     fn take(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let size = u32::from_le_bytes(*header) as usize;
@@ -203,7 +204,7 @@ impl FrameReader {
 
     /// Tells the sender to stop, with an application code for the reason.
     pub fn stop(&mut self, code: u32) {
-        // An error means that the stream has ended already.
+        // An error means that the stream has already ended.
         drop(self.stream.stop(code.into()));
     }
 }
@@ -343,7 +344,7 @@ impl FrameWriter {
 
     /// Finishes the stream: no more frames follow. Written data is still delivered.
     pub fn finish(&mut self) {
-        // An error means that the receiver has stopped the stream already.
+        // An error means that the receiver has already stopped the stream.
         drop(self.stream.finish());
     }
 
@@ -355,7 +356,7 @@ impl FrameWriter {
 
     /// Resets the stream, with an application code for the reason. Data that the receiver has not read is dropped.
     pub fn reset(&mut self, code: u32) {
-        // An error means that the stream has ended already.
+        // An error means that the stream has already ended.
         drop(self.stream.reset(code.into()));
     }
 

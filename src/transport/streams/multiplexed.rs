@@ -185,7 +185,8 @@ impl MultiplexedReader {
         Self { charge: Some(budget.charge()), ..self }
     }
 
-    /// The next complete frame, with its number; `None` when the sender has finished the stream. Cancel safe.
+    /// Reads the next complete frame and its number. Returns `None` when the sender has finished the stream. Cancel
+    /// safe.
     ///
     /// # Errors
     /// [`FrameError`]. The stream cannot be used afterwards.
@@ -200,7 +201,7 @@ impl MultiplexedReader {
         }
     }
 
-    /// The next complete frame, if it was received together with the last one. Does not wait.
+    /// Returns the next complete frame, if it was received together with the last one. Does not wait.
     ///
     /// # Errors
     /// The same errors as [`MultiplexedReader::next`].

@@ -96,7 +96,7 @@ impl Upload {
 
     /// Aborts the transfer, so that the receiver does not wait.
     pub fn give_up(mut self) {
-        // An error means that the stream has ended already.
+        // An error means that the stream has already ended.
         drop(self.send.reset(CODE_GIVEN_UP.into()));
     }
 }
@@ -158,7 +158,7 @@ pub struct Download {
 }
 
 impl Download {
-    /// The next data, at least 256 KiB or the rest, in the pieces in which it arrived, without a copy. `None` when
+    /// Reads at least 256 KiB, or the rest, in the pieces in which it arrived and without a copy. Returns `None` when
     /// exactly the announced number of bytes was returned.
     ///
     /// # Errors
@@ -198,7 +198,7 @@ impl Download {
 
 impl Drop for Download {
     fn drop(&mut self) {
-        // An error means that the stream has ended already.
+        // An error means that the stream has already ended.
         drop(self.stream.stop(CODE_ANSWERED.into()));
     }
 }

@@ -22,7 +22,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 pub(super) fn install() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
-        // An application that embeds this library might have installed an equivalent provider already.
+        // An application that embeds this library might have already installed an equivalent provider.
         let _ = PROVIDER.install_default();
     });
 }

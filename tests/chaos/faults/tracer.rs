@@ -51,7 +51,7 @@ impl Tracer {
 
 impl Drop for Tracer {
     fn drop(&mut self) {
-        // SIGINT makes strace detach and leaves the process running. Either might have exited already.
+        // SIGINT makes strace detach and leaves the process running. Either might have already exited.
         let _ = shell::run("kill", &["-INT", &self.child.id().to_string()]);
         let _ = self.child.wait();
         let _ = fs::remove_file(&self.output);

@@ -117,7 +117,7 @@ pub fn remove_leftovers() -> Result<(), String> {
             continue;
         }
         for process in shell::run("ip", &["netns", "pids", namespace])?.split_whitespace() {
-            // The process might have exited already.
+            // The process might have already exited.
             let _ = shell::run("kill", &["-KILL", process]);
         }
         shell::run("ip", &["netns", "delete", namespace])?;

@@ -2,8 +2,8 @@
 
 use axum::http::{HeaderMap, header};
 
-/// Whether the client names `text/event-stream`, and does not prefer JSON. A wildcard alone never selects a stream, since
-/// such a client would wait for the end of the response.
+/// Whether the client names `text/event-stream`, and does not prefer JSON. A wildcard alone never selects a stream,
+/// since such a client would wait for the end of the response.
 pub(super) fn prefers_events(headers: &HeaderMap) -> bool {
     let events = weight(headers, "text/event-stream").unwrap_or(0.0);
     // The most specific range takes precedence.

@@ -271,7 +271,8 @@ impl Route {
         Self { client, peers, session, service: OnceCell::new(), interface, limits }
     }
 
-    /// The service that the cluster runs. Each caller's first request asks for its functions, which checks the caller's access.
+    /// The service that the cluster runs. Each caller's first request asks for its functions, which checks the caller's
+    /// access.
     pub(super) async fn service(&self) -> Result<&Service, ServiceError> {
         let session = || session(&self.client, &self.peers);
         let fetch = || async {

@@ -55,7 +55,8 @@ impl Identity {
         Ok(renewed)
     }
 
-    /// Waits until requests with the token would be refused, because it has expired or its key is gone. Returns the reason.
+    /// Waits until requests with the token would be refused, because it has expired or its key is gone. Returns the
+    /// reason.
     pub(super) fn expiry(&self) -> impl Future<Output = String> + Send + use<> {
         let token = self.token.clone();
         async move {

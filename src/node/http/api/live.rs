@@ -85,7 +85,8 @@ pub(super) fn is_event_source(request: &Request) -> bool {
     !headers.contains_key(header::AUTHORIZATION) && (has_token_in_url || headers.contains_key(LAST_EVENT_ID))
 }
 
-/// Reports a temporary error as a stream of one event, because an `EventSource` never reconnects after a status other than 200.
+/// Reports a temporary error as a stream of one event, because an `EventSource` never reconnects after a status other
+/// than 200.
 pub(super) fn retry_by_event(error: ApiError) -> Result<Response, ApiError> {
     let status = error.status();
     if !matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT)

@@ -300,7 +300,7 @@ impl LiveQueries {
         self.clock_readers.insert(number);
         let due_ms = read_ms.saturating_add(CLOCK_PERIOD_MS);
         self.clock_due_ms = Some(self.clock_due_ms.map_or(due_ms, |other_ms| other_ms.min(due_ms)));
-        // The deadline might have passed already.
+        // The deadline might have already passed.
         self.time_has_reached(self.time_ms);
     }
 

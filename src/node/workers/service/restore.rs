@@ -9,7 +9,8 @@ use crate::raft::SnapshotMeta;
 use crate::store::{Checkpoint, StoreError};
 
 impl RebuildSource {
-    /// The machine of the latest checkpoint. `None` if the database does not exist yet, or the snapshot is a backend's.
+    /// Opens a machine at the latest checkpoint. Returns `None` if the database does not exist yet, or the snapshot is
+    /// a backend's.
     pub(in crate::node::workers) fn open_checkpoint(&mut self) -> Result<Option<Machine>, RebuildError> {
         if let (None, Some(meta)) = (&self.checkpoint, &self.snapshot) {
             self.checkpoint = self.find_checkpoint(meta)?;

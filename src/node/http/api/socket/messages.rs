@@ -55,7 +55,7 @@ pub(super) struct Call {
     /// The arguments, or why the message is invalid. The client has counted the call either way.
     pub(super) arguments: Result<Value, String>,
     pub(super) is_ephemeral: bool,
-    /// How many calls of the session the client has answers to, if it reports that.
+    /// The number of the last call whose answer the client has received, if the client reports it.
     pub(super) answered: Option<u64>,
 }
 

@@ -129,8 +129,8 @@ fn is_too_large(error: &axum::Error) -> bool {
     matches!(error.source().and_then(|source| source.downcast_ref()), Some(tungstenite::Error::Capacity(_)))
 }
 
-/// Whether a client that closes its socket is done with the session. Browsers send these codes, or none, when a page closes the
-/// socket or is closed itself. Other codes are those of clients that have given up a connection.
+/// Whether a client that closes its socket is done with the session. Browsers send these codes, or none, when a page
+/// closes the socket or is closed itself. Other codes are those of clients that have given up a connection.
 fn is_done(frame: Option<&CloseFrame>) -> bool {
     frame.is_none_or(|frame| matches!(frame.code, close_code::NORMAL | close_code::AWAY))
 }
