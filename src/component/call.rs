@@ -74,9 +74,10 @@ pub enum Budget {
     /// The configured fuel and twice the memory. A restored instance can need more memory than the original, because
     /// its heap is fragmented differently.
     Repeated,
-    /// Ten times the fuel and four times the memory. The stack stays the same: it belongs to the engine.
+    /// Ten times the fuel, four times the memory, and as much returned data as the largest batch. The stack stays the
+    /// same: it belongs to the engine.
     Relaxed,
-    /// No fuel limit, and the memory of `Relaxed`.
+    /// No fuel limit, and otherwise the limits of `Relaxed`.
     Unlimited,
 }
 

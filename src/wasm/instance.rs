@@ -244,8 +244,7 @@ impl Instance {
         if self.is_dead {
             return Err(Fault::Host("an instance was called after it had died".to_owned()));
         }
-        let return_bytes = MAX_RETURN_BYTES.saturating_mul(answers).min(MAX_RETURN_BYTES_PER_CALL);
-        prepare(&mut self.store, name, at, fuel, return_bytes);
+        prepare(&mut self.store, name, at, fuel, return_bytes(answers, self.budget));
         self.fuel_given = fuel;
         let result = run(self.exports.zraft_backend_machine(), &mut self.store);
         if let Some(meter) = &self.meter {
@@ -416,6 +415,17 @@ fn fuel(configured: u64, budget: Budget) -> u64 {
         Budget::Configured | Budget::Repeated => configured,
         Budget::Relaxed => configured.saturating_mul(RELAXED_FUEL),
         Budget::Unlimited => u64::MAX,
+    }
+}
+
+/// The limit on the data that a call returns for this many answers, in bytes.
+fn return_bytes(answers: usize, budget: Budget) -> usize {
+    match budget {
+        Budget::Configured | Budget::Repeated => {
+            MAX_RETURN_BYTES.saturating_mul(answers).min(MAX_RETURN_BYTES_PER_CALL)
+        }
+        // The commands of a batch pool their allowances, so a command that passed in a batch can need more alone.
+        Budget::Relaxed | Budget::Unlimited => MAX_RETURN_BYTES_PER_CALL,
     }
 }
 

@@ -70,6 +70,19 @@ fn returning_too_much_breaks_the_contract() {
 }
 
 #[test]
+fn a_large_reply_that_passed_in_a_batch_passes_alone_with_a_relaxed_budget() {
+    let roomy = Budgets { memory_bytes: 256 << 20, apply_fuel: 1_000_000_000, ..SMALL };
+    let start = || HOSTILE_BACKEND.factory(CLUSTER, roomy).init(at(0), b"").unwrap();
+    let mut batch = vec![command(1, "flood")];
+    batch.extend((2..=8).map(|index| command(index, "fine")));
+    assert_eq!(start().apply(&batch).unwrap().len(), batch.len());
+
+    let mut backend = start();
+    backend.set_budget(Budget::Relaxed);
+    assert_eq!(backend.apply(&batch[..1]).unwrap().len(), 1);
+}
+
+#[test]
 fn snapshot_chunks_must_have_a_valid_size() {
     for (config, expected) in [("chunk 0", "of 0 bytes"), ("chunk 101", "of 101 bytes")] {
         let factory = HOSTILE_BACKEND.factory(CLUSTER, SMALL);
