@@ -28,10 +28,15 @@ pub(super) fn check_request_id(id: &str) -> Result<(), RequestError> {
 
 /// Encodes a reply. A reply that is too large for a frame is replaced by an error.
 pub(super) fn encode_reply(reply: Reply) -> [Bytes; 2] {
+    let was_applied = matches!(reply, Reply::Written { .. });
     let parts = reply.into_parts();
     let size: usize = parts.iter().map(Bytes::len).sum();
     if size <= MAX_FRAME_BYTES {
         return parts;
+    }
+    if was_applied {
+        // `Invalid` would promise that nothing has changed.
+        return Reply::Failed(RequestError::Unknown).into_parts();
     }
     let reason = format!("the backend's reply has {size} bytes, more than a reply may have; ask for less");
     Reply::Failed(invalid(reason)).into_parts()
@@ -39,4 +44,21 @@ pub(super) fn encode_reply(reply: Reply) -> [Bytes; 2] {
 
 pub(super) fn invalid(reason: String) -> RequestError {
     RequestError::Invalid { reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec;
+    use crate::types::Index;
+
+    #[test]
+    fn an_oversized_reply_does_not_deny_that_its_write_was_applied() {
+        let large = Bytes::from(vec![0; MAX_FRAME_BYTES]);
+        let sent = |reply| codec::decode::<Reply>(&encode_reply(reply).concat()).unwrap();
+        let written = sent(Reply::Written { index: Index(7), reply: Ok(large.clone()) });
+        assert!(matches!(written, Reply::Failed(RequestError::Unknown)), "{written:?}");
+        let answered = sent(Reply::Answered { reply: Ok(large) });
+        assert!(matches!(answered, Reply::Failed(RequestError::Invalid { .. })), "{answered:?}");
+    }
 }
