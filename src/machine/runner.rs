@@ -100,7 +100,7 @@ pub enum RunError<E> {
     #[error("this node could not run the backend for the query: {0}")]
     Query(String),
     /// During a rebuild, the backend faulted on an entry that it had applied before.
-    #[error("the backend died of entries that it had applied before, between the snapshot and entry {to}: {fault}")]
+    #[error("the backend crashed on entries that it had applied before, between the snapshot and entry {to}: {fault}")]
     DiedAgain {
         /// The last entry to replay.
         to: Index,

@@ -57,13 +57,13 @@ pub enum RequestError {
     #[error("the peer is in quarantine until a snapshot has replaced its state; use another peer meanwhile")]
     Quarantined,
     /// The backend failed while it ran the query. The state is unaffected.
-    #[error("the backend died of this query ({message}); the state is not affected")]
+    #[error("the backend crashed on this query ({message}); the state is not affected")]
     BackendFault {
         /// How it failed.
         message: String,
     },
     /// The backend failed while it ran the command. Every replica has skipped the command, so it changed nothing.
-    #[error("the backend died of this command ({fault}); it was skipped and changed nothing")]
+    #[error("the backend crashed on this command ({fault}); it was skipped and changed nothing")]
     Skipped {
         /// The command's index in the log.
         index: Index,

@@ -52,7 +52,7 @@ pub enum UpgradeRefusal {
     #[error("the cluster keeps the old backend, because the new one refuses its state: {0}")]
     Refused(String),
     /// The old backend failed while it wrote its state, or the new one while it read it.
-    #[error("the cluster keeps the old backend, because a backend died while the state was moved: {0}")]
+    #[error("the cluster keeps the old backend, because a backend crashed while the state was moved: {0}")]
     Fault(BackendFault),
     /// Too few peers have received the new component, or one of them cannot run it. No upgrade was proposed.
     #[error("the new backend is not ready on enough peers, nothing was changed: {}", format_failures(.0))]

@@ -115,7 +115,7 @@ impl Replica {
         if retry.is_some_and(|retry| retry.is_stale) || self.divergence.is_suspect() {
             return;
         }
-        tracing::warn!(entry = %on, %fault, ?budget, "the backend died of an entry");
+        tracing::warn!(entry = %on, %fault, ?budget, "the backend crashed on an entry");
         let is_own = entry.term == self.raft.term();
         self.apply_queue.requeue();
         if self.snapshots.latest_index > self.applied {
@@ -133,7 +133,7 @@ impl Replica {
         } else if matches!(budget, Budget::Relaxed | Budget::Unlimited) {
             if self.cannot_apply(on) {
                 self.apply_control.stop =
-                    Some(format!("its backend died of entry {on}, which other replicas could apply ({fault})"));
+                    Some(format!("its backend crashed on entry {on}, which other replicas could apply ({fault})"));
             }
         } else if self.raft.knows_all_verdicts() {
             let remedy = if is_own { Remedy::Skip(fault) } else { Remedy::RetryHere };

@@ -54,7 +54,7 @@ pub enum ComponentError {
     #[error("it is not WebAssembly: give the .wasm file that the build made")]
     NotWasm,
     /// The file is a core module that cannot be converted to a component, for the given reason.
-    #[error("it is a core module, and no component can be made of it: {0}")]
+    #[error("it is a core module that cannot be converted to a component: {0}")]
     CoreModule(String),
     /// The file is in the WebAssembly text format instead of the binary format.
     #[error("it is WebAssembly text: assemble it first, for example with 'wasm-tools parse'")]

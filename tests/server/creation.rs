@@ -41,7 +41,7 @@ fn an_invalid_backend_is_refused_with_the_reason_and_leaves_nothing() {
     let import = r#"(component (import "wasi:http/types@0.2.0" (instance)))"#;
     let cases: [(&str, Vec<u8>, &str); 5] = [
         ("text.wasm", b"hello".to_vec(), "not WebAssembly"),
-        ("core.wasm", wat::parse_str("(module)").unwrap(), "core module, and no component can be made of it"),
+        ("core.wasm", wat::parse_str("(module)").unwrap(), "core module that cannot be converted to a component"),
         ("exports-nothing.wasm", wat::parse_str("(component)").unwrap(), "zraft:backend/machine"),
         ("imports.wasm", wat::parse_str(import).unwrap(), "wasi:http/types@0.2.0"),
         ("cut.wasm", include_bytes!("../../guests/dist/kv.wasm")[..5000].to_vec(), "the engine refuses it"),

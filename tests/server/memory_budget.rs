@@ -49,7 +49,7 @@ fn a_full_cluster_refuses_new_data_and_serves_all_else_also_after_a_restart() {
     check_full(&nodes, "k1", "n1");
     for number in 0..3 {
         let log = nodes.log(number);
-        assert!(!log.contains("the backend died"), "{log}");
+        assert!(!log.contains("the backend crashed"), "{log}");
     }
     nodes.until_equal(NAME);
 }

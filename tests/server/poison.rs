@@ -144,7 +144,7 @@ fn fuel_that_runs_out_on_one_replica_only_does_not_make_replicas_differ() {
     write(&nodes, "x").unwrap();
     nodes.until_equal(NAME);
     let log = nodes.log(follower);
-    assert!(log.contains("the backend died of an entry") && log.contains("out of fuel"), "{log}");
+    assert!(log.contains("the backend crashed on an entry") && log.contains("out of fuel"), "{log}");
     write(&nodes, "x").unwrap();
     nodes.until_equal(NAME);
 

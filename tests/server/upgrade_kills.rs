@@ -28,7 +28,7 @@ impl Moment {
         match self {
             Self::LeaderHasIt => has_component(nodes, leader, component),
             Self::AnotherHasIt => has_component(nodes, other, component),
-            Self::Proposed => has_logged(nodes, leader, "proposed to go on with another backend", component),
+            Self::Proposed => has_logged(nodes, leader, "proposed an upgrade of the component", component),
             Self::Applied => has_logged(nodes, leader, "the machine runs another backend", component),
         }
     }

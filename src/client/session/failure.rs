@@ -46,7 +46,7 @@ pub enum SessionFailure {
     #[error("{0}")]
     Refused(String),
     /// The backend failed on the command, so every replica skipped it. Nothing was changed.
-    #[error("the backend died of this command ({fault}); it was skipped and changed nothing")]
+    #[error("the backend crashed on this command ({fault}); it was skipped and changed nothing")]
     Skipped {
         /// The command's log index.
         index: Index,

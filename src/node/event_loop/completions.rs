@@ -189,6 +189,10 @@ fn record_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &App
         Outcome::Answered { index: first, reply: Err(CommandError::Fault(fault)), .. } if *first == index => fault,
         _ => return,
     };
-    recent.add(Severity::Warning, Some(name), format!("the backend died of entry {index}, which was skipped: {fault}"));
+    recent.add(
+        Severity::Warning,
+        Some(name),
+        format!("the backend crashed on entry {index}, which was skipped: {fault}"),
+    );
     peer.usage.faults += 1;
 }

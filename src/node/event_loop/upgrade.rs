@@ -54,7 +54,7 @@ impl EventLoop {
             let (component, now) = (upgrade.to, peer.now(times));
             peer.replica.upgrade(ticket, upgrade, now.monotonic_ms.saturating_add(timeout_ms), now);
             if let Some(entry) = peer.replica.position_of_write(ticket) {
-                tracing::info!(peer = %peer.record.peer, %entry, %component, "proposed to go on with another backend");
+                tracing::info!(peer = %peer.record.peer, %entry, %component, "proposed an upgrade of the component");
             }
             return;
         }

@@ -155,7 +155,7 @@ impl StoreHistories {
             Process { node: node.clone(), history, connection: connection.clone(), connected_at: Instant::now() };
         let checked = self.check(&process).await;
         if let Err(declined @ (Declined::Outdated(_) | Declined::Copy { .. } | Declined::Split)) = &checked {
-            self.warn(node, format!("node {node} at {} is not listened to: {declined}", connection.remote()));
+            self.warn(node, format!("ignoring node {node} at {}: {declined}", connection.remote()));
         }
         let has_begun_anew = checked? == HistoryCheck::Replaced;
         let mut state = lock(&self.state);
@@ -178,7 +178,8 @@ impl StoreHistories {
                 self.persist(process, RollbackDetector::remember).await?;
                 lock(&self.state).warnings.remove(node);
                 if found == HistoryCheck::Replaced {
-                    let text = format!("node {node} has begun anew: what its peers had there before is gone");
+                    let text =
+                        format!("node {node} has started with an empty store: its former peers have lost their data");
                     tracing::warn!(remote = %connection.remote(), "{text}");
                     self.warn(node, text);
                 }

@@ -64,7 +64,7 @@ impl Listener {
         connection.close(CloseCode::OUTDATED, &declined.to_string());
         if let Some(unlogged) = self.refusal_log.admit(&from, Refused::History) {
             let remote = connection.remote();
-            tracing::error!(node = %from, %remote, reason = %declined, unlogged, "a node is not listened to");
+            tracing::error!(node = %from, %remote, reason = %declined, unlogged, "ignoring a node");
         }
         if let Declined::Outdated(seen) = declined {
             // An error means that the event loop has stopped because the node is shutting down.

@@ -307,5 +307,5 @@ fn a_replica_that_cannot_apply_an_entry_gets_a_snapshot_and_then_stops() {
     harness.settle();
     harness.replica.apply_failed(ApplyFailure { on: Index(3), budget: Budget::Relaxed, fault: fault() });
     let stop = harness.replica.effects(harness.now()).stop.unwrap();
-    assert!(stop.contains("died of entry 3"), "{stop}");
+    assert!(stop.contains("crashed on entry 3"), "{stop}");
 }

@@ -321,7 +321,7 @@ impl LiveQueries {
         subscription.answer = Some(answer.clone());
         self.answer_bytes += size_of_answer(Some(&answer));
         if self.answer_bytes > MAX_ANSWER_BYTES {
-            let reason = "the live queries of this cluster have too large answers for this node: ask for less";
+            let reason = "the answers to this cluster's live queries are too large for this node: ask for less";
             return self.end_subscription(number, &QueryEnd::Refused(reason.to_owned()));
         }
         for latest in subscription.clients.values() {

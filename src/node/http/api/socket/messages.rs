@@ -146,7 +146,7 @@ impl ClientMessage {
 fn id_text(id: &Value) -> Result<String, String> {
     let text = Some(id).filter(|id| id.is_number() || id.is_string()).map(Value::to_string);
     text.filter(|text| text.len() <= MAX_ID_BYTES)
-        .ok_or_else(|| format!("'id' must be a number or a text of at most {MAX_ID_BYTES} bytes"))
+        .ok_or_else(|| format!("'id' must be a number or a string of at most {MAX_ID_BYTES} bytes"))
 }
 
 impl Fields {

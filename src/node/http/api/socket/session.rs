@@ -68,7 +68,7 @@ impl SocketSession {
         if self.last_call.saturating_sub(answered) < MAX_UNANSWERED_WRITES as u64 {
             return Ok(());
         }
-        Err(format!("at most {MAX_UNANSWERED_WRITES} answers are kept for a client: say by 'answered' which it has"))
+        Err(format!("at most {MAX_UNANSWERED_WRITES} answers are kept for a client: acknowledge them with 'answered'"))
     }
 
     /// Queues the next call. After a failure the socket must end, since the client counts the call.
@@ -98,7 +98,7 @@ impl SocketSession {
             loop {
                 tokio::time::sleep(ACKNOWLEDGEMENT_WAIT).await;
                 if self.session.is_held_back() {
-                    return "the cluster keeps no more answers for this session: resume it, and say by 'answered' which you have";
+                    return "the cluster keeps no more answers for this session: resume it, and acknowledge answers with 'answered'";
                 }
             }
         };
