@@ -18,7 +18,7 @@ const IGNORED: [&str; 13] = [
     "quorum_ticks",
     "leader_silent_ticks",
     "longest_ticks",
-    "calm_ticks",
+    "ticks_since_longest",
     "has_lost_leader",
     "heard",
     "next_read",
