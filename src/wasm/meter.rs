@@ -3,11 +3,12 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Records the peak usage of each resource, and the total fuel of all calls.
+/// Records the peak usage of each resource, the total fuel of all calls, and the crashes of a service.
 #[derive(Debug, Default)]
 pub struct Meter {
     peak: Mutex<Usage>,
     total_fuel: AtomicU64,
+    service_crashes: AtomicU64,
 }
 
 /// The peak usage of a call, in the units of [`Budgets`](crate::settings::Budgets).
@@ -68,6 +69,16 @@ impl Meter {
     /// Returns the fuel that all calls have used so far.
     pub fn total_fuel(&self) -> u64 {
         self.total_fuel.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of a service's calls that have crashed so far. Their outcome is an ordinary refusal, so the
+    /// layers above cannot count them.
+    pub fn service_crashes(&self) -> u64 {
+        self.service_crashes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_service_crash(&self) {
+        self.service_crashes.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn record(&self, usage: Usage) {

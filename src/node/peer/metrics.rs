@@ -32,7 +32,7 @@ impl HostedPeer {
             live_queries: self.live_clients.count() as u64,
             writes: usage.writes,
             queries: usage.queries,
-            faults: usage.faults,
+            faults: usage.faults + usage.meter.service_crashes(),
             fuel: usage.meter.total_fuel(),
             service: self.service_usage(),
         }

@@ -79,7 +79,7 @@ impl ServiceFunctions {
                 store.data_mut().end();
                 Ok(returned)
             }
-            Err(failure) => Err(failure.into_refusal(&mut store, level)?),
+            Err(failure) => Err(failure.into_refusal(&mut store, level, &self.meter)?),
         };
         let transaction = store.data_mut().transaction.take().expect("nothing else takes it out");
         Ok(Completed { transaction, result, fuel: fuel.saturating_sub(left) })
@@ -251,11 +251,11 @@ impl From<wasmtime::Error> for Failure {
 }
 
 impl Failure {
-    /// Returns the reason to report to the client. It is the same on every replica.
+    /// Returns the reason to report to the client. It is the same on every replica. Records a crash in `meter`.
     ///
     /// # Errors
     /// Returns a [`Fault`] if other replicas might get a different result.
-    fn into_refusal(self, store: &mut Store<HostState>, level: FeatureLevel) -> Result<String, Fault> {
+    fn into_refusal(self, store: &mut Store<HostState>, level: FeatureLevel, meter: &Meter) -> Result<String, Fault> {
         let (error, is_started) = match self {
             Self::Refused(reason) => {
                 store.data_mut().end();
@@ -285,6 +285,7 @@ impl Failure {
         let otherwise = |_| if is_started { broken(cause) } else { Fault::Host(cause) };
         match fault(store, &error, otherwise) {
             Fault::Guest { kind, message } if kind != GuestFault::StackOverflow => {
+                meter.record_service_crash();
                 Ok(BackendFault { kind, message }.to_string())
             }
             fault => Err(fault),

@@ -185,6 +185,24 @@ fn fuel_is_the_same_with_and_without_the_pool_and_in_every_call() {
 }
 
 #[test]
+fn crashes_are_counted_and_other_refusals_are_not() {
+    const WIT: &str = "package demo:crash; interface api { crash: func(); } world crash { export api; }";
+    const CODE: &str = r#"(module (func (export "demo:crash/api#crash") unreachable))"#;
+    let crashing = service(&component(WIT, CODE)).unwrap();
+    on_guest_thread(move || {
+        let (meter, digest) = (Arc::default(), crashing.interface().functions["crash"].digest());
+        let call = Call { window: 1, function: "crash".to_owned(), digest, arguments: encode_arguments(&[]) };
+        let mut backend = start(&crashing, &meter);
+        let caller = Some(Box::new(Caller::default()));
+        let command = BackendCommand { at: at(1), session: None, caller, data: call.encode() };
+        assert!(backend.apply(&[command]).unwrap()[0].reply.is_err());
+        assert!(backend.query(at(2), &call.encode()).unwrap().reply.is_err());
+        assert!(backend.query(at(2), b"not a call").unwrap().reply.is_err());
+        assert_eq!(meter.service_crashes(), 2);
+    });
+}
+
+#[test]
 fn calls_of_wasi_cost_fuel() {
     const WIT: &str = "package demo:dice;
         interface api { roll: func() -> u64; }
