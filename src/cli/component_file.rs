@@ -42,6 +42,12 @@ pub(super) fn read_component(path: &Path) -> Result<Bytes, Failure> {
     if let Some((_, bytes)) = bundled {
         return Ok(Bytes::from_static(bytes));
     }
+    if path.is_dir() {
+        let dir = path.display();
+        return Err(Failure::usage(format!(
+            "{dir} is a directory: specify the .wasm file that `zraft component build {dir}` writes"
+        )));
+    }
     let read = std::fs::read(path).map(Bytes::from);
     read.map_err(|error| Failure::usage(format!("cannot read the component {}: {error}", path.display())))
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::signatures;
-use crate::cli::input::read_file;
+use crate::cli::component_file::read_component;
 use crate::cli::output::{Failure, Output};
 use crate::cli::units::size;
 use crate::settings::Settings;
@@ -17,7 +17,7 @@ use crate::wasm::{
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Inspect {
-    /// File with a component or a core module.
+    /// File with a component or a core module, or the name of a bundled component such as `kv`.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Configuration string for a backend.
@@ -27,7 +27,7 @@ pub(in crate::cli) struct Inspect {
 
 impl Inspect {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let bytes = read_file(&self.file)?;
+        let bytes = read_component(&self.file)?;
         let budgets = Settings::default().budgets;
         let inspection = Inspection::of(&bytes, self.config.as_bytes(), budgets);
         let inspection = inspection.map_err(|error| Failure::failed(error.to_string()))?;

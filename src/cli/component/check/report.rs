@@ -149,7 +149,9 @@ impl RunSummary {
         )];
         if self.random_messages != RandomMessages::Nothing {
             let random = self.random_messages.name();
-            lines.push(format!("note: {random} are random bytes; use --samples for valid messages"));
+            lines.push(format!(
+                "note: {random} are random bytes, or random arguments for a service; --samples tests more"
+            ));
         }
         if refused * 100 >= commands * MANY_REFUSED_PERCENT && *commands > 0 {
             lines.push(format!("note: it refused {refused} of {commands} commands, so this check has tested little"));
