@@ -76,14 +76,15 @@ impl Dev {
         let components: Vec<_> = components.collect::<Result<_, Failure>>()?;
         let ports = (0..self.nodes).map(|number| self.port.checked_add(number));
         let sockets = ports.map(|port| bind(port.ok_or_else(|| Failure::usage("the highest port is 65535"))?));
-        let sockets: Vec<UdpSocket> = sockets.collect::<Result<_, _>>()?;
+        let sockets = sockets.collect::<Result<Vec<UdpSocket>, _>>();
+        let sockets = sockets.map_err(|failure| failure.with_advice("choose other ports with --port"))?;
         // Another program might be using the TCP ports. The cluster also works without HTTP.
         let is_free = |socket: &UdpSocket| socket.local_addr().is_ok_and(|address| TcpListener::bind(address).is_ok());
         let has_http = sockets.iter().all(is_free);
         if let Some(page) = &self.page {
             if !has_http {
                 return Err(Failure::usage(
-                    "another program has the TCP ports, so no page can be served: use other ones, by --port",
+                    "another program has the TCP ports, so no page can be served: choose others with --port",
                 ));
             }
             if !page.join("index.html").is_file() {

@@ -163,6 +163,11 @@ impl Failure {
         Self::new(Self::ABSENT, message)
     }
 
+    /// Adds what to do about the failure.
+    pub(super) fn with_advice(self, advice: &str) -> Self {
+        Self { message: format!("{}; {advice}", self.message), ..self }
+    }
+
     /// Marks the failure as already printed.
     pub(super) fn shown(self) -> Self {
         Self { is_shown: true, ..self }
