@@ -5,6 +5,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -53,9 +54,10 @@ impl Listener {
     pub(super) async fn interface(&self, identity: &Role, peer: String) -> Result<Reply, RequestError> {
         let client = identity.client();
         // A follower may not have applied an upgrade that the client knows of. Without a leader, its last interface is
-        // better than none, so a failure is ignored.
+        // better than none, so a failure is ignored. The timer covers a peer that has no machine to answer with.
         let timeout_ms = INTERFACE_BARRIER_TIMEOUT_MS;
-        self.ask(|reply| Event::ReadBarrier { peer: peer.clone(), timeout_ms, reply: reply.into() }).await?;
+        let barrier = self.ask(|reply| Event::ReadBarrier { peer: peer.clone(), timeout_ms, reply: reply.into() });
+        drop(tokio::time::timeout(Duration::from_millis(timeout_ms), barrier).await);
         let component = self.ask(|reply| Event::Component { peer, client, reply }).await??;
         match self.coordinator.interface(component).await {
             Ok(Some(interface)) => match serde_json::to_string(&*interface) {
