@@ -29,7 +29,7 @@ fn a_configuration_is_checked_with_flags_before_the_environment_and_that_before_
     let wrong = nodes.folder().join("wrong.toml");
     std::fs::write(&wrong, text).unwrap();
     let refused = nodes.run_err(2, &["config", "check", &wrong.display().to_string()]);
-    assert!(refused.contains("is 'guest_threads' meant?"), "{refused}");
+    assert!(refused.contains("did you mean 'guest_threads'?"), "{refused}");
     assert!(nodes.run_ok(&["config", "example"]).contains("election_timeout_ms = 500"));
 }
 
