@@ -131,7 +131,7 @@ async fn prepare<'a>(
     .await?;
     let began_at_bytes = receiver.received_bytes();
     if !has_room(identity.size_bytes - began_at_bytes, free_bytes, context.min_free_bytes) {
-        return Err(ReceiveError::Refused("there is no room for the snapshot on the disk"));
+        return Err(ReceiveError::Refused("the disk of snapshot_dir has no room for the snapshot and min_free_bytes"));
     }
     Ok(IncomingSnapshot { offer, began_at_bytes, receiver: Some(receiver), lock, _slot: slot })
 }
