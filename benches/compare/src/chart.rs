@@ -46,7 +46,7 @@ fn draw_panel(
         .build_cartesian_2d(0..rows.len().max(2) - 1, 0.0..highest / 1e3 * 1.1)?;
     chart
         .configure_mesh()
-        .max_light_lines(0)
+        .light_line_style(TRANSPARENT)
         .label_style(("sans-serif", 15))
         .x_label_formatter(&|index| rows.get(*index).map(|row| row.scenario.clients.to_string()).unwrap_or_default())
         .y_label_formatter(&|thousands| format!("{thousands:.0}"))
