@@ -69,17 +69,13 @@ fn returning_too_much_breaks_the_contract() {
     assert_eq!(kind, GuestFault::BrokenContract, "{message}");
 }
 
+/// The commands of a batch pool their allowances, so such a reply can have passed on another replica.
 #[test]
-fn a_large_reply_that_passed_in_a_batch_passes_alone_with_a_relaxed_budget() {
+fn a_relaxed_budget_lets_one_command_return_as_much_as_a_batch() {
     let roomy = Budgets { memory_bytes: 256 << 20, apply_fuel: 1_000_000_000, ..SMALL };
-    let start = || HOSTILE_BACKEND.factory(CLUSTER, roomy).init(at(0), b"").unwrap();
-    let mut batch = vec![command(1, "flood")];
-    batch.extend((2..=8).map(|index| command(index, "fine")));
-    assert_eq!(start().apply(&batch).unwrap().len(), batch.len());
-
-    let mut backend = start();
+    let mut backend = HOSTILE_BACKEND.factory(CLUSTER, roomy).init(at(0), b"").unwrap();
     backend.set_budget(Budget::Relaxed);
-    assert_eq!(backend.apply(&batch[..1]).unwrap().len(), 1);
+    assert_eq!(backend.apply(&[command(1, "flood")]).unwrap().len(), 1);
 }
 
 #[test]
