@@ -148,7 +148,7 @@ fn both_uses_of_a_nodes_certificate_are_tried() {
     let objection = |purposes: &[_]| credentials(&ca, &node_for(&ca, &node, purposes)).objection(SystemTime::now());
     assert_eq!(objection(&[ServerAuth, ClientAuth]), None);
     assert_eq!(objection(&[]), None, "for all purposes");
-    for (present, missing) in [(ServerAuth, "clientAuth, without"), (ClientAuth, "serverAuth, without")] {
+    for (present, missing) in [(ServerAuth, "usage clientAuth,"), (ClientAuth, "usage serverAuth,")] {
         let error = objection(&[present]).unwrap();
         assert!(error.contains(missing), "{error}");
     }
