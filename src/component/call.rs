@@ -22,7 +22,7 @@ pub struct Moment {
 }
 
 /// The sender of a command or a query.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Caller {
     /// The client's session, if it uses one.
     pub session: Option<u64>,

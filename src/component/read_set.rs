@@ -14,6 +14,8 @@ pub struct ReadSet {
     pub ranges: Vec<(Key, Option<Key>)>,
     /// Whether the query has read the time.
     pub clock: bool,
+    /// Whether the query has looked at its caller. Otherwise every caller gets the same answer.
+    pub caller: bool,
 }
 
 impl ReadSet {
@@ -59,7 +61,7 @@ mod tests {
     fn a_range_has_its_start_and_not_its_end() {
         let key = |name: &'static str| Key::from_static(name.as_bytes());
         let ranges = vec![(key("b"), Some(key("d"))), (key("x"), None)];
-        let reads = ReadSet { keys: BTreeSet::from([key("a")]), ranges, clock: false };
+        let reads = ReadSet { keys: BTreeSet::from([key("a")]), ranges, ..ReadSet::default() };
         let contained: Vec<_> = ["", "a", "aa", "b", "cz", "d", "w", "x", "zz"]
             .into_iter()
             .filter(|name| reads.contains(&key(name)))

@@ -154,6 +154,12 @@ impl Transaction {
         self.context.at.time_ms
     }
 
+    /// The sender of the call. Reading it makes a query's answer depend on who asks.
+    pub fn caller(&mut self) -> &Caller {
+        self.reads.caller |= self.is_read_only();
+        &self.context.caller
+    }
+
     /// Sets the fuel that the next operation may use. If it needs more, it fails.
     pub fn limit_fuel(&mut self, fuel: u64) {
         self.fuel_limit = fuel;

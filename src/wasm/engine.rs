@@ -23,7 +23,8 @@ use super::error::{ComponentError, WasmError};
 use super::kind::Kind;
 use super::preflight;
 use super::service::pool::Pool;
-use super::service::{WasmService, interface_of};
+use super::service::rollback::{INSTRUMENTATION_VERSION, Rollback};
+use super::service::{Pooled, WasmService, interface_of};
 use super::watchdog::{TICK, Watchdog};
 use super::world::World;
 use crate::types::Digest;
@@ -36,6 +37,8 @@ pub struct Wasm {
     engine: Engine,
     /// Runs services. Created when the first service is loaded; `None` if there is not enough address space.
     pool: OnceLock<Option<Pool>>,
+    /// Rolls back the instances of services, or says why this node does not. Tested on first use.
+    rollback: OnceLock<Result<Arc<Rollback>, String>>,
     compiling: CompileService,
     limits: CompileLimits,
     cache: PathBuf,
@@ -57,8 +60,28 @@ impl Wasm {
         let watchdog = Watchdog::default();
         let ticker = Ticker::start(watchdog.clone()).map_err(|error| WasmError::Engine(error.to_string()))?;
         let compiling = CompileService::new(compiler);
-        let pool = OnceLock::new();
-        Ok(Self { engine, pool, compiling, limits, cache: cache.to_owned(), watchdog, _ticker: ticker })
+        let (pool, rollback) = (OnceLock::new(), OnceLock::new());
+        Ok(Self { engine, pool, rollback, compiling, limits, cache: cache.to_owned(), watchdog, _ticker: ticker })
+    }
+
+    /// Gives every call of a service a fresh instance, instead of rolling one back. The results are the same.
+    #[must_use]
+    pub fn without_rollback(self) -> Self {
+        Self { rollback: OnceLock::from(Err("the setting `rollback` is off".to_owned())), ..self }
+    }
+
+    /// Checks whether the instances of services are rolled back after each call. The first check tests the system.
+    ///
+    /// # Errors
+    /// Returns the reason why every call gets a fresh instance instead.
+    pub fn check_rollback(&self) -> Result<(), String> {
+        self.rollback().map_err(str::to_owned)?;
+        let has_pool = self.pool.get().map_or_else(Pool::is_possible, Option::is_some);
+        if has_pool { Ok(()) } else { Err("there is not enough address space for a pool of instances".to_owned()) }
+    }
+
+    fn rollback(&self) -> Result<&Arc<Rollback>, &str> {
+        self.rollback.get_or_init(|| Rollback::new(&self.engine).map(Arc::new)).as_ref().map_err(String::as_str)
     }
 
     /// Checks that this process can run `instances` component instances at a time.
@@ -147,8 +170,8 @@ impl Wasm {
         if let Some(Pool { engine, slots }) = self.pool.get_or_init(Pool::new) {
             match load_compiled(engine, compiled) {
                 Ok(component) => {
-                    let slots = Some(Arc::clone(slots));
-                    return WasmService::new(engine, &component, digest, interface, slots, self.watchdog.clone());
+                    let pooled = Some(Pooled { slots: Arc::clone(slots), rollback: self.rollback().ok().cloned() });
+                    return WasmService::new(engine, &component, digest, interface, pooled, self.watchdog.clone());
                 }
                 Err(error) => tracing::info!(%digest, "a service starts slower, outside of the pool: {error:#}"),
             }
@@ -200,10 +223,10 @@ impl Wasm {
         }
     }
 
-    /// The name includes a hash of the engine's version and settings, so the files of other engines are ignored.
+    /// The name includes a hash of all that determines the code, so the files of other versions are ignored.
     fn cached_path(&self, digest: Digest) -> PathBuf {
         let mut hasher = DefaultHasher::new();
-        self.engine.precompile_compatibility_hash().hash(&mut hasher);
+        (self.engine.precompile_compatibility_hash(), INSTRUMENTATION_VERSION).hash(&mut hasher);
         self.cache.join(format!("{digest}-{:016x}.cwasm", hasher.finish()))
     }
 }

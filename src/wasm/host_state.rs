@@ -4,7 +4,7 @@ use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::limits::InstanceLimits;
-use super::output::{self, InstanceId, OutputLine};
+use super::output::{self, InstanceId, LogLevel, OutputLine};
 use super::watchdog::WatchedInstance;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Moment;
@@ -49,6 +49,11 @@ pub(super) struct HostState {
     /// Whether WASI calls cost fuel. They do in services, and in backends from [`FeatureLevel::WASI_FUEL`] on. A
     /// backend learns the level only after it has started or been restored, so until then they are free.
     pub(super) charges_for_wasi: bool,
+    /// Whether a service's instance has called an import.
+    pub(super) has_called_host: bool,
+    /// Whether the instance has received a resource handle. Even after that is dropped, it affects the numbers of later
+    /// handles.
+    pub(super) has_handles: bool,
     /// Gives calls at the same entry different random numbers.
     random_salt: Vec<u8>,
     cluster: ClusterId,
@@ -111,6 +116,8 @@ impl HostState {
             timers: Timers::default(),
             transaction: None,
             charges_for_wasi: false,
+            has_called_host: false,
+            has_handles: false,
             random_salt: Vec::new(),
             cluster,
             watched,
@@ -136,6 +143,12 @@ impl HostState {
         Self { transaction, random_salt, follows_entries, charges_for_wasi: true, ..state }
     }
 
+    /// Replaces the state of a rolled back instance with that for its next call. Only the limits remain, which count
+    /// the instance's memory and tables.
+    pub(super) fn renew_for_call(&mut self, cluster: ClusterId, transaction: Transaction, random_salt: Vec<u8>) {
+        *self = Self::for_call(cluster, self.limits.clone(), self.watched.clone(), transaction, random_salt);
+    }
+
     pub(super) fn set_level(&mut self, level: FeatureLevel, memory_budget_bytes: u64) {
         self.follows_entries = level >= FeatureLevel::CLOCKS;
         self.charges_for_wasi = level >= FeatureLevel::WASI_FUEL;
@@ -158,7 +171,7 @@ impl HostState {
     pub(super) fn end(&mut self) {
         self.watched.end();
         for line in [self.stdout.finish(), self.stderr.finish()].into_iter().flatten() {
-            self.log(&line);
+            self.log_line(None, &line);
         }
     }
 
@@ -166,7 +179,7 @@ impl HostState {
     pub(super) fn take_stderr_tail(&mut self) -> Vec<String> {
         let unfinished = self.stderr.finish();
         if let Some(line) = &unfinished {
-            self.log(line);
+            self.log_line(None, line);
         }
         let mut tail = std::mem::take(&mut self.call.stderr_tail);
         tail.extend(unfinished);
@@ -174,25 +187,33 @@ impl HostState {
     }
 
     pub(super) fn print(&mut self, is_stderr: bool, bytes: &[u8]) {
-        let lines = if is_stderr { self.stderr.feed(bytes) } else { self.stdout.feed(bytes) };
-        for line in lines {
-            self.log(&line);
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let buffer = if is_stderr { &mut self.stderr } else { &mut self.stdout };
+            let Some(line) = buffer.feed(part) else { continue };
+            self.log_line(None, &line);
             if is_stderr && !line.is_empty() {
                 self.call.keep(line);
             }
         }
     }
 
-    fn log(&mut self, line: &str) {
+    /// Logs a message of the contract's function `log`, line by line.
+    pub(super) fn log(&mut self, level: LogLevel, message: &str) {
+        for line in message.lines().take(MAX_LINES_PER_CALL) {
+            self.log_line(Some(level), &line[..line.floor_char_boundary(MAX_LINE_BYTES)]);
+        }
+    }
+
+    /// `level` is `None` for a line that was printed.
+    fn log_line(&mut self, level: Option<LogLevel>, line: &str) {
         self.call.logged_lines += 1;
         let line = match self.call.logged_lines {
             0..MAX_LINES_PER_CALL => line,
             MAX_LINES_PER_CALL => "more lines of this call are dropped",
             _ => return,
         };
-        let (cluster, index) = (self.cluster, self.call.at.index);
-        tracing::info!(target: "zraft::backend", %cluster, index, "{line}");
-        self.notify_observer(line, false);
+        output::log(self.cluster, self.call.at.index, level.unwrap_or(LogLevel::Info), line);
+        self.notify_observer(line, level, false);
     }
 
     /// Records that the current call applies a batch of commands that ends with this entry.
@@ -202,10 +223,10 @@ impl HostState {
 
     /// Reports the failure of the current call to the observer of output.
     pub(super) fn report_failure(&mut self, reason: &str) {
-        self.notify_observer(reason, true);
+        self.notify_observer(reason, None, true);
     }
 
-    fn notify_observer(&mut self, text: &str, is_failure: bool) {
+    fn notify_observer(&mut self, text: &str, level: Option<LogLevel>, is_failure: bool) {
         let Some(observer) = output::observer() else { return };
         observer(&OutputLine {
             cluster: self.cluster,
@@ -214,6 +235,7 @@ impl HostState {
             call_key: &self.random_salt,
             first: self.call.at,
             last: self.call.last,
+            level,
             is_failure,
             text,
         });
@@ -328,16 +350,11 @@ struct LineBuffer {
 }
 
 impl LineBuffer {
-    fn feed(&mut self, bytes: &[u8]) -> Vec<String> {
-        let mut parts = bytes.split(|byte| *byte == b'\n');
-        let last = parts.next_back().unwrap_or_default();
-        let mut finished = Vec::new();
-        for part in parts {
-            self.extend(part);
-            finished.push(self.take());
-        }
-        self.extend(last);
-        finished
+    /// Adds a part of a line. Returns the line if the part ends with a line break.
+    fn feed(&mut self, part: &[u8]) -> Option<String> {
+        let last = part.strip_suffix(b"\n");
+        self.extend(last.unwrap_or(part));
+        last.map(|_| self.take())
     }
 
     fn finish(&mut self) -> Option<String> {
@@ -368,12 +385,13 @@ mod tests {
     #[test]
     fn lines_are_assembled_and_bounded() {
         let mut lines = LineBuffer::default();
-        assert!(lines.feed(b"one").is_empty());
-        assert_eq!(lines.feed(b" two\r\nthree\n\xff"), ["one two", "three"]);
+        assert_eq!(lines.feed(b"one"), None);
+        assert_eq!(lines.feed(b" two\r\n").as_deref(), Some("one two"));
+        assert_eq!(lines.feed(b"\xff"), None);
         assert_eq!(lines.finish().as_deref(), Some("\u{fffd}"));
         assert_eq!(lines.finish(), None);
         let long = [vec![b'x'; 3 * MAX_LINE_BYTES], vec![b'\n']].concat();
-        assert_eq!(lines.feed(&long)[0].len(), MAX_LINE_BYTES);
+        assert_eq!(lines.feed(&long).unwrap().len(), MAX_LINE_BYTES);
     }
 
     #[test]

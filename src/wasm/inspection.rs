@@ -17,6 +17,7 @@ use super::imports::{self, Import};
 use super::instance::{Instance, WasmFactory};
 use super::kind::Kind;
 use super::meter::CallUse;
+use super::service::rollback::instrument;
 use super::service::{WasmService, interface_of};
 use super::watchdog::Watchdog;
 use super::world::World;
@@ -46,6 +47,8 @@ pub struct Inspection {
     pub refusal: Option<ComponentError>,
     /// The functions of a service. `None` for a backend.
     pub interface: Option<Arc<Interface>>,
+    /// Why each call of a service gets a fresh instance, which is slower than a rollback.
+    pub rollback_obstacle: Option<String>,
     /// The first calls of an instance; `None` if a node would reject the file.
     pub first_calls: Option<FirstCalls>,
 }
@@ -105,6 +108,7 @@ impl Inspection {
             compiled: None,
             refusal: None,
             interface: None,
+            rollback_obstacle: None,
             first_calls: None,
         };
         match inspection.compile(&engine, bytes) {
@@ -115,7 +119,11 @@ impl Inspection {
             Ok(WasmComponent::Service(service)) => {
                 inspection.interface = Some(Arc::clone(service.interface()));
                 let start = |first_calls: &mut FirstCalls| {
-                    first_calls.calls.push(service.try_start(budgets.apply_fuel)?);
+                    let (used, obstacle) = service.try_start(budgets.apply_fuel)?;
+                    first_calls.calls.push(used);
+                    if let Some(obstacle) = obstacle {
+                        inspection.rollback_obstacle = Some(obstacle.to_string());
+                    }
                     Ok(())
                 };
                 inspection.first_calls = Some(FirstCalls::of(start)?);
@@ -157,6 +165,7 @@ impl Inspection {
             }
             World::Service => {
                 let interface = Arc::new(interface_of(bytes)?);
+                self.rollback_obstacle = instrument(bytes, self.digest).err().map(|obstacle| obstacle.to_string());
                 WasmService::new(engine, &component, self.digest, interface, None, Watchdog::default())
                     .map(WasmComponent::Service)
             }

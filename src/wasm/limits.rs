@@ -35,7 +35,7 @@ pub(super) enum GrowthDenied {
 ///
 /// A denied growth ends the call. WebAssembly would normally report it to the guest, but the guest's reaction could
 /// depend on its allocator's history, which differs between replicas.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct InstanceLimits {
     memory_budget_bytes: u64,
     memory_bytes: u64,

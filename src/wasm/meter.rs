@@ -3,12 +3,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Records the peak usage of each resource, the total fuel of all calls, and the crashes of a service.
+/// Records the peak usage of each resource, the total fuel of all calls, and the calls and crashes of a service.
 #[derive(Debug, Default)]
 pub struct Meter {
     peak: Mutex<Usage>,
     total_fuel: AtomicU64,
     service_crashes: AtomicU64,
+    fresh_calls: AtomicU64,
+    rolled_back_calls: AtomicU64,
 }
 
 /// The peak usage of a call, in the units of [`Budgets`](crate::settings::Budgets).
@@ -75,6 +77,21 @@ impl Meter {
     /// layers above cannot count them.
     pub fn service_crashes(&self) -> u64 {
         self.service_crashes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of a service's calls so far that have needed a fresh instance.
+    pub fn fresh_calls(&self) -> u64 {
+        self.fresh_calls.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of a service's calls so far that have run in a rolled back instance.
+    pub fn rolled_back_calls(&self) -> u64 {
+        self.rolled_back_calls.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_service_call(&self, is_rolled_back: bool) {
+        let calls = if is_rolled_back { &self.rolled_back_calls } else { &self.fresh_calls };
+        calls.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn record_service_crash(&self) {

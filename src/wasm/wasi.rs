@@ -193,8 +193,9 @@ const MILLISECOND_NS: u32 = 1_000_000;
 type Context<'a> = StoreContextMut<'a, HostState>;
 type Written = (Result<(), StreamError>,);
 
-/// Deducts fuel from the current call, and traps if there is not enough.
+/// Deducts fuel from the current call, and traps if there is not enough. Every import of a service begins with this.
 pub(super) fn charge(context: &mut Context<'_>, fuel: u64) -> wasmtime::Result<()> {
+    context.data_mut().has_called_host = true;
     let mut store = context.as_context_mut();
     let left = store.get_fuel()?.checked_sub(fuel);
     store.set_fuel(left.unwrap_or(0))?;
@@ -204,6 +205,12 @@ pub(super) fn charge(context: &mut Context<'_>, fuel: u64) -> wasmtime::Result<(
 /// Deducts fuel for a WASI call, unless such calls are free.
 fn charge_wasi(context: &mut Context<'_>, fuel: u64) -> wasmtime::Result<()> {
     if context.data().charges_for_wasi { charge(context, fuel) } else { Ok(()) }
+}
+
+/// Creates a handle for the guest. No import may create one in another way, because rollback must know.
+fn handle<T: 'static>(context: &mut Context<'_>, representation: u32) -> Resource<T> {
+    context.data_mut().has_handles = true;
+    Resource::new_own(representation)
 }
 
 /// Links a function that costs [`CALL_FUEL`] per call.
@@ -239,13 +246,15 @@ fn define_environment(linker: &mut LinkerInstance<'_, HostState>, item: &str) ->
         "get-arguments" => link(linker, item, |context: Context<'_>, (): ()| Ok((context.data().arguments(),)))?,
         "initial-cwd" => link(linker, item, |_, (): ()| Ok((None::<String>,)))?,
         "get-directories" => link(linker, item, |_, (): ()| Ok((Vec::<(Resource<Descriptor>, String)>::new(),)))?,
-        "get-stdin" => link(linker, item, |_, (): ()| Ok((Resource::<InputStream>::new_own(0),)))?,
-        "get-stdout" => link(linker, item, |_, (): ()| Ok((Resource::<OutputStream>::new_own(STDOUT),)))?,
-        "get-stderr" => link(linker, item, |_, (): ()| Ok((Resource::<OutputStream>::new_own(STDERR),)))?,
+        "get-stdin" => link(linker, item, |mut context, (): ()| Ok((handle::<InputStream>(&mut context, 0),)))?,
+        "get-stdout" => link(linker, item, |mut context, (): ()| Ok((handle::<OutputStream>(&mut context, STDOUT),)))?,
+        "get-stderr" => link(linker, item, |mut context, (): ()| Ok((handle::<OutputStream>(&mut context, STDERR),)))?,
         "get-terminal-stdin" => link(linker, item, |_, (): ()| Ok((None::<Resource<TerminalInput>>,)))?,
         // C programs fully buffer their output unless it goes to a terminal. Lines would then be logged with the index
         // of a later entry, or never.
-        "get-terminal-stdout" => link(linker, item, |_, (): ()| Ok((Some(Resource::<TerminalOutput>::new_own(0)),)))?,
+        "get-terminal-stdout" => {
+            link(linker, item, |mut context, (): ()| Ok((Some(handle::<TerminalOutput>(&mut context, 0)),)))?
+        }
         // Standard error is unbuffered anyway, and some programs would write color codes to a terminal.
         "get-terminal-stderr" => link(linker, item, |_, (): ()| Ok((None::<Resource<TerminalOutput>>,)))?,
         "exit" => link(linker, item, |_, (status,): (Result<(), ()>,)| -> wasmtime::Result<()> {
@@ -270,7 +279,9 @@ fn define_input(linker: &mut LinkerInstance<'_, HostState>, item: &str) -> wasmt
         "[method]input-stream.skip" | "[method]input-stream.blocking-skip" => {
             link(linker, item, |_, (_, _): (Input, u64)| Ok((Err::<u64, StreamError>(StreamError::Closed),)))?
         }
-        "[method]input-stream.subscribe" => link(linker, item, |_, (_,): (Input,)| Ok((ready(),)))?,
+        "[method]input-stream.subscribe" => {
+            link(linker, item, |mut context, (_,): (Input,)| Ok((ready(&mut context),)))?
+        }
         _ => return Ok(false),
     }
     Ok(true)
@@ -304,15 +315,17 @@ fn define_output(linker: &mut LinkerInstance<'_, HostState>, item: &str) -> wasm
                 Ok((Err::<u64, StreamError>(StreamError::Closed),))
             })?
         }
-        "[method]output-stream.subscribe" => link(linker, item, |_, (_,): (Output,)| Ok((ready(),)))?,
+        "[method]output-stream.subscribe" => {
+            link(linker, item, |mut context, (_,): (Output,)| Ok((ready(&mut context),)))?
+        }
         _ => return Ok(false),
     }
     Ok(true)
 }
 
 /// Returns a pollable that is always ready. Only the pollables of clocks have a deadline.
-fn ready() -> Resource<Pollable> {
-    Resource::new_own(Timers::READY)
+fn ready(context: &mut Context<'_>) -> Resource<Pollable> {
+    handle(context, Timers::READY)
 }
 
 fn define_poll(linker: &mut LinkerInstance<'_, HostState>, item: &str) -> wasmtime::Result<bool> {
@@ -362,13 +375,15 @@ fn define_clock(linker: &mut LinkerInstance<'_, HostState>, interface: &str, ite
         ("wasi:clocks/monotonic-clock", "subscribe-instant") => {
             link(linker, item, |mut context: Context<'_>, (at_ns,): (u64,)| {
                 charge_wasi(&mut context, SLOW_CALL_FUEL)?;
-                Ok((Resource::<Pollable>::new_own(context.data_mut().timer_at(at_ns)),))
+                let timer = context.data_mut().timer_at(at_ns);
+                Ok((handle::<Pollable>(&mut context, timer),))
             })?
         }
         ("wasi:clocks/monotonic-clock", "subscribe-duration") => {
             link(linker, item, |mut context: Context<'_>, (after_ns,): (u64,)| {
                 charge_wasi(&mut context, SLOW_CALL_FUEL)?;
-                Ok((Resource::<Pollable>::new_own(context.data_mut().timer_after(after_ns)),))
+                let timer = context.data_mut().timer_after(after_ns);
+                Ok((handle::<Pollable>(&mut context, timer),))
             })?
         }
         _ => return Ok(false),

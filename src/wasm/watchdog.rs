@@ -25,7 +25,7 @@ pub(super) struct Watchdog {
 }
 
 /// The handle by which an instance reports its calls.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct WatchedInstance {
     call: Arc<CallSlot>,
 }
@@ -44,7 +44,7 @@ impl Watchdog {
     pub(super) fn watch(&self) -> WatchedInstance {
         let watched = WatchedInstance::default();
         let mut calls = lock(&self.calls);
-        // Every call of a service creates an instance, so the cleanup is amortized to stay cheap with thousands of
+        // Every call of a service can create an instance, so the cleanup is amortized to stay cheap with thousands of
         // them.
         if calls.len() == calls.capacity() {
             calls.retain(|call| call.strong_count() > 0);

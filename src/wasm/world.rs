@@ -21,13 +21,21 @@ impl World {
     /// one.
     pub(super) fn of(engine: &Engine, component: &Component) -> Self {
         let ty = component.component_type();
-        if ty.exports(engine).any(|(name, _)| is_machine(name)) {
-            return Self::Backend;
-        }
         let has_functions =
             |item| matches!(item, ComponentItem::ComponentFunc(_) | ComponentItem::ComponentInstance(_));
-        let uses_host = ty.imports(engine).any(|(name, _)| name.starts_with(SERVICE_PACKAGE));
-        let is_service = uses_host || ty.exports(engine).any(|(name, export)| is_own(name) && has_functions(export.ty));
+        let imports: Vec<_> = ty.imports(engine).map(|(name, _)| name).collect();
+        let exports: Vec<_> = ty.exports(engine).map(|(name, export)| (name, has_functions(export.ty))).collect();
+        Self::of_names(&imports, &exports)
+    }
+
+    /// Like [`of`](Self::of), before the component is compiled. Each export says whether it is a function or an
+    /// instance.
+    pub(super) fn of_names(imports: &[&str], exports: &[(&str, bool)]) -> Self {
+        if exports.iter().any(|(name, _)| is_machine(name)) {
+            return Self::Backend;
+        }
+        let uses_host = imports.iter().any(|name| name.starts_with(SERVICE_PACKAGE));
+        let is_service = uses_host || exports.iter().any(|(name, has_functions)| is_own(name) && *has_functions);
         if is_service { Self::Service } else { Self::Backend }
     }
 }

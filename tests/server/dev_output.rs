@@ -1,11 +1,11 @@
-//! `zraft dev` shows what components print, and their panics.
+//! `zraft dev` shows what components print and log, and their panics. A node writes those lines to its own log.
 
 use std::fs::File;
 use std::net::UdpSocket;
 use std::path::Path;
 use std::process::{Child, Command};
 
-use crate::harness::{free_port, until, until_some};
+use crate::harness::{Nodes, free_port, until, until_some};
 
 const HOSTILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/hostile.wasm");
 
@@ -77,7 +77,7 @@ fn dev_shows_each_line_and_each_panic_once() {
 
     let dev = Dev::start(dir.path(), port);
     assert!(dev.send("call", "talker", "greet") && dev.send("call", "talker", "greet"));
-    assert!(!dev.send("call", "talker", "crash"));
+    assert!(!dev.send("call", "talker", "crash") && dev.send("call", "talker", "note"));
     assert!(dev.send("write", "hostile", "look"));
     // The instance dies, and its replacement replays the log.
     assert!(!dev.send("write", "hostile", "panic"));
@@ -88,6 +88,8 @@ fn dev_shows_each_line_and_each_panic_once() {
     assert!(!shown.contains('\u{1b}'), "{shown:?}");
     for start in [
         "talker ! apply failed at entry ",
+        "talker | warn: few left",
+        "talker | debug: detail",
         "hostile | looked at ",
         "hostile | and said so",
         "hostile | told to panic",
@@ -102,4 +104,19 @@ fn dev_shows_each_line_and_each_panic_once() {
     until("the line is shown", || dev.read("stderr").contains("talker | "));
     let shown = dev.stop();
     assert_eq!((count(&shown, "talker "), count(&shown, "hostile ")), (1, 0), "{shown}");
+}
+
+#[test]
+fn a_node_logs_the_messages_of_a_service_line_by_line_at_their_levels() {
+    let (nodes, dir) = (Nodes::start(1), tempfile::tempdir().unwrap());
+    let (file, peer) = (dir.path().join("talker.wasm"), nodes.peers("talker")[0].to_string());
+    std::fs::write(&file, wat::parse_str(include_str!("talker.wat")).unwrap()).unwrap();
+    nodes.run_ok(&["create", "--service", file.to_str().unwrap(), &peer]);
+    nodes.run_ok(&["call", &peer, "note"]);
+    nodes.run_ok(&["call", &peer, "greet"]);
+    until("the last line is logged", || nodes.log(0).contains("hello"));
+    let log = nodes.log(0);
+    let has_line = |level: &str, text: &str| log.lines().any(|line| line.contains(level) && line.contains(text));
+    assert!(has_line("WARN", ": few left") && has_line("WARN", ": so") && has_line("INFO", ": hello"), "{log}");
+    assert!(!log.contains("detail") && !log.contains("\u{1b}[2J"), "{log:?}");
 }

@@ -68,6 +68,10 @@ fn as_text(inspection: &Inspection, memory_budget_bytes: u64) -> String {
         first_calls_as_text(first_calls, memory_budget_bytes, &mut lines);
     }
     if let Some(interface) = &inspection.interface {
+        lines.push(match &inspection.rollback_obstacle {
+            None => "rollback possible".to_owned(),
+            Some(obstacle) => format!("rollback not possible, so calls are slower: {obstacle}"),
+        });
         lines.push(format!("service  {}", interface.package));
         lines.extend(signatures::lines(interface).iter().map(|line| format!("  {line}")));
     }
@@ -143,6 +147,7 @@ fn as_json(inspection: &Inspection, memory_budget_bytes: u64) -> Value {
         "digest": inspection.digest.to_string(),
         "component": inspection.compiled.as_ref().map(compiled_as_json),
         "interface": inspection.interface.as_deref(),
+        "rollback_obstacle": inspection.rollback_obstacle,
         "first_calls": inspection.first_calls.as_ref().map(|calls| first_calls_as_json(calls, memory_budget_bytes)),
         "refused": failure(inspection),
     })

@@ -138,7 +138,7 @@ impl Queue {
 fn describe(line: &OutputLine<'_>) -> String {
     let text = for_terminal(line.text).replace('\n', "\\n");
     if !line.is_failure {
-        return format!("| {text}");
+        return line.level.map_or_else(|| format!("| {text}"), |level| format!("| {}: {text}", level.name()));
     }
     let OutputLine { call, first, last, .. } = line;
     if first.index == last.index {
@@ -163,6 +163,7 @@ mod tests {
             call_key: &[],
             first: Moment::default(),
             last: Moment::default(),
+            level: None,
             is_failure: false,
             text: "\u{1b}[2J\ra\nb",
         };

@@ -100,6 +100,7 @@ mod tests {
             call_key: &[],
             first: Moment { index: first, time_ms: NOW_MS },
             last: Moment { index: last, time_ms: NOW_MS },
+            level: None,
             is_failure: false,
             text: "hello",
         }

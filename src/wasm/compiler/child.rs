@@ -10,11 +10,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
 use wasmtime::{Engine, OutOfMemory};
 
 use crate::codec;
+use crate::types::Digest;
 use crate::wasm::config::{GUEST_THREAD_STACK_BYTES, single_threaded_engine};
 use crate::wasm::core_module::componentize;
 use crate::wasm::error::ComponentError;
 use crate::wasm::kind::Kind;
 use crate::wasm::limits::MAX_COMPONENT_BYTES;
+use crate::wasm::service::rollback::instrument;
 
 /// The child's nice value relative to the node's. When both compete for a CPU, the child gets a quarter of it. With
 /// much less, a busy node would never finish compiling.
@@ -87,14 +89,20 @@ fn read_component(input: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(component)
 }
 
-/// Compiles a component. A core module is first converted to a component.
+/// Compiles a component. A core module is first converted to a component, and a service is instrumented for rollback.
 pub(super) fn compile(engine: &Engine, bytes: &[u8]) -> Result<Vec<u8>, ComponentError> {
     let converted = match Kind::of(bytes)? {
         Kind::Component => None,
         Kind::CoreModule => Some(componentize(engine, bytes)?),
     };
-    let compiled = engine.precompile_component(converted.as_deref().unwrap_or(bytes));
-    compiled.map_err(|error| match getrlimit(Resource::As).current {
+    let component = converted.as_deref().unwrap_or(bytes);
+    // Only the original decides whether a component is rejected, and why.
+    if let Ok(instrumented) = instrument(component, Digest::of(bytes))
+        && let Ok(compiled) = engine.precompile_component(&instrumented)
+    {
+        return Ok(compiled);
+    }
+    engine.precompile_component(component).map_err(|error| match getrlimit(Resource::As).current {
         Some(memory_bytes) if error.is::<OutOfMemory>() => ComponentError::CompileMemory(memory_bytes),
         None if error.is::<OutOfMemory>() => ComponentError::Host(error.to_string()),
         _ => ComponentError::Malformed(format!("{error:#}")),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use wasmtime::component::{ComponentExportIndex, Instance, Val};
 use wasmtime::{OutOfMemory, Store};
 
+use super::rollback::{Baseline, Obstacle, Reusable};
 use super::values::{from_engine, to_engine};
 use super::{Exports, Service, WasmService, transfer};
 use crate::feature_level::FeatureLevel;
@@ -54,7 +55,8 @@ impl ServiceFunctions {
         }
     }
 
-    /// Runs a call in a fresh instance. Its result may take `transfer_bytes` of the host's memory.
+    /// Runs a call in an instance that is fresh or was rolled back. Its result may take `transfer_bytes` of the host's
+    /// memory.
     fn run_within(
         &self,
         invocation: Invocation<'_>,
@@ -62,37 +64,60 @@ impl ServiceFunctions {
         transfer_bytes: usize,
     ) -> Result<Completed, Fault> {
         let service = &self.service.0;
-        // Declared first, so that the slot is released after the instance is dropped.
+        // Declared first, so that the slot is released after the instance is dropped or idle.
         let _slot = service.slots.as_ref().map(|slots| slots.take());
         let (at, level) = (transaction.context().at, transaction.context().level);
         let (name, fuel) = self.kind(&invocation, transaction.is_read_only());
         let salt = random_salt(&invocation);
-        let limits = service.limits(level);
-        let state = HostState::for_call(self.cluster, limits, service.watchdog.watch(), transaction, salt);
-        let mut store = new_store(service, state);
-        prepare(&mut store, name, at, fuel, transfer_bytes);
-        let called = self.call(&mut store, invocation);
+        let idle = service.reuse.as_ref().and_then(|reuse| reuse.take(fuel));
+        self.meter.record_service_call(idle.is_some());
+        let (mut store, started) = match idle {
+            Some(Reusable { mut store, instance, baseline }) => {
+                store.data_mut().renew_for_call(self.cluster, transaction, salt);
+                prepare(&mut store, name, at, fuel - baseline.start_fuel, transfer_bytes);
+                (store, Ok((instance, Some(baseline))))
+            }
+            None => {
+                let (limits, watched) = (service.limits(level), service.watchdog.watch());
+                let state = HostState::for_call(self.cluster, limits, watched, transaction, salt);
+                let mut store = new_store(service, state);
+                prepare(&mut store, name, at, fuel, transfer_bytes);
+                let started = service.start(&mut store, fuel);
+                (store, started)
+            }
+        };
+        let called = started.and_then(|(instance, baseline)| {
+            let returned = self.call(&mut store, &instance, invocation)?;
+            Ok((returned, baseline.map(|baseline| (instance, baseline))))
+        });
         let left = store.get_fuel().expect("the engine counts fuel");
         self.meter.record(Usage::of(name, fuel.saturating_sub(left), store.data().limits.memory_bytes()));
-        let result = match called {
-            Ok(returned) => {
+        let (result, kept) = match called {
+            Ok((returned, kept)) => {
                 store.data_mut().end();
-                Ok(returned)
+                (Ok(returned), kept)
             }
-            Err(failure) => Err(failure.into_refusal(&mut store, level, &self.meter)?),
+            Err(failure) => (Err(failure.into_refusal(&mut store, level, &self.meter)?), None),
         };
         let transaction = store.data_mut().transaction.take().expect("nothing else takes it out");
+        if let (Some(reuse), Some((instance, baseline))) = (&service.reuse, kept) {
+            reuse.put_back(Reusable { store, instance, baseline });
+        }
         Ok(Completed { transaction, result, fuel: fuel.saturating_sub(left) })
     }
 
-    fn call(&self, store: &mut Store<HostState>, invocation: Invocation<'_>) -> Result<Returned, Failure> {
-        let instance = self.service.0.pre.instantiate(&mut *store).map_err(Failure::Start)?;
+    fn call(
+        &self,
+        store: &mut Store<HostState>,
+        instance: &Instance,
+        invocation: Invocation<'_>,
+    ) -> Result<Returned, Failure> {
         let missing = || Failure::Refused("the component does not export this function".to_owned());
         match invocation {
             Invocation::Call { function, arguments } => {
                 let ty = self.interface().functions.get(function).ok_or_else(missing)?;
                 let index = self.exports().functions.get(function).ok_or_else(missing)?;
-                Ok(Returned::Value(call_function(store, &instance, index, ty, arguments)?))
+                Ok(Returned::Value(call_function(store, instance, index, ty, arguments)?))
             }
             Invocation::Timer { name, data } => {
                 let index = &self.exports().events.as_ref().ok_or_else(missing)?.timer;
@@ -119,8 +144,9 @@ impl ServiceFunctions {
 }
 
 impl WasmService {
-    /// Starts an instance without calling it, to measure the cost of starting.
-    pub(in crate::wasm) fn try_start(&self, fuel: u64) -> Result<CallUse, Fault> {
+    /// Starts an instance without calling it, to measure the cost of starting. Also returns whether the start rules
+    /// out rollback.
+    pub(in crate::wasm) fn try_start(&self, fuel: u64) -> Result<(CallUse, Option<Obstacle>), Fault> {
         let service = &self.0;
         let _slot = service.slots.as_ref().map(|slots| slots.take());
         let mut state = HostState::new(ClusterId(0), InstanceLimits::new(CALL_MEMORY_BYTES), service.watchdog.watch());
@@ -131,11 +157,22 @@ impl WasmService {
         started.map_err(|error| fault(&mut store, &error, Fault::Host))?;
         let left = store.get_fuel().expect("the engine counts fuel");
         let memory_bytes = store.data().limits.memory_bytes();
-        Ok(CallUse { call: "start", fuel: fuel.saturating_sub(left), fuel_budget: fuel, memory_bytes })
+        let used = CallUse { call: "start", fuel: fuel.saturating_sub(left), fuel_budget: fuel, memory_bytes };
+        Ok((used, store.data().has_called_host.then_some(Obstacle::StartCallsHost)))
     }
 }
 
 impl Service {
+    /// Starts an instance in a store that has `fuel`. Also returns its baseline, if it can be rolled back.
+    fn start(&self, store: &mut Store<HostState>, fuel: u64) -> Result<(Instance, Option<Baseline>), Failure> {
+        let instance = self.pre.instantiate(&mut *store).map_err(Failure::Start)?;
+        let Some(reuse) = &self.reuse else { return Ok((instance, None)) };
+        let baseline = reuse.baseline(store, &instance, fuel);
+        // Without its type, so that it does not pass for a trap of the guest.
+        let failed = |error| Failure::Start(wasmtime::format_err!("cannot prepare a rollback: {error:#}"));
+        Ok((instance, baseline.map_err(failed)?))
+    }
+
     /// The limits of an instance in a cluster of this level.
     fn limits(&self, level: FeatureLevel) -> InstanceLimits {
         let limits = InstanceLimits::new(CALL_MEMORY_BYTES);

@@ -9,6 +9,7 @@ use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower};
 
 use crate::service::{KeyRange, Lifetime, Order, Page, StoreError, Transaction};
 use crate::wasm::host_state::HostState;
+use crate::wasm::output::LogLevel;
 use crate::wasm::wasi::{Forbidden, charge};
 use crate::wasm::world::is_of_contract;
 
@@ -30,6 +31,10 @@ const WRITTEN_BYTE_FUEL: u64 = 10;
 
 /// Fuel for a call that reads the context.
 const CONTEXT_CALL_FUEL: u64 = 100;
+
+/// Fuel for a call of `log`, and for each byte of its message.
+const LOG_CALL_FUEL: u64 = 4_000;
+const LOGGED_BYTE_FUEL: u64 = 10;
 
 type Context<'a> = StoreContextMut<'a, HostState>;
 
@@ -112,16 +117,21 @@ fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
         })?,
         "session" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             charge(&mut context, CONTEXT_CALL_FUEL)?;
-            Ok((transaction(&mut context)?.context().caller.session,))
+            Ok((transaction(&mut context)?.caller().session,))
         })?,
         "user" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             charge(&mut context, CONTEXT_CALL_FUEL)?;
-            Ok((transaction(&mut context)?.context().caller.client.clone(),))
+            Ok((transaction(&mut context)?.caller().client.clone(),))
         })?,
         "config" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             let config = transaction(&mut context)?.context().config.clone();
             charge(&mut context, CONTEXT_CALL_FUEL + READ_BYTE_FUEL * config.len() as u64)?;
             Ok((Vec::from(config),))
+        })?,
+        "log" => linker.func_wrap(function, |mut context: Context<'_>, (level, message): (LogLevel, String)| {
+            charge(&mut context, LOG_CALL_FUEL + LOGGED_BYTE_FUEL * message.len() as u64)?;
+            context.data_mut().log(level, &message);
+            Ok(())
         })?,
         "set-timer" => {
             linker.func_wrap(function, |mut context: Context<'_>, (name, at_ms, data): (String, u64, Vec<u8>)| {

@@ -1,4 +1,4 @@
-//! Runs the functions of [services](crate::service), each call in a fresh instance.
+//! Runs the functions of [services](crate::service), each call as in a fresh instance.
 //!
 //! The result of a call, its fuel and its memory therefore depend only on the state and the arguments. Every replica
 //! uses the same budget, and a call that exceeds it or traps has an ordinary outcome. Only an overflow of the native
@@ -11,12 +11,14 @@
 //! - `values` converts arguments and results for the engine.
 //! - `transfer` bounds the memory that large results take.
 //! - `pool` is an engine whose instances start quickly.
+//! - `rollback` makes a used instance fresh again, which is faster still.
 
 mod calls;
 mod docs;
 pub(super) mod host;
 mod interface;
 pub(super) mod pool;
+pub(super) mod rollback;
 mod transfer;
 mod values;
 
@@ -44,6 +46,7 @@ use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use calls::ServiceFunctions;
 use pool::Slots;
+use rollback::{Reuse, Rollback};
 
 pub use calls::CALL_MEMORY_BYTES;
 pub use docs::with_docs;
@@ -57,6 +60,7 @@ const MIGRATION: &str = "zraft:service/migration";
 #[derive(Clone)]
 pub struct WasmService(Arc<Service>);
 
+#[derive(Clone)]
 struct Service {
     digest: Digest,
     interface: Arc<Interface>,
@@ -64,12 +68,22 @@ struct Service {
     exports: Exports,
     /// The instance slots, if instances come from a pool.
     slots: Option<Arc<Slots>>,
+    /// `None` if every call gets a fresh instance.
+    reuse: Option<Arc<Reuse>>,
     /// See [`pool::earlier_table_maximum`].
     earlier_table_maximum: Option<usize>,
     watchdog: Watchdog,
 }
 
+/// What a service gets if its instances come from the pool.
+pub(super) struct Pooled {
+    pub(super) slots: Arc<Slots>,
+    /// `None` if this node does not roll back instances.
+    pub(super) rollback: Option<Arc<Rollback>>,
+}
+
 /// The locations of the functions in the component.
+#[derive(Clone)]
 struct Exports {
     /// The functions that clients can call, by name.
     functions: BTreeMap<String, ComponentExportIndex>,
@@ -77,6 +91,7 @@ struct Exports {
     migrate: Option<ComponentExportIndex>,
 }
 
+#[derive(Clone)]
 struct Events {
     timer: ComponentExportIndex,
     session_ended: ComponentExportIndex,
@@ -89,7 +104,7 @@ impl WasmService {
         component: &Component,
         digest: Digest,
         interface: Arc<Interface>,
-        slots: Option<Arc<Slots>>,
+        pooled: Option<Pooled>,
         watchdog: Watchdog,
     ) -> Result<Self, ComponentError> {
         check_parts(component)?;
@@ -101,8 +116,16 @@ impl WasmService {
         let pre = linker.instantiate_pre(component);
         let pre = pre.map_err(|error| ComponentError::WrongType(format!("{error:#}")))?;
         let exports = Exports::of(engine, component)?;
+        let (slots, rollback) = pooled.map(|Pooled { slots, rollback }| (slots, rollback)).unzip();
+        let reuse = rollback.flatten().and_then(|rollback| Reuse::new(rollback, component, digest)).map(Arc::new);
         let earlier_table_maximum = slots.as_ref().and_then(|_| pool::earlier_table_maximum(component));
-        Ok(Self(Arc::new(Service { digest, interface, pre, exports, slots, earlier_table_maximum, watchdog })))
+        Ok(Self(Arc::new(Service { digest, interface, pre, exports, slots, reuse, earlier_table_maximum, watchdog })))
+    }
+
+    /// Returns the same service with a fresh instance for every call, for comparing the two ways.
+    #[must_use]
+    pub fn without_rollback(&self) -> Self {
+        Self(Arc::new(Service { reuse: None, ..Service::clone(&self.0) }))
     }
 
     /// The digest of the component's bytes, which identifies the service.

@@ -13,15 +13,11 @@ use wasmtime::{Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationCon
 use crate::feature_level::FeatureLevel;
 use crate::wasm::config::config;
 use crate::wasm::limits::MAX_TABLE_ELEMENTS;
+use crate::wasm::service::rollback::MAX_IDLE_INSTANCES;
 
-/// Minimum and maximum number of slots. Each takes 4 GiB of address space, and up to [`RESIDENT_BYTES`] of memory even
-/// while it is unused.
+/// Minimum and maximum number of slots for running calls. The pool has [`MAX_IDLE_INSTANCES`] more. Each takes 4 GiB of
+/// address space, and no memory while it is unused.
 const SLOTS: std::ops::RangeInclusive<u32> = 8..=64;
-
-/// After each call, wasmtime overwrites this many bytes at the start of a slot's memory, used or not, and returns the
-/// rest to the system. A Rust program's memory starts with 1 MiB of stack that it barely touches, and clearing that
-/// takes longer than the few page faults of a typical call.
-const RESIDENT_BYTES: usize = 64 << 10;
 
 /// The number of bytes that stay resident for each table. Up to one page, wasmtime clears a table without a system
 /// call.
@@ -50,16 +46,21 @@ pub(in crate::wasm) struct Pool {
 }
 
 impl Pool {
-    /// Returns `None` if this process has a limited address space, because the pool would leave too little for
-    /// backends. Instances then get fresh mappings, which is slower.
+    /// False if this process has a limited address space, because the pool would leave too little for backends.
+    pub(in crate::wasm) fn is_possible() -> bool {
+        getrlimit(Resource::As).current.is_none()
+    }
+
+    /// Returns `None` if there is no room for the pool. Instances then get fresh mappings, which is slower.
     pub(in crate::wasm) fn new() -> Option<Self> {
-        if getrlimit(Resource::As).current.is_some() {
+        if !Self::is_possible() {
             tracing::info!("services start slower here, because the address space of this process is limited");
             return None;
         }
         let cpus = thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX));
         let slots = cpus.saturating_mul(2).clamp(*SLOTS.start(), *SLOTS.end());
-        match Engine::new(config().allocation_strategy(InstanceAllocationStrategy::Pooling(pooling(slots)))) {
+        let strategy = InstanceAllocationStrategy::Pooling(pooling(slots + MAX_IDLE_INSTANCES));
+        match Engine::new(config().allocation_strategy(strategy)) {
             Ok(engine) => Some(Self { engine, slots: Arc::new(Slots::new(slots)) }),
             Err(error) => {
                 tracing::warn!(
@@ -91,7 +92,8 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
         .max_core_instance_size(MAX_METADATA_BYTES)
         .max_memories_per_component(1)
         .total_memories(slots)
-        .linear_memory_keep_resident(RESIDENT_BYTES)
+        // Wasmtime would overwrite the resident pages, used or not, and a rollback would then have to copy them all.
+        .linear_memory_keep_resident(0)
         .max_tables_per_component(MAX_TABLES)
         .max_tables_per_module(MAX_TABLES)
         .total_tables(slots * MAX_TABLES)
@@ -105,7 +107,7 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
     pooling
 }
 
-/// Counts the free instance slots. Callers block until one is free. Fuel bounds the wait.
+/// Counts the free slots for running calls. Callers block until one is free. Fuel bounds the wait.
 #[derive(Debug)]
 pub(in crate::wasm) struct Slots {
     counts: Mutex<SlotCounts>,
@@ -119,7 +121,7 @@ struct SlotCounts {
     waiting: u32,
 }
 
-/// A reserved slot. It must outlive the instance.
+/// A reserved slot. It must be held until the instance is dropped or idle.
 pub(super) struct Slot<'a>(&'a Slots);
 
 impl Slots {

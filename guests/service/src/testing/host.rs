@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use crate::context::LogLevel;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST};
 use crate::store::{Lifetime, Order, Page, Range};
 
@@ -252,6 +253,11 @@ pub fn user() -> Option<String> {
 #[must_use]
 pub fn config() -> Vec<u8> {
     with(|call| call.config.clone())
+}
+
+/// Writes a message to standard error, where the test harness captures it.
+pub fn log(level: LogLevel, message: &str) {
+    eprintln!("{level:?}: {message}");
 }
 
 /// Schedules a call to `events.timer` at or soon after `at_ms`, which is retried until it succeeds. Replaces any timer

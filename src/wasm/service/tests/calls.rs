@@ -11,6 +11,7 @@ use crate::service::{Service, ServiceFactory, State};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use crate::wasm::config::new_engine;
+use crate::wasm::service::Pooled;
 use crate::wasm::service::pool::Pool;
 use crate::wasm::watchdog::Watchdog;
 use crate::wasm::{Meter, interface_of};
@@ -230,9 +231,9 @@ fn threads_wait_when_the_pool_has_no_free_slot() {
     let component = wasmtime::component::Component::new(&pool.engine, &COMPONENT[..]).unwrap();
     let digest = Digest::of(&COMPONENT);
     let interface = Arc::new(interface_of(&COMPONENT).unwrap());
-    let service =
-        WasmService::new(&pool.engine, &component, digest, interface, Some(pool.slots), Watchdog::default()).unwrap();
-    let threads: Vec<_> = (0..40)
+    let pooled = Some(Pooled { slots: pool.slots, rollback: None });
+    let service = WasmService::new(&pool.engine, &component, digest, interface, pooled, Watchdog::default()).unwrap();
+    let threads: Vec<_> = (0..100)
         .map(|_| {
             let service = service.clone();
             let thread = std::thread::Builder::new().stack_size(crate::wasm::GUEST_THREAD_STACK_BYTES);

@@ -12,6 +12,7 @@ use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use crate::wasm::config::new_engine;
 use crate::wasm::interface_of;
+use crate::wasm::service::Pooled;
 use crate::wasm::service::pool::Pool;
 use crate::wasm::watchdog::Watchdog;
 
@@ -49,11 +50,12 @@ const PRESENT: FeatureLevel = FeatureLevel::SERVICE_LIMITS;
 /// Loads the service with these table limits, once outside the pool and once in it. `None` if this host has no pool.
 fn in_both_engines(table: &str) -> Option<[WasmService; 2]> {
     let (bytes, pool) = (component(WIT, &CODE.replace("TABLE", table)), Pool::new()?);
-    Some([(new_engine().unwrap(), None), (pool.engine, Some(pool.slots))].map(|(engine, slots)| {
+    let pooled = Pooled { slots: pool.slots, rollback: None };
+    Some([(new_engine().unwrap(), None), (pool.engine, Some(pooled))].map(|(engine, pooled)| {
         let component = wasmtime::component::Component::new(&engine, &bytes).unwrap();
         let digest = Digest::of(&bytes);
         let interface = Arc::new(interface_of(&bytes).unwrap());
-        WasmService::new(&engine, &component, digest, interface, slots, Watchdog::default()).unwrap()
+        WasmService::new(&engine, &component, digest, interface, pooled, Watchdog::default()).unwrap()
     }))
 }
 

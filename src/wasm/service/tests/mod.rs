@@ -3,6 +3,7 @@
 mod calls;
 mod interface;
 mod limits;
+mod rollback;
 
 use std::sync::LazyLock;
 

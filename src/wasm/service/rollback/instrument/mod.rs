@@ -1,0 +1,189 @@
+//! Adds functions to a component that save and restore its globals, and expose its memory.
+//!
+//! Each core module exports its memory and its mutable globals (`module`), and one more module imports them (`hooks`).
+//! Everything is appended: no instruction or index changes, so neither does any result or any amount of fuel.
+
+mod hooks;
+mod module;
+mod sections;
+
+use wasm_encoder::{
+    Alias, CanonicalFunctionSection, CanonicalOption, Component, ComponentAliasSection, ComponentExportKind,
+    ComponentExportSection, ComponentInstanceSection, ComponentSectionId, ComponentTypeSection, ComponentValType,
+    ExportKind, InstanceSection, ModuleArg, PrimitiveValType, RawSection,
+};
+use wasmparser::types::{Types, TypesRef};
+use wasmparser::{CanonicalFunction, ComponentExternalKind, Parser, Payload, ValidPayload, Validator, WasmFeatures};
+
+use crate::types::Digest;
+use crate::wasm::world::World;
+use module::State;
+use sections::{Section, sections};
+
+pub(super) use hooks::{RESTORE, SAVE};
+pub(in crate::wasm) use sections::Obstacle;
+
+/// Part of the key of compiled code in the cache. Increase it when the output of [`instrument`] changes.
+pub(in crate::wasm) const INSTRUMENTATION_VERSION: u32 = 1;
+
+/// Maximum number of core instances in an instrumented component. One more must stay far from the engine's limit.
+const MAX_CORE_INSTANCES: usize = 128;
+
+/// The name of the exported instance that has the added functions. A component cannot contain its own digest, so it
+/// cannot pass off functions of its own as these.
+pub(super) fn export_name(digest: Digest) -> String {
+    format!("zraft:service/rollback-x{digest}")
+}
+
+/// Instruments the component of a service. `digest` is that of the uploaded file.
+///
+/// # Errors
+/// Returns what would keep a rolled back instance from being like a fresh one.
+pub(in crate::wasm) fn instrument(bytes: &[u8], digest: Digest) -> Result<Vec<u8>, Obstacle> {
+    let sections = sections(bytes)?;
+    if world_of(&sections)? != World::Service {
+        return Err(Obstacle::NoService);
+    }
+    let types = validate(bytes)?;
+    let mut output = Component::new();
+    let mut found = Found::default();
+    for Section { payload, id, data } in &sections {
+        if let Payload::ModuleSection { .. } = payload {
+            let (module, state) = module::export_state(data)?;
+            found.modules.push(state);
+            output.section(&RawSection { id: *id, data: &module });
+        } else {
+            found.inspect(payload, data)?;
+            output.section(&RawSection { id: *id, data });
+        }
+    }
+    append_hooks(&mut output, &found.stateful_instances(types.as_ref())?, types.as_ref(), digest);
+    Ok(output.finish())
+}
+
+/// The core modules and instances of a component, by their indices.
+#[derive(Default)]
+struct Found {
+    modules: Vec<State>,
+    /// The module of each instance, or `None` if the instance only bundles other items.
+    instances: Vec<Option<u32>>,
+}
+
+impl Found {
+    fn inspect(&mut self, payload: &Payload<'_>, data: &[u8]) -> Result<(), Obstacle> {
+        match payload {
+            Payload::InstanceSection(instances) => {
+                for instance in instances.clone() {
+                    self.instances.push(match instance? {
+                        wasmparser::Instance::Instantiate { module_index, .. } => Some(module_index),
+                        wasmparser::Instance::FromExports(_) => None,
+                    });
+                }
+            }
+            Payload::ComponentCanonicalSection(functions) => {
+                for function in functions.clone() {
+                    use CanonicalFunction::{Lift, Lower, ResourceDrop};
+                    if !matches!(function?, Lift { .. } | Lower { .. } | ResourceDrop { .. }) {
+                        return Err(Obstacle::BuiltIn);
+                    }
+                }
+            }
+            // Toolchains emit inner components that only rename types and functions. Those have no state.
+            Payload::ComponentSection { .. } => {
+                for inner in Parser::new(0).parse_all(data) {
+                    if matches!(inner?, Payload::InstanceSection(_) | Payload::ComponentCanonicalSection(_)) {
+                        return Err(Obstacle::Composed);
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the instances that define the memory or mutable globals, with their indices.
+    fn stateful_instances(&self, types: TypesRef<'_>) -> Result<Vec<(u32, &State)>, Obstacle> {
+        // Modules that are imported, aliased or exported take up indices too.
+        if self.modules.len() != types.module_count() as usize {
+            return Err(Obstacle::Composed);
+        }
+        let instances = (0..).zip(&self.instances);
+        let instances = instances.filter_map(|(index, module)| Some((index, self.modules.get((*module)? as usize)?)));
+        let mut instances: Vec<_> = instances.collect();
+        if instances.len() > MAX_CORE_INSTANCES {
+            return Err(Obstacle::Composed);
+        }
+        if instances.iter().filter(|(_, state)| state.has_memory).count() != 1 {
+            return Err(Obstacle::Memories);
+        }
+        instances.retain(|(_, state)| state.has_memory || !state.globals.is_empty());
+        Ok(instances)
+    }
+}
+
+fn world_of(sections: &[Section<'_>]) -> Result<World, Obstacle> {
+    let (mut imports, mut exports) = (Vec::new(), Vec::new());
+    for section in sections {
+        match &section.payload {
+            Payload::ComponentImportSection(section) => {
+                for import in section.clone() {
+                    imports.push(import?.name.name);
+                }
+            }
+            Payload::ComponentExportSection(section) => {
+                for export in section.clone() {
+                    let export = export?;
+                    let has_functions =
+                        matches!(export.kind, ComponentExternalKind::Func | ComponentExternalKind::Instance);
+                    exports.push((export.name.name, has_functions));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(World::of_names(&imports, &exports))
+}
+
+/// Validates all but the bodies of functions, which stay as they are. Otherwise the added items could make an invalid
+/// component valid.
+fn validate(bytes: &[u8]) -> Result<Types, Obstacle> {
+    let mut validator = Validator::new_with_features(WasmFeatures::all());
+    let mut outermost = None;
+    for payload in Parser::new(0).parse_all(bytes) {
+        if let ValidPayload::End(types) = validator.payload(&payload?)? {
+            outermost = Some(types);
+        }
+    }
+    outermost.ok_or(Obstacle::Invalid)
+}
+
+/// Instantiates the module with the hooks, and exports them. `types` tells the next free index of each kind.
+fn append_hooks(output: &mut Component, instances: &[(u32, &State)], types: TypesRef<'_>, digest: Digest) {
+    output.section(&RawSection { id: ComponentSectionId::CoreModule.into(), data: &hooks::module(instances) });
+    let arguments = instances.iter().map(|(index, _)| (hooks::import_name(*index), ModuleArg::Instance(*index)));
+    output.section(InstanceSection::new().instantiate(types.module_count(), arguments));
+
+    let mut aliases = ComponentAliasSection::new();
+    let mut alias = |kind, name| {
+        aliases.alias(Alias::CoreInstanceExport { instance: types.core_instance_count(), kind, name });
+    };
+    [SAVE, RESTORE, hooks::POST_RETURN].into_iter().for_each(|name| alias(ExportKind::Func, name));
+    alias(ExportKind::Memory, module::MEMORY);
+    output.section(&aliases);
+
+    let [bytes_type, hook_type] = [0, 1].map(|offset| types.component_type_count() + offset);
+    let mut section = ComponentTypeSection::new();
+    section.defined_type().list(PrimitiveValType::U8);
+    section.function().params::<_, ComponentValType>([]).result(Some(ComponentValType::Type(bytes_type)));
+    output.section(&section);
+
+    let [save, restore, post_return] = [0, 1, 2].map(|offset| types.function_count() + offset);
+    let options = [CanonicalOption::Memory(types.memory_count()), CanonicalOption::PostReturn(post_return)];
+    output.section(CanonicalFunctionSection::new().lift(save, hook_type, options).lift(restore, hook_type, options));
+
+    let lifted = types.component_function_count();
+    let functions = [(SAVE, ComponentExportKind::Func, lifted), (RESTORE, ComponentExportKind::Func, lifted + 1)];
+    output.section(ComponentInstanceSection::new().export_items(functions));
+    let (name, instance) = (export_name(digest), types.component_instance_count());
+    output.section(ComponentExportSection::new().export(&name, ComponentExportKind::Instance, instance, None));
+}

@@ -1,0 +1,188 @@
+//! Reuses the instances of a service: after a call, the instance is rolled back to the state it had after its start.
+//!
+//! A call cannot tell a rolled back instance from a fresh one, not even by its fuel, so replicas may mix the two. That
+//! holds because each part of an instance's state is either restored or cannot have changed:
+//!
+//! | state | why the next call cannot see it |
+//! |---|---|
+//! | the bytes of the memory | the pages that were written are copied back from an image (`memory`) |
+//! | mutable globals | functions that were added to the component save and restore them (`instrument`) |
+//! | the size of the memory | an instance whose memory has grown is dropped |
+//! | resource handles | an instance that has received one is dropped |
+//! | the engine's state after a trap | such an instance is dropped |
+//! | tables, segments, other memories | a component that can change them always gets fresh instances |
+//! | what the start got from the host | so does a component whose start calls the host |
+//! | the fuel of the start | it is deducted from each call |
+//! | the host's own state | it is replaced for each call |
+//!
+//! Every instance begins as a fresh one from the pool. So a call that traps, prints or grows its memory costs the next
+//! call what every call costs without rollback, and no more.
+
+mod idle;
+mod image;
+mod instrument;
+mod memory;
+mod self_test;
+mod system;
+
+use std::sync::{Arc, OnceLock};
+
+use wasmtime::component::{Component, ComponentExportIndex, Instance, TypedFunc, WasmList};
+use wasmtime::{Engine, Store};
+
+use crate::types::Digest;
+use crate::wasm::host_state::HostState;
+use idle::{IdleInstances, Owner};
+use image::Image;
+use memory::WrittenPages;
+use system::PageMap;
+
+pub(in crate::wasm) use idle::MAX_IDLE_INSTANCES;
+pub(in crate::wasm) use instrument::{INSTRUMENTATION_VERSION, Obstacle, instrument};
+
+/// An instance is dropped if more of its memory than this has been written, in bytes. Those pages stay resident, and
+/// are copied after every call.
+const MAX_WRITTEN_MEMORY_BYTES: usize = 4 << 20;
+
+/// An instance is dropped once this many bytes have been copied for it, so that one large call does not slow down all
+/// later ones.
+const MAX_COPIED_BYTES: usize = 256 << 20;
+
+/// More than the added functions use, which is a few units for each global.
+const HOOK_FUEL: u64 = 1 << 32;
+
+/// A function that `instrument` has added. It returns the whole memory.
+type Hook = TypedFunc<(), (WasmList<u8>,)>;
+
+/// What a node needs to roll back instances. All its services share it.
+pub(in crate::wasm) struct Rollback {
+    page_map: PageMap,
+    idle: IdleInstances<Reusable>,
+}
+
+/// The reusable instances of one service. Dropping this drops those that are idle.
+pub(super) struct Reuse {
+    rollback: Arc<Rollback>,
+    owner: Owner,
+    save: ComponentExportIndex,
+    restore: ComponentExportIndex,
+    /// The memory after the start, or `None` if it is too large to keep.
+    image: OnceLock<Option<Image>>,
+}
+
+/// An instance that can be rolled back.
+pub(super) struct Reusable {
+    pub(super) store: Store<HostState>,
+    pub(super) instance: Instance,
+    pub(super) baseline: Baseline,
+}
+
+/// What it takes to return an instance to the moment after its start.
+pub(super) struct Baseline {
+    /// The fuel that the start has used.
+    pub(super) start_fuel: u64,
+    restore: Hook,
+    written: WrittenPages,
+    copied_bytes: usize,
+}
+
+impl Rollback {
+    /// Checks that this system reports which pages were written.
+    ///
+    /// # Errors
+    /// Returns the reason why instances cannot be rolled back here.
+    pub(in crate::wasm) fn new(engine: &Engine) -> Result<Self, String> {
+        let page_map = PageMap::open().map_err(|error| format!("{} cannot be opened: {error}", PageMap::PATH))?;
+        self_test::run(engine, &page_map)
+            .map_err(|error| format!("the self-test of rollback has failed: {error:#}"))?;
+        Ok(Self { page_map, idle: IdleInstances::default() })
+    }
+}
+
+impl Reuse {
+    /// Returns `None` if the component with this digest was not instrumented.
+    pub(super) fn new(rollback: Arc<Rollback>, component: &Component, digest: Digest) -> Option<Self> {
+        let hooks = component.get_export_index(None, instrument::export_name(digest))?;
+        let save = component.get_export_index(Some(&hooks), instrument::SAVE)?;
+        let restore = component.get_export_index(Some(&hooks), instrument::RESTORE)?;
+        Some(Self { rollback, owner: Owner::unique(), save, restore, image: OnceLock::new() })
+    }
+
+    /// Takes an idle instance for a call with this much fuel. A call that cannot pay for the start must fail in it, so
+    /// it gets none.
+    pub(super) fn take(&self, fuel: u64) -> Option<Reusable> {
+        self.rollback.idle.take(self.owner, |idle| idle.baseline.start_fuel < fuel)
+    }
+
+    /// Prepares an instance that has just started, with `fuel`, for being rolled back. Returns `None` if it must be
+    /// dropped after its call. The guest notices nothing in either case.
+    ///
+    /// # Errors
+    /// Fails if the engine cannot call the added functions. The instance is then unusable.
+    pub(super) fn baseline(
+        &self,
+        store: &mut Store<HostState>,
+        instance: &Instance,
+        fuel: u64,
+    ) -> wasmtime::Result<Option<Baseline>> {
+        let left = store.get_fuel()?;
+        if left == 0 || store.data().has_called_host || matches!(self.image.get(), Some(None)) {
+            return Ok(None);
+        }
+        let (save, restore) =
+            (instance.get_typed_func(&mut *store, self.save)?, instance.get_typed_func(&mut *store, self.restore)?);
+        let memory = call_hook(store, save)?;
+        let memory = memory.as_le_slice(&*store);
+        if self.image.get().is_none() {
+            // Reading maps every page, and all of them would count as written. So this instance is not kept.
+            self.image.get_or_init(|| Image::of(memory, self.rollback.page_map.page_bytes()));
+            return Ok(None);
+        }
+        let written = WrittenPages::track(memory).ok();
+        Ok(written.map(|written| Baseline { start_fuel: fuel - left, restore, written, copied_bytes: 0 }))
+    }
+
+    /// Rolls back an instance whose call has returned, and keeps it for another call. Drops it if that is not possible.
+    /// Must run on the thread that made the call, before that thread makes another one.
+    pub(super) fn put_back(&self, mut reusable: Reusable) {
+        match self.roll_back(&mut reusable) {
+            Ok(true) => self.rollback.idle.put(self.owner, reusable),
+            Ok(false) => {}
+            Err(error) => tracing::debug!("cannot roll back an instance: {error:#}"),
+        }
+    }
+
+    fn roll_back(&self, Reusable { store, baseline, .. }: &mut Reusable) -> wasmtime::Result<bool> {
+        let Some(Some(image)) = self.image.get() else { return Ok(false) };
+        let has_grown = store.data().limits.memory_bytes() != image.size_bytes() as u64;
+        if has_grown || store.data().has_handles {
+            return Ok(false);
+        }
+        let memory = call_hook(store, baseline.restore)?;
+        let memory = system::as_mut_slice(&memory, store);
+        let written_bytes = baseline.written.update(memory, &self.rollback.page_map)?;
+        baseline.copied_bytes += written_bytes;
+        if written_bytes > MAX_WRITTEN_MEMORY_BYTES || baseline.copied_bytes > MAX_COPIED_BYTES {
+            return Ok(false);
+        }
+        baseline.written.restore(memory, image);
+        Ok(true)
+    }
+}
+
+impl Drop for Reuse {
+    fn drop(&mut self) {
+        self.rollback.idle.drop_all_of(self.owner);
+    }
+}
+
+/// Calls an added function, outside of the call's budgets.
+fn call_hook(store: &mut Store<HostState>, hook: Hook) -> wasmtime::Result<WasmList<u8>> {
+    let (fuel, transfer_bytes) = (store.get_fuel()?, store.hostcall_fuel());
+    store.set_fuel(HOOK_FUEL)?;
+    store.set_hostcall_fuel(usize::MAX);
+    let (memory,) = hook.call(&mut *store, ())?;
+    store.set_fuel(fuel)?;
+    store.set_hostcall_fuel(transfer_bytes);
+    Ok(memory)
+}

@@ -1,0 +1,118 @@
+//! What rollback needs from the kernel and from the engine's memory. This is its only unsafe code.
+#![allow(unsafe_code)]
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use wasmtime::Store;
+use wasmtime::component::WasmList;
+
+/// The flags of an entry of the page map. See `Documentation/admin-guide/mm/pagemap.rst` in Linux.
+const PRESENT: u64 = 1 << 63;
+const SWAPPED: u64 = 1 << 62;
+const OF_FILE: u64 = 1 << 61;
+
+/// The number of entries that are read at a time. They cover 2 MiB of small pages.
+const ENTRIES_PER_READ: usize = 512;
+
+/// The kernel's table of this process's pages. Unlike the request `PAGEMAP_SCAN`, which needs Linux 6.7, reading it
+/// works on every kernel.
+pub(super) struct PageMap {
+    file: File,
+    page_bytes: usize,
+}
+
+impl PageMap {
+    pub(super) const PATH: &str = "/proc/self/pagemap";
+
+    pub(super) fn open() -> io::Result<Self> {
+        Ok(Self { file: File::open(Self::PATH)?, page_bytes: rustix::param::page_size() })
+    }
+
+    pub(super) fn page_bytes(&self) -> usize {
+        self.page_bytes
+    }
+
+    /// Returns the numbers of the pages that are mapped and are not those of a file, whether they are in memory or in
+    /// swap. That includes pages of zeros that were only read.
+    pub(super) fn private_pages(&self, memory: &[u8]) -> io::Result<Vec<usize>> {
+        let address = memory.as_ptr().addr();
+        if !address.is_multiple_of(self.page_bytes) || !memory.len().is_multiple_of(self.page_bytes) {
+            return Err(io::Error::other("the memory does not consist of whole pages"));
+        }
+        let (first, count) = (address / self.page_bytes, memory.len() / self.page_bytes);
+        let mut buffer = [[0; size_of::<u64>()]; ENTRIES_PER_READ];
+        let mut private = Vec::new();
+        for start in (0..count).step_by(ENTRIES_PER_READ) {
+            let entries = &mut buffer[..ENTRIES_PER_READ.min(count - start)];
+            self.file.read_exact_at(entries.as_flattened_mut(), ((first + start) * size_of::<u64>()) as u64)?;
+            let numbered = (start..).zip(entries.iter().map(|entry| u64::from_ne_bytes(*entry)));
+            private.extend(numbered.filter(|(_, entry)| is_private(*entry)).map(|(number, _)| number));
+        }
+        Ok(private)
+    }
+}
+
+fn is_private(entry: u64) -> bool {
+    entry & (PRESENT | SWAPPED) != 0 && entry & OF_FILE == 0
+}
+
+/// Returns the bytes of a list in a guest's memory, for writing. Wasmtime lends the memory of a component only for
+/// reading.
+pub(super) fn as_mut_slice<'a, T: 'static>(list: &WasmList<u8>, store: &'a mut Store<T>) -> &'a mut [u8] {
+    let bytes = list.as_le_slice(&*store);
+    let (address, length) = (bytes.as_ptr().expose_provenance(), bytes.len());
+    // SAFETY: wasmtime has checked that the list belongs to this store and lies within its memory, which is a readable
+    // and writable mapping. That memory is reachable only through the store, since the engine allows no shared
+    // memories. The result borrows the store exclusively, so no guest runs, no other reference to the bytes exists, and
+    // the mapping stays. `Memory::data_mut` rests on the same argument.
+    unsafe { std::slice::from_raw_parts_mut(std::ptr::with_exposed_provenance_mut(address), length) }
+}
+
+/// The number of page faults that this thread has had.
+#[cfg(target_os = "linux")]
+pub(super) fn page_faults_of_thread() -> io::Result<u64> {
+    let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
+    // SAFETY: the pointer is valid for a `rusage`, and the kernel writes nothing else.
+    if unsafe { libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: a `rusage` consists of integers, and all of them were zeroed or written.
+    let usage = unsafe { usage.assume_init() };
+    Ok((usage.ru_minflt as u64).wrapping_add(usage.ru_majflt as u64))
+}
+
+/// Keeps the kernel from backing a memory with transparent huge pages. The memory must begin at a page.
+#[cfg(target_os = "linux")]
+pub(super) fn forbid_huge_pages(memory: &[u8]) -> io::Result<()> {
+    // SAFETY: this advice changes neither the contents nor the protection of any page.
+    if unsafe { libc::madvise(memory.as_ptr().cast_mut().cast(), memory.len(), libc::MADV_NOHUGEPAGE) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    // A kernel without transparent huge pages does not know the advice.
+    if error.raw_os_error() == Some(libc::EINVAL) { Ok(()) } else { Err(error) }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn page_faults_of_thread() -> io::Result<u64> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn forbid_huge_pages(_memory: &[u8]) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tests cannot make the kernel swap.
+    #[test]
+    fn a_page_in_swap_is_private() {
+        let entries = [0, PRESENT, SWAPPED, PRESENT | OF_FILE, SWAPPED | OF_FILE];
+        assert_eq!(entries.map(is_private), [false, true, true, false, false]);
+    }
+}

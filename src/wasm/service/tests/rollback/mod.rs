@@ -1,0 +1,340 @@
+//! Compares calls in rolled back instances with calls of the unchanged component in fresh ones.
+//!
+//! These tests run a sample. `ROLLBACK_CALLS=100000 ROLLBACK_MODULES=1000 cargo test --lib service::tests::rollback`
+//! runs more.
+
+mod generated;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha12Rng;
+
+use super::*;
+use crate::feature_level::FeatureLevel;
+use crate::interface::Value;
+use crate::machine::{Budget, Moment};
+use crate::service::{CallContext, Invocation, KeyRange, Order, Page, Returned, State, Transaction};
+use crate::settings::Budgets;
+use crate::types::{ClusterId, Digest};
+use crate::wasm::config::new_engine;
+use crate::wasm::service::rollback::{MAX_IDLE_INSTANCES, Obstacle, instrument};
+use crate::wasm::watchdog::Watchdog;
+use crate::wasm::{Meter, interface_of};
+
+static LEAKY: LazyLock<Vec<u8>> = LazyLock::new(|| component(include_str!("leaky.wit"), include_str!("leaky.wat")));
+
+/// The size of the memory of `leaky.wat`. Its actions below this number leave the instance reusable.
+const LEAKY_MEMORY_BYTES: u32 = 8 << 16;
+const HARMLESS_ACTIONS: u32 = 7;
+const ACTIONS: u32 = 13;
+
+/// Enough to read all of that memory.
+const FUEL: u64 = 2_000_000;
+
+/// A world with one function, `run`, for modules that the tests write.
+const RUN_WIT: &str = "package demo:run;
+    interface api { run: func(number: u32) -> u64; }
+    world run { import wasi:random/random@0.2.0; export api; }
+    package wasi:random@0.2.0 { interface random { get-random-u64: func() -> u64; } }";
+
+/// All that can be observed of a call.
+#[derive(Debug, PartialEq)]
+struct Observed {
+    result: Result<Returned, String>,
+    writes: Option<Page>,
+    fuel: u64,
+    memory_bytes: u64,
+}
+
+/// A component, as a node loads it and as it was uploaded.
+struct Pair {
+    rolled_back: WasmService,
+    original: WasmService,
+    meter: Arc<Meter>,
+    index: u64,
+}
+
+impl Pair {
+    /// Has its own engine, so that other tests do not evict its idle instances.
+    fn of(bytes: &[u8]) -> Self {
+        let cache = tempfile::tempdir().unwrap();
+        Self::in_engine(&Wasm::in_process(cache.path()).unwrap(), bytes)
+    }
+
+    fn in_engine(wasm: &Wasm, bytes: &[u8]) -> Self {
+        wasm.check_rollback().expect("these tests need a system that supports rollback");
+        let Ok(WasmComponent::Service(rolled_back)) = wasm.compile_component(bytes) else { panic!("no service") };
+        let (engine, interface) = (new_engine().unwrap(), Arc::new(interface_of(bytes).unwrap()));
+        let component = wasmtime::component::Component::new(&engine, bytes).unwrap();
+        let original = WasmService::new(&engine, &component, Digest::of(bytes), interface, None, Watchdog::default());
+        Self { rolled_back, original: original.unwrap(), meter: Arc::default(), index: 0 }
+    }
+
+    /// Makes a call in both ways, and returns what both have in common.
+    #[track_caller]
+    fn call(&mut self, invocation: &Invocation<'_>, is_query: bool, fuel: u64) -> Observed {
+        self.index += 1;
+        let observed = observe(&self.rolled_back, &self.meter, (self.index, invocation, is_query), fuel);
+        let expected = observe(&self.original, &Arc::default(), (self.index, invocation, is_query), fuel);
+        assert_eq!(observed, expected, "call {}: {invocation:?}", self.index);
+        observed
+    }
+
+    #[track_caller]
+    fn command(&mut self, function: &str, arguments: &[u32]) -> Observed {
+        self.call(&invocation(function, arguments), false, FUEL)
+    }
+}
+
+fn invocation<'a>(function: &'a str, arguments: &[u32]) -> Invocation<'a> {
+    Invocation::Call { function, arguments: arguments.iter().copied().map(Value::U32).collect() }
+}
+
+/// Makes a call on an empty state. Consecutive calls belong to different clusters, which share the instances.
+fn observe(
+    service: &WasmService,
+    meter: &Arc<Meter>,
+    (index, invocation, is_query): (u64, &Invocation<'_>, bool),
+    fuel: u64,
+) -> Observed {
+    let budgets = Budgets { apply_fuel: fuel, query_fuel: fuel, chunk_fuel: fuel, ..Budgets::default() };
+    let functions = service.functions(ClusterId((index % 3).into()), budgets, Arc::clone(meter));
+    let (at, config) = (Moment { index, time_ms: index }, Bytes::from(format!("the config at {index}")));
+    let context = CallContext { at, config, level: FeatureLevel::NEWEST, ..CallContext::default() };
+    let transaction = match is_query {
+        true => Transaction::query(State::default(), context.clone()),
+        false => Transaction::command(State::default(), context.clone(), None, u64::MAX),
+    };
+    let completed = functions.run(invocation.clone(), transaction, Budget::Configured).unwrap();
+    let scan = |state| Transaction::query(state, context).scan(&KeyRange::default(), Order::Ascending, 100).unwrap();
+    let writes = completed.transaction.into_state().ok().map(scan);
+    Observed { result: completed.result, writes, fuel: completed.fuel, memory_bytes: meter.take().memory_bytes }
+}
+
+/// A component of [`RUN_WIT`] with these items, and this body of `run`.
+fn runner(items: &str, body: &str) -> Vec<u8> {
+    let run = format!(r#"(func (export "demo:run/api#run") (param $number i32) (result i64) {body})"#);
+    component(RUN_WIT, &format!("(module {items} {run})"))
+}
+
+fn from_environment(name: &str, sample: u64) -> u64 {
+    std::env::var(name).map_or(sample, |number| number.parse().unwrap())
+}
+
+#[test]
+fn no_call_sees_anything_of_an_earlier_one() {
+    on_guest_thread(|| {
+        let (mut pair, mut rng) = (Pair::of(&LEAKY), ChaCha12Rng::seed_from_u64(1));
+        let (calls, data) = (from_environment("ROLLBACK_CALLS", 3_000), Bytes::from_static(b"some data"));
+        let mut seen = 0;
+        for _ in 0..calls {
+            // The addresses that the start has written, or any other.
+            let special = [0, 140_000, 400_000].get(rng.random_range(0..20)).copied();
+            let at = special.unwrap_or_else(|| rng.random_range(0..LEAKY_MEMORY_BYTES - 10_000) & !7);
+            let actions = if rng.random_ratio(1, 5) { ACTIONS } else { HARMLESS_ACTIONS };
+            let action = rng.random_range(0..actions);
+            // Reading all pages maps them, after which writes to them would be found without watching for faults.
+            let action = if action == 1 && rng.random_ratio(3, 4) { 0 } else { action };
+            let invocation = match rng.random_range(0..30) {
+                0 => Invocation::Timer { name: "timer", data: &data },
+                1 => Invocation::SessionEnded { session: 7, deleted: &[] },
+                2 => Invocation::Migrate { argument: &data, progress: None },
+                _ => invocation("step", &[action, at, std::mem::replace(&mut seen, at)]),
+            };
+            let is_query = matches!(invocation, Invocation::Call { .. }) && rng.random_ratio(1, 4);
+            pair.call(&invocation, is_query, FUEL);
+        }
+        let (rolled_back, fresh) = (pair.meter.rolled_back_calls(), pair.meter.fresh_calls());
+        assert!(rolled_back > calls * 3 / 4 && fresh > calls / 20, "{rolled_back} and {fresh}");
+    });
+}
+
+#[test]
+fn only_a_call_that_traps_grows_or_takes_a_handle_costs_the_next_one_its_instance() {
+    on_guest_thread(|| {
+        let mut pair = Pair::of(&LEAKY);
+        (0..2).for_each(|_| drop(pair.command("step", &[0, 64, 64])));
+        for action in 0..ACTIONS {
+            let before = pair.meter.fresh_calls();
+            let is_ok = pair.command("step", &[action, 64, 64]).result.is_ok();
+            assert_eq!(is_ok, !(8..=10).contains(&action), "action {action}");
+            pair.command("step", &[0, 64, 64]);
+            assert_eq!(pair.meter.fresh_calls() - before, u64::from(action >= HARMLESS_ACTIONS), "action {action}");
+        }
+    });
+}
+
+#[test]
+fn a_call_runs_out_of_fuel_at_the_same_budget_even_within_the_start() {
+    on_guest_thread(|| {
+        let mut pair = Pair::of(&LEAKY);
+        let step = invocation("step", &[0, 64, 64]);
+        let needed = pair.call(&step, false, FUEL).fuel;
+        let outcomes = (0..needed + 3).map(|fuel| {
+            (0..2).for_each(|_| drop(pair.call(&step, false, FUEL)));
+            pair.call(&step, false, fuel).result.is_ok()
+        });
+        let outcomes: Vec<_> = outcomes.collect();
+        assert!(outcomes.is_sorted() && !outcomes[0] && outcomes[outcomes.len() - 1], "{outcomes:?}");
+    });
+}
+
+#[test]
+fn a_component_with_other_state_always_gets_fresh_instances() {
+    const MEMORY: &str = r#"(memory (export "memory") 1)"#;
+    let table = format!("{MEMORY} (table 1 funcref) (elem $passive func $f) (func $f)");
+    let change_table =
+        |change| runner(&table, &format!("(ref.is_null (table.get (i32.const 0))) {change} i64.extend_i32_u"));
+    let cases = [
+        (change_table("(table.set (i32.const 0) (ref.func $f))"), Obstacle::Instructions),
+        (change_table("(table.fill (i32.const 0) (ref.func $f) (i32.const 1))"), Obstacle::Instructions),
+        (change_table("(table.init $passive (i32.const 0) (i32.const 0) (i32.const 1))"), Obstacle::Instructions),
+        (change_table("(table.copy (i32.const 0) (i32.const 0) (i32.const 1))"), Obstacle::Instructions),
+        (change_table("(drop (table.grow (ref.func $f) (i32.const 1)))"), Obstacle::Instructions),
+        (change_table("(elem.drop $passive)"), Obstacle::Instructions),
+        (
+            runner(&format!(r#"{MEMORY} (data $passive "data")"#), "(data.drop $passive) (i64.const 0)"),
+            Obstacle::Instructions,
+        ),
+        (
+            runner(&format!("{MEMORY} (global (mut funcref) (ref.null func))"), "(i64.const 0)"),
+            Obstacle::ReferenceGlobal,
+        ),
+        (runner(&format!("{MEMORY} (memory 1)"), "(i64.const 0)"), Obstacle::Memories),
+        (runner(r#"(memory (export "memory") 0)"#, "(i64.const 0)"), Obstacle::Memories),
+        (runner("", "(i64.const 0)"), Obstacle::Memories),
+    ];
+    on_guest_thread(|| {
+        for (number, (bytes, obstacle)) in cases.into_iter().enumerate() {
+            assert_eq!(instrument(&bytes, Digest::of(&bytes)).err(), Some(obstacle), "case {number}");
+            let mut pair = Pair::in_engine(&WASM.1, &bytes);
+            assert!((0..4).all(|_| pair.command("run", &[0]).result.is_ok()), "case {number}");
+            assert_eq!(pair.meter.rolled_back_calls(), 0, "case {number}");
+        }
+    });
+}
+
+#[test]
+fn state_outside_of_the_outermost_modules_is_an_obstacle() {
+    let obstacle = |items: &str| {
+        let text = format!(
+            r#"(component $outer
+                (core module $m (memory (export "memory") 1) (func (export "run")))
+                (core instance $i (instantiate $m))
+                (func (export "run") (canon lift (core func $i "run")))
+                {items})"#
+        );
+        instrument(&wat::parse_str(text).unwrap(), Digest::of(b"")).err()
+    };
+    assert_eq!(obstacle("(component (type u32))"), None);
+    for (items, expected) in [
+        ("(core instance (instantiate $m))", Obstacle::Memories),
+        ("(component (core module $inner) (core instance (instantiate $inner)))", Obstacle::Composed),
+        (
+            "(component (alias outer $outer $m (core module $same)) (core instance (instantiate $same)))",
+            Obstacle::Composed,
+        ),
+        ("(alias outer $outer $m (core module))", Obstacle::Composed),
+        ("(type $r (resource (rep i32))) (core func (canon resource.new $r))", Obstacle::BuiltIn),
+        (r#"(alias core export $i "zraft:memory" (core memory))"#, Obstacle::Invalid),
+    ] {
+        assert_eq!(obstacle(items), Some(expected), "{items}");
+    }
+}
+
+#[test]
+fn a_start_that_calls_the_host_runs_for_every_call() {
+    let bytes = wat::parse_str(
+        r#"(component
+            (import "wasi:random/random@0.2.0" (instance $random (export "get-random-u64" (func (result u64)))))
+            (core func $random (canon lower (func $random "get-random-u64")))
+            (core module $m
+                (import "host" "random" (func $random (result i64)))
+                (memory 1)
+                (func $start (i64.store (i32.const 8) (call $random)))
+                (start $start)
+                (func (export "run") (result i64) (i64.load (i32.const 8))))
+            (core instance $i (instantiate $m (with "host" (instance (export "random" (func $random))))))
+            (func (export "run") (result u64) (canon lift (core func $i "run"))))"#,
+    );
+    on_guest_thread(|| {
+        let mut pair = Pair::of(&bytes.unwrap());
+        let results: Vec<_> = (0..4).map(|_| pair.command("run", &[]).result.unwrap()).collect();
+        assert!(results[2] != results[3] && pair.meter.rolled_back_calls() == 0);
+        assert_eq!(pair.rolled_back.try_start(FUEL).unwrap().1, Some(Obstacle::StartCallsHost));
+    });
+}
+
+#[test]
+fn an_instance_is_dropped_when_it_has_many_written_pages_or_was_copied_often() {
+    let fill = "(memory.fill (i32.const 0) (i32.const 1) (local.get $number)) (i64.const 0)";
+    let bytes = runner(r#"(memory (export "memory") 128)"#, fill);
+    on_guest_thread(move || {
+        let mut pair = Pair::of(&bytes);
+        let mut fresh_calls = |sizes: &[u32]| {
+            let before = pair.meter.fresh_calls();
+            sizes.iter().for_each(|size| drop(pair.call(&invocation("run", &[*size]), false, 1 << 30)));
+            pair.meter.fresh_calls() - before
+        };
+        assert_eq!(fresh_calls(&[1; 200]), 2, "the first instance provides the image");
+        assert_eq!(fresh_calls(&[5 << 20, 1, 1]), 1);
+        assert_eq!(fresh_calls(&[3 << 20, 1, 1]), 0);
+        assert_eq!(fresh_calls(&[1; 200]), 1, "the large call would slow down all later ones");
+    });
+}
+
+#[test]
+fn idle_instances_of_many_services_never_exhaust_the_pool() {
+    let cache = tempfile::tempdir().unwrap();
+    let wasm = Wasm::in_process(cache.path()).unwrap();
+    let load = |_| match wasm.compile_component(&LEAKY) {
+        Ok(WasmComponent::Service(service)) => service,
+        other => panic!("{other:?}"),
+    };
+    let services: Vec<_> = (0..MAX_IDLE_INSTANCES + 8).map(load).collect();
+    let (meter, step) = (Arc::default(), invocation("step", &[0, 64, 64]));
+    let expected = on_guest_thread({
+        let (service, step) = (services[0].without_rollback(), step.clone());
+        move || observe(&service, &Arc::default(), (1, &step, false), FUEL).result
+    });
+    std::thread::scope(|scope| {
+        for first in 0..16 {
+            let calls = services.iter().cycle().skip(first * 5).take(100).flat_map(|service| [service; 2]);
+            let run = || {
+                calls.for_each(|service| assert_eq!(observe(service, &meter, (1, &step, false), FUEL).result, expected))
+            };
+            let thread = std::thread::Builder::new().stack_size(crate::wasm::GUEST_THREAD_STACK_BYTES);
+            thread.spawn_scoped(scope, run).unwrap();
+        }
+    });
+    assert!(meter.rolled_back_calls() > 0);
+}
+
+#[test]
+fn the_services_of_the_rust_sdk_are_rolled_back() {
+    const SEATS: &[u8] = include_bytes!("../../../../../guests/dist/seats.wasm");
+    const LEDGER: &[u8] = include_bytes!("../../../../../tests/components/ledger.wasm");
+    on_guest_thread(|| {
+        for (bytes, function, number) in [(SEATS, "hold", Value::U32(2)), (LEDGER, "book", Value::S64(2))] {
+            let mut pair = Pair::of(bytes);
+            let call = Invocation::Call { function, arguments: vec![Value::String("name".to_owned()), number] };
+            assert!((0..20).all(|_| pair.call(&call, false, FUEL).result.is_ok()));
+            assert_eq!(pair.meter.rolled_back_calls(), 18, "{function}");
+        }
+    });
+}
+
+#[test]
+fn the_setting_turns_rollback_off() {
+    let cache = tempfile::tempdir().unwrap();
+    let wasm = Wasm::in_process(cache.path()).unwrap().without_rollback();
+    assert_eq!(wasm.check_rollback(), Err("the setting `rollback` is off".to_owned()));
+    let Ok(WasmComponent::Service(service)) = wasm.compile_component(&LEAKY) else { panic!("no service") };
+    on_guest_thread(move || {
+        let (meter, step) = (Arc::default(), invocation("step", &[0, 64, 64]));
+        (1..=4).for_each(|index| drop(observe(&service, &meter, (index, &step, false), FUEL)));
+        assert_eq!((meter.fresh_calls(), meter.rolled_back_calls()), (4, 0));
+    });
+}
