@@ -82,6 +82,11 @@ fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String 
         let expires = units::utc(expires_ms);
         text.push_str(&format!(", certificate valid until {}", expires.split('T').next().unwrap_or(&expires)));
     }
+    text.push_str(&match &report.no_rollback_reason {
+        _ if report.rollback => "\n  instances of services: rolled back".to_owned(),
+        Some(reason) => format!("\n  instances of services: fresh for each call, because {reason}"),
+        None => "\n  instances of services: fresh for each call".to_owned(),
+    });
     if status.is_disk_full {
         text.push_str("\n  DISK FULL: writes are refused until there is room");
     }
@@ -325,6 +330,8 @@ fn as_json(status: &NodeStatus, report: &NodeReport) -> Value {
         "version": status.version,
         "engine": status.engine,
         "architecture": report.architecture,
+        "rollback": report.rollback,
+        "no_rollback_reason": report.no_rollback_reason,
         "disk_full": status.is_disk_full,
         "starting": status.starting,
         "warnings": report.warnings,

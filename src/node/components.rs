@@ -62,6 +62,11 @@ impl ComponentRegistry {
         Self { native, ..self }
     }
 
+    /// See [`Wasm::check_rollback`].
+    pub(super) fn check_rollback(&self) -> Result<(), String> {
+        self.wasm.check_rollback()
+    }
+
     /// Compiles an uploaded component, checks that the cluster's machine starts with it, and stores it. This runs the
     /// component, so the calling thread needs a stack that is large enough for guests.
     pub(super) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, RegistryError> {

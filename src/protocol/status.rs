@@ -124,6 +124,10 @@ pub struct NodeReport {
     pub memory: BTreeMap<String, ComponentMemory>,
     /// The state of each peer that runs a service, by the peer's name.
     pub services: BTreeMap<String, ServiceUsage>,
+    /// Whether the node rolls back the instances of services. Otherwise each call gets a fresh one.
+    pub rollback: bool,
+    /// Why it does not.
+    pub no_rollback_reason: Option<String>,
 }
 
 /// The size of a service's state, as of the last entry that a peer has applied.

@@ -93,11 +93,14 @@ impl Nodes {
     }
 
     /// Adds settings to the configuration of every node. Call this before starting them.
+    ///
+    /// Every second node gives each call of a service a fresh instance, so that hash chains compare the two ways.
     pub fn set(&self, settings: &str) -> Result<(), String> {
         self.nodes.iter().enumerate().try_for_each(|(number, Node { address, .. })| {
             let http =
                 format!("http_addr = \"{address}\"\nhttp_tls = \"proxy\"\nhttp_token_keys = \"certs/token.pem\"\n");
-            self.write_config(number, &self.config(number), &self.data(number), &(http + settings))
+            let rollback = if number % 2 == 1 { "rollback = false\n" } else { "" };
+            self.write_config(number, &self.config(number), &self.data(number), &(http + rollback + settings))
         })
     }
 

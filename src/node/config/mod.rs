@@ -191,6 +191,9 @@ pub struct Tuning {
     /// Whether the node polls briefly before it sleeps, while single requests arrive in quick succession. This trades
     /// CPU time for lower latency.
     pub busy_poll: bool,
+    /// Whether the instances of services are rolled back after a call and reused. Otherwise each call gets a fresh one,
+    /// which is slower and has the same results.
+    pub rollback: bool,
     /// Size of the database cache, in bytes.
     pub cache_bytes: usize,
     /// Maximum size of one commit batch of the log, across all peers, in bytes.
@@ -274,6 +277,7 @@ impl fmt::Display for Tuning {
             quiesce,
             drop_idle_after_ms,
             busy_poll,
+            rollback,
             cache_bytes,
             max_segment_size,
             min_free_bytes,
@@ -294,8 +298,8 @@ impl fmt::Display for Tuning {
             f,
             "election_timeout_ms = {election_timeout_ms}\nquiesce = {quiesce}\n\
              drop_idle_after_ms = {drop_idle_after_ms}\nbusy_poll = {busy_poll}\nguest_threads = {guest_threads}\n\
-             isolation = \"{isolation}\"\nfeature_level = {feature_level}\ncache_bytes = {cache_bytes}\n\
-             max_segment_size = {max_segment_size}\nmin_free_bytes = {min_free_bytes}\n\
+             isolation = \"{isolation}\"\nrollback = {rollback}\nfeature_level = {feature_level}\n\
+             cache_bytes = {cache_bytes}\nmax_segment_size = {max_segment_size}\nmin_free_bytes = {min_free_bytes}\n\
              snapshot_bytes_per_second = {snapshot_bytes_per_second}\nsnapshot_backup = {snapshot_backup}\n\
              snapshot_backup_count = {snapshot_backup_count}\nmax_connections = {max_connections}\n\
              max_connections_per_client = {max_connections_per_client}\nhttp_max_connections = {http_max_connections}\n\
@@ -317,6 +321,7 @@ impl Default for Tuning {
             quiesce: true,
             drop_idle_after_ms: 600_000,
             busy_poll: true,
+            rollback: true,
             cache_bytes: 64 << 20,
             max_segment_size: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,
             min_free_bytes: 64 << 20,

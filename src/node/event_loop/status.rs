@@ -48,7 +48,10 @@ impl EventLoop {
         let memory = |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.memory()));
         let service =
             |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.service_usage()?));
+        let no_rollback_reason = self.parts.registry.check_rollback().err();
         NodeReport {
+            rollback: no_rollback_reason.is_none(),
+            no_rollback_reason,
             warnings: warnings.concat(),
             certificate_expires_ms: credentials.expires_ms(),
             memory: self.by_name.iter().filter_map(memory).collect(),

@@ -206,6 +206,10 @@ pub(in crate::node) fn open_wasm(config: &Config, cache: &Path) -> Result<Wasm, 
         Isolation::Separate => 3,
         Isolation::Shared => 1,
     })?;
+    let wasm = if tuning.rollback { wasm } else { wasm.without_rollback() };
+    if let Err(reason) = wasm.check_rollback() {
+        tracing::info!("each call of a service gets a fresh instance, which is slower than a rollback: {reason}");
+    }
     Ok(wasm)
 }
 

@@ -138,6 +138,11 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_ISOLATION", value_name = "HOW", value_parser = written::isolation)]
     #[serde(deserialize_with = "in_file::isolation")]
     pub isolation: Option<Isolation>,
+    /// Whether the instances of services are rolled back and reused, which is faster than fresh ones [default: true].
+    #[arg(long, env = "ZRAFT_ROLLBACK", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
+        value_parser = written::switch)]
+    #[serde(deserialize_with = "in_file::switch")]
+    pub rollback: Option<bool>,
     /// The highest feature level that the node supports. Keep it low while a downgrade must stay possible [default: the
     /// newest of this version].
     #[arg(long, env = "ZRAFT_FEATURE_LEVEL", value_name = "LEVEL", value_parser = written::number::<u16>)]
@@ -266,6 +271,7 @@ impl Settings {
             quiesce: self.quiesce.or(fallback.quiesce),
             drop_idle_after_ms: self.drop_idle_after_ms.or(fallback.drop_idle_after_ms),
             busy_poll: self.busy_poll.or(fallback.busy_poll),
+            rollback: self.rollback.or(fallback.rollback),
             guest_threads: self.guest_threads.or(fallback.guest_threads),
             isolation: self.isolation.or(fallback.isolation),
             feature_level: self.feature_level.or(fallback.feature_level),
@@ -327,6 +333,7 @@ impl Settings {
             quiesce: self.quiesce.unwrap_or(default.quiesce),
             drop_idle_after_ms: self.drop_idle_after_ms.unwrap_or(default.drop_idle_after_ms),
             busy_poll: self.busy_poll.unwrap_or(default.busy_poll),
+            rollback: self.rollback.unwrap_or(default.rollback),
             guest_threads: self.guest_threads.unwrap_or(default.guest_threads),
             isolation: self.isolation.unwrap_or(default.isolation),
             feature_level: self.feature_level.map_or(default.feature_level, FeatureLevel),
@@ -509,6 +516,7 @@ mod tests {
         assert_eq!(settings.max_segment_size, Some(default.max_segment_size));
         assert_eq!((settings.quiesce, settings.drop_idle_after_ms), (Some(true), Some(default.drop_idle_after_ms)));
         assert_eq!(settings.busy_poll, Some(default.busy_poll));
+        assert_eq!(settings.rollback, Some(default.rollback));
         assert_eq!(settings.isolation, Some(default.isolation));
         assert_eq!(settings.feature_level, Some(default.feature_level.0));
         assert_eq!(settings.snapshot_bytes_per_second, Some(default.snapshot_bytes_per_second));
