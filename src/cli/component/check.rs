@@ -4,7 +4,7 @@
 //! The instances run in `machine::Runner`, like on a node, so hash chains, sessions and verdicts are real. Only the
 //! network and the log on disk are missing. The first instance stays within the configured budgets and decides which
 //! commands are skipped. The others have the larger budgets of followers. Each of them differs from the first in one
-//! way (batches, queries or restores), so that a different result has a single cause.
+//! way (batches, queries, restores or rollback), so that a different result has a single cause.
 
 mod batches;
 mod calls;
@@ -13,6 +13,7 @@ mod history;
 mod promises;
 mod queries;
 mod report;
+mod rollback;
 mod samples;
 mod snapshots;
 mod upgrades;
@@ -203,6 +204,8 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
         budgets,
         seed,
         run: None,
+        is_service: false,
+        instances: None,
         has_earlier: plan.earlier.is_some(),
         upgrades: None,
         findings: Vec::new(),
@@ -222,6 +225,7 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
     if let WasmComponent::Backend(_) = compiled {
         budgets.check_linear_memory().map_err(|error| Failure::usage(error.to_string()))?;
     }
+    report.is_service = matches!(compiled, WasmComponent::Service(_));
     let history = plan.history(&compiled)?;
     // Compile it before anything runs, so that an invalid file is reported immediately.
     let earlier = match &plan.earlier {
@@ -232,10 +236,16 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
     let genesis = Genesis { cluster: ClusterId(1), component: digest, config, settings };
     let meter = Arc::new(Meter::default());
     let factory = compiled.factory(genesis.cluster, budgets, Arc::clone(&meter));
-    let context = CheckContext { factory: &factory, meter: &meter, genesis, history };
+    let context = CheckContext { factory: &factory, meter: &meter, genesis, history: &history };
     match run_all(&context, seed, &mut report.findings) {
         Ok((first, version)) => {
             report.run = Some(summarize(&context, &first, version, &compiled, plan.random_messages()));
+            if let WasmComponent::Service(service) = &compiled {
+                match rollback::check(&context, service, &first) {
+                    Ok(instances) => report.instances = Some(instances),
+                    Err(abort) => note_abort(abort, &mut report)?,
+                }
+            }
         }
         Err(abort) => note_abort(abort, &mut report)?,
     }
@@ -259,7 +269,7 @@ fn summarize(
     component: &WasmComponent,
     random_messages: RandomMessages,
 ) -> RunSummary {
-    let history = &context.history;
+    let history = context.history;
     RunSummary {
         version,
         is_one_by_one: matches!(component, WasmComponent::Backend(backend) if backend.is_one_by_one()),
@@ -288,7 +298,7 @@ fn check_upgrades(
 ) -> Result<UpgradeSummary, CheckAbort> {
     let genesis = Genesis { component: earlier.digest(), ..successor.context.genesis.clone() };
     let factory = earlier.factory(genesis.cluster, genesis.settings.budgets, Arc::default());
-    let context = CheckContext { factory: &factory, meter: &Meter::default(), genesis, history };
+    let context = CheckContext { factory: &factory, meter: &Meter::default(), genesis, history: &history };
     upgrades::check(&context, successor, seed, findings)
 }
 

@@ -20,11 +20,12 @@ use crate::wasm::{Meter, Usage};
 pub(super) const MAX_DEATHS: usize = 10;
 
 /// What all runs of a check share.
+#[derive(Clone)]
 pub(super) struct CheckContext<'a> {
     pub(super) factory: &'a Factory,
     pub(super) meter: &'a Meter,
     pub(super) genesis: Genesis,
-    pub(super) history: History,
+    pub(super) history: &'a History,
 }
 
 impl CheckContext<'_> {

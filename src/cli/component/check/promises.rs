@@ -16,6 +16,8 @@ pub(super) enum Promise {
     Queries,
     Snapshots,
     Restore,
+    /// Checked only for a service.
+    Rollback,
     /// Checked only with an earlier component.
     Upgrade,
 }
@@ -34,6 +36,7 @@ impl Promise {
             Self::Queries => "queries",
             Self::Snapshots => "snapshots",
             Self::Restore => "restore",
+            Self::Rollback => "rollback",
             Self::Upgrade => "upgrade",
         }
     }
@@ -48,6 +51,7 @@ impl Promise {
             Self::Queries => "queries change nothing, and a repeated query has the same answer",
             Self::Snapshots => "equal states give equal snapshots, whatever the chunk size",
             Self::Restore => "it restores its own snapshots, and continues with the same results",
+            Self::Rollback => "results, fuel and memory are the same in rolled back and in fresh instances",
             Self::Upgrade => "it takes over the state of the earlier component",
         }
     }

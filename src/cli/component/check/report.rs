@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::promises::{Finding, MAX_FINDINGS, Promise};
+use super::rollback::InstanceUse;
 use super::upgrades::UpgradeSummary;
 use crate::cli::units::size;
 use crate::settings::Budgets;
@@ -20,6 +21,9 @@ pub(super) struct Report {
     pub(super) seed: u64,
     /// `None` if the component could not be run at all.
     pub(super) run: Option<RunSummary>,
+    pub(super) is_service: bool,
+    /// `None` unless a service has passed the comparison of rolled back and fresh instances.
+    pub(super) instances: Option<InstanceUse>,
     /// Whether an earlier component was given.
     pub(super) has_earlier: bool,
     /// The results of the upgrades from the earlier component.
@@ -71,7 +75,8 @@ const MANY_REFUSED_PERCENT: usize = 90;
 impl Report {
     /// The rules that this check covers.
     pub(super) fn rules(&self) -> impl Iterator<Item = Promise> {
-        Promise::ALL.into_iter().chain(self.has_earlier.then_some(Promise::Upgrade))
+        let optional = [self.is_service.then_some(Promise::Rollback), self.has_earlier.then_some(Promise::Upgrade)];
+        Promise::ALL.into_iter().chain(optional.into_iter().flatten())
     }
 
     /// The number of broken rules.
@@ -84,7 +89,11 @@ impl Report {
     }
 
     fn verdict(&self, promise: Promise) -> &'static str {
-        let is_tried = self.run.is_some() && (promise != Promise::Upgrade || self.upgrades.is_some());
+        let is_tried = match promise {
+            Promise::Rollback => self.instances.is_some_and(|instances| instances.rolled_back > 0),
+            Promise::Upgrade => self.upgrades.is_some(),
+            _ => self.run.is_some(),
+        };
         match (self.findings_of(promise).next(), is_tried) {
             (Some(_), _) => "broken",
             (None, true) => "kept",
@@ -106,6 +115,14 @@ impl Report {
             if count > MAX_FINDINGS {
                 lines.push(format!("                      - and {} more", count - MAX_FINDINGS));
             }
+        }
+        if let Some(InstanceUse { rolled_back, fresh }) = self.instances.filter(|used| used.fresh > used.rolled_back) {
+            lines.push(format!(
+                "note: {fresh} of {} calls needed a fresh instance, which is slower. That happens after a call that \
+                 fails, prints or grows its memory, and always if `zraft component inspect` or this host rules out \
+                 rollback",
+                fresh + rolled_back
+            ));
         }
         if let Some(UpgradeSummary { queries, differences }) = &self.upgrades
             && !differences.is_empty()
@@ -135,6 +152,8 @@ impl Report {
             "passed": self.findings.is_empty(),
             "promises": self.rules().map(promise).collect::<Vec<_>>(),
             "other_answers_after_upgrade": self.upgrades.as_ref().map(|upgrades| &upgrades.differences),
+            "rolled_back_calls": self.instances.map(|instances| instances.rolled_back),
+            "fresh_calls": self.instances.map(|instances| instances.fresh),
             "run": self.run.as_ref().map(|run| run.as_json(&self.budgets)),
         })
     }

@@ -176,3 +176,13 @@ fn a_report_depends_only_on_the_seed_and_includes_the_usage() {
     // A command takes a few thousand units of fuel. A higher figure would mean that a whole batch was measured.
     assert!(most("apply_fuel") < 20_000, "{json}");
 }
+
+#[test]
+fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
+    const SEATS: &[u8] = include_bytes!("../../../../guests/dist/seats.wasm");
+    let report = report_of(SEATS, "", Some("write hold [\"concert\", 1]\nquery free [\"concert\"]"));
+    assert_eq!(report.findings, []);
+    assert!(report.instances.is_some_and(|used| used.rolled_back > 10 * used.fresh), "{report:?}");
+    assert!(report.as_text(Path::new("seats")).contains("\nkept       rollback "));
+    assert!(report_of(COUNTER, "", None).rules().all(|rule| rule != Promise::Rollback));
+}
