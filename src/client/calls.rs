@@ -103,7 +103,9 @@ impl Client {
     /// # Errors
     /// [`CallError`] if there is no answer. A refusal by the node is an answer: [`Reply::Failed`].
     pub async fn call(&self, node: &NodeAddr, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
-        if request.may_be_multiplexed() {
+        if let Some(local) = self.local(node) {
+            local.call(request.clone(), timeout).await
+        } else if request.may_be_multiplexed() {
             self.ask(node, request, timeout, OnSilence::Wait).await?.await
         } else {
             self.call_with_body(node, request, &Bytes::new(), timeout).await

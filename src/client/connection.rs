@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::client::CallError;
 use crate::client::drain::DrainState;
+use crate::client::local::LocalNode;
 use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::codec;
 use crate::protocol::Request;
@@ -23,6 +24,8 @@ pub struct Client {
     inner: Arc<ClientInner>,
     /// The client on whose behalf this node sends requests.
     on_behalf_of: Option<Arc<str>>,
+    /// The node in this process, which serves that client without a connection.
+    local: Option<Arc<dyn LocalNode>>,
 }
 
 struct ClientInner {
@@ -58,14 +61,25 @@ impl Client {
         let (connections, losses) = (Mutex::default(), Arc::default());
         let uploaded_bytes = AtomicU64::new(0);
         let inner = ClientInner { endpoint, connections, losses, uploaded_bytes, first_choice };
-        Ok(Self { inner: Arc::new(inner), on_behalf_of: None })
+        Ok(Self { inner: Arc::new(inner), on_behalf_of: None, local: None })
     }
 
     /// Returns a client that sends requests on behalf of another one, with that client's rights, over the same
     /// connections. Only nodes may do so, to forward the requests of their HTTP clients. Others are refused.
     #[must_use]
     pub fn on_behalf_of(&self, client: &Role) -> Self {
-        Self { inner: Arc::clone(&self.inner), on_behalf_of: Some(client.to_string().into()) }
+        Self { inner: Arc::clone(&self.inner), on_behalf_of: Some(client.to_string().into()), local: None }
+    }
+
+    /// Sends the requests for the node in this process directly to it.
+    #[cfg(feature = "server")]
+    pub(crate) fn with_local(self, local: Arc<dyn LocalNode>) -> Self {
+        Self { local: Some(local), ..self }
+    }
+
+    /// Returns the node with this address, if it runs in this process.
+    pub(super) fn local(&self, node: &NodeAddr) -> Option<&Arc<dyn LocalNode>> {
+        self.local.as_ref().filter(|local| local.address() == node)
     }
 
     /// How many bytes of components this client has sent so far, to show the progress of a command.
@@ -90,11 +104,6 @@ impl Client {
     /// [`TransportError::OtherIdentity`] or [`TransportError::Tls`]. The previous certificate then stays in use.
     pub fn renew(&self, credentials: Credentials) -> Result<(), TransportError> {
         self.inner.endpoint.renew(credentials).map(drop)
-    }
-
-    /// Returns the multiplexed stream to a node, for a session.
-    pub(super) async fn stream_for_session(&self, node: &NodeAddr) -> Result<StreamHandle, CallError> {
-        self.stream(node, Self::SILENCE_TIMEOUT).await
     }
 
     /// Returns the multiplexed stream to a node, once there is a [connection](Self::node_connection).
@@ -188,13 +197,15 @@ impl Client {
     /// Returns whether there is a usable connection to a node.
     pub(super) fn is_connected(&self, node: &NodeAddr) -> bool {
         let connections = self.inner.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        connections.get(node).is_some_and(|slot| is_draining(slot) == Some(false))
+        self.local(node).is_some() || connections.get(node).is_some_and(|slot| is_draining(slot) == Some(false))
     }
 
     /// Tries to connect to a node in the background, for later requests.
     pub(super) fn dial(&self, node: &NodeAddr) {
-        // A request that needs the connection will report the error.
-        drop(self.slot(node));
+        if self.local(node).is_none() {
+            // A request that needs the connection will report the error.
+            drop(self.slot(node));
+        }
     }
 
     /// Returns the slot of the node's current connection. Starts opening one if there is none or it has ended.

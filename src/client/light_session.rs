@@ -275,11 +275,6 @@ impl LightSession {
         if self.begins_with_own { 0 } else { self.client.first_choice() }
     }
 
-    /// Whether this peer runs in this process.
-    pub(super) fn is_own(&self, peer: &PeerId) -> bool {
-        self.begins_with_own && self.peers().ids().next() == Some(peer)
-    }
-
     /// The peers that are currently known.
     pub(super) fn known_peers(&self) -> Vec<PeerId> {
         self.peers().ids().cloned().collect()
@@ -296,18 +291,23 @@ impl LightSession {
         let (started, peer) = (Instant::now(), self.choose()?);
         let SessionOptions { request_timeout, attempt_timeout, .. } = self.options;
         let timeout = if kind == CallKind::Write { request_timeout } else { request_timeout.min(attempt_timeout) };
-        let on_silence = kind.on_silence();
-        let call =
-            self.client.try_ask(peer.node(), &request(&peer, node_timeout_ms(timeout)), (started, timeout), on_silence);
-        let result = match call {
-            Some(call) => match call.await {
-                Ok(reply) if !matches!(reply, Reply::Failed(_)) => {
-                    self.peers().succeeded(&peer, kind != CallKind::Query);
-                    return Ok(reply);
+        let first = || request(&peer, node_timeout_ms(timeout));
+        let result = match self.client.local(peer.node()) {
+            Some(local) => Some(local.call(first(), timeout).await),
+            None => {
+                let call = self.client.try_ask(peer.node(), &first(), (started, timeout), kind.on_silence());
+                match call {
+                    Some(call) => Some(call.await),
+                    None => None,
                 }
-                failed => Some(failed),
-            },
-            None => None,
+            }
+        };
+        let result = match result {
+            Some(Ok(reply)) if !matches!(reply, Reply::Failed(_)) => {
+                self.peers().succeeded(&peer, kind != CallKind::Query);
+                return Ok(reply);
+            }
+            failed => failed,
         };
         // Boxed, so that the futures of calls that succeed immediately stay small: hundreds of them share the CPU
         // cache.
@@ -384,13 +384,16 @@ impl LightSession {
         (mut timeout, deadline): (Duration, Instant),
         kind: CallKind,
     ) -> Result<Reply, CallError> {
+        let is_remote = self.client.local(peer.node()).is_none();
         if kind == CallKind::Write {
             // Another peer can be tried until the write is sent. After that, giving up early would gain nothing.
-            self.client.stream(peer.node(), timeout).await?;
+            if is_remote {
+                self.client.stream(peer.node(), timeout).await?;
+            }
             timeout = timeout.max(deadline.saturating_duration_since(Instant::now()));
         }
         let request = &request(peer, node_timeout_ms(timeout));
-        if request.may_be_multiplexed() {
+        if is_remote && request.may_be_multiplexed() {
             self.client.ask(peer.node(), request, timeout, kind.on_silence()).await?.await
         } else {
             // Boxed because it is rare and large.
@@ -494,7 +497,7 @@ impl LightSession {
 }
 
 /// The node gives up slightly earlier than the client, so that its own error still arrives.
-fn node_timeout_ms(timeout: Duration) -> u64 {
+pub(super) fn node_timeout_ms(timeout: Duration) -> u64 {
     (timeout.as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX)
 }
 

@@ -141,6 +141,7 @@ mod kv;
 pub mod kv_api;
 mod kv_session;
 mod light_session;
+pub(crate) mod local;
 mod membership;
 mod multiplexed;
 mod node_connection;

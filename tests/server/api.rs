@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use zraft::client::{Bincode, Codec, KvCommand, KvQuery};
 
 use crate::harness::{Nodes, until};
-use crate::http::{Answer, connect, send};
+use crate::http::{Answer, connect, metric, send};
 
 /// Nodes that accept tokens, and the index of the running node that requests go to.
 pub struct Api {
@@ -369,4 +369,17 @@ fn presence_ends_soon_after_a_client_has_vanished() {
     drop(socket);
     assert_eq!(api.query("present?event=a").json(), json!(1), "the client may come back");
     until("the session has expired", || api.query("present?event=a").json() == json!(0));
+}
+
+#[test]
+fn calls_sessions_and_live_queries_reach_the_nodes_own_peer_without_quic() {
+    let api = Api::with_seats(1, "");
+    assert_eq!(api.call("hold", &json!(["a", 1]), "").status, 200);
+    assert_eq!(api.query("free?event=a").json(), json!(99));
+    let mut socket = Socket::open(&api);
+    socket.open_session(&json!({ "id": 1, "call": "here", "arguments": ["a"] }));
+    socket.send(&json!({ "id": 2, "live": "free", "arguments": ["a"] }));
+    assert_eq!(socket.receive()["result"], 99);
+    let connections = || metric(api.address(), "connections{kind=\"client\"}");
+    until("the connections of the command line have closed, and there is no other", || connections() == Some(0.0));
 }

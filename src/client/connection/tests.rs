@@ -186,7 +186,7 @@ async fn a_session_hears_that_its_node_is_silent_but_not_that_it_is_slow() {
     let (client, node, address, _) = client_and_node(Some(advertised));
     let is_cut = Arc::new(AtomicBool::new(false));
     tokio::spawn(proxy(front, address, Arc::clone(&is_cut)));
-    let stream = client.stream_for_session(&node).await.unwrap();
+    let stream = client.stream(&node, Client::SILENCE_TIMEOUT).await.unwrap();
     let session = Arc::new(SilenceRecorder::default());
     let handler: Weak<SilenceRecorder> = Arc::downgrade(&session);
     let stream = stream.multiplexed().attach(&query("never"), HandlerRef { handler, stream: 1 }).unwrap();

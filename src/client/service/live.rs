@@ -67,12 +67,27 @@ impl Live {
     /// [`ServiceError`]. No error ends the query. After [`ServiceError::Returned`] and [`ServiceError::Refused`] the
     /// next call waits for another answer, and after any other error it subscribes again.
     pub async fn next(&mut self) -> Result<LiveAnswer, ServiceError> {
+        let Answer { index, reply, call, .. } = self.next_answer().await?;
+        Ok(LiveAnswer { index, result: call.read(&reply.map_err(ServiceError::refused)?)? })
+    }
+
+    /// Like [`next`](Self::next), but returns the answer as JSON text. It is encoded once for all who get it from the
+    /// node in this process.
+    #[cfg(feature = "server")]
+    pub(crate) async fn next_json(&mut self) -> Result<(Index, Arc<str>), ServiceError> {
+        let Answer { index, reply, call, json } = self.next_answer().await?;
+        let json = json.unwrap_or_default();
+        if let Some(text) = json.get() {
+            return Ok((index, Arc::clone(text)));
+        }
+        let result = call.read(&reply.map_err(ServiceError::refused)?)?;
+        Ok((index, Arc::clone(json.get_or_init(|| result.to_string().into()))))
+    }
+
+    async fn next_answer(&mut self) -> Result<Answer, ServiceError> {
         loop {
             match self.mailbox.take() {
-                Some(Update::Answer(Answer { index, reply, call })) => {
-                    let reply = reply.map_err(ServiceError::refused)?;
-                    return Ok(LiveAnswer { index, result: call.read(&reply)? });
-                }
+                Some(Update::Answer(answer)) => return Ok(answer),
                 Some(Update::Failed(error)) => {
                     self.follower.shutdown().await;
                     return Err(error);

@@ -260,33 +260,3 @@ async fn a_nodes_live_query_begins_at_its_own_peer_and_gives_up_after_its_failov
     stream.send(&Reply::Failed(RequestError::NoLeader)).await;
     assert!(within(live.next()).await.unwrap_err().to_string().contains("no leader"));
 }
-
-#[tokio::test]
-async fn a_live_query_stays_at_the_nodes_own_peer_when_that_seems_silent() {
-    let options = SessionOptions { attempt_timeout: MAX_WAIT, ..SessionOptions::default() };
-    let (mut nodes, service) = nodes_and_service_with(options).await;
-    let (client, peers) = (service.session().client().clone(), nodes.iter().map(|node| node.peer.clone()).collect());
-    let session = LightSession::beginning_with_first(client.clone(), peers, options);
-    let service = Service::with_interface(session, service.interface());
-    // Any failover would end the query.
-    let mut live = service.live("echo", &json!([0])).await.unwrap().with_failover_timeout(Duration::ZERO);
-    let own = &mut nodes[0];
-    let answer = async {
-        let mut stream = own.live_query().await;
-        stream.answer(5, Value::U32(1)).await;
-        stream
-    };
-    let (_, mut stream) = tokio::join!(next(&mut live), answer);
-    client.node_connection(own.peer.node(), MAX_WAIT).await.unwrap().drain.start();
-    // Rarely, the query moves to a new connection before the answer arrives, and either peer may then be asked.
-    let [own, other] = &mut nodes;
-    let answer = async {
-        loop {
-            let reply = Reply::Live { index: Index(6), reply: Err("the second answer".to_owned()) };
-            let _ = stream.writer.write(&codec::encode(&reply)).await;
-            stream = tokio::select! { stream = own.live_query() => stream, stream = other.live_query() => stream };
-        }
-    };
-    let second = tokio::select! { second = within(live.next()) => second, () = answer => unreachable!() };
-    assert_eq!(second.unwrap_err().to_string(), "the second answer");
-}

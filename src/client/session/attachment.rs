@@ -4,8 +4,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::client::CallError;
-use crate::client::multiplexed::SessionStream;
-use crate::client::node_connection::StreamHandle;
+use crate::client::session::link::Link;
 use crate::protocol::{RequestError, SessionEnd};
 use crate::types::PeerId;
 
@@ -13,7 +12,7 @@ use crate::types::PeerId;
 pub(super) struct Attachment {
     /// Distinguishes this stream from earlier ones.
     pub(super) number: u64,
-    pub(super) stream: SessionStream,
+    pub(super) stream: Link,
     /// Receives the node's first answer. `None` once the node serves the session.
     pub(super) attaching: Option<oneshot::Sender<Result<(), AttachError>>>,
     /// Whether the node has sent anything after that answer.
@@ -27,8 +26,6 @@ pub(super) struct AttachTarget {
     pub(super) peer: PeerId,
     /// When the attempt began.
     pub(super) requested_at: Instant,
-    /// Keeps the connection and its stream open while the session uses them.
-    pub(super) _stream: StreamHandle,
 }
 
 /// Why a node does not serve the session.

@@ -19,6 +19,7 @@ mod attachment;
 mod failure;
 mod keepalive;
 mod limits;
+mod link;
 mod notice;
 mod outstanding;
 mod shared;

@@ -12,14 +12,15 @@ use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::client::multiplexed::{HandlerRef, ReplyError, SessionStream, StreamHandler};
+use crate::client::multiplexed::{HandlerRef, StreamHandler};
 use crate::client::session::SessionFailure;
 use crate::client::session::attachment::{AttachError, AttachTarget, Attachment, DetachReason, DetachedStream};
+use crate::client::session::link::{Connected, Link};
 use crate::client::session::outstanding::Outstanding;
 use crate::client::session::state::{Completion, SessionState};
-use crate::client::{CallError, Client, Watched, Written};
+use crate::client::{CallError, Watched, Written};
 use crate::codec::{self, DecodeError};
-use crate::protocol::{Reply, Request, SessionEvent, SessionStart, TriggerId};
+use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId};
 use crate::transport::FrameError;
 use crate::types::{PeerId, SessionId};
 
@@ -244,14 +245,11 @@ impl SharedSession {
     /// Asks a node to serve the session, and waits until it does.
     pub(super) async fn attach(
         self: &Arc<Self>,
-        client: &Client,
+        node: Connected,
         peer: PeerId,
         start: SessionStart,
     ) -> Result<(), AttachError> {
         let requested_at = Instant::now();
-        let node = peer.node().clone();
-        let served_on = client.stream_for_session(&node).await.map_err(AttachError::Call)?;
-        let request = Request::Session { peer: peer.name().to_owned(), start };
         let (attaching, attached) = oneshot::channel();
         {
             // The node's answer needs this lock, so it cannot arrive before the attachment is stored.
@@ -260,9 +258,8 @@ impl SharedSession {
             let number = inner.streams;
             let handler: Weak<Self> = Arc::downgrade(self);
             let handler = HandlerRef { handler, stream: number };
-            let failed = |error: ReplyError| AttachError::Call(error.into_call_error(&node, Duration::ZERO));
-            let stream = served_on.multiplexed().attach(&request, handler).map_err(failed)?;
-            let target = Box::new(AttachTarget { peer, requested_at, _stream: served_on });
+            let stream = node.attach(&peer, start, handler).map_err(AttachError::Call)?;
+            let target = Box::new(AttachTarget { peer, requested_at });
             inner.attachment =
                 Some(Attachment { number, stream, attaching: Some(attaching), has_served: false, target });
         }
@@ -284,7 +281,7 @@ impl SharedSession {
             return None;
         }
         let full = inner.attachment.as_ref().map(|attachment| &attachment.stream).filter(|stream| !stream.has_room());
-        let room = full.map(SessionStream::room);
+        let room = full.map(Link::room);
         // While the write queue is full, frames that are due stay due: do not spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
@@ -436,7 +433,7 @@ impl SessionInner {
                 return true;
             }
             let Some(request) = self.state.send(now_ms) else { return false };
-            attachment.stream.send(&request, now);
+            attachment.stream.send(request, now);
         }
         false
     }

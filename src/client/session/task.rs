@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::client::attempts::{pause_after, reason_of};
 use crate::client::peers::PeerSelector;
 use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream};
+use crate::client::session::link::Connected;
 use crate::client::session::shared::SharedSession;
 use crate::client::session::{Ending, Notice, SessionFailure};
 use crate::client::{CallError, Client, SessionOptions};
@@ -234,10 +235,11 @@ impl Task {
             tokio::time::sleep(pause).await;
             let began = Instant::now();
             // Connecting has its own timeouts, which allow for high-latency links.
-            if let Err(error) = client.stream_for_session(peer.node()).await {
-                return (peer, began, Err(AttachError::Call(error)));
-            }
-            let attached = tokio::time::timeout(after, shared.attach(&client, peer.clone(), start)).await;
+            let node = match Connected::to(&client, peer.node()).await {
+                Ok(node) => node,
+                Err(error) => return (peer, began, Err(AttachError::Call(error))),
+            };
+            let attached = tokio::time::timeout(after, shared.attach(node, peer.clone(), start)).await;
             let timeout = |_| Err(AttachError::Call(CallError::Timeout { node: peer.node().clone(), after }));
             let attached = attached.unwrap_or_else(timeout);
             (peer, began, attached)

@@ -1,8 +1,8 @@
 //! Graceful shutdown, so that no client loses a request.
 //!
 //! The node first transfers all its leaderships to other nodes. It then drains its connections (`messages::drain`): it
-//! tells clients to use other nodes, and completes their open requests. It stops once no client is connected, once no
-//! request has been open for a moment, or after a timeout.
+//! tells clients to use other nodes, and completes their open requests. It stops once no request has been open for a
+//! moment, or after a timeout.
 
 use std::collections::BTreeMap;
 
@@ -61,12 +61,12 @@ impl EventLoop {
             return false;
         }
         drain.close();
-        if !drain.has_clients() {
-            return true;
-        }
         if drain.has_requests() {
             shutdown.idle_since_ms = None;
             return false;
+        }
+        if !drain.has_clients() {
+            return true;
         }
         now_ms >= *shutdown.idle_since_ms.get_or_insert(now_ms) + IDLE_MS
     }

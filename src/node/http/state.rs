@@ -69,7 +69,7 @@ struct Shared {
 
 /// The parts of a node that has started.
 pub(super) struct NodeParts {
-    pub(super) listener: Listener,
+    pub(super) listener: Arc<Listener>,
     pub(super) latencies: Latencies,
     /// The runtime on which the node runs.
     pub(super) runtime: Handle,
@@ -171,7 +171,7 @@ impl HttpState {
     /// over QUIC.
     pub(in crate::node) async fn request(&self, caller: &Caller, request: Request) -> Result<Reply, Problem> {
         let parts = self.parts()?;
-        let (identity, listener) = (caller.require_identity()?.clone(), parts.listener.clone());
+        let (identity, listener) = (caller.require_identity()?.clone(), Arc::clone(&parts.listener));
         // Run on the node's runtime, so that stopping this listener does not abort a change in progress.
         let answering = parts.runtime.spawn(async move { listener.answer_without_upload(&identity, request).await });
         Ok(answering.await.unwrap_or(Err(RequestError::Stopping))?)

@@ -1,8 +1,8 @@
 //! Connection draining: the state that connections and the event loop share while the node shuts down.
 //!
 //! The event loop sets `closing` once the node no longer leads any cluster (`event_loop::shutdown`). Connections then
-//! tell their clients to use other nodes. The node stops when no client is connected, or when no request has been open
-//! for a while.
+//! tell their clients to use other nodes. The node stops when no request is open: immediately if no client is
+//! connected, and otherwise after a while.
 //!
 //! Clients are notified before their connections close, because a client that loses its connection cannot know whether
 //! its write was applied.
@@ -36,6 +36,14 @@ impl ConnectionDrain {
     /// Counts a client's request, until the reply is written.
     pub(in crate::node) fn request(&self) -> DrainGuard {
         DrainGuard::new(&self.requests)
+    }
+
+    /// Like [`request`](Self::request), for a client without a connection, which cannot be told to go elsewhere in
+    /// advance. Returns `None` if it must do so now.
+    pub(in crate::node) fn request_unless_closing(&self) -> Option<DrainGuard> {
+        // Count it first, so that the event loop either sees the request, or has closed before the check.
+        let guard = self.request();
+        (!*self.closing.borrow()).then_some(guard)
     }
 
     /// Makes all connections tell their clients to use other nodes.

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use crate::codec;
 use crate::node::messages::replies::over_budget;
 use crate::node::server::Listener;
-use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid};
+use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid, too_many_live_queries};
+use crate::node::server::live::LiveRequest;
 use crate::node::server::multiplexed::MultiplexedServer;
 use crate::node::server::quota::Quota;
-use crate::node::server::services::LiveRequest;
 use crate::node::server::stream_slots::{StreamLimit, StreamSlots};
-use crate::protocol::{HostRefusal, MAX_FRAME_BYTES, Reply, Request, RequestError};
+use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, Role, SendStream};
 
 /// Maximum number of streams accepted on a connection before other tasks get a turn. A client that opens hundreds must
@@ -117,9 +117,7 @@ impl Listener {
             }
             Request::Live { peer, request, timeout_ms } => {
                 let Ok(_slot) = slots.live.try_acquire() else {
-                    let advice = "this node forwards its maximum: use another node";
-                    let reason = HostRefusal::TooManyLiveQueries { advice }.encode();
-                    return refuse(writer, invalid(reason)).await;
+                    return refuse(writer, too_many_live_queries()).await;
                 };
                 let live = LiveRequest { peer, request, timeout_ms };
                 return self.serve_live((identity, quota), live, drain_guard, &mut writer).await;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::protocol::{MAX_DATA_BYTES, MAX_FRAME_BYTES, MAX_REQUEST_ID_BYTES, Reply, RequestError};
+use crate::protocol::{HostRefusal, MAX_DATA_BYTES, MAX_FRAME_BYTES, MAX_REQUEST_ID_BYTES, Reply, RequestError};
 
 /// Maximum size of a client's frame, in bytes: a command, or the description of a cluster with its config.
 pub(super) const MAX_REQUEST_FRAME_BYTES: usize = MAX_DATA_BYTES + (256 << 10);
@@ -30,16 +30,25 @@ pub(super) fn check_request_id(id: &str) -> Result<(), RequestError> {
 pub(super) fn encode_reply(reply: Reply) -> [Bytes; 2] {
     let was_applied = matches!(reply, Reply::Written { .. });
     let parts = reply.into_parts();
-    let size: usize = parts.iter().map(Bytes::len).sum();
-    if size <= MAX_FRAME_BYTES {
-        return parts;
+    match check_reply_size(parts.iter().map(Bytes::len).sum(), was_applied) {
+        Ok(()) => parts,
+        Err(error) => Reply::Failed(error).into_parts(),
     }
-    if was_applied {
+}
+
+/// Checks that a reply of this size fits into a frame. `was_applied` is whether it answers a write that has run.
+pub(super) fn check_reply_size(size: usize, was_applied: bool) -> Result<(), RequestError> {
+    match size {
+        ..=MAX_FRAME_BYTES => Ok(()),
         // `Invalid` would promise that nothing has changed.
-        return Reply::Failed(RequestError::Unknown).into_parts();
+        _ if was_applied => Err(RequestError::Unknown),
+        _ => Err(invalid(format!("the backend's reply has {size} bytes, more than a reply may have; ask for less"))),
     }
-    let reason = format!("the backend's reply has {size} bytes, more than a reply may have; ask for less");
-    Reply::Failed(invalid(reason)).into_parts()
+}
+
+/// The refusal of a live query that a node sends on behalf of an HTTP client.
+pub(super) fn too_many_live_queries() -> RequestError {
+    invalid(HostRefusal::TooManyLiveQueries { advice: "this node forwards its maximum: use another node" }.encode())
 }
 
 pub(super) fn invalid(reason: String) -> RequestError {

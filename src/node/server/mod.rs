@@ -4,16 +4,21 @@
 //! A client sends a request on a stream of its own ([`clients`], [`requests`]), or many requests on one [`multiplexed`]
 //! stream, as sessions do. Another node uses one connection for Raft messages ([`peers`]), and others for components
 //! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
-//! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] serves
-//! each live query on its own stream, and [`administration`] handles settings and timers.
+//! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] tells
+//! their interfaces, [`live`] serves each live query on its own stream, and [`administration`] handles settings and
+//! timers.
 //!
-//! Nodes also forward the requests of their HTTP clients. Such requests have the client's rights and quota.
+//! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`local`]).
+//! Such requests have the client's rights and quota.
 
 pub(super) mod administration;
 pub(super) mod backup_space;
 pub(super) mod backups;
 pub(super) mod clients;
+mod data_requests;
 pub(super) mod limits;
+pub(super) mod live;
+pub(super) mod local;
 pub(super) mod multiplexed;
 pub(super) mod peers;
 pub(super) mod quota;
@@ -68,6 +73,8 @@ pub(super) struct Listener {
     /// For components that other nodes download.
     node_download_slots: Arc<Semaphore>,
     backup_slots: Arc<Semaphore>,
+    /// For the live queries of this node's HTTP listener.
+    local_live_slots: Arc<Semaphore>,
 }
 
 impl Listener {
@@ -94,6 +101,7 @@ impl Listener {
             node_upload_slots: slots(),
             node_download_slots: slots(),
             backup_slots: Arc::new(Semaphore::new(MAX_BACKUPS)),
+            local_live_slots: Arc::new(Semaphore::new(stream_slots::MAX_LIVE)),
         }
     }
 

@@ -17,12 +17,11 @@ use crate::node::messages::event::Event;
 use crate::node::messages::replies::{MAX_COPIED_BYTES, OpenRequest, Outgoing, ReplyQueue, ReplyTo, over_budget};
 use crate::node::messages::session_events::SessionSender;
 use crate::node::server::Listener;
-use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, check_request_id, check_size, encode_reply, invalid};
+use crate::node::server::data_requests::{DataRequest, session_event};
+use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid};
 use crate::node::server::quota::{Quota, RequestPermits};
-use crate::node::telemetry::request_trace::RequestTrace;
 use crate::protocol::{
-    MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionRequest,
-    SessionStart,
+    MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionStart,
 };
 use crate::replica::SessionStreamId;
 use crate::transport::{Charge, FrameError, FrameReader, FrameWriter, MultiplexedReader, MultiplexedWriter, Role};
@@ -170,35 +169,16 @@ impl<'a> MultiplexedServer<'a> {
         }
     }
 
-    fn request_event(&mut self, pending: OpenRequest, request: Request) -> Result<Event, RequestError> {
-        match request {
-            Request::Write { peer, data, timeout_ms } => {
-                let reply_to = self.open_request(pending, &data)?;
-                Ok(Event::write(self.identity, None, (peer, data, timeout_ms), reply_to))
-            }
-            Request::WriteOnce { peer, id, data, timeout_ms } => {
-                check_request_id(&id)?;
-                let reply_to = self.open_request(pending, &data)?;
-                Ok(Event::write(self.identity, Some(id), (peer, data, timeout_ms), reply_to))
-            }
-            Request::Query { peer, request, timeout_ms } => {
-                let reply_to = self.open_request(pending, &request)?;
-                Ok(Event::query(self.identity, (peer, request, timeout_ms), reply_to))
-            }
-            _ => Err(invalid("this request needs a stream of its own".to_owned())),
-        }
-    }
-
     /// Counts a request as open, unless it is too large or the client's quota is used up.
-    fn open_request(&mut self, pending: OpenRequest, data: &Bytes) -> Result<ReplyTo, RequestError> {
-        check_size(data)?;
+    fn request_event(&mut self, pending: OpenRequest, request: Request) -> Result<Event, RequestError> {
+        let request = DataRequest::check(request)?;
         let has_permit = self.permits.acquire();
         if !has_permit || !self.charge.add(pending.bytes) {
             self.permits.release();
             return Err(RequestError::Overloaded);
         }
         self.open_requests += 1;
-        Ok(ReplyTo::multiplexed(pending, Arc::clone(&self.reply_queue)))
+        Ok(request.into_event(self.identity, ReplyTo::multiplexed(pending, Arc::clone(&self.reply_queue))))
     }
 
     fn attach_session(&mut self, number: u64, peer: String, start: SessionStart) -> Option<Event> {
@@ -266,24 +246,4 @@ impl<'a> MultiplexedServer<'a> {
         self.unwritten_bytes += if has_room { bytes } else { 0 };
         has_room
     }
-}
-
-fn session_event((stream, identity): (SessionStreamId, &Role), request: SessionRequest) -> Event {
-    match check(&request) {
-        Ok(()) => Event::SessionRequest { stream, trace: begin_trace(identity, stream, &request), request },
-        Err(error) => Event::EndSessionStream { stream, error },
-    }
-}
-
-fn check(request: &SessionRequest) -> Result<(), RequestError> {
-    match request {
-        SessionRequest::Write { data, .. } | SessionRequest::Query { request: data, .. } => check_size(data),
-        _ => Ok(()),
-    }
-}
-
-/// Starts tracing a write, if such traces are logged.
-fn begin_trace(identity: &Role, stream: SessionStreamId, request: &SessionRequest) -> Option<Box<RequestTrace>> {
-    let SessionRequest::Write { seq, data, .. } = request else { return None };
-    RequestTrace::begin(identity, &format_args!("write {seq} of the session on stream {}", stream.0), data)
 }

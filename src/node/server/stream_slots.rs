@@ -14,8 +14,9 @@ use crate::transport::{Connection, Role};
 /// forwards.
 const MAX_MULTIPLEXED_OF_NODE: usize = 24_576;
 
-/// Maximum number of live queries on a connection. Only a node has enough streams to reach it.
-const MAX_LIVE: usize = 65_536;
+/// Maximum number of live queries on a connection, and of those that the HTTP listener has at its own node. Only a
+/// node has enough streams to reach it.
+pub(super) const MAX_LIVE: usize = 65_536;
 
 /// Maximum number of streams on a node's connection. At least 8,192 remain for short requests.
 const MAX_STREAMS_OF_NODE: usize = MAX_MULTIPLEXED_OF_NODE + MAX_LIVE + 8_192;

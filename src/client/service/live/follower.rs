@@ -1,7 +1,6 @@
 //! Receives the answers to a live query, failing over from peer to peer.
 
 use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,12 +9,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use crate::client::attempts::{Reasons, pause_after, reason_of};
 use crate::client::calls::explained;
 use crate::client::exchange::Exchange;
-use crate::client::light_session::NO_SERVICES;
+use crate::client::light_session::{NO_SERVICES, node_timeout_ms};
+use crate::client::local::{LocalNode, SharedJson};
 use crate::client::peers::PeerSelector;
 use crate::client::service::live::LiveQuery;
 use crate::client::service::live::mailbox::{Answer, Mailbox};
 use crate::client::service::{Arguments, Prepared};
-use crate::client::{CallError, LightSession, ServiceError, SessionError};
+use crate::client::{CallError, Client, LightSession, ServiceError, SessionError};
 use crate::protocol::{HostRefusal, Reply, Request, RequestError};
 use crate::transport::FrameError;
 use crate::types::PeerId;
@@ -25,9 +25,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum backoff between attempts. The backoff is reset after a peer has served the query for longer than this.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-
-/// The period over which a node spreads moving the live queries at its own peer off a draining connection.
-const MOVE_WITHIN_MS: u32 = 30_000;
 
 /// Follows a live query for as long as any peer answers.
 pub(super) struct Follower {
@@ -48,19 +45,24 @@ pub(super) struct Follower {
 enum Ended {
     /// The peer has failed. `is_lost` is set if its node might be down.
     Failed { is_lost: bool, reason: String },
-    /// The peer still answers, but on a connection that is being drained.
-    Moved,
     /// An upgrade has changed the function.
     InterfaceChanged,
     /// Other peers would refuse too.
     Refused(ServiceError),
 }
 
+impl Ended {
+    fn by_peer() -> Self {
+        Self::Failed { is_lost: false, reason: "the peer has ended the query".to_owned() }
+    }
+}
+
 impl From<CallError> for Ended {
     fn from(error: CallError) -> Self {
-        let has_finished = matches!(error, CallError::Lost { source: FrameError::Finished, .. });
-        let reason = if has_finished { "the peer has ended the query".to_owned() } else { error.to_string() };
-        Self::Failed { is_lost: error.is_loss() && !has_finished, reason }
+        match error {
+            CallError::Lost { source: FrameError::Finished, .. } => Self::by_peer(),
+            error => Self::Failed { is_lost: error.is_loss(), reason: error.to_string() },
+        }
     }
 }
 
@@ -98,7 +100,6 @@ impl Follower {
             }
             match ended {
                 Ended::Refused(error) => return error,
-                Ended::Moved => continue,
                 Ended::InterfaceChanged => {
                     if let Err(error) = Box::pin(self.prepare_with_refresh(&peer)).await {
                         return error;
@@ -124,24 +125,28 @@ impl Follower {
     /// Receives answers from one peer until it stops serving the query.
     async fn ask(&mut self, peer: &PeerId) -> Result<Infallible, Ended> {
         let timeout = self.session().options().attempt_timeout;
-        // The node gives up slightly earlier than the client, so that its own error still arrives.
-        let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
-        let request = Request::Live { peer: peer.name().to_owned(), request: self.call.data.clone(), timeout_ms };
         let client = self.session().client().clone();
+        if let Some(local) = client.local(peer.node()) {
+            return self.ask_local(&**local, peer, timeout).await;
+        }
+        // Boxed, so that the task of a local query stays small.
+        Box::pin(self.ask_remote(&client, peer, timeout)).await
+    }
+
+    async fn ask_remote(&mut self, client: &Client, peer: &PeerId, timeout: Duration) -> Result<Infallible, Ended> {
+        let timeout_ms = node_timeout_ms(timeout);
+        let request = Request::Live { peer: peer.name().to_owned(), request: self.call.data.clone(), timeout_ms };
         // Boxed, so that the task stays small for the hours in which it only waits for answers.
-        let (mut exchange, first) = Box::pin(Exchange::ask(&client, peer.node(), &request, timeout)).await?;
-        self.receive(peer, first)?;
+        let (mut exchange, first) = Box::pin(Exchange::ask(client, peer.node(), &request, timeout)).await?;
+        self.receive(peer, first, None)?;
         self.peers.succeeded(peer, false);
         let node = Arc::clone(&exchange.connection);
-        if self.session().is_own(peer) {
-            return self.follow_own(peer, exchange).await;
-        }
         let mut received = node.connection.received_datagrams();
         let mut probes = interval(PROBE_INTERVAL);
         probes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                reply = exchange.reply() => self.receive(peer, reply?)?,
+                reply = exchange.reply() => self.receive(peer, reply?, None)?,
                 () = node.drain.started() => {
                     // The node is stopping or silent. The other peers are at least as up to date.
                     let reason = "its node is silent, or stops".to_owned();
@@ -157,24 +162,25 @@ impl Follower {
         }
     }
 
-    /// Receives the answers of a peer in this process. If it is silent it is merely busy, and thousands of queries
-    /// failing over together would make that worse. So it is not probed, and the queries leave a draining connection
-    /// gradually.
-    async fn follow_own(&mut self, peer: &PeerId, mut exchange: Exchange) -> Result<Infallible, Ended> {
-        let node = Arc::clone(&exchange.connection);
-        let mut is_due = pin!(async {
-            node.drain.started().await;
-            sleep(Duration::from_millis((getrandom::u32().unwrap_or(0) % MOVE_WITHIN_MS).into())).await;
-        });
-        loop {
-            tokio::select! {
-                reply = exchange.reply() => self.receive(peer, reply?)?,
-                () = &mut is_due => return Err(Ended::Moved),
-            }
+    /// Receives the answers of a peer in this process. If it is silent it is merely busy, so it is not probed.
+    async fn ask_local(
+        &mut self,
+        local: &dyn LocalNode,
+        peer: &PeerId,
+        timeout: Duration,
+    ) -> Result<Infallible, Ended> {
+        let beginning = local.live(peer.name().to_owned(), self.call.data.clone(), node_timeout_ms(timeout));
+        let begun = Box::pin(tokio::time::timeout(timeout, beginning)).await;
+        let begun = begun.map_err(|_| CallError::Timeout { node: peer.node().clone(), after: timeout })?;
+        let mut answers = begun.map_err(|error| refused(peer, error, self.peers.len() > 1))?;
+        self.peers.succeeded(peer, false);
+        while let Some((reply, json)) = answers.next().await {
+            self.receive(peer, reply, Some(json))?;
         }
+        Err(Ended::by_peer())
     }
 
-    fn receive(&mut self, peer: &PeerId, reply: Reply) -> Result<(), Ended> {
+    fn receive(&mut self, peer: &PeerId, reply: Reply, json: Option<SharedJson>) -> Result<(), Ended> {
         match reply {
             Reply::Live { reply: Err(reason), .. }
                 if HostRefusal::decode(&reason) == Some(HostRefusal::InterfaceChanged) =>
@@ -183,7 +189,7 @@ impl Follower {
             }
             Reply::Live { index, reply } => {
                 self.answering_since.get_or_insert_with(Instant::now);
-                self.mailbox.put(Answer { index, reply, call: Arc::clone(&self.call) });
+                self.mailbox.put(Answer { index, reply, call: Arc::clone(&self.call), json });
                 Ok(())
             }
             Reply::Failed(error) => Err(refused(peer, error, self.peers.len() > 1)),

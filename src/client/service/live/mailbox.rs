@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::client::ServiceError;
+use crate::client::local::SharedJson;
 use crate::client::service::Prepared;
 use crate::types::Index;
 
@@ -32,6 +33,8 @@ pub(super) struct Answer {
     pub(super) reply: Result<Bytes, String>,
     /// The call that it answers.
     pub(super) call: Arc<Prepared>,
+    /// `None` if the answer came over QUIC.
+    pub(super) json: Option<SharedJson>,
 }
 
 /// The result of [`Mailbox::take`].
@@ -117,7 +120,7 @@ mod tests {
         let mailbox = Mailbox::default();
         let put = |index, reply: &'static str| {
             let reply = Ok(Bytes::from_static(reply.as_bytes()));
-            mailbox.put(Answer { index: Index(index), reply, call: Arc::clone(&call) });
+            mailbox.put(Answer { index: Index(index), reply, call: Arc::clone(&call), json: None });
         };
         let delivered = |index, reply: &'static str| Some((index, Bytes::from_static(reply.as_bytes())));
         put(5, "a");

@@ -1,9 +1,9 @@
 //! Routes requests to the clusters that have a peer on this node.
 //!
-//! All requests share one client, which uses the node's certificate and acts on behalf of the callers. A cluster's
-//! peers and the interface of its service are cached per caller, so most requests need neither this node's status nor
-//! an extra round trip. The cluster is looked up again after a second, because it might have been deleted and its name
-//! reused.
+//! All requests share one client, which uses the node's certificate and acts on behalf of the callers. It reaches
+//! this node directly, and others over QUIC. A cluster's peers and the interface of its service are cached per caller,
+//! so most requests need neither this node's status nor an extra round trip. The cluster is looked up again after a
+//! second, because it might have been deleted and its name reused.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +21,7 @@ use crate::interface::Interface;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::limits::Limits;
 use crate::node::http::state::HttpState;
+use crate::node::server::local::LocalCaller;
 use crate::protocol::{PeerStatus, RequestError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, PeerId};
@@ -140,7 +141,9 @@ impl Gateway {
         if let Some(route) = cache.find(name, role) {
             return Ok(Some(route));
         }
-        let client = self.client(&mut cache)?.on_behalf_of(role);
+        let http = &self.0.http;
+        let local = LocalCaller::new(Arc::clone(&http.parts()?.listener), http.node().clone(), Arc::clone(role));
+        let client = self.client(&mut cache)?.on_behalf_of(role).with_local(Arc::new(local));
         Ok(cache.add(name, role, client))
     }
 

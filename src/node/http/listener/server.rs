@@ -132,7 +132,7 @@ impl HttpServer {
     /// node's runtime.
     pub(in crate::node) fn node_started(&self, listener: &Listener, latencies: &Latencies) {
         let runtime = Handle::current();
-        self.state.started(NodeParts { listener: listener.clone(), latencies: latencies.clone(), runtime });
+        self.state.started(NodeParts { listener: Arc::new(listener.clone()), latencies: latencies.clone(), runtime });
     }
 
     pub(in crate::node) fn control(&self) -> HttpControl {

@@ -1,5 +1,7 @@
 //! The messages on a socket. `docs/reference/websocket.md` lists them.
 
+use std::fmt::Display;
+
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -196,8 +198,9 @@ pub(super) fn done(id: &str) -> String {
     result(id, None, &Value::Null)
 }
 
-/// A function's result. `index` is the entry that ran the call, or the last entry that a query's answer reflects.
-pub(super) fn result(id: &str, index: Option<Index>, result: &Value) -> String {
+/// A function's result, which must display as JSON. `index` is the entry that ran the call, or the last entry that a
+/// query's answer reflects.
+pub(super) fn result(id: &str, index: Option<Index>, result: &impl Display) -> String {
     let index = index.map(|Index(index)| format!(r#""index":{index},"#)).unwrap_or_default();
     format!(r#"{{"id":{id},{index}"result":{result}}}"#)
 }

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-use crate::client::{Live, LiveAnswer, ServiceError};
+use crate::client::{Live, ServiceError};
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::Route;
 use crate::node::http::api::live::is_recoverable;
@@ -231,11 +231,11 @@ impl Done {
 
 async fn next_live(id: String, mut live: Box<Live>, mut cancelled: oneshot::Receiver<()>) -> Done {
     let next = tokio::select! {
-        next = live.next() => next,
+        next = live.next_json() => next,
         Ok(()) = &mut cancelled => return Done::live_cancelled(id),
     };
     let answer = match next {
-        Ok(LiveAnswer { index, result }) => messages::result(&id, Some(index), &result),
+        Ok((index, json)) => messages::result(&id, Some(index), &json),
         Err(error) if is_recoverable(&error) => messages::error(&id, &error.into()),
         Err(error) => return Done::live_failed(id, error),
     };

@@ -1,0 +1,95 @@
+//! Carries a session's requests to the node that serves it: over QUIC, or directly to the node in this process.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::client::local::{BoxFuture, LocalNode};
+use crate::client::multiplexed::{HandlerRef, SessionStream};
+use crate::client::node_connection::StreamHandle;
+use crate::client::{CallError, Client};
+use crate::protocol::{Request, SessionRequest, SessionStart};
+use crate::types::{NodeAddr, PeerId};
+
+/// Maximum number of requests that wait for the node in this process. They share their data with the session.
+const MAX_QUEUED_LOCAL_REQUESTS: usize = 64;
+
+/// A node that can be asked to serve a session without waiting.
+pub(super) enum Connected {
+    Remote(StreamHandle),
+    Local(Arc<dyn LocalNode>),
+}
+
+/// Dropping it tells the node to stop serving the session.
+pub(super) enum Link {
+    Remote {
+        stream: SessionStream,
+        /// Keeps the connection and its stream open while the session uses them.
+        _handle: StreamHandle,
+    },
+    Local(mpsc::Sender<SessionRequest>),
+}
+
+impl Connected {
+    pub(super) async fn to(client: &Client, node: &NodeAddr) -> Result<Self, CallError> {
+        match client.local(node) {
+            Some(local) => Ok(Self::Local(Arc::clone(local))),
+            None => client.stream(node, Client::SILENCE_TIMEOUT).await.map(Self::Remote),
+        }
+    }
+
+    /// Asks the node to serve a session. `handler` receives the session's frames, but not before this has returned.
+    pub(super) fn attach(self, peer: &PeerId, start: SessionStart, handler: HandlerRef) -> Result<Link, CallError> {
+        let name = peer.name().to_owned();
+        match self {
+            Self::Remote(handle) => {
+                let attached = handle.multiplexed().attach(&Request::Session { peer: name, start }, handler);
+                let stream = attached.map_err(|error| error.into_call_error(peer.node(), Duration::ZERO))?;
+                Ok(Link::Remote { stream, _handle: handle })
+            }
+            Self::Local(local) => {
+                let (sender, requests) = mpsc::channel(MAX_QUEUED_LOCAL_REQUESTS);
+                let HandlerRef { handler, stream } = handler;
+                let on_frame = move |frame| {
+                    if let Some(handler) = handler.upgrade() {
+                        handler.on_frame(stream, Ok(frame));
+                    }
+                };
+                local.attach(name, start, requests, Box::new(on_frame));
+                Ok(Link::Local(sender))
+            }
+        }
+    }
+}
+
+impl Link {
+    /// Whether the queue has room for a request.
+    pub(super) fn has_room(&self) -> bool {
+        match self {
+            Self::Remote { stream, .. } => stream.has_room(),
+            Self::Local(sender) => sender.capacity() > 0,
+        }
+    }
+
+    /// Waits until the queue has room for a request. Cancel safe.
+    pub(super) fn room(&self) -> BoxFuture<'static, ()> {
+        match self {
+            Self::Remote { stream, .. } => Box::pin(stream.room()),
+            Self::Local(sender) => {
+                let sender = sender.clone();
+                Box::pin(async move { drop(sender.reserve().await) })
+            }
+        }
+    }
+
+    /// Queues a request. Call it only if the queue [has room](Self::has_room).
+    pub(super) fn send(&self, request: SessionRequest, now: Instant) {
+        match self {
+            Self::Remote { stream, .. } => stream.send(&request, now),
+            // An error means that the node has stopped serving the session, which it reports in a frame.
+            Self::Local(sender) => drop(sender.try_send(request)),
+        }
+    }
+}
