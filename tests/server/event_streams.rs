@@ -73,6 +73,23 @@ fn a_node_that_is_full_of_streams_says_so_and_answers_short_requests() {
 }
 
 #[test]
+fn streams_that_wait_for_their_cluster_leave_room_for_calls() {
+    let api = Api::with_seats(3, "http_max_connections = 16");
+    api.nodes.run_ok(&["create", "--service", "seats", &api.nodes.peers("alone")[0].to_string()]);
+    let authorization = format!("authorization: Bearer {}\r\n", api.token("alice"));
+    (1..3).for_each(|other| api.nodes.pause(other));
+    let request = format!("GET {FREE} HTTP/1.0\r\naccept: text/event-stream\r\n{authorization}\r\n");
+    let send = |_| {
+        let mut stream = connect(api.address());
+        stream.write_all(request.as_bytes()).unwrap();
+        stream
+    };
+    let _burst: Vec<_> = (0..40).map(send).collect();
+    let answer = api.send_as(&authorization, "POST /v1/alone/call/hold", "", br#"["a", 1]"#);
+    assert_eq!(answer.status, 200, "{}", answer.body);
+}
+
+#[test]
 fn a_stream_has_the_errors_that_a_query_would_have() {
     let api = Api::with_seats(1, "");
     let token = api.token("alice");

@@ -38,7 +38,8 @@ pub(super) async fn get_query(
     if is_event_source { answered.or_else(live::retry_by_event) } else { answered }
 }
 
-async fn query_by_url(target: ClusterRequest, request: Request, is_live: bool) -> Result<Response, ApiError> {
+async fn query_by_url(mut target: ClusterRequest, request: Request, is_live: bool) -> Result<Response, ApiError> {
+    let stream = is_live.then(|| target.take_stream()).transpose()?;
     let service = target.in_time(false, target.route.service()).await?;
     let interface = service.interface();
     let unknown = || {
@@ -47,8 +48,8 @@ async fn query_by_url(target: ClusterRequest, request: Request, is_live: bool) -
     };
     let function = interface.functions.get(&target.function).ok_or_else(unknown)?;
     let arguments = arguments::from_query(request.uri().query().unwrap_or_default(), function)?;
-    if is_live {
-        return live::events(&target, &arguments, request.extensions()).await;
+    if let Some(stream) = stream {
+        return live::events(&target, &arguments, stream).await;
     }
     let permit = target.route.limits.request(0)?;
     let result = target.in_time(false, service.query(&target.function, &arguments)).await?;

@@ -5,24 +5,26 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::{Extensions, HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::{Stream, stream};
 use serde_json::Value;
 
-use crate::client::{Live, LiveAnswer, ServiceError};
+use crate::client::{Live, ServiceError};
 use crate::node::http::api::arguments::{ACCESS_TOKEN, query_value};
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::headers::LAST_EVENT_ID;
 use crate::node::http::api::limits::StreamPermit;
 use crate::node::http::api::request::ClusterRequest;
-use crate::node::http::listener::connections::{Connection, OpenStream};
+use crate::node::http::listener::connections::OpenStream;
 use crate::node::http::monitoring::status_counts::CountedAs;
 use crate::protocol::HostRefusal;
+use crate::types::Index;
 
 /// The interval between keep-alive comments. Proxies close connections that are idle for half a minute or more.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -37,10 +39,13 @@ const RETRY_AFTER_REFUSAL_MS: u32 = 1_000;
 /// The name of the event that carries an error instead of an answer. Browsers use `error` for lost connections.
 const PROBLEM: &str = "problem";
 
+/// The index of an answer and its JSON, or why there is none.
+type Answer = Result<(Index, Arc<str>), ServiceError>;
+
 /// The state of an event stream.
 struct Answers {
     live: Live,
-    first: Option<Result<LiveAnswer, ServiceError>>,
+    first: Option<Answer>,
     /// Completes when the token becomes invalid or the connection should close.
     ending: Pin<Box<dyn Future<Output = ()> + Send>>,
     _stream: OpenStream,
@@ -51,14 +56,12 @@ struct Answers {
 pub(super) async fn events(
     target: &ClusterRequest,
     arguments: &Value,
-    extensions: &Extensions,
+    stream: OpenStream,
 ) -> Result<Response, ApiError> {
-    let missing = || ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "the connection is unknown; a defect of zraft");
-    let stream = extensions.get::<Connection>().ok_or_else(missing)?.open_stream()?;
     let permit = target.route.limits.stream()?;
     let beginning = async {
         let mut live = target.route.live(&target.function, arguments).await?;
-        match live.next().await {
+        match live.next_json().await {
             Err(error) if !is_recoverable(&error) => Err(error),
             first => Ok((live, first)),
         }
@@ -122,16 +125,16 @@ async fn next(mut answers: Answers) -> Option<(Result<Event, Infallible>, Option
         return Some((Ok(event(first).retry(RETRY)), Some(answers)));
     }
     let answer = tokio::select! {
-        answer = answers.live.next() => answer,
+        answer = answers.live.next_json() => answer,
         () = &mut answers.ending => return None,
     };
     let continues = answer.as_ref().err().is_none_or(is_recoverable);
     Some((Ok(event(answer)), continues.then_some(answers)))
 }
 
-fn event(answer: Result<LiveAnswer, ServiceError>) -> Event {
+fn event(answer: Answer) -> Event {
     match answer {
-        Ok(LiveAnswer { index, result }) => Event::default().id(index.0.to_string()).data(result.to_string()),
+        Ok((index, json)) => Event::default().id(index.0.to_string()).data(&*json),
         Err(error) => problem_event(&error.into()),
     }
 }

@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde_json::Value;
 
 use crate::client::SessionOptions;
+use crate::node::http::api::accept;
 use crate::node::http::api::body::AnswerBody;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::{Gateway, Route};
 use crate::node::http::api::headers::{IDEMPOTENCY_KEY, INDEX, TIMEOUT};
 use crate::node::http::api::identity::Identity;
 use crate::node::http::api::limits::RequestPermit;
-use crate::node::http::listener::connections::Connection;
+use crate::node::http::listener::connections::{Connection, OpenStream};
 use crate::protocol::MAX_REQUEST_ID_BYTES;
 use crate::types::Index;
 
@@ -27,6 +28,8 @@ pub(super) struct ClusterRequest {
     pub(super) route: Arc<Route>,
     /// Empty on routes without a function.
     pub(super) function: String,
+    /// The connection's slot for a long-lived response, if the request asks for one.
+    stream: Option<OpenStream>,
     /// `None` for the default timeout of the route's session.
     timeout: Option<Duration>,
 }
@@ -37,16 +40,25 @@ impl FromRequestParts<Gateway> for ClusterRequest {
     async fn from_request_parts(parts: &mut Parts, gateway: &Gateway) -> Result<Self, ApiError> {
         let identity = Identity::of(gateway.http(), parts).await?;
         let timeout = timeout(&parts.headers)?;
-        parts.extensions.get::<Connection>().map_or(Ok(()), Connection::check_room)?;
+        let connection = parts.extensions.get::<Connection>();
+        // Reserve it before waiting for anything. Otherwise a burst of such requests would occupy the slots of calls.
+        let stream = connection.filter(|_| is_long_lived(parts)).map(Connection::open_stream).transpose()?;
+        connection.map_or(Ok(()), Connection::check_room)?;
         let path = RawPathParams::from_request_parts(parts, gateway).await;
         let path = path.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         let param = |name: &str| path.iter().find(|(found, _)| *found == name).map_or("", |(_, value)| value);
         let route = gateway.route(param("cluster"), &identity.role).await?;
-        Ok(Self { route, function: param("function").to_owned(), identity, timeout })
+        Ok(Self { route, function: param("function").to_owned(), identity, stream, timeout })
     }
 }
 
 impl ClusterRequest {
+    /// Takes the slot for a long-lived response.
+    pub(super) fn take_stream(&mut self) -> Result<OpenStream, ApiError> {
+        let missing = || ApiError::new(StatusCode::BAD_REQUEST, "a live query or a session must be requested with GET");
+        self.stream.take().ok_or_else(missing)
+    }
+
     /// Awaits `work` within the caller's timeout. `may_write` is whether a command might still be applied after a
     /// timeout.
     pub(super) async fn in_time<T, E: Into<ApiError>>(
@@ -67,6 +79,12 @@ impl ClusterRequest {
         };
         worked.map_err(Into::into)
     }
+}
+
+/// Whether a request asks for an event stream or a WebSocket.
+fn is_long_lived(Parts { method, headers, .. }: &Parts) -> bool {
+    let is_socket = headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
+    matches!(*method, Method::GET | Method::HEAD) && (is_socket || accept::prefers_events(headers))
 }
 
 fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {

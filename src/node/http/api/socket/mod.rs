@@ -59,7 +59,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 pub(super) async fn open(
     State(gateway): State<Gateway>,
-    target: ClusterRequest,
+    mut target: ClusterRequest,
     Extension(connection): Extension<Connection>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, ApiError> {
@@ -67,7 +67,7 @@ pub(super) async fn open(
     let permit = target.route.limits.stream()?;
     // Reject a cluster that runs no service while an HTTP status can still be sent.
     target.in_time(false, target.route.service()).await?;
-    let stream = connection.open_stream()?;
+    let stream = target.take_stream()?;
     let upgrade = upgrade.protocols(PROTOCOLS).read_buffer_size(READ_BUFFER_BYTES);
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     let identity = RenewableIdentity::new(gateway.http().clone(), target.identity);
