@@ -33,7 +33,7 @@ impl EventLoop {
             Ok(permit) => permit,
             Err(reason) => {
                 // A new channel has room.
-                let _ = updates.try_send(LiveUpdate { index: Index::ZERO, reply: Err(reason) });
+                let _ = updates.try_send(LiveUpdate::refusal(reason));
                 return;
             }
         };
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     fn answer(index: u64, reply: &'static str) -> Option<LiveUpdate> {
-        Some(LiveUpdate { index: Index(index), reply: Ok(Bytes::from_static(reply.as_bytes())) })
+        Some(LiveUpdate::new(Index(index), Ok(Bytes::from_static(reply.as_bytes()))))
     }
 
     #[tokio::test]

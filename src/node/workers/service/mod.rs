@@ -11,6 +11,5 @@ pub(super) mod host;
 pub(in crate::node) mod live_queries;
 mod lost_state;
 pub(super) mod query;
-mod read_set_index;
 mod restore;
 pub(in crate::node) mod usage;

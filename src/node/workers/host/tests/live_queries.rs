@@ -43,7 +43,7 @@ fn latest(answers: &mut Answers) -> Option<(u64, String)> {
     if !answers.has_changed().unwrap_or(true) {
         return None;
     }
-    let LiveUpdate { index, reply } = answers.borrow_and_update().clone()?;
+    let LiveUpdate { index, reply, .. } = answers.borrow_and_update().clone()?;
     Some((index.0, reply.map_or_else(|error| error, |reply| reply_text(&reply))))
 }
 
@@ -122,7 +122,7 @@ fn clients_who_ask_the_same_share_a_run() {
     let mut first = watch_as(&mut host, (1, None), "a");
     let mut second = watch_as(&mut host, (2, None), "a");
     let mut ann = watch_as(&mut host, (3, Some("ann")), "a");
-    assert_eq!(run_queries(&mut host), 2, "the answer may depend on who asks");
+    assert_eq!(run_queries(&mut host), 1, "the query has not looked at its caller");
     let mut third = watch_as(&mut host, (4, None), "a");
     assert_eq!(run_queries(&mut host), 0, "the answer is known");
     for answers in [&mut first, &mut second, &mut ann, &mut third] {
@@ -131,10 +131,51 @@ fn clients_who_ask_the_same_share_a_run() {
     host.run(MachineJob::Live(LiveJob::End(LiveQueryId(1))));
     assert!(first.has_changed().is_err(), "it has ended");
     host.run(apply(vec![note(4, "a=2")]));
-    assert_eq!((run_queries(&mut host), latest(&mut second), latest(&mut third)), (2, answer(4, "2"), answer(4, "2")));
+    assert_eq!((run_queries(&mut host), latest(&mut second), latest(&mut third)), (1, answer(4, "2"), answer(4, "2")));
+    let [of_ann, of_third] = [&ann, &third].map(|answers| answers.borrow().clone().unwrap().json);
+    assert!(Arc::ptr_eq(&of_ann, &of_third), "the answer is encoded once");
     [2, 3, 4].into_iter().for_each(|id| drop(host.run(MachineJob::Live(LiveJob::End(LiveQueryId(id))))));
     host.run(apply(vec![note(5, "a=3")]));
     assert_eq!(run_queries(&mut host), 0);
+}
+
+#[test]
+fn a_query_is_shared_only_while_it_does_not_look_at_its_caller() {
+    let (peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
+    let mut host = peer.host(Isolation::Separate);
+    let [mut ann, mut bob] = [(1, "ann"), (2, "bob")].map(|(id, name)| watch_as(&mut host, (id, Some(name)), "whose"));
+    assert_eq!((run_queries(&mut host), latest(&mut ann), latest(&mut bob)), (1, answer(3, "1"), answer(3, "1")));
+
+    host.run(apply(vec![note(4, "private=yes")]));
+    let shared = host.take_read_tasks().remove(0);
+    let mut eve = watch_as(&mut host, (3, Some("eve")), "whose");
+    finish(&mut host, shared);
+    assert_eq!([&mut ann, &mut bob, &mut eve].map(latest), [answer(4, "ann"), None, None], "it ran for one caller");
+    assert_eq!((run_queries(&mut host), latest(&mut bob), latest(&mut eve)), (3, answer(4, "bob"), answer(4, "eve")));
+    let mut dan = watch_as(&mut host, (4, Some("dan")), "whose");
+    let mut also_bob = watch_as(&mut host, (5, Some("bob")), "whose");
+    assert_eq!(
+        (run_queries(&mut host), latest(&mut dan), latest(&mut also_bob)),
+        (1, answer(4, "dan"), answer(4, "bob"))
+    );
+
+    host.run(apply(vec![note(5, "private=")]));
+    run_queries(&mut host);
+    assert_eq!([&mut ann, &mut bob, &mut eve].map(latest), [(); 3].map(|()| answer(5, "1")));
+    host.run(apply(vec![note(6, "a=2")]));
+    assert_eq!(run_queries(&mut host), 1);
+    assert_eq!([ann, bob, eve, dan, also_bob].each_mut().map(latest), [(); 5].map(|()| answer(6, "2")));
+}
+
+#[test]
+fn thousands_of_other_changes_during_a_run_cause_no_other() {
+    let (peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
+    let mut host = peer.host(Isolation::Separate);
+    let mut answers = watch_as(&mut host, (1, None), "a");
+    let run = host.take_read_tasks().remove(0);
+    (4..2_000).for_each(|index| drop(host.run(apply(vec![note(index, &format!("x{index}=1"))]))));
+    finish(&mut host, run);
+    assert_eq!((run_queries(&mut host), latest(&mut answers)), (0, answer(3, "1")));
 }
 
 #[test]
@@ -181,6 +222,8 @@ fn the_query_of_a_client_that_loses_access_ends() {
     assert!(bob.has_changed().is_err() && bob.borrow().is_none());
     host.run(apply(vec![note(5, "a=2")]));
     assert_eq!((run_queries(&mut host), latest(&mut ann)), (1, answer(5, "2")));
+    let eve = watch_as(&mut host, (3, Some("eve")), "a");
+    assert!(eve.has_changed().is_err() && eve.borrow().is_none(), "she cannot join the subscription of others");
 }
 
 #[test]

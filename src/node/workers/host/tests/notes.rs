@@ -7,6 +7,7 @@
 //! | `name`, `->name` | reads a note, or the note that it names |
 //! | `a..b` | counts the notes in a range |
 //! | `now` | reads the clock |
+//! | `whose` | reads the caller's name if the note `private` is set, and otherwise the note `a` |
 //! | `wait` | blocks until the [`Gate`] opens |
 
 use std::sync::{Condvar, Mutex};
@@ -90,6 +91,13 @@ fn run(store: &mut Transaction, word: &str) -> Result<String, service::StoreErro
         return Ok(page.entries.len().to_string());
     }
     let mut read = |name: &str| Ok(String::from_utf8(store.get(&key(name))?.unwrap_or_default().into()).unwrap());
+    if word == "whose" {
+        return if read("private")?.is_empty() {
+            read("a")
+        } else {
+            Ok(store.caller().client.clone().unwrap_or_default())
+        };
+    }
     match (word.strip_prefix("->"), word.split_once('=')) {
         (Some(name), _) => return read(name).and_then(|next: String| read(&next)),
         (_, None) if word == "now" => return Ok(store.now_ms().to_string()),

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::machine::{Key, ReadSet};
-use crate::types::Index;
 
-/// Maximum size of a subscription's read set, in bytes. A larger one is widened to a single range that covers it.
+/// The size up to which a subscription's read set is always watched exactly, in bytes.
 const MAX_READ_BYTES: usize = 16 << 10;
+
+/// A larger read set is watched exactly while all of them stay within this size, in bytes. Otherwise it is widened to a
+/// single range that covers it.
+const MAX_ALL_READ_BYTES: usize = 64 << 20;
 
 /// The overhead of a key or a range, in bytes.
 const ENTRY_BYTES: usize = 64;
-
-/// Maximum number of changes to remember while queries run.
-const MAX_RECENT: usize = 1024;
 
 /// Maps keys and ranges to the subscriptions that read them.
 #[derive(Default)]
@@ -21,10 +21,20 @@ pub(super) struct ReadSetIndex {
     by_key: BTreeMap<Key, BTreeSet<u64>>,
     /// Many subscriptions read the same ranges, such as a whole table.
     by_range: BTreeMap<(Key, Option<Key>), BTreeSet<u64>>,
+    /// The size of all read sets.
+    bytes: usize,
 }
 
 impl ReadSetIndex {
+    /// Returns the read set to watch in place of `former`: without empty ranges, and within the limits.
+    pub(super) fn to_watch(&self, mut reads: ReadSet, former: &ReadSet) -> ReadSet {
+        reads.ranges.retain(|(start, end)| end.as_ref().is_none_or(|end| start < end));
+        let room_bytes = MAX_ALL_READ_BYTES.saturating_sub(self.bytes - size_bytes(former));
+        if size_bytes(&reads) <= MAX_READ_BYTES.max(room_bytes) { reads } else { widen(reads) }
+    }
+
     pub(super) fn add(&mut self, subscription: u64, reads: &ReadSet) {
+        self.bytes += size_bytes(reads);
         for key in &reads.keys {
             self.by_key.entry(key.clone()).or_default().insert(subscription);
         }
@@ -35,6 +45,7 @@ impl ReadSetIndex {
 
     /// Removes a subscription that was added with these reads.
     pub(super) fn remove(&mut self, subscription: u64, reads: &ReadSet) {
+        self.bytes -= size_bytes(reads);
         reads.keys.iter().for_each(|key| remove_from(&mut self.by_key, key, subscription));
         reads.ranges.iter().for_each(|range| remove_from(&mut self.by_range, range, subscription));
     }
@@ -63,49 +74,19 @@ fn remove_from<K: Ord>(map: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, subscripti
     }
 }
 
-/// Returns the read set to watch: without empty ranges, and within [`MAX_READ_BYTES`].
-pub(super) fn to_watch(mut reads: ReadSet) -> ReadSet {
-    reads.ranges.retain(|(start, end)| end.as_ref().is_none_or(|end| start < end));
+fn size_bytes(reads: &ReadSet) -> usize {
     let of_ranges = reads.ranges.iter().map(|(start, end)| start.len() + end.as_ref().map_or(0, Key::len));
-    let bytes: usize = reads.keys.iter().map(Key::len).chain(of_ranges).map(|bytes| bytes + ENTRY_BYTES).sum();
-    if bytes <= MAX_READ_BYTES {
-        return reads;
-    }
+    reads.keys.iter().map(Key::len).chain(of_ranges).map(|bytes| bytes + ENTRY_BYTES).sum()
+}
+
+/// Replaces the keys and ranges by one range that covers them all.
+fn widen(reads: ReadSet) -> ReadSet {
     let start = reads.keys.first().into_iter().chain(reads.ranges.iter().map(|(start, _)| start)).min().cloned();
     let after = |key: &Key| Key::from([key, &[0][..]].concat());
     let of_ranges = reads.ranges.iter().map(|(_, end)| end.clone());
     let ends: Option<Vec<Key>> = of_ranges.chain(reads.keys.last().map(|last| Some(after(last)))).collect();
     let end = ends.and_then(|ends| ends.into_iter().max());
-    ReadSet { keys: BTreeSet::new(), ranges: vec![(start.unwrap_or_default(), end)], clock: reads.clock }
-}
-
-/// The changes that running queries might have missed.
-#[derive(Default)]
-pub(super) struct RecentChanges {
-    changes: Vec<(Index, Key)>,
-    /// Changes up to this entry might have been discarded.
-    complete_after: Index,
-}
-
-impl RecentChanges {
-    pub(super) fn add(&mut self, index: Index, keys: &[Key]) {
-        if self.changes.len() + keys.len() > MAX_RECENT {
-            self.changes.clear();
-            self.complete_after = index;
-        } else {
-            self.changes.extend(keys.iter().map(|key| (index, key.clone())));
-        }
-    }
-
-    /// Whether any of these reads might have changed after entry `after`.
-    pub(super) fn may_affect(&self, reads: &ReadSet, after: Index) -> bool {
-        after < self.complete_after || self.changes.iter().any(|(index, key)| *index > after && reads.contains(key))
-    }
-
-    /// Discards all changes. No query may be running.
-    pub(super) fn forget(&mut self) {
-        *self = Self::default();
-    }
+    ReadSet { keys: BTreeSet::new(), ranges: vec![(start.unwrap_or_default(), end)], ..reads }
 }
 
 #[cfg(test)]
@@ -118,7 +99,7 @@ mod tests {
 
     fn reads(keys: &[&str], ranges: &[(&str, Option<&str>)]) -> ReadSet {
         let ranges = ranges.iter().map(|(start, end)| (key(start), end.map(key))).collect();
-        ReadSet { keys: keys.iter().copied().map(key).collect(), ranges, clock: false }
+        ReadSet { keys: keys.iter().copied().map(key).collect(), ranges, ..ReadSet::default() }
     }
 
     fn affected(index: &ReadSetIndex, changed: &[&str]) -> Vec<u64> {
@@ -142,13 +123,16 @@ mod tests {
         assert_eq!(affected(&index, &["b", "f", "zz"]), [3], "no change is within the range between them");
         assert_eq!(affected(&index, &["b", "d", "zz"]), [1, 2, 3]);
         (0..).zip(&all).for_each(|(subscription, reads)| index.remove(subscription, reads));
-        assert!(index.by_key.is_empty() && index.by_range.is_empty());
+        assert!(index.by_key.is_empty() && index.by_range.is_empty() && index.bytes == 0);
     }
 
     #[test]
-    fn a_large_read_set_is_widened_to_one_range() {
+    fn a_large_read_set_is_widened_to_one_range_if_there_is_no_room() {
+        let (none, full) = (ReadSet::default(), ReadSetIndex { bytes: MAX_ALL_READ_BYTES, ..ReadSetIndex::default() });
+        let to_watch = |reads| full.to_watch(reads, &none);
         let names: Vec<String> = (100..999).map(|number| format!("k{number}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        assert_eq!(ReadSetIndex::default().to_watch(reads(&names, &[]), &none), reads(&names, &[]));
         let few = reads(&names[..9], &[("c", Some("e")), ("e", Some("c"))]);
         assert_eq!(to_watch(few.clone()), ReadSet { ranges: few.ranges[..1].to_vec(), ..few });
         let watched = to_watch(reads(&names, &[("c", Some("e"))]));
@@ -156,16 +140,5 @@ mod tests {
         let contained = ["b", "c", "k100", "k5", "k998", "k999"].map(|name| watched.contains(&key(name)));
         assert_eq!(contained, [false, true, true, true, true, false]);
         assert!(to_watch(reads(&names, &[("c", None)])).contains(&key("z")));
-    }
-
-    #[test]
-    fn discarded_changes_affect_every_read_set() {
-        let mut recent = RecentChanges::default();
-        let (hit, other) = (reads(&["a"], &[]), reads(&["b"], &[]));
-        recent.add(Index(5), &[key("a")]);
-        assert!(recent.may_affect(&hit, Index(4)) && !recent.may_affect(&hit, Index(5)));
-        assert!(!recent.may_affect(&other, Index(4)));
-        recent.add(Index(6), &vec![key("z"); MAX_RECENT]);
-        assert!(recent.may_affect(&other, Index(5)) && !recent.may_affect(&other, Index(6)));
     }
 }

@@ -1,0 +1,58 @@
+//! A live query of one client, and the answers that it receives.
+
+use bytes::Bytes;
+use tokio::sync::watch;
+
+use crate::client::local::SharedJson;
+use crate::machine::Caller;
+use crate::types::Index;
+
+/// An answer to a live query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::node) struct LiveUpdate {
+    /// The answer shows the state after this entry.
+    pub(in crate::node) index: Index,
+    /// The answer, or the reason why there is none.
+    pub(in crate::node) reply: Result<Bytes, String>,
+    /// Filled in by the HTTP listener.
+    pub(in crate::node) json: SharedJson,
+}
+
+impl LiveUpdate {
+    pub(in crate::node) fn new(index: Index, reply: Result<Bytes, String>) -> Self {
+        Self { index, reply, json: SharedJson::default() }
+    }
+
+    /// A refusal does not come from any state, so index zero keeps it from being held back.
+    pub(in crate::node) fn refusal(reason: String) -> Self {
+        Self::new(Index::ZERO, Err(reason))
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.reply.as_ref().map_or_else(String::len, Bytes::len)
+    }
+}
+
+/// Identifies a live query on its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node) struct LiveQueryId(pub(in crate::node) u64);
+
+/// A live query of one client. Dropping it ends the query: the client then retries, preferably at another node.
+pub(in crate::node) struct LiveQuery {
+    pub(in crate::node) id: LiveQueryId,
+    pub(in crate::node) caller: Caller,
+    pub(in crate::node) request: Bytes,
+    /// The latest answer, which the client might already know.
+    pub(in crate::node) latest: watch::Sender<Option<LiveUpdate>>,
+}
+
+impl LiveQuery {
+    pub(super) fn send(&self, answer: &LiveUpdate) {
+        self.latest.send_replace(Some(answer.clone()));
+    }
+
+    /// Ends the query with a reason. The client should not retry.
+    pub(super) fn refuse(self, reason: &str) {
+        self.send(&LiveUpdate::refusal(reason.to_owned()));
+    }
+}

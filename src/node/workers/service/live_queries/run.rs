@@ -1,0 +1,45 @@
+//! One run of a subscription's query, on any thread of the pool.
+
+use bytes::Bytes;
+
+use crate::machine::{Caller, Fault, Key, MachineView, ReadSet, ViewAnswer};
+use crate::protocol::BackendFault;
+use crate::types::Index;
+
+/// A query with the view that it runs on.
+pub(in crate::node::workers) struct LiveRun {
+    pub(super) subscription: u64,
+    pub(super) caller: Caller,
+    pub(super) request: Bytes,
+    pub(super) view: MachineView,
+}
+
+/// The result of a [`LiveRun`].
+pub(in crate::node) struct Evaluated {
+    pub(super) subscription: u64,
+    pub(super) caller: Caller,
+    pub(super) index: Index,
+    pub(super) time_ms: u64,
+    /// `None` if this node cannot answer.
+    pub(super) answer: Option<ViewAnswer>,
+}
+
+impl LiveRun {
+    /// Runs the query on the calling thread.
+    pub(in crate::node::workers) fn run(self) -> Evaluated {
+        let Self { subscription, caller, request, view } = self;
+        let answer = match view.query(&caller, &request) {
+            Ok(answer) => Some(answer),
+            Err(Fault::Guest { kind, message }) => {
+                // The read set is unknown, so the fault might depend on any key, and on the caller.
+                let reads = ReadSet { ranges: vec![(Key::new(), None)], caller: true, ..ReadSet::default() };
+                Some(ViewAnswer { reply: Err(BackendFault { kind, message }.to_string()), reads })
+            }
+            Err(Fault::Host(reason)) => {
+                tracing::warn!(reason, "a live query ends, since this node cannot answer it");
+                None
+            }
+        };
+        Evaluated { subscription, caller, index: view.applied().index, time_ms: view.time_ms(), answer }
+    }
+}
