@@ -1,4 +1,5 @@
 //! Measures what 10,000 event streams cost a node, and how fast it answers probes and calls while they are open.
+//! The scenario `broadcast` measures how soon one change reaches all of them.
 //!
 //! Each stream has its own connection and user, like browser tabs behind a proxy. All connect to the first of three
 //! nodes.
@@ -26,12 +27,15 @@ const OPENERS: usize = 8;
 /// The number of seats per event, which bounds the number of calls that change its answer.
 const SEATS: usize = 100;
 const MAX_CALLS: usize = 1_000;
+/// The number of changes that all streams receive. They end before the first hold expires.
+const BROADCASTS: usize = 21;
 /// With this pause, the calls span the 15 s in which each stream gets a keep-alive comment.
 const CALL_PAUSE: Duration = Duration::from_millis(15);
 const PROBE_PAUSE: Duration = Duration::from_millis(10);
 
 const MOST_MS: f64 = 50.0;
 const MOST_KIB: f64 = 50.0;
+const MOST_BROADCAST_MS: f64 = 300.0;
 
 struct Scenario {
     name: &'static str,
@@ -74,18 +78,20 @@ fn measure_one(dir: &Path, scenario: &Scenario) -> bool {
     });
     println!("{}: {STREAMS} streams opened in {:.1} s", scenario.name, began.elapsed().as_secs_f64());
 
-    let calls = MAX_CALLS.min(events * SEATS);
+    if events == 1 {
+        return measure_broadcast(&browsers, &mut streams);
+    }
     let (call_times, probe_times) = std::thread::scope(|scope| {
         let calling = scope.spawn(|| {
             let call = |number| timed(CALL_PAUSE, || browsers.hold(number, number % events));
-            (0..calls).map(call).collect::<Vec<_>>()
+            (0..MAX_CALLS).map(call).collect::<Vec<_>>()
         });
         let probe = || timed(PROBE_PAUSE, || browsers.request("GET /livez", "", ""));
         let probe_times: Vec<_> = std::iter::from_fn(|| (!calling.is_finished()).then(probe)).collect();
         (calling.join().unwrap(), probe_times)
     });
     // Check that every stream is still open and has received the last update.
-    let last = format!("data: {}\n", SEATS - calls / events);
+    let last = format!("data: {}\n", SEATS - MAX_CALLS / events);
     streams
         .iter_mut()
         .for_each(|(user, stream)| read_until(stream, &last).unwrap_or_else(|read| panic!("{user}: {read}")));
@@ -93,12 +99,22 @@ fn measure_one(dir: &Path, scenario: &Scenario) -> bool {
     let kib = node.memory().saturating_sub(before) as f64 / 1024.0 / STREAMS as f64;
     let (probe_ms, call_ms) = (p99(probe_times), p99(call_times));
     let is_small = judge("memory of a stream: at most 50 KiB", kib, " KiB", kib <= MOST_KIB);
-    if events == 1 {
-        println!("       p99 while each call changes all streams: /livez {probe_ms:.1} ms, a call {call_ms:.1} ms");
-        return is_small;
-    }
     let is_alive = judge("p99 of /livez: at most 50 ms", probe_ms, " ms", probe_ms <= MOST_MS);
     judge("p99 of a call: at most 50 ms", call_ms, " ms", call_ms <= MOST_MS) && is_alive && is_small
+}
+
+/// Measures the time from the start of a call until this thread has read its effect from every stream.
+fn measure_broadcast(browsers: &Browsers, streams: &mut [(usize, Box<dyn Stream>)]) -> bool {
+    let mut change = |held: usize| {
+        browsers.hold(held, 0);
+        let expected = format!("data: {}\n", SEATS - held);
+        streams.iter_mut().for_each(|(_, stream)| read_until(stream, &expected).unwrap());
+    };
+    let mut times: Vec<_> = (1..=BROADCASTS).map(|held| timed(CALL_PAUSE, || change(held))).collect();
+    times.sort_by(f64::total_cmp);
+    let (median_ms, worst_ms) = (times[BROADCASTS / 2], times[BROADCASTS - 1]);
+    println!("       a change reaches the last stream after {median_ms:.0} ms, in the median");
+    judge("and in the worst case: at most 300 ms", worst_ms, " ms", worst_ms <= MOST_BROADCAST_MS)
 }
 
 fn start(dir: &Path, scenario: &Scenario) -> Nodes {

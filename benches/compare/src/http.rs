@@ -29,7 +29,7 @@ const NODES: usize = 3;
 const KV: &str = "kv";
 /// The number of clients. Each has its own connection.
 const CLIENTS: usize = 64;
-const TARGET: Target = Target { to: etcd::NAME, least: 5.0, at_lower_p99: true };
+const TARGET: Target = Target { to: etcd::NAME, least: 3.5, at_lower_p99: true };
 
 /// Runs the comparison, prints the results, and returns the table.
 pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {

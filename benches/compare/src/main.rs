@@ -2,7 +2,8 @@
 //! same load generator.
 //!
 //! ```text
-//! cargo run --release --manifest-path benches/compare/Cargo.toml              # writes and reads; 20 minutes
+//! cargo run --release --manifest-path benches/compare/Cargo.toml              # the next three; 35 minutes
+//! cargo run --release --manifest-path benches/compare/Cargo.toml -- systems   # writes and reads; 20 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- services  # functions, kv and etcd; ten minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- http      # HTTP and etcd's gateway; 3 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --quick   # one short run of each
@@ -58,8 +59,8 @@ const CONNECTIONS: [usize; 3] = [1, 8, 16];
 #[derive(Parser)]
 struct Arguments {
     /// What to compare.
-    #[arg(value_enum, default_value = "systems")]
-    subject: Subject,
+    #[arg(value_enum, default_values = ["systems", "services", "http"])]
+    subjects: Vec<Subject>,
     /// The number of runs of each scenario. Results are medians.
     #[arg(long, default_value = "5")]
     runs: NonZeroUsize,
@@ -81,7 +82,7 @@ struct Arguments {
     /// Compare with another zraft binary instead, to evaluate a change.
     #[arg(long)]
     beside: Option<PathBuf>,
-    /// Also write the table to this file as Markdown. With `--own memory`, write a chart instead.
+    /// Also write the tables to this file as Markdown. With `--own memory`, write a chart instead.
     #[arg(long)]
     out: Option<PathBuf>,
     /// With `systems`, also draw the throughput to this SVG file.
@@ -115,11 +116,13 @@ fn main() -> ExitCode {
         arguments.own.iter().for_each(|section| section.measure(&zraft, &run_dir, arguments.out.as_deref()));
         return ExitCode::SUCCESS;
     }
-    let tables = match arguments.subject {
-        Subject::Systems => arguments.compare_systems(&run_dir, &binary),
-        Subject::Services => services::compare(&arguments, &run_dir, &binary),
-        Subject::Http => http::compare(&arguments, &run_dir, &binary),
+    // Each subject starts its own nodes, and deletes their files before the next one begins.
+    let compare = |subject: &Subject| match subject {
+        Subject::Systems => arguments.compare_systems(&RunDir::new(), &binary),
+        Subject::Services => services::compare(&arguments, &RunDir::new(), &binary),
+        Subject::Http => http::compare(&arguments, &RunDir::new(), &binary),
     };
+    let tables = arguments.subjects.iter().map(compare).collect::<Vec<_>>().join("\n");
     if let Some(out) = &arguments.out
         && let Err(error) = std::fs::write(out, tables)
     {

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -14,11 +15,11 @@ use zraft::load::{self, LoadClient, Measurement, Plan, key_name};
 use crate::comparison::{Kind, Scenario, System, Target};
 use crate::processes::{Process, RunDir, runtime, until_some};
 use crate::zraft_nodes::{Zraft, connect, patient};
-use crate::{Arguments, CONNECTIONS, KEYS, etcd};
+use crate::{Arguments, CLIENTS_A_CONNECTION, CONNECTIONS, KEYS, etcd};
 
 /// The cluster names of the services.
 pub const SEATS: &str = "seats";
-const LEDGER: &str = "ledger";
+pub const LEDGER: &str = "ledger";
 const LEDGER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/ledger.wasm");
 
 /// The number of rows that a ledger query reads. It is large enough that the queries, not the load generator, use the
@@ -113,6 +114,11 @@ pub fn create(zraft: &Zraft, cluster: &str) {
     until_some("preparing the service", || prepare().inspect_err(|error| eprintln!("{error}")).ok());
 }
 
+/// Runs a load on a service that was [created](create). Also returns the CPU time of all nodes and this process.
+pub fn drive_and_time(zraft: &Zraft, cluster: &'static str, plan: &Plan) -> (Measurement, Duration) {
+    zraft.time(&Asked { zraft, cluster, connections: plan.clients.div_ceil(CLIENTS_A_CONNECTION) }, plan)
+}
+
 /// Creates service clients that share `connections` connections.
 async fn services(zraft: &Zraft, cluster: &str, connections: usize, count: usize) -> Result<Vec<Service>, String> {
     let clients = connect(&zraft.credentials, connections)?;
@@ -138,12 +144,14 @@ impl System for Hosted<'_> {
     }
 
     fn measure(&self, plan: &Plan, connections: usize) -> Measurement {
-        load::run(&Asked { hosted: self, connections }, plan, |_, _| {}).expect("the service can be driven")
+        let asked = Asked { zraft: self.zraft, cluster: self.cluster, connections };
+        load::run(&asked, plan, |_, _| {}).expect("the service can be driven")
     }
 }
 
 struct Asked<'a> {
-    hosted: &'a Hosted<'a>,
+    zraft: &'a Zraft,
+    cluster: &'static str,
     connections: usize,
 }
 
@@ -151,8 +159,8 @@ impl load::Service for Asked<'_> {
     type Client = ServiceClient;
 
     async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<ServiceClient>, String> {
-        let Hosted { zraft, cluster, .. } = self.hosted;
-        let services = services(zraft, cluster, self.connections, count).await?;
+        let Self { zraft, cluster, connections } = *self;
+        let services = services(zraft, cluster, connections, count).await?;
         Ok(services.into_iter().map(|service| ServiceClient { service, cluster, held: None }).collect())
     }
 }

@@ -112,6 +112,11 @@ impl Zraft {
     ) -> (Measurement, Duration) {
         let connections = plan.clients.div_ceil(CLIENTS_A_CONNECTION);
         let driven = Clusters { credentials: self.credentials.clone(), clusters, has_sessions, connections };
+        self.time(&driven, plan)
+    }
+
+    /// Runs a load on these nodes. Also returns the CPU time that they and this process used during the measurement.
+    pub fn time(&self, driven: &impl Service, plan: &Plan) -> (Measurement, Duration) {
         let this = usage::Process(std::process::id());
         let taken = || self.nodes.iter().map(Process::usage).chain([this]).map(usage::Process::time).sum::<Duration>();
         let (mut before, mut after) = (Duration::ZERO, Duration::ZERO);
@@ -119,7 +124,7 @@ impl Zraft {
             Phase::WarmUp => before = taken(),
             Phase::Measurement => after = taken(),
         };
-        let measured = load::run(&driven, plan, note).expect("zraft can be driven");
+        let measured = load::run(driven, plan, note).expect("zraft can be driven");
         (measured, after - before)
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use zraft::load::Plan;
 
 use super::{Clusters, clusters, us, warm_up_cluster, writes};
+use crate::services::{self, LEDGER};
 use crate::table::median;
 use crate::zraft_nodes::{FIRST, Zraft};
 
@@ -20,9 +21,10 @@ enum Load {
     SessionWrites,
     WritesToManyClusters,
     Reads,
+    LedgerCalls,
 }
 
-const LOADS: [(&str, usize, Load); 8] = [
+const LOADS: [(&str, usize, Load); 9] = [
     ("writes, 1 client", 1, Load::Writes),
     ("writes, 64 clients", 64, Load::Writes),
     ("writes, 256 clients", 256, Load::Writes),
@@ -31,6 +33,7 @@ const LOADS: [(&str, usize, Load); 8] = [
     ("writes to 64 clusters", 256, Load::WritesToManyClusters),
     ("reads, 1 client", 1, Load::Reads),
     ("reads, 256 clients", 256, Load::Reads),
+    ("calls of ledger, 256 clients", 256, Load::LedgerCalls),
 ];
 
 /// Prints the ratios of the second build to the first, for the loads whose names contain `only`.
@@ -40,6 +43,10 @@ pub fn measure(builds: [&Zraft; 2], only: &str) {
         let clusters = match load {
             Load::WritesToManyClusters => builds.map(clusters::create),
             Load::Writes | Load::SessionWrites | Load::Reads => builds.map(|zraft| vec![zraft.peers(FIRST)]),
+            Load::LedgerCalls => builds.map(|zraft| {
+                services::create(zraft, LEDGER);
+                vec![zraft.peers(LEDGER)]
+            }),
         };
         let [throughput, p99, cost] = compare(builds, clients, &clusters, load);
         println!("{name}: throughput times {throughput:.3}, p99 times {p99:.3}, CPU time per request times {cost:.3}");
@@ -51,7 +58,10 @@ fn compare(builds: [&Zraft; 2], clients: usize, clusters: &[Clusters; 2], load: 
     let has_sessions = load == Load::SessionWrites;
     let plan = Plan { warm_up: WARM_UP, reads_percent, ..writes(clients, DURATION) };
     let drive = |which: usize| {
-        let (measured, cpu_time) = builds[which].drive_and_time(clusters[which].clone(), has_sessions, &plan);
+        let (measured, cpu_time) = match load {
+            Load::LedgerCalls => services::drive_and_time(builds[which], LEDGER, &plan),
+            _ => builds[which].drive_and_time(clusters[which].clone(), has_sessions, &plan),
+        };
         let latencies = measured.all();
         [measured.throughput(), us(latencies.percentile(99.0)), us(cpu_time) / latencies.count() as f64]
     };
