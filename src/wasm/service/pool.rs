@@ -19,6 +19,9 @@ use crate::wasm::service::rollback::MAX_IDLE_INSTANCES;
 /// address space, and no memory while it is unused.
 const SLOTS: std::ops::RangeInclusive<u32> = 8..=64;
 
+/// Slots that no instance takes. Wasmtime briefly needs a free one when a component is dropped.
+const SPARE_SLOTS: u32 = 4;
+
 /// The number of bytes that stay resident for each table. Up to one page, wasmtime clears a table without a system
 /// call.
 const RESIDENT_TABLE_BYTES: usize = 4 << 10;
@@ -59,7 +62,7 @@ impl Pool {
         }
         let cpus = thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX));
         let slots = cpus.saturating_mul(2).clamp(*SLOTS.start(), *SLOTS.end());
-        let strategy = InstanceAllocationStrategy::Pooling(pooling(slots + MAX_IDLE_INSTANCES));
+        let strategy = InstanceAllocationStrategy::Pooling(pooling(slots + MAX_IDLE_INSTANCES + SPARE_SLOTS));
         match Engine::new(config().allocation_strategy(strategy)) {
             Ok(engine) => Some(Self { engine, slots: Arc::new(Slots::new(slots)) }),
             Err(error) => {

@@ -1,11 +1,5 @@
 //! A copy of a memory as it was after the start.
 
-use crate::wasm::limits::MAX_COMPONENT_BYTES;
-
-/// Maximum size of the pages of an image that are not all zeros, in bytes. Only a start that computes its data can
-/// exceed it.
-const MAX_IMAGE_BYTES: usize = MAX_COMPONENT_BYTES;
-
 /// The contents of a memory, by page of the operating system.
 pub(super) struct Image {
     /// `None` for a page of zeros, as most are.
@@ -14,19 +8,10 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// Returns `None` if the image would be too large.
-    pub(super) fn of(memory: &[u8], page_bytes: usize) -> Option<Self> {
+    pub(super) fn of(memory: &[u8], page_bytes: usize) -> Self {
         let zeros = vec![0; page_bytes];
-        let mut room_bytes = MAX_IMAGE_BYTES;
-        let copy = |page: &[u8]| {
-            if page == zeros {
-                return Some(None);
-            }
-            room_bytes = room_bytes.checked_sub(page_bytes)?;
-            Some(Some(page.into()))
-        };
-        let pages = memory.chunks_exact(page_bytes).map(copy).collect::<Option<_>>()?;
-        Some(Self { pages, page_bytes })
+        let pages = memory.chunks_exact(page_bytes).map(|page| (page != zeros).then(|| page.into()));
+        Self { pages: pages.collect(), page_bytes }
     }
 
     pub(super) fn size_bytes(&self) -> usize {

@@ -16,7 +16,7 @@
 //! | the host's own state | it is replaced for each call |
 //!
 //! Every instance begins as a fresh one from the pool. So a call that traps, prints or grows its memory costs the next
-//! call what every call costs without rollback, and no more.
+//! call little more than every call costs without rollback.
 
 mod idle;
 mod image;
@@ -25,6 +25,7 @@ mod memory;
 mod self_test;
 mod system;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use wasmtime::component::{Component, ComponentExportIndex, Instance, TypedFunc, WasmList};
@@ -44,9 +45,9 @@ pub(in crate::wasm) use instrument::{INSTRUMENTATION_VERSION, Obstacle, instrume
 /// are copied after every call.
 const MAX_WRITTEN_MEMORY_BYTES: usize = 4 << 20;
 
-/// An instance is dropped once this many bytes have been copied for it, so that one large call does not slow down all
-/// later ones.
-const MAX_COPIED_BYTES: usize = 256 << 20;
+/// An instance is dropped once this many bytes have been copied for it beyond what the service's smallest call needs,
+/// so that one large call does not slow down many later ones.
+const MAX_EXTRA_COPIED_BYTES: usize = 32 << 20;
 
 /// More than the added functions use, which is a few units for each global.
 const HOOK_FUEL: u64 = 1 << 32;
@@ -66,8 +67,11 @@ pub(super) struct Reuse {
     owner: Owner,
     save: ComponentExportIndex,
     restore: ComponentExportIndex,
-    /// The memory after the start, or `None` if it is too large to keep.
+    /// The memory after the start, or `None` if the start alone writes too much. So it is no larger than that limit and
+    /// the component's data.
     image: OnceLock<Option<Image>>,
+    /// The least memory that a start and a call have written, in bytes.
+    least_written_bytes: AtomicUsize,
 }
 
 /// An instance that can be rolled back.
@@ -83,7 +87,7 @@ pub(super) struct Baseline {
     pub(super) start_fuel: u64,
     restore: Hook,
     written: WrittenPages,
-    copied_bytes: usize,
+    extra_copied_bytes: usize,
 }
 
 impl Rollback {
@@ -105,7 +109,8 @@ impl Reuse {
         let hooks = component.get_export_index(None, instrument::export_name(digest))?;
         let save = component.get_export_index(Some(&hooks), instrument::SAVE)?;
         let restore = component.get_export_index(Some(&hooks), instrument::RESTORE)?;
-        Some(Self { rollback, owner: Owner::unique(), save, restore, image: OnceLock::new() })
+        let least_written_bytes = AtomicUsize::new(usize::MAX);
+        Some(Self { rollback, owner: Owner::unique(), save, restore, image: OnceLock::new(), least_written_bytes })
     }
 
     /// Takes an idle instance for a call with this much fuel. A call that cannot pay for the start must fail in it, so
@@ -133,13 +138,15 @@ impl Reuse {
             (instance.get_typed_func(&mut *store, self.save)?, instance.get_typed_func(&mut *store, self.restore)?);
         let memory = call_hook(store, save)?;
         let memory = memory.as_le_slice(&*store);
+        let Ok(mut written) = WrittenPages::track(memory) else { return Ok(None) };
         if self.image.get().is_none() {
+            let page_map = &self.rollback.page_map;
+            let is_small = written.update(memory, page_map).is_ok_and(|bytes| bytes <= MAX_WRITTEN_MEMORY_BYTES);
             // Reading maps every page, and all of them would count as written. So this instance is not kept.
-            self.image.get_or_init(|| Image::of(memory, self.rollback.page_map.page_bytes()));
+            self.image.get_or_init(|| is_small.then(|| Image::of(memory, page_map.page_bytes())));
             return Ok(None);
         }
-        let written = WrittenPages::track(memory).ok();
-        Ok(written.map(|written| Baseline { start_fuel: fuel - left, restore, written, copied_bytes: 0 }))
+        Ok(Some(Baseline { start_fuel: fuel - left, restore, written, extra_copied_bytes: 0 }))
     }
 
     /// Rolls back an instance whose call has returned, and keeps it for another call. Drops it if that is not possible.
@@ -161,8 +168,9 @@ impl Reuse {
         let memory = call_hook(store, baseline.restore)?;
         let memory = system::as_mut_slice(&memory, store);
         let written_bytes = baseline.written.update(memory, &self.rollback.page_map)?;
-        baseline.copied_bytes += written_bytes;
-        if written_bytes > MAX_WRITTEN_MEMORY_BYTES || baseline.copied_bytes > MAX_COPIED_BYTES {
+        let least_bytes = self.least_written_bytes.fetch_min(written_bytes, Ordering::Relaxed);
+        baseline.extra_copied_bytes += written_bytes.saturating_sub(least_bytes);
+        if written_bytes > MAX_WRITTEN_MEMORY_BYTES || baseline.extra_copied_bytes > MAX_EXTRA_COPIED_BYTES {
             return Ok(false);
         }
         baseline.written.restore(memory, image);

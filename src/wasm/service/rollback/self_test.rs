@@ -19,7 +19,7 @@ pub(super) fn run(engine: &Engine, page_map: &PageMap) -> wasmtime::Result<()> {
     let mut store = Store::new(engine, ());
     store.set_fuel(u64::from(u32::MAX))?;
     let (original, tested) = (memory_of(&mut store, &module)?, memory_of(&mut store, &module)?);
-    let image = Image::of(original.data(&store), page_map.page_bytes()).ok_or_else(|| format_err!("no image"))?;
+    let image = Image::of(original.data(&store), page_map.page_bytes());
     let memory = tested.data_mut(&mut store);
     let mut written = WrittenPages::track(memory)?;
     // The first update always asks for the pages. The later ones depend on the count of faults.

@@ -26,8 +26,9 @@ pub(in crate::wasm) use sections::Obstacle;
 /// Part of the key of compiled code in the cache. Increase it when the output of [`instrument`] changes.
 pub(in crate::wasm) const INSTRUMENTATION_VERSION: u32 = 1;
 
-/// Maximum number of core instances in an instrumented component. One more must stay far from the engine's limit.
-const MAX_CORE_INSTANCES: usize = 128;
+/// Maximum number of core instances that an instrumented component declares. With the added one, and the adapters that
+/// the engine puts between them, they must stay below the engine's limit.
+const MAX_CORE_INSTANCES: usize = 63;
 
 /// The name of the exported instance that has the added functions. A component cannot contain its own digest, so it
 /// cannot pass off functions of its own as these.
@@ -115,6 +116,9 @@ impl Found {
         }
         if instances.iter().filter(|(_, state)| state.has_memory).count() != 1 {
             return Err(Obstacle::Memories);
+        }
+        if instances.iter().map(|(_, state)| state.globals.len()).sum::<usize>() > module::MAX_GLOBALS {
+            return Err(Obstacle::ManyGlobals);
         }
         instances.retain(|(_, state)| state.has_memory || !state.globals.is_empty());
         Ok(instances)

@@ -8,6 +8,10 @@ use super::sections::{Obstacle, Section, sections};
 /// The name under which a module exports its memory.
 pub(super) const MEMORY: &str = "zraft:memory";
 
+/// Maximum number of mutable globals in all instances together. Each is copied after every call, and the time to
+/// compile the hooks is quadratic in their number.
+pub(super) const MAX_GLOBALS: usize = 4_096;
+
 /// What a module defines itself, as opposed to importing it.
 #[derive(Default)]
 pub(super) struct State {
@@ -49,6 +53,9 @@ pub(super) fn export_state(bytes: &[u8]) -> Result<(Vec<u8>, State), Obstacle> {
                 for (index, global) in (imported_globals..).zip(globals.clone()) {
                     let ty = global?.ty;
                     if ty.mutable {
+                        if state.globals.len() == MAX_GLOBALS {
+                            return Err(Obstacle::ManyGlobals);
+                        }
                         state.globals.push((index, numeric_type(ty.content_type)?));
                         exports.export(&global_name(index), ExportKind::Global, index);
                     }

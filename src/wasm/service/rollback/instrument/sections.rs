@@ -16,6 +16,8 @@ pub(in crate::wasm) enum Obstacle {
     Instructions,
     #[error("it has a mutable global that holds a reference")]
     ReferenceGlobal,
+    #[error("it has thousands of mutable globals")]
+    ManyGlobals,
     #[error("it defines resources, or uses other canonical built-ins")]
     BuiltIn,
     #[error("it is composed of other components, or of very many modules")]

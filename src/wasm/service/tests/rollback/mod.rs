@@ -205,6 +205,10 @@ fn a_component_with_other_state_always_gets_fresh_instances() {
         (runner(&format!("{MEMORY} (memory 1)"), "(i64.const 0)"), Obstacle::Memories),
         (runner(r#"(memory (export "memory") 0)"#, "(i64.const 0)"), Obstacle::Memories),
         (runner("", "(i64.const 0)"), Obstacle::Memories),
+        (
+            runner(&(MEMORY.to_owned() + &"(global (mut i32) (i32.const 0))".repeat(4_097)), "(i64.const 0)"),
+            Obstacle::ManyGlobals,
+        ),
     ];
     on_guest_thread(|| {
         for (number, (bytes, obstacle)) in cases.into_iter().enumerate() {
@@ -281,7 +285,7 @@ fn an_instance_is_dropped_when_it_has_many_written_pages_or_was_copied_often() {
         assert_eq!(fresh_calls(&[1; 200]), 2, "the first instance provides the image");
         assert_eq!(fresh_calls(&[5 << 20, 1, 1]), 1);
         assert_eq!(fresh_calls(&[3 << 20, 1, 1]), 0);
-        assert_eq!(fresh_calls(&[1; 200]), 1, "the large call would slow down all later ones");
+        assert_eq!(fresh_calls(&[1; 20]), 1, "the large call would slow down all later ones");
     });
 }
 
