@@ -20,7 +20,7 @@ impl EventLoop {
         caller: Caller,
         client: Option<String>,
         request: Bytes,
-        known: Option<Bytes>,
+        known: LiveUpdate,
         updates: mpsc::Sender<LiveUpdate>,
     ) {
         let id = LiveQueryId(self.next_ticket);
@@ -67,17 +67,18 @@ impl EventLoop {
 async fn forward(
     mut answers: watch::Receiver<Option<LiveUpdate>>,
     mut visible: watch::Receiver<Index>,
-    known: Option<Bytes>,
+    mut known: LiveUpdate,
     updates: mpsc::Sender<LiveUpdate>,
 ) {
-    let mut last_sent = known.map(Ok);
     loop {
-        let is_new = |answer: &LiveUpdate| last_sent.as_ref() != Some(&answer.reply);
+        // A run that began before the client joined has an older answer, which the client would ignore.
+        let is_new =
+            |answer: &LiveUpdate| answer.is_refusal() || answer.index >= known.index && answer.reply != known.reply;
         let next = answers.borrow_and_update().clone().filter(is_new);
         let last_visible = *visible.borrow_and_update();
         let is_held = match next {
             Some(answer) if answer.index <= last_visible => {
-                last_sent = Some(answer.reply.clone());
+                known = answer.clone();
                 if updates.send(answer).await.is_err() {
                     return;
                 }
@@ -109,7 +110,7 @@ mod tests {
         let (latest, answers) = watch::channel(answer(4, "a"));
         let (make_visible, visible) = watch::channel(Index(4));
         let (updates, mut client) = mpsc::channel(1);
-        let task = tokio::spawn(forward(answers, visible, Some(Bytes::from_static(b"a")), updates));
+        let task = tokio::spawn(forward(answers, visible, answer(4, "a").unwrap(), updates));
         latest.send_replace(answer(5, "b"));
         tokio::task::yield_now().await;
         // The entry is rolled back, and the next one becomes visible.
@@ -129,11 +130,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_answer_from_before_the_first_one_does_not_hide_a_later_one() {
+        let (latest, answers) = watch::channel(answer(5, "b"));
+        let (_make_visible, visible) = watch::channel(Index(9));
+        let (updates, mut client) = mpsc::channel(1);
+        tokio::spawn(forward(answers, visible, answer(6, "a").unwrap(), updates));
+        tokio::task::yield_now().await;
+        latest.send_replace(answer(7, "b"));
+        assert_eq!(client.recv().await, answer(7, "b"));
+    }
+
+    #[tokio::test]
     async fn a_slow_client_gets_the_latest_result_and_a_disconnect_ends_the_query() {
         let (latest, answers) = watch::channel(None);
         let (_make_visible, visible) = watch::channel(Index(9));
         let (updates, mut client) = mpsc::channel(1);
-        let task = tokio::spawn(forward(answers, visible, None, updates));
+        let task = tokio::spawn(forward(answers, visible, answer(1, "").unwrap(), updates));
         for reply in ["a", "b", "c", "d"] {
             latest.send_replace(answer(1, reply));
             tokio::task::yield_now().await;

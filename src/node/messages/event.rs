@@ -60,13 +60,13 @@ pub(in crate::node) enum Event {
     /// While the channel is full, only the latest result is kept.
     ///
     /// Dropping the receiver ends the query. The channel closes when this peer can no longer serve it, though another
-    /// peer might. If the last update was an error, it either applies to every peer or names a limit that was reached.
+    /// peer might. If the last update was a refusal, it either applies to every peer or names a limit that was reached.
     WatchLive {
         peer: String,
         caller: Caller,
         client: Option<String>,
         request: Bytes,
-        known: Option<Bytes>,
+        known: LiveUpdate,
         updates: mpsc::Sender<LiveUpdate>,
     },
     /// Returns a cluster's access list. If `client` is set, it must be an admin of the cluster.

@@ -49,12 +49,9 @@ impl LiveAnswers {
             update = self.updates.recv() => update?,
             () = self.drain.closing() => return unshared(Reply::Failed(RequestError::Stopping)),
         };
-        match update {
-            // The query was not admitted, for a reason that names the limit.
-            LiveUpdate { reply: Err(reason), .. } if self.updates.is_closed() => {
-                unshared(Reply::Failed(invalid(reason)))
-            }
-            LiveUpdate { index, reply, json } => Some((Reply::Live { index, reply }, json)),
+        match (update.is_refusal(), update) {
+            (true, LiveUpdate { reply: Err(reason), .. }) => unshared(Reply::Failed(invalid(reason))),
+            (_, LiveUpdate { index, reply, json }) => Some((Reply::Live { index, reply }, json)),
         }
     }
 }
@@ -105,7 +102,7 @@ impl Listener {
             self.ask(|reply| Event::FirstLive { peer: name, client, request: data, timeout_ms, reply: reply.into() });
         let first = answer.await?;
         let known = match &first {
-            Reply::Live { reply, .. } => reply.clone().ok(),
+            Reply::Live { index, reply } => LiveUpdate::new(*index, reply.clone()),
             Reply::Failed(error) => return Err(error.clone()),
             _ => return Err(invalid("the answer does not belong to the query; this is a bug in zraft".to_owned())),
         };

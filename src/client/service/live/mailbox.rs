@@ -34,6 +34,7 @@ pub(super) struct Answer {
     /// The call that it answers.
     pub(super) call: Arc<Prepared>,
     /// `None` if the answer came over QUIC.
+    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "only the HTTP listener reads it"))]
     pub(super) json: Option<SharedJson>,
 }
 

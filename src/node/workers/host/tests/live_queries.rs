@@ -168,6 +168,19 @@ fn a_query_is_shared_only_while_it_does_not_look_at_its_caller() {
 }
 
 #[test]
+fn a_client_that_joins_during_an_outdated_run_gets_the_next_answer_even_if_it_is_the_same() {
+    let (peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
+    let mut host = peer.host(Isolation::Separate);
+    let _first = watch_as(&mut host, (1, None), "a");
+    let run = host.take_read_tasks().remove(0);
+    host.run(apply(vec![note(4, "a=2")]));
+    let mut second = watch_as(&mut host, (2, None), "a");
+    host.run(apply(vec![note(5, "a=1")]));
+    finish(&mut host, run);
+    assert_eq!((run_queries(&mut host), latest(&mut second)), (1, answer(5, "1")));
+}
+
+#[test]
 fn thousands_of_other_changes_during_a_run_cause_no_other() {
     let (peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
     let mut host = peer.host(Isolation::Separate);

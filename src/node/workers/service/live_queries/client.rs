@@ -28,6 +28,10 @@ impl LiveUpdate {
         Self::new(Index::ZERO, Err(reason))
     }
 
+    pub(in crate::node) fn is_refusal(&self) -> bool {
+        self.index == Index::ZERO && self.reply.is_err()
+    }
+
     pub(super) fn size_bytes(&self) -> usize {
         self.reply.as_ref().map_or_else(String::len, Bytes::len)
     }

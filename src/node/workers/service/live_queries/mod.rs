@@ -81,7 +81,7 @@ type SubscriptionKey = (Bytes, Option<Caller>);
 struct Subscription {
     key: SubscriptionKey,
     clients: BTreeMap<LiveQueryId, LiveQuery>,
-    /// The clients that have not been sent the latest answer.
+    /// The clients that get the next answer even if it is unchanged: they came with one from elsewhere.
     newcomers: BTreeSet<LiveQueryId>,
     /// The latest answer. `None` before the first one.
     answer: Option<LiveUpdate>,
@@ -203,10 +203,10 @@ impl LiveQueries {
             Subscription { key, clients, newcomers, answer: None, reads, is_running: false }
         });
         let is_current = !subscription.is_running && !self.outdated.contains(&number);
-        match subscription.answer.as_ref().filter(|_| is_current) {
-            Some(answer) => query.send(answer),
-            None => drop(subscription.newcomers.insert(query.id)),
+        if let Some(answer) = subscription.answer.as_ref().filter(|_| is_current) {
+            query.send(answer);
         }
+        subscription.newcomers.insert(query.id);
         subscription.clients.insert(query.id, query);
     }
 
@@ -278,7 +278,8 @@ impl LiveQueries {
     fn answered(&mut self, number: u64, mut answer: LiveUpdate, reads: ReadSet) {
         let Some(subscription) = self.subscriptions.get_mut(&number) else { return };
         let reads = self.reads.to_watch(reads, &subscription.reads);
-        if self.recent.may_affect(&reads, answer.index) {
+        let is_outdated = self.recent.may_affect(&reads, answer.index);
+        if is_outdated {
             self.outdated.insert(number);
         }
         if subscription.reads != reads {
@@ -298,11 +299,15 @@ impl LiveQueries {
             let reason = "the answers to this cluster's live queries are too large for this node: ask for less";
             return self.remove(number).into_values().for_each(|query| query.refuse(reason));
         }
-        let newcomers = std::mem::take(&mut subscription.newcomers);
         if has_changed {
             subscription.clients.values().for_each(|query| query.send(answer));
         } else {
-            newcomers.iter().filter_map(|id| subscription.clients.get(id)).for_each(|query| query.send(answer));
+            let newcomers = subscription.newcomers.iter().filter_map(|id| subscription.clients.get(id));
+            newcomers.for_each(|query| query.send(answer));
+        }
+        // An outdated answer might be older than the one that a newcomer has.
+        if !is_outdated {
+            subscription.newcomers.clear();
         }
     }
 }
