@@ -22,6 +22,9 @@ pub(in crate::node) struct ReplyTo(Option<Destination>);
 enum Destination {
     /// A task that waits for this reply only.
     Single(oneshot::Sender<Reply>),
+    /// Such a task of the HTTP listener, which is cancelled if its client gives up. The request counts against the
+    /// client's quota until it is answered, so that is held here.
+    Local { sender: oneshot::Sender<Reply>, _quota: Box<dyn Send + Sync> },
     /// A multiplexed stream.
     Multiplexed(OpenRequest, Arc<ReplyQueue>),
 }
@@ -31,10 +34,15 @@ impl ReplyTo {
         Self(Some(Destination::Multiplexed(request, queue)))
     }
 
+    /// `quota` is dropped when the request is answered or dropped.
+    pub(in crate::node) fn local(sender: oneshot::Sender<Reply>, quota: impl Send + Sync + 'static) -> Self {
+        Self(Some(Destination::Local { sender, _quota: Box::new(quota) }))
+    }
+
     /// Whether the client is gone.
     pub(in crate::node) fn is_closed(&self) -> bool {
         match &self.0 {
-            Some(Destination::Single(sender)) => sender.is_closed(),
+            Some(Destination::Single(sender) | Destination::Local { sender, .. }) => sender.is_closed(),
             Some(Destination::Multiplexed(_, queue)) => queue.sender.is_closed(),
             None => true,
         }
@@ -66,7 +74,7 @@ impl Drop for ReplyTo {
 impl Destination {
     fn send(self, reply: Reply) {
         match self {
-            Self::Single(sender) => drop(sender.send(reply)),
+            Self::Single(sender) | Self::Local { sender, .. } => drop(sender.send(reply)),
             Self::Multiplexed(request, queue) => queue.reply(request, reply),
         }
     }
@@ -117,6 +125,16 @@ pub(in crate::node) fn over_budget(reply: &Reply) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_local_request_holds_its_quota_after_its_client_has_given_up() {
+        let (quota, (sender, receiver)) = (Arc::new(()), oneshot::channel());
+        let reply_to = ReplyTo::local(sender, Arc::clone(&quota));
+        drop(receiver);
+        assert!(reply_to.is_closed() && Arc::strong_count(&quota) == 2);
+        reply_to.send(Reply::Deleted);
+        assert_eq!(Arc::strong_count(&quota), 1);
+    }
 
     #[test]
     fn large_replies_are_charged_while_they_wait_for_the_stream() {

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use crate::client::CallError;
 use crate::client::local::{BoxFuture, LocalAnswers, LocalNode, SharedJson};
 use crate::node::messages::event::Event;
-use crate::node::messages::replies::{Outgoing, over_budget};
+use crate::node::messages::replies::{Outgoing, ReplyTo, over_budget};
 use crate::node::messages::session_events::SessionSender;
 use crate::node::server::Listener;
 use crate::node::server::data_requests::{DataRequest, session_event};
@@ -50,15 +50,14 @@ impl LocalCaller {
         }
         let is_query = matches!(request, Request::Query { .. });
         let request = DataRequest::check(request)?;
-        let (_permit, mut charge) = self.admit(request.data_bytes())?;
+        let held = self.admit(request.data_bytes())?;
         let (reply_to, reply) = oneshot::channel();
-        let event = request.into_event(&self.identity, reply_to.into());
+        let event = request.into_event(&self.identity, ReplyTo::local(reply_to, held));
         self.listener.events.send(event).await.map_err(|_| RequestError::Stopping)?;
         // An event loop that drops a write might have proposed it.
         let reply = reply.await.map_err(|_| if is_query { RequestError::Stopping } else { RequestError::Unknown })?;
         check_reply_size(reply.answer_bytes(), matches!(reply, Reply::Written { .. }))?;
-        charge.clear();
-        Ok(if charge.add(reply.answer_bytes()) { reply } else { over_budget(&reply) })
+        Ok(if self.quota.bytes().charge().add(reply.answer_bytes()) { reply } else { over_budget(&reply) })
     }
 
     /// Counts a request with this much data against the caller's quota.
