@@ -41,9 +41,10 @@ impl FromRequestParts<Gateway> for ClusterRequest {
         let identity = Identity::of(gateway.http(), parts).await?;
         let timeout = timeout(&parts.headers)?;
         let connection = parts.extensions.get::<Connection>();
-        // Reserve it before waiting for anything. Otherwise a burst of such requests would occupy the slots of calls.
-        let stream = connection.filter(|_| is_long_lived(parts)).map(Connection::open_stream).transpose()?;
         connection.map_or(Ok(()), Connection::check_room)?;
+        // Reserve it before waiting for the cluster. Otherwise a burst of such requests would occupy the slots of
+        // calls.
+        let stream = connection.filter(|_| is_long_lived(parts)).map(Connection::open_stream).transpose()?;
         let path = RawPathParams::from_request_parts(parts, gateway).await;
         let path = path.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         let param = |name: &str| path.iter().find(|(found, _)| *found == name).map_or("", |(_, value)| value);
