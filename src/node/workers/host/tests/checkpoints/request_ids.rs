@@ -3,6 +3,7 @@
 use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use redb::{ReadableDatabase as _, TableDefinition};
 
@@ -179,6 +180,17 @@ fn a_damaged_request_id_is_found_by_the_scrub_and_at_the_start() {
     find_damage(false, "checksum of an entry");
 }
 
+/// Opens the database of a host that was dropped. The thread that frees its former state might still have it open.
+fn open_once_closed(path: &Path) -> redb::Database {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        match redb::Database::open(path) {
+            Err(redb::DatabaseError::DatabaseAlreadyOpen) if Instant::now() < deadline => std::thread::yield_now(),
+            opened => return opened.unwrap(),
+        }
+    }
+}
+
 fn find_damage(is_scrubbed: bool, reason: &str) {
     let peer = TestPeer::with_seats();
     let mut host = host_at(&peer, FeatureLevel::REQUEST_ID_ROWS);
@@ -195,7 +207,7 @@ fn find_damage(is_scrubbed: bool, reason: &str) {
     assert_eq!(snapshots.damage(PEER), None);
 
     // The page has a valid checksum.
-    let database = redb::Database::open(peer.state_dir().join("state.redb")).unwrap();
+    let database = open_once_closed(&peer.state_dir().join("state.redb"));
     let transaction = database.begin_write().unwrap();
     let table = TableDefinition::<&[u8], &[u8]>::new("request_ids");
     transaction.open_table(table).unwrap().insert(&b"last"[..], &b"no checksum"[..]).unwrap();
