@@ -57,6 +57,8 @@ struct Slots {
     by_number: BTreeMap<u64, SlotState>,
     /// The numbers of the idle connections, in the order in which they became idle.
     idle: BTreeMap<u64, u64>,
+    /// Number of connections that were evicted and have not closed yet.
+    evicted: usize,
     /// Number of connections with a long-lived stream.
     streaming: usize,
 }
@@ -96,6 +98,7 @@ impl Slots {
     fn evict(&mut self) -> Option<()> {
         let (_, number) = self.idle.pop_first()?;
         let evict = self.by_number.get_mut(&number)?.evict.take()?;
+        self.evicted += 1;
         // Sending only fails if the connection is already closing.
         let _ = evict.send(());
         Some(())
@@ -116,7 +119,13 @@ impl Slots {
     fn remove(&mut self, number: u64) {
         if let Some(slot) = self.by_number.remove(&number) {
             self.idle.remove(&slot.idle);
+            self.evicted -= usize::from(slot.evict.is_none());
         }
+    }
+
+    /// Number of connections that are in use.
+    fn busy(&self) -> usize {
+        self.by_number.len() - self.idle.len() - self.evicted
     }
 }
 
@@ -279,7 +288,7 @@ impl Connection {
         let Slot { connections, number } = &self.0.slot;
         let slots = connections.slots();
         let is_shared = slots.by_number.get(number).is_some_and(|slot| slot.requests > 1);
-        if is_shared || slots.by_number.len() - slots.idle.len() <= connections.0.max_busy {
+        if is_shared || slots.busy() <= connections.0.max_busy {
             return Ok(());
         }
         Err(no_room())
@@ -426,6 +435,17 @@ mod tests {
         assert!(first.check_room().is_ok(), "it takes no further connection");
         drop((waiting, beside));
         assert!(second.check_room().is_ok());
+    }
+
+    #[test]
+    fn evicted_connections_that_are_still_closing_take_no_room_from_calls() {
+        let connections = Connections::new(2);
+        let mut burst: Vec<_> = (0..10).map(|_| connections.admit().unwrap().0).collect();
+        let call = burst.pop().unwrap();
+        let _request = call.request_begins();
+        assert!(call.check_room().is_ok());
+        drop(burst);
+        assert_eq!(connections.slots().busy(), 1);
     }
 
     #[test]
