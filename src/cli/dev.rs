@@ -71,7 +71,8 @@ impl std::str::FromStr for NamedComponent {
 impl Dev {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         // All nodes are in this process, so their links break only when it stops.
-        log("warn,zraft::transport::quic::peer=error", LogFormat::Text);
+        // The printer shows what components log.
+        log("warn,zraft::transport::quic::peer=error,zraft::backend=off", LogFormat::Text);
         let components = self.service.iter().map(|service| Ok((service.name.as_str(), read_component(&service.file)?)));
         let components: Vec<_> = components.collect::<Result<_, Failure>>()?;
         let ports = (0..self.nodes).map(|number| self.port.checked_add(number));
