@@ -14,7 +14,7 @@
 //! | `store-writer` | writes and syncs the write-ahead log (`crate::store`) |
 //! | `store-database` | moves entries from the write-ahead log into the database (`crate::store`) |
 //! | `zraft-guest-N` | applies entries and runs queries, taking the peers in turn (`workers::pool`) |
-//! | `zraft-snapshot` | writes the snapshots of backends, at the lowest priority (`workers::pool`) |
+//! | `zraft-snapshot` | writes the snapshots of backends, at low priority (`workers::pool`) |
 //! | `zraft-commit-N` | commits the states of services to their databases (`workers::pool`) |
 //! | tokio's blocking pool | reads old log entries, and does other file I/O |
 //!

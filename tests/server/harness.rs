@@ -337,8 +337,7 @@ pub fn until_some<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
     poll(MAX_WAIT, what, find)
 }
 
-/// Like [`until`], with a longer timeout for heavy low-priority work. Such work gets about 1% of a CPU while other
-/// tests are running.
+/// Like [`until`], with a longer timeout for heavy low-priority work, which yields to the other tests.
 pub fn until_idle_work(what: &str, holds: impl Fn() -> bool) {
     poll(10 * MAX_WAIT, what, || holds().then_some(()));
 }

@@ -1,7 +1,7 @@
 //! Runs canaries. A canary is a machine with a different component. It starts from the state of a peer's main machine,
 //! applies each entry that the main machine applies, and compares the outcomes.
 //!
-//! A canary has its own thread, at the lowest priority. The peer's worker passes entries on without ever blocking, so a
+//! A canary has its own thread, at low priority. The peer's worker passes entries on without ever blocking, so a
 //! canary that falls too far behind ends.
 
 use std::sync::atomic::{AtomicUsize, Ordering};

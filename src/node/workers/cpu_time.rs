@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-/// Gives the calling thread the lowest priority. Snapshots and canaries occupy a CPU for seconds, and no request waits
-/// for them.
+/// Lowers the priority of the calling thread. Snapshots and canaries occupy a CPU for seconds, and no request waits for
+/// them.
 #[cfg(target_os = "linux")]
 pub(super) fn lower_priority() {
-    const LOWEST_PRIORITY: i32 = 19;
+    /// The thread gets a quarter of a contended CPU. At the lowest priority it would get 1%, so that a busy node would
+    /// finish no snapshot, and its log would keep growing.
+    const NICE_INCREMENT: i32 = 5;
     // On Linux, this affects only the calling thread.
-    if let Err(error) = rustix::process::setpriority_process(None, LOWEST_PRIORITY) {
+    if let Err(error) = rustix::process::nice(NICE_INCREMENT) {
         tracing::warn!(%error, "cannot lower the priority of a background thread: it may slow down requests");
     }
 }

@@ -6,7 +6,7 @@
 //! Queries run on the same threads as *read tasks*, concurrently with their peer's jobs and with each other
 //! ([`scheduler`]). The threads also build machines in the background, which can take seconds.
 //!
-//! One more thread writes the snapshots of backends, one at a time and at the lowest priority, because no request waits
+//! One more thread writes the snapshots of backends, one at a time and at low priority, because no request waits
 //! for them. Entries can wait for a service's commit, so commits have their own threads, at normal priority.
 
 pub(in crate::node) mod scheduler;
