@@ -18,7 +18,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::command::unsupported;
 use crate::machine::request_ids::{Lookup, Retention};
 use crate::machine::session::{Admission, Admitted, SessionCursor};
-use crate::machine::step::{Batch, Step};
+use crate::machine::step::{Batch, PerEntry, Step};
 use crate::machine::{
     Applied, BackendCommand, BackendOutcome, Budget, Caller, Command, ComponentSource, Fault, GuestFault, Instance,
     Key, Kind, Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
@@ -65,7 +65,7 @@ impl Machine {
         applied: &mut Vec<Applied>,
     ) -> Result<(), Fault> {
         let mut batch = Batch::of(entries.len());
-        let commands: Vec<_> = entries.iter().map(command).collect();
+        let commands: PerEntry<_> = entries.iter().map(command).collect();
         self.sessions.prefetch(commands.iter().flatten().flatten().filter_map(Command::writer));
         for (entry, command) in entries.iter().zip(commands) {
             let ruling = rulings.on(entry.index);
@@ -116,7 +116,7 @@ impl Machine {
         entry: &Entry,
         command: Option<Command>,
         ruling: Option<&Ruling>,
-        commands: &mut Vec<BackendCommand>,
+        commands: &mut PerEntry<BackendCommand>,
     ) -> Result<(Step, Option<SessionCursor>), Fault> {
         let skipped = || match ruling {
             Some(Ruling::Skip(fault)) => Some(fault.clone()),
@@ -183,7 +183,7 @@ impl Machine {
         at: Moment,
         SessionWrite { session, seq, acked_up_to, is_ephemeral, data }: SessionWrite,
         skipped: Option<BackendFault>,
-        commands: &mut Vec<BackendCommand>,
+        commands: &mut PerEntry<BackendCommand>,
     ) -> (Step, Option<SessionCursor>) {
         let kind = self.kind();
         let max_unacknowledged = self.genesis.settings.max_unacknowledged;
@@ -224,7 +224,7 @@ impl Machine {
         id: String,
         data: Bytes,
         fault: Option<BackendFault>,
-        commands: &mut Vec<BackendCommand>,
+        commands: &mut PerEntry<BackendCommand>,
     ) -> Step {
         let evicts_own = self.level >= FeatureLevel::SETTINGS;
         let retention = Retention { ttl_ms: self.extended.request_id_ttl_ms, evicts_own };
@@ -470,7 +470,7 @@ fn decide_write(
     caller: Option<Box<Caller>>,
     data: Bytes,
     skipped: Option<BackendFault>,
-    commands: &mut Vec<BackendCommand>,
+    commands: &mut PerEntry<BackendCommand>,
 ) -> Step {
     if let Some(fault) = skipped {
         return Step::Skip(fault);

@@ -1,6 +1,7 @@
 //! The machine's decision for each entry, made before it calls the component for the whole batch.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::access::{AccessControl, AccessDenied, AccessRefusal};
 use crate::feature_level::FeatureLevel;
@@ -13,17 +14,20 @@ use crate::raft::{Entry, Upgrade};
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
+/// One item for each entry of a batch. A service's batch has a single entry, and needs no allocation.
+pub(super) type PerEntry<T> = SmallVec<[T; 1]>;
+
 /// Decided entries, and their commands for the component.
 #[derive(Default)]
 pub(super) struct Batch<'a> {
-    pub(super) steps: Vec<(&'a Entry, Step, Option<SessionCursor>)>,
-    pub(super) commands: Vec<BackendCommand>,
+    pub(super) steps: PerEntry<(&'a Entry, Step, Option<SessionCursor>)>,
+    pub(super) commands: PerEntry<BackendCommand>,
 }
 
 impl Batch<'_> {
     /// An empty batch with capacity for this many entries.
     pub(super) fn of(entries: usize) -> Self {
-        Self { steps: Vec::with_capacity(entries), commands: Vec::with_capacity(entries) }
+        Self { steps: PerEntry::with_capacity(entries), commands: PerEntry::with_capacity(entries) }
     }
 }
 

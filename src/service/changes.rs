@@ -4,11 +4,12 @@
 //! [`ReadSet::ANY_CHANGE`] follows, and then [`DIGEST`] with a digest of all writes. This puts the digest into the hash
 //! chain, which reveals replicas that wrote different data.
 
+use smallvec::SmallVec;
 use twox_hash::XxHash3_128;
 
 use crate::component::{Key, ReadSet};
-use crate::service::layout;
 use crate::service::overlay::Writes;
+use crate::service::{State, StoreError, layout};
 
 /// The first byte of the key that carries the digest.
 pub const DIGEST: u8 = 3;
@@ -17,15 +18,16 @@ pub const DIGEST: u8 = 3;
 #[derive(Default)]
 pub(super) struct Changed {
     keys: Vec<Key>,
-    digests: Vec<u8>,
+    digests: SmallVec<[u8; 16]>,
 }
 
 impl Changed {
-    pub(super) fn add(&mut self, writes: &Writes) {
+    /// Applies writes to a state, and records them.
+    pub(super) fn apply(&mut self, writes: Writes, state: &mut State) -> Result<(), StoreError> {
         if !writes.is_empty() {
-            self.keys.extend(writes.data_keys().cloned());
-            self.digests.extend(writes.digest());
+            self.digests.extend_from_slice(&writes.digest());
         }
+        writes.apply(state, |key| self.keys.push(key))
     }
 
     pub(super) fn into_keys(mut self) -> Vec<Key> {
@@ -36,7 +38,7 @@ impl Changed {
             // Several calls may have changed the same key.
             self.keys.sort_unstable();
             self.keys.dedup();
-            self.digests = XxHash3_128::oneshot(&self.digests).to_be_bytes().to_vec();
+            self.digests = XxHash3_128::oneshot(&self.digests).to_be_bytes().into();
         }
         self.keys.push(ReadSet::ANY_CHANGE);
         self.keys.push(layout::named(DIGEST, &self.digests));

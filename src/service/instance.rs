@@ -185,9 +185,8 @@ impl Service {
 
     /// Applies writes to the state.
     pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
-        changed.add(&writes);
         let before_bytes = self.state.written_bytes();
-        writes.apply(&mut self.state)?;
+        changed.apply(writes, &mut self.state)?;
         self.work += self.state.written_bytes() - before_bytes;
         Ok(())
     }

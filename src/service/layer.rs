@@ -3,13 +3,14 @@
 use bytes::Bytes;
 
 use crate::component::Key;
-use crate::service::map::Map;
+use crate::service::map::{Map, Path};
 use crate::service::merge::{Cursor, Merge, Source};
 use crate::service::ranges::{Ranges, Span};
+use crate::service::small_bytes::SmallBytes;
 use crate::service::{Change, KeyRange, Order, StoreError};
 
-/// The approximate memory overhead of an entry or a range: a slot in a map node that can be half empty, and two
-/// allocations.
+/// The approximate memory overhead of an entry or a range: a slot in a map node that can be half empty, and up to
+/// two allocations.
 const ENTRY_BYTES: u64 = 200;
 
 /// An in-memory layer of a state. Cloning takes constant time.
@@ -26,7 +27,7 @@ pub(super) struct Layer {
 
 #[derive(Clone)]
 struct Value {
-    bytes: Bytes,
+    bytes: SmallBytes,
     /// Whether this value shadows one in a lower layer.
     hides: bool,
 }
@@ -50,18 +51,23 @@ impl Layer {
 
     /// Returns `Some(None)` if this layer has deleted the key, and `None` if the lower layers must be consulted.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        match self.values.get(key) {
-            Some(value) => Some(Some(value.bytes.clone())),
-            None => self.deleted.containing(key).map(|_| None),
+        self.search(key).0
+    }
+
+    /// Like [`get`](Self::get), and also returns a path for a later [`put`](Self::put) of the key.
+    pub(super) fn search(&self, key: &[u8]) -> (Option<Option<Bytes>>, Path) {
+        match self.values.search(key) {
+            (Some(value), path) => (Some(Some(value.bytes.to_bytes())), path),
+            (None, path) => (self.deleted.containing(key).map(|_| None), path),
         }
     }
 
     /// Sets a key. `replaces` is whether the key already has a value, in this layer or a lower one.
-    pub(super) fn put(&mut self, key: Key, bytes: Bytes, replaces: bool) {
-        let key_bytes = key.len();
+    pub(super) fn put(&mut self, key: &Key, path: Path, bytes: Bytes, replaces: bool) {
+        let (key_bytes, bytes) = (key.len(), SmallBytes::from(bytes));
         self.value_bytes += (key_bytes + bytes.len()) as u64;
         let value = |before: Option<&Value>| Value { bytes, hides: before.map_or(replaces, |before| before.hides) };
-        if let Some(before) = self.values.update(key, value) {
+        if let Some(before) = self.values.update(key, path, value) {
             self.value_bytes -= (key_bytes + before.bytes.len()) as u64;
         }
     }
@@ -83,11 +89,11 @@ impl Layer {
     pub(super) fn absorb(&mut self, upper: &Self) {
         for change in upper.changes() {
             match change {
-                Change::Put(key, value) => self.put(key, value, true),
+                Change::Put(key, value) => self.put(&key, Path::default(), value, true),
                 Change::Delete(start, end) => {
                     let range = KeyRange { start: start.clone(), end: Some(end.clone()) };
                     let keys: Vec<_> =
-                        self.values.range(&range, Order::Ascending).map(|(key, _)| key.clone()).collect();
+                        self.values.range(&range, Order::Ascending).map(|(key, _)| key.to_key()).collect();
                     keys.iter().for_each(|key| drop(self.remove(key)));
                     self.deleted.add((start, end));
                 }
@@ -103,9 +109,9 @@ impl Layer {
 
     /// The changes that this layer makes to the lower ones, in the order in which they must be applied.
     pub(super) fn changes(&self) -> impl Iterator<Item = Change> {
-        let deleted = self.deleted.iter().map(|(start, end)| Change::Delete(start.clone(), end.clone()));
+        let deleted = self.deleted.iter().map(|(start, end)| Change::Delete(start, end));
         let values = self.values.range(&KeyRange::default(), Order::Ascending);
-        deleted.chain(values.map(|(key, value)| Change::Put(key.clone(), value.bytes.clone())))
+        deleted.chain(values.map(|(key, value)| Change::Put(key.to_key(), value.bytes.to_bytes())))
     }
 
     fn remove(&mut self, key: &[u8]) -> Option<Value> {
@@ -118,7 +124,7 @@ impl Layer {
 impl Source for Layer {
     fn cursor(&self, range: &KeyRange, order: Order) -> Cursor<'_> {
         let values = self.values.range(range, order);
-        Cursor::InMemory(Box::new(values.map(|(key, value)| (key.clone(), value.bytes.clone()))))
+        Cursor::InMemory(Box::new(values.map(|(key, value)| (key.to_key(), value.bytes.to_bytes()))))
     }
 
     fn deleted(&self, key: &[u8]) -> Result<Option<Span>, StoreError> {

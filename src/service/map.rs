@@ -4,6 +4,7 @@
 //! path: about four with a million keys. Seeking to a range in either direction is as fast as a lookup, which the state
 //! relies on for every scan and deadline.
 
+use std::cmp::Ordering;
 use std::slice::Iter;
 use std::sync::Arc;
 
@@ -30,6 +31,19 @@ enum Node<V> {
     Inner(Vec<(NodeKey, Arc<Node<V>>)>),
 }
 
+/// Where a [search](Map::search) has ended: the position in each node on its way, a byte each, starting at the root.
+///
+/// It is only a hint. An update checks each position, and searches the node if the map has changed there.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Path(u64);
+
+impl Path {
+    /// Returns the first position, and the path below it.
+    fn split(self) -> (usize, Self) {
+        (usize::from(self.0 as u8), Self(self.0 >> u8::BITS))
+    }
+}
+
 /// The result of an insertion: the previous value, and the new sibling if the node was split.
 type Inserted<V> = (Option<V>, Option<(NodeKey, Arc<Node<V>>)>);
 
@@ -47,18 +61,32 @@ impl<V> Map<V> {
 
     /// Returns the value of a key.
     pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
+        self.search(key).0
+    }
+
+    /// Returns the value of a key, and a path with which to [update](Self::update) it without a second search.
+    pub(super) fn search(&self, key: &[u8]) -> (Option<&V>, Path) {
         let (mut node, key) = (&*self.root, SearchKey::of(key));
+        let (mut path, mut shift) = (Path::default(), 0);
+        let mut record = |at: usize| {
+            path.0 |= (at as u64).unbounded_shl(shift);
+            shift += u8::BITS;
+            at
+        };
         loop {
             match node {
-                Node::Inner(children) => node = &children[child_of(children, key)].1,
-                Node::Leaf(entries) => return find(entries, key).ok().map(|at| &entries[at].1),
+                Node::Inner(children) => node = &children[record(child_of(children, &key))].1,
+                Node::Leaf(entries) => {
+                    let found = find(entries, &key).map(&mut record).map_err(record);
+                    return (found.ok().map(|at| &entries[at].1), path);
+                }
             }
         }
     }
 
     /// The entry with the greatest key that is less than or equal to `key`.
-    pub(super) fn floor(&self, key: &[u8]) -> Option<(&Key, &V)> {
-        floor(&self.root, SearchKey::of(key)).map(|(key, value)| (&key.bytes, value))
+    pub(super) fn floor(&self, key: &[u8]) -> Option<(&NodeKey, &V)> {
+        floor(&self.root, &SearchKey::of(key)).map(|(key, value)| (key, value))
     }
 
     /// The entries of a range in order.
@@ -68,22 +96,22 @@ impl<V> Map<V> {
         loop {
             match (node, order) {
                 (Node::Inner(children), Order::Ascending) => {
-                    let at = child_of(children, SearchKey::of(&range.start));
+                    let at = child_of(children, &SearchKey::of(&range.start));
                     found.above.push(children[at + 1..].iter());
                     node = &children[at].1;
                 }
                 (Node::Inner(children), Order::Descending) => {
                     let at =
-                        range.end.as_ref().map_or(children.len() - 1, |end| child_of(children, SearchKey::of(end)));
+                        range.end.as_ref().map_or(children.len() - 1, |end| child_of(children, &SearchKey::of(end)));
                     found.above.push(children[..at].iter());
                     node = &children[at].1;
                 }
                 (Node::Leaf(entries), Order::Ascending) => {
-                    found.leaf = entries[entries.partition_point(|(key, _)| key.bytes < range.start)..].iter();
+                    found.leaf = entries[entries.partition_point(|(key, _)| **key < *range.start)..].iter();
                     return found;
                 }
                 (Node::Leaf(entries), Order::Descending) => {
-                    let is_inside = |(key, _): &(NodeKey, V)| range.end.as_ref().is_none_or(|end| key.bytes < end);
+                    let is_inside = |(key, _): &(NodeKey, V)| range.end.as_ref().is_none_or(|end| **key < **end);
                     found.leaf = entries[..entries.partition_point(is_inside)].iter();
                     return found;
                 }
@@ -94,16 +122,17 @@ impl<V> Map<V> {
 
 impl<V: Clone> Map<V> {
     /// Sets the value of a key, and returns the previous value.
-    pub(super) fn insert(&mut self, key: Key, value: V) -> Option<V> {
-        self.update(key, |_| value)
+    pub(super) fn insert(&mut self, key: &Key, value: V) -> Option<V> {
+        self.update(key, Path::default(), |_| value)
     }
 
     /// Sets a key to a value computed from its previous value, and returns the previous value.
-    pub(super) fn update(&mut self, key: Key, value: impl FnOnce(Option<&V>) -> V) -> Option<V> {
-        let (before, split) = insert(&mut self.root, key.into(), value);
+    pub(super) fn update(&mut self, key: &Key, path: Path, value: impl FnOnce(Option<&V>) -> V) -> Option<V> {
+        let (before, split) = insert(&mut self.root, key, &SearchKey::of(key), path, value);
         if let Some(right) = split {
             // The key of a first child is never compared.
-            let left = (Key::new().into(), std::mem::replace(&mut self.root, Arc::new(Node::Leaf(Vec::new()))));
+            let left =
+                (NodeKey::from(&Key::new()), std::mem::replace(&mut self.root, Arc::new(Node::Leaf(Vec::new()))));
             self.root = Arc::new(Node::Inner(vec![left, right]));
         }
         self.len += usize::from(before.is_none());
@@ -114,7 +143,7 @@ impl<V: Clone> Map<V> {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<V> {
         // Avoid copying nodes for a missing key.
         self.get(key)?;
-        let removed = remove(&mut self.root, SearchKey::of(key));
+        let removed = remove(&mut self.root, &SearchKey::of(key));
         if let Node::Inner(children) = &*self.root
             && let [(_, only)] = &children[..]
         {
@@ -163,14 +192,14 @@ impl<'a, V> Range<'a, V> {
 }
 
 impl<'a, V> Iterator for Range<'a, V> {
-    type Item = (&'a Key, &'a V);
+    type Item = (&'a NodeKey, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some((NodeKey { bytes: key, .. }, value)) = take(&mut self.leaf, self.order) {
+            if let Some((key, value)) = take(&mut self.leaf, self.order) {
                 let is_inside = match self.order {
-                    Order::Ascending => self.range.end.as_ref().is_none_or(|end| key < end),
-                    Order::Descending => *key >= self.range.start,
+                    Order::Ascending => self.range.end.as_ref().is_none_or(|end| **key < **end),
+                    Order::Descending => **key >= *self.range.start,
                 };
                 return is_inside.then_some((key, value));
             }
@@ -188,16 +217,32 @@ fn take<'a, T>(items: &mut Iter<'a, T>, order: Order) -> Option<&'a T> {
     }
 }
 
-fn find<V>(entries: &[(NodeKey, V)], key: SearchKey<'_>) -> Result<usize, usize> {
-    entries.binary_search_by(|(other, _)| other.search_key().compare(key))
+fn find<V>(entries: &[(NodeKey, V)], key: &SearchKey<'_>) -> Result<usize, usize> {
+    entries.binary_search_by(|(other, _)| other.compare(key))
 }
 
 /// Returns the position of the child that would contain `key`.
-fn child_of<V>(children: &[(NodeKey, Arc<Node<V>>)], key: SearchKey<'_>) -> usize {
-    children[1..].partition_point(|(first, _)| first.search_key().compare(key).is_le())
+fn child_of<V>(children: &[(NodeKey, Arc<Node<V>>)], key: &SearchKey<'_>) -> usize {
+    children[1..].partition_point(|(first, _)| first.compare(key).is_le())
 }
 
-fn floor<'a, V>(node: &'a Node<V>, key: SearchKey<'_>) -> Option<&'a (NodeKey, V)> {
+/// Like [`find`], but tries a position first.
+fn find_at<V>(entries: &[(NodeKey, V)], key: &SearchKey<'_>, at: usize) -> Result<usize, usize> {
+    let order = |at: usize| entries.get(at).map(|(other, _)| other.compare(key));
+    match order(at) {
+        Some(Ordering::Equal) => Ok(at),
+        Some(Ordering::Greater) | None if at == 0 || order(at - 1) == Some(Ordering::Less) => Err(at),
+        _ => find(entries, key),
+    }
+}
+
+/// Like [`child_of`], but tries a position first.
+fn child_at<V>(children: &[(NodeKey, Arc<Node<V>>)], key: &SearchKey<'_>, at: usize) -> usize {
+    let has_begun = |at: usize| at == 0 || children.get(at).is_some_and(|(first, _)| first.compare(key).is_le());
+    if has_begun(at) && !has_begun(at + 1) { at } else { child_of(children, key) }
+}
+
+fn floor<'a, V>(node: &'a Node<V>, key: &SearchKey<'_>) -> Option<&'a (NodeKey, V)> {
     match node {
         Node::Leaf(entries) => entries[..find(entries, key).map_or_else(|at| at, |at| at + 1)].last(),
         // If all keys of that child are greater, the answer is in the previous child.
@@ -207,24 +252,31 @@ fn floor<'a, V>(node: &'a Node<V>, key: SearchKey<'_>) -> Option<&'a (NodeKey, V
     }
 }
 
-fn insert<V: Clone>(node: &mut Arc<Node<V>>, key: NodeKey, value: impl FnOnce(Option<&V>) -> V) -> Inserted<V> {
+fn insert<V: Clone>(
+    node: &mut Arc<Node<V>>,
+    key: &Key,
+    sought: &SearchKey<'_>,
+    path: Path,
+    value: impl FnOnce(Option<&V>) -> V,
+) -> Inserted<V> {
+    let (expected, below) = path.split();
     match Arc::make_mut(node) {
         Node::Leaf(entries) => {
-            let at = match find(entries, key.search_key()) {
+            let at = match find_at(entries, sought, expected) {
                 Ok(at) => {
                     let value = value(Some(&entries[at].1));
                     return (Some(std::mem::replace(&mut entries[at].1, value)), None);
                 }
                 Err(at) => at,
             };
-            entries.insert(at, (key, value(None)));
+            entries.insert(at, (key.into(), value(None)));
             // Split so that ascending insertions produce full leaves.
             let half = if at + 1 == entries.len() { at } else { entries.len() / 2 };
             (None, split(entries, half).map(|(first, right)| (first, Arc::new(Node::Leaf(right)))))
         }
         Node::Inner(children) => {
-            let at = child_of(children, key.search_key());
-            let (before, new) = insert(&mut children[at].1, key, value);
+            let at = child_at(children, sought, expected);
+            let (before, new) = insert(&mut children[at].1, key, sought, below, value);
             let Some(new) = new else { return (before, None) };
             children.insert(at + 1, new);
             let half = children.len() / 2;
@@ -241,7 +293,7 @@ fn split<T>(items: &mut Vec<(NodeKey, T)>, at: usize) -> Option<(NodeKey, Vec<(N
     })
 }
 
-fn remove<V: Clone>(node: &mut Arc<Node<V>>, key: SearchKey<'_>) -> Option<V> {
+fn remove<V: Clone>(node: &mut Arc<Node<V>>, key: &SearchKey<'_>) -> Option<V> {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => find(entries, key).ok().map(|at| entries.remove(at).1),
         Node::Inner(children) => {
@@ -303,7 +355,7 @@ mod tests {
     }
 
     fn contents(map: &Map<u32>, range: &KeyRange, order: Order) -> Vec<(Key, u32)> {
-        map.range(range, order).map(|(key, value)| (key.clone(), *value)).collect()
+        map.range(range, order).map(|(key, value)| (key.to_key(), *value)).collect()
     }
 
     proptest! {
@@ -328,7 +380,10 @@ mod tests {
                         prop_assert_eq!(map.remove(&key(number)), model.remove(&key(number)));
                     } else {
                         let value = round as u32;
-                        prop_assert_eq!(map.insert(key(number), value), model.insert(key(number), value));
+                        // The path is right, outdated, or that of a neighbour.
+                        let (searched, neighbour) = [(&map, 0), (&clones[round].0, 0), (&map, 1)][usize::from(number % 3)];
+                        let (_, path) = searched.search(&key(number + neighbour));
+                        prop_assert_eq!(map.update(&key(number), path, |_| value), model.insert(key(number), value));
                     }
                 }
             }
@@ -337,7 +392,8 @@ mod tests {
                 prop_assert_eq!(map.len(), model.len());
                 prop_assert!((0..4_600).all(|number| map.get(&key(number)) == model.get(&key(number))));
                 for (start, end) in &ranges {
-                    prop_assert_eq!(map.floor(&key(*start)), model.range(..=key(*start)).next_back());
+                    let floor = model.range(..=key(*start)).next_back().map(|(key, value)| (key.clone(), value));
+                    prop_assert_eq!(map.floor(&key(*start)).map(|(key, value)| (key.to_key(), value)), floor);
                     let range = range(*start, *end);
                     let is_inside = |key: &Key| *key >= range.start && range.end.as_ref().is_none_or(|end| key < end);
                     let mut expected: Vec<_> =

@@ -1,20 +1,29 @@
-//! Keys with an inline prefix, so that most comparisons avoid a CPU cache miss on the key's bytes.
+//! Keys with an inline prefix. Most comparisons avoid a CPU cache miss on the key's bytes, and most keys need no
+//! allocation.
 
 use std::cmp::Ordering;
+use std::ops::Deref;
 
 use crate::component::Key;
 
 /// Enough for the name of a table and a number.
 const HEAD_BYTES: usize = 24;
 
-/// The first bytes of a key as big-endian numbers, padded with zeros.
-type Head = [u64; HEAD_BYTES / 8];
+/// The first bytes of a key, padded with zeros.
+type Head = [u8; HEAD_BYTES];
 
 /// A key in a node of the [map](super::map).
 #[derive(Clone)]
 pub(super) struct NodeKey {
     head: Head,
-    pub(super) bytes: Key,
+    whole: Whole,
+}
+
+#[derive(Clone)]
+enum Whole {
+    /// The key is this many bytes of its head.
+    InHead(u8),
+    Long(Key),
 }
 
 /// A borrowed key for lookups.
@@ -24,35 +33,62 @@ pub(super) struct SearchKey<'a> {
     bytes: &'a [u8],
 }
 
-impl From<Key> for NodeKey {
-    fn from(bytes: Key) -> Self {
-        Self { head: SearchKey::of(&bytes).head, bytes }
+impl NodeKey {
+    pub(super) fn to_key(&self) -> Key {
+        match &self.whole {
+            Whole::InHead(_) => Key::copy_from_slice(self),
+            Whole::Long(key) => key.clone(),
+        }
+    }
+
+    /// Compares the keys lexicographically.
+    #[inline]
+    pub(super) fn compare(&self, other: &SearchKey<'_>) -> Ordering {
+        let ((high, low), (other_high, other_low)) = (numbers(&self.head), numbers(&other.head));
+        // These operators do not branch, and a branch in a search is mispredicted half of the time.
+        if (high == other_high) & (low == other_low) {
+            return self.deref().cmp(other.bytes);
+        }
+        if (high < other_high) | ((high == other_high) & (low < other_low)) {
+            Ordering::Less
+        } else {
+            Ordering::Greater
+        }
     }
 }
 
-impl NodeKey {
-    pub(super) fn search_key(&self) -> SearchKey<'_> {
-        SearchKey { head: self.head, bytes: &self.bytes }
+impl From<&Key> for NodeKey {
+    fn from(key: &Key) -> Self {
+        let whole = if key.len() <= HEAD_BYTES { Whole::InHead(key.len() as u8) } else { Whole::Long(key.clone()) };
+        Self { head: SearchKey::of(key).head, whole }
+    }
+}
+
+impl Deref for NodeKey {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.whole {
+            Whole::InHead(length) => &self.head[..usize::from(*length)],
+            Whole::Long(key) => key,
+        }
     }
 }
 
 impl<'a> SearchKey<'a> {
     pub(super) fn of(bytes: &'a [u8]) -> Self {
-        let mut words = [[0; 8]; HEAD_BYTES / 8];
+        let mut head = [0; HEAD_BYTES];
         let length = bytes.len().min(HEAD_BYTES);
-        words.as_flattened_mut()[..length].copy_from_slice(&bytes[..length]);
-        Self { head: words.map(u64::from_be_bytes), bytes }
+        head[..length].copy_from_slice(&bytes[..length]);
+        Self { head, bytes }
     }
+}
 
-    /// Compares the keys lexicographically.
-    #[inline]
-    pub(super) fn compare(self, other: SearchKey<'_>) -> Ordering {
-        self.head.cmp(&other.head).then_with(|| {
-            // If the heads are equal and one key fits in its head, it is a prefix of the other.
-            let is_short = self.bytes.len().min(other.bytes.len()) <= HEAD_BYTES;
-            if is_short { self.bytes.len().cmp(&other.bytes.len()) } else { self.bytes.cmp(other.bytes) }
-        })
-    }
+/// Returns a head as numbers that have its order.
+#[inline]
+fn numbers(head: &Head) -> (u128, u64) {
+    let (high, low) = (head.first_chunk().expect("it is long enough"), head.last_chunk().expect("it is long enough"));
+    (u128::from_be_bytes(*high), u64::from_be_bytes(*low))
 }
 
 #[cfg(test)]
@@ -67,7 +103,9 @@ mod tests {
         #[test]
         fn keys_are_in_the_order_of_their_bytes(common in vec(0u8..2, 0..32), ends in [vec(0u8..2, 0..4), vec(0u8..2, 0..4)]) {
             let [one, other] = ends.map(|end| [&common[..], &end].concat());
-            prop_assert_eq!(SearchKey::of(&one).compare(SearchKey::of(&other)), one.cmp(&other));
+            let stored = NodeKey::from(&Key::from(one.clone()));
+            prop_assert_eq!(stored.compare(&SearchKey::of(&other)), one.cmp(&other));
+            prop_assert_eq!(stored.to_key(), one);
         }
     }
 }

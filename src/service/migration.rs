@@ -42,7 +42,7 @@ fn migrate(
         let Completed { transaction, result, .. } = component.functions.run(piece, transaction, Budget::Configured)?;
         let writes = written(transaction)?;
         let returned = result.map_err(StartError::Refused)?;
-        writes.map_err(StartError::Refused)?.apply(&mut state).map_err(Fault::from)?;
+        writes.map_err(StartError::Refused)?.apply(&mut state, drop).map_err(Fault::from)?;
         state.spill(scratch, MAX_MEMORY_BYTES).map_err(Fault::from)?;
         progress = match returned {
             Returned::Progress(Some(progress)) => Some(progress),
@@ -64,7 +64,7 @@ fn retry_timers(at: Moment, mut state: State, scratch: &mut Option<Box<dyn Scrat
         let mut timers = overlay.timers(after.as_deref(), true, TIMERS_AT_A_TIME)?;
         timers.iter().try_for_each(|timer| overlay.reschedule_timer(&timer.name, at.time_ms).map(drop))?;
         let Some(last) = timers.pop() else { return Ok(state) };
-        overlay.into_writes().apply(&mut state)?;
+        overlay.into_writes().apply(&mut state, drop)?;
         state.spill(scratch, MAX_MEMORY_BYTES)?;
         after = Some(last.name);
     }

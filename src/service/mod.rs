@@ -5,7 +5,7 @@
 //!
 //! - `state`: the ordered keys and values, with copy-on-write snapshots. `layout` defines the keys. Most of the data is
 //!   in the node's database, a [`Base`], and the rest in layers above it (`layer`, `spill`). `merge` reads them as one,
-//!   and skips their range tombstones (`ranges`).
+//!   and skips their range tombstones (`ranges`). `gaps` spares new keys the search in the lower layers.
 //! - `transaction`: the reads and writes of a call, within `limits`. `overlay` buffers the writes until they are
 //!   committed.
 //! - `functions`: the interface to the runtime that executes the component.
@@ -23,6 +23,7 @@ mod error;
 mod events;
 mod factory;
 mod functions;
+mod gaps;
 mod instance;
 mod key_range;
 mod layer;
@@ -36,6 +37,7 @@ mod migration;
 mod overlay;
 mod ranges;
 mod reads;
+mod small_bytes;
 mod snapshot;
 mod spill;
 mod state;

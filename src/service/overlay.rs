@@ -5,20 +5,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use twox_hash::XxHash3_128;
 
 use crate::component::Key;
 use crate::service::layout::{self, Counters};
+use crate::service::map::Path;
 use crate::service::merge::{Cursor, Merge, Source};
 use crate::service::ranges::{Ranges, Span};
 use crate::service::{KeyRange, Order, State, StoreError, reads};
+
+/// Most calls write no more keys and bytes than this, and need no allocation for them.
+const USUAL_WRITES: usize = 4;
+const USUAL_WRITTEN_BYTES: usize = 512;
 
 /// A state with buffered changes. Dropping it discards them; [`into_writes`](Self::into_writes) extracts them for a
 /// commit.
 pub(super) struct Overlay {
     state: State,
-    /// The new values, and whether the state has each key.
-    values: BTreeMap<Key, (Bytes, bool)>,
+    /// The new values, with whether the state has each key, and where.
+    values: BTreeMap<Key, (Bytes, bool, Path)>,
     /// The deleted keys of the state.
     deleted: BTreeSet<Key>,
     /// The deletions that were [merged](Self::merge_deletions) into ranges for scans to skip. Most calls never need
@@ -26,12 +32,19 @@ pub(super) struct Overlay {
     ranges: Option<Ranges>,
     unmerged: Vec<Key>,
     pub(super) counters: Counters,
-    /// The key that was last read from the state, with the size of its value. Most calls write what they have just
-    /// read.
-    last_read: Option<(Key, Option<usize>)>,
+    /// The key that was last read from the state. Most calls write what they have just read.
+    last_read: Option<(Key, Stored)>,
     /// False only if no key has a lifetime.
     pub(super) may_have_lifetimes: bool,
     pub(super) work: Work,
+}
+
+/// What a write needs to know about its key in the state.
+#[derive(Clone, Copy, Debug)]
+struct Stored {
+    /// `None` if the state does not have the key.
+    value_bytes: Option<usize>,
+    path: Path,
 }
 
 /// What the changes have cost so far. It is the same on every replica.
@@ -50,6 +63,8 @@ pub(super) struct Write {
     pub(super) value: Option<Bytes>,
     /// Whether the state has the key.
     pub(super) replaces: bool,
+    /// Where the key belongs in the top layer.
+    pub(super) path: Path,
 }
 
 impl Overlay {
@@ -83,15 +98,15 @@ impl Overlay {
 
     /// Returns the value that a key had before the overlay's changes.
     pub(super) fn get_original(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
-        let value = self.state.get(&key)?;
-        self.last_read = Some((key, value.as_ref().map(Bytes::len)));
+        let (value, path) = self.state.search(&key)?;
+        self.last_read = Some((key, Stored { value_bytes: value.as_ref().map(Bytes::len), path }));
         Ok(value)
     }
 
     /// Deletes an entry whose current value has this size.
     pub(super) fn delete_existing(&mut self, key: Key, value_bytes: usize) -> Result<(), StoreError> {
         if !self.values.contains_key(&key) {
-            self.last_read = Some((key.clone(), Some(value_bytes)));
+            self.last_read = Some((key.clone(), Stored { value_bytes: Some(value_bytes), path: Path::default() }));
         }
         self.set(key, None)
     }
@@ -106,27 +121,28 @@ impl Overlay {
                 (size(&std::mem::replace(&mut write.get_mut().0, value)), None)
             }
             (Entry::Occupied(write), None) => {
-                let (key, (old, replaces)) = write.remove_entry();
+                let (key, (old, replaces, _)) = write.remove_entry();
                 (size(&old), replaces.then_some(key))
             }
             (Entry::Vacant(write), None) if self.deleted.contains(write.key()) => (0, None),
             (Entry::Vacant(write), Some(value)) if self.deleted.remove(write.key()) => {
-                write.insert((value, true));
+                write.insert((value, true, Path::default()));
                 (0, None)
             }
             (Entry::Vacant(write), value) => {
-                let stored = match self.last_read.take_if(|(read, _)| read == write.key()) {
+                let Stored { value_bytes: stored, path } = match self.last_read.take_if(|(read, _)| read == write.key())
+                {
                     Some((_, stored)) => stored,
                     None => {
-                        let stored = self.state.get(write.key())?;
+                        let (stored, path) = self.state.search(write.key())?;
                         self.work.replaced_bytes += stored.as_ref().map_or(0, size);
-                        stored.as_ref().map(Bytes::len)
+                        Stored { value_bytes: stored.as_ref().map(Bytes::len), path }
                     }
                 };
                 let old = stored.map_or(0, |value_bytes| (key_bytes + value_bytes) as u64);
                 match value {
                     Some(value) => {
-                        write.insert((value, stored.is_some()));
+                        write.insert((value, stored.is_some(), path));
                         (old, None)
                     }
                     None => (old, stored.map(|_| write.into_key())),
@@ -169,24 +185,27 @@ impl Overlay {
 
     /// Releases the clone of the state, so that the writes can be applied in place.
     pub(super) fn into_writes(self) -> Writes {
-        let values =
-            self.values.into_iter().map(|(key, (value, replaces))| (key, Write { value: Some(value), replaces }));
-        let deleted = self.deleted.into_iter().map(|key| (key, Write { value: None, replaces: true }));
-        let mut entries: Vec<_> = values.chain(deleted).collect();
+        let values = self
+            .values
+            .into_iter()
+            .map(|(key, (value, replaces, path))| (key, Write { value: Some(value), replaces, path }));
+        let deleted =
+            self.deleted.into_iter().map(|key| (key, Write { value: None, replaces: true, path: Path::default() }));
+        let mut entries: SmallVec<[_; USUAL_WRITES]> = values.chain(deleted).collect();
         // The stable sort merges the two sorted runs in linear time.
         entries.sort_by(|(key, _), (other, _)| key.cmp(other));
         Writes { entries, counters: self.counters }
     }
 
     fn changed(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let value = self.values.get(key).map(|(value, _)| Some(value.clone()));
+        let value = self.values.get(key).map(|(value, ..)| Some(value.clone()));
         value.or_else(|| self.deleted.contains(key).then_some(None))
     }
 }
 
 impl Source for Overlay {
     fn cursor(&self, range: &KeyRange, order: Order) -> Cursor<'_> {
-        let values = self.values.range::<Key, _>(range.bounds()).map(|(key, (value, _))| (key.clone(), value.clone()));
+        let values = self.values.range::<Key, _>(range.bounds()).map(|(key, (value, ..))| (key.clone(), value.clone()));
         Cursor::InMemory(match order {
             Order::Ascending => Box::new(values),
             Order::Descending => Box::new(values.rev()),
@@ -211,7 +230,7 @@ impl fmt::Debug for Overlay {
 #[derive(Debug)]
 pub(super) struct Writes {
     /// Sorted by key.
-    entries: Vec<(Key, Write)>,
+    entries: SmallVec<[(Key, Write); USUAL_WRITES]>,
     counters: Counters,
 }
 
@@ -220,17 +239,12 @@ impl Writes {
         self.entries.is_empty()
     }
 
-    /// The written keys of the component's data, including their prefix byte.
-    pub(super) fn data_keys(&self) -> impl Iterator<Item = &Key> {
-        self.entries.iter().map(|(key, _)| key).take_while(|key| key[0] == layout::DATA)
-    }
-
     /// A digest of all writes. It is equal on replicas that wrote the same data.
     pub(super) fn digest(&self) -> [u8; 16] {
         let size = |(key, write): &(Key, Write)| {
             3 * size_of::<u64>() + key.len() + write.value.as_ref().map_or(0, |value| 1 + value.len())
         };
-        let mut bytes = Vec::with_capacity(self.entries.iter().map(size).sum());
+        let mut bytes = SmallVec::<[u8; USUAL_WRITTEN_BYTES]>::with_capacity(self.entries.iter().map(size).sum());
         let mut put = |part: &[u8]| {
             bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
             bytes.extend_from_slice(part);
@@ -243,7 +257,12 @@ impl Writes {
         XxHash3_128::oneshot(&bytes).to_be_bytes()
     }
 
-    pub(super) fn apply(self, state: &mut State) -> Result<(), StoreError> {
-        state.apply(self.entries, self.counters)
+    /// Applies the writes, and passes the keys of the component's data on to `changed`, including their prefix byte.
+    pub(super) fn apply(self, state: &mut State, mut changed: impl FnMut(Key)) -> Result<(), StoreError> {
+        state.apply(self.entries, self.counters, |key| {
+            if key[0] == layout::DATA {
+                changed(key);
+            }
+        })
     }
 }

@@ -24,27 +24,31 @@ impl Ranges {
     }
 
     /// All ranges in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Key)> {
-        self.ends.range(&KeyRange::default(), Order::Ascending)
+    pub(super) fn iter(&self) -> impl Iterator<Item = Span> {
+        self.ends.range(&KeyRange::default(), Order::Ascending).map(|(start, end)| (start.to_key(), end.clone()))
     }
 
     /// The range that contains a key.
     pub(super) fn containing(&self, key: &[u8]) -> Option<Span> {
+        if self.len() == 0 {
+            return None;
+        }
         let (start, end) = self.ends.floor(key).filter(|(_, end)| key < &end[..])?;
-        Some((start.clone(), end.clone()))
+        Some((start.to_key(), end.clone()))
     }
 
     /// Adds a range, merged with all that it overlaps or touches.
     pub(super) fn add(&mut self, (mut start, mut end): Span) {
         while let Some((other_start, other_end)) = self.ends.floor(&end).filter(|(_, other_end)| **other_end >= start) {
             end = end.max(other_end.clone());
-            if *other_start <= start {
-                start = other_start.clone();
+            let other_start = other_start.to_key();
+            if other_start <= start {
+                start = other_start;
                 break;
             }
-            self.ends.remove(&other_start.clone());
+            self.ends.remove(&other_start);
         }
-        self.ends.insert(start, end);
+        self.ends.insert(&start, end);
     }
 
     /// Adds the ranges of deleted keys, which are in ascending order. `below` reads the layers that still have them.

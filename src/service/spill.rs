@@ -32,14 +32,14 @@ impl Spilled {
         let mut merged = Ranges::default();
         for (start, end) in layer.deleted_ranges().iter() {
             merged.add((start.clone(), end.clone()));
-            for key in [start, end] {
+            for key in [&start, &end] {
                 let neighbour = before.map(|before| before.last_range_up_to(key)).transpose()?.flatten();
-                neighbour.into_iter().filter(|(_, other_end)| other_end >= start).for_each(|range| merged.add(range));
+                neighbour.into_iter().filter(|(_, other_end)| *other_end >= start).for_each(|range| merged.add(range));
             }
         }
         let ranges = merged.iter().flat_map(|(start, end)| {
-            let start = layout::named(RANGE, start);
-            [Change::Delete(start.clone(), layout::named(RANGE, end)), Change::Put(start, end.clone())]
+            let start = layout::named(RANGE, &start);
+            [Change::Delete(start.clone(), layout::named(RANGE, &end)), Change::Put(start, end)]
         });
         let entries = scratch.write(&mut layer.changes().chain(ranges)).map_err(StoreError::Host)?;
         Ok(Self {

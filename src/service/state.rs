@@ -13,9 +13,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::Key;
+use crate::service::gaps::{self, Gaps};
 use crate::service::layer::Layer;
 use crate::service::layout::{self, Counters};
 use crate::service::limits::WRITE_COST;
+use crate::service::map::Path;
 use crate::service::merge::{Cursor, Merge, Pages, Source};
 use crate::service::overlay::Write;
 use crate::service::ranges::Span;
@@ -30,6 +32,8 @@ pub struct State {
     below: Arc<Below>,
     /// The bytes written since the last [`freeze`](Self::freeze), including those that were overwritten.
     written_bytes: u64,
+    /// The new keys outside the known gaps since a gap was last looked up.
+    unsampled_keys: u32,
     counters: Counters,
     summary: Summary,
 }
@@ -42,6 +46,8 @@ struct Below {
     /// How many of them are being committed.
     frozen: usize,
     base: Option<Arc<dyn Base>>,
+    /// Must be cleared when a layer is sealed.
+    gaps: Gaps,
 }
 
 #[derive(Clone)]
@@ -79,7 +85,7 @@ impl State {
         if self.below.frozen > 0 {
             return false;
         }
-        self.top.put(layout::END, self.counters.encode(), true);
+        self.top.put(&layout::END, Path::default(), self.counters.encode(), true);
         let (top, below) = (std::mem::take(&mut self.top), Arc::make_mut(&mut self.below));
         match below.sealed.last_mut() {
             // Failed commits must not pile up layers.
@@ -87,6 +93,7 @@ impl State {
             _ => below.sealed.push(Sealed::InMemory(top)),
         }
         below.frozen = below.sealed.len();
+        below.gaps = Gaps::default();
         self.written_bytes = 0;
         true
     }
@@ -119,11 +126,12 @@ impl State {
     /// Replaces the [frozen](Self::freeze) changes with the base that contains them. Returns false, and does nothing,
     /// if the commit belongs to another state.
     pub fn committed(&mut self, base: Arc<dyn Base>) -> bool {
-        let Below { sealed, frozen, .. } = &*self.below;
+        let Below { sealed, frozen, gaps, .. } = &*self.below;
         if *frozen == 0 {
             return false;
         }
-        self.below = Arc::new(Below { sealed: sealed[*frozen..].to_vec(), frozen: 0, base: Some(base) });
+        self.below =
+            Arc::new(Below { sealed: sealed[*frozen..].to_vec(), frozen: 0, base: Some(base), gaps: gaps.clone() });
         true
     }
 
@@ -159,19 +167,13 @@ impl State {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        if let Some(value) = self.top.get(key) {
-            return Ok(value);
-        }
-        for layer in self.below.sealed.iter().rev() {
-            let value = match layer {
-                Sealed::InMemory(layer) => layer.get(key),
-                Sealed::Spilled(layer) => layer.get(key)?,
-            };
-            if let Some(value) = value {
-                return Ok(value);
-            }
-        }
-        self.below.base.as_ref().map_or(Ok(None), |base| base.get(key).map_err(StoreError::Host))
+        self.search(key).map(|(value, _)| value)
+    }
+
+    /// Returns the value of a key, and a path that spares a [write](Write) of that key a second search.
+    pub(super) fn search(&self, key: &[u8]) -> Result<(Option<Bytes>, Path), StoreError> {
+        let (value, path) = self.top.search(key);
+        Ok((value.map_or_else(|| self.below.get(key), Ok)?, path))
     }
 
     /// The entries of a range. The range must exclude the [counters](layout::COUNTERS), because the base has a stale
@@ -188,7 +190,7 @@ impl State {
 
     /// Adds an entry to a state that is being restored. [`restored`](Self::restored) must follow.
     pub(super) fn insert(&mut self, key: Key, value: Bytes) {
-        self.top.put(key, value, false);
+        self.top.put(&key, Path::default(), value, false);
     }
 
     /// Completes a state whose entries were [inserted](Self::insert).
@@ -196,16 +198,26 @@ impl State {
         Self { counters, ..self }.summarized()
     }
 
-    /// Applies writes, which must be sorted by key. The state must not be used after an error.
-    pub(super) fn apply(&mut self, writes: Vec<(Key, Write)>, counters: Counters) -> Result<(), StoreError> {
+    /// Applies writes, which must be sorted by key, and passes each key on to `written`. The state must not be used
+    /// after an error.
+    pub(super) fn apply(
+        &mut self,
+        writes: impl IntoIterator<Item = (Key, Write)>,
+        counters: Counters,
+        mut written: impl FnMut(Key),
+    ) -> Result<(), StoreError> {
         let (mut deleted, mut is_first_deleted) = (Vec::new(), false);
-        for (key, Write { value, replaces }) in writes {
+        for (key, Write { value, replaces, path }) in writes {
             self.written_bytes += (key.len() + value.as_ref().map_or(0, Bytes::len) + WRITE_COST) as u64;
             is_first_deleted |= !self.summary.update(&key, value.as_ref())?;
             match value {
-                Some(value) => self.top.put(key, value, replaces),
-                None => deleted.push(key),
+                Some(value) => self.top.put(&key, path, value, replaces),
+                None => deleted.push(key.clone()),
             }
+            if !replaces {
+                self.sample_gap(&key)?;
+            }
+            written(key);
         }
         self.counters = counters;
         self.top.delete(deleted, |range| Merge::new(range, Order::Ascending, self.below.layers()))?;
@@ -226,13 +238,28 @@ impl State {
             *scratch = base.scratch().map_err(StoreError::Host)?;
         }
         let Some(scratch) = scratch else { return Ok(()) };
-        let sealed = &mut Arc::make_mut(&mut self.below).sealed;
+        let Below { sealed, gaps, .. } = Arc::make_mut(&mut self.below);
+        *gaps = Gaps::default();
         let before = match sealed.pop_if(|_| !is_first) {
             Some(Sealed::Spilled(before)) => Some(before),
             Some(Sealed::InMemory(_)) => unreachable!("nothing was sealed since the last spill"),
             None => None,
         };
         sealed.push(Sealed::Spilled(Spilled::write(&mut **scratch, before.as_ref(), &std::mem::take(&mut self.top))?));
+        Ok(())
+    }
+
+    /// Now and then, remembers the gap in the lower layers that begins at a new key.
+    fn sample_gap(&mut self, key: &Key) -> Result<(), StoreError> {
+        if self.below.gaps.contain(key) {
+            return Ok(());
+        }
+        self.unsampled_keys = (self.unsampled_keys + 1) % gaps::SAMPLE_INTERVAL;
+        if self.unsampled_keys == 0 {
+            let rest = KeyRange { start: key.clone(), end: Some(layout::END) };
+            let next = Merge::new(&rest, Order::Ascending, self.below.layers()).expecting(1).next().transpose()?;
+            Arc::make_mut(&mut self.below).gaps.add((rest.start, next.map_or(layout::END, |(next, _)| next)));
+        }
         Ok(())
     }
 
@@ -264,6 +291,22 @@ impl fmt::Debug for State {
 }
 
 impl Below {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        if self.gaps.contain(key) {
+            return Ok(None);
+        }
+        for layer in self.sealed.iter().rev() {
+            let value = match layer {
+                Sealed::InMemory(layer) => layer.get(key),
+                Sealed::Spilled(layer) => layer.get(key)?,
+            };
+            if let Some(value) = value {
+                return Ok(value);
+            }
+        }
+        self.base.as_ref().map_or(Ok(None), |base| base.get(key).map_err(StoreError::Host))
+    }
+
     /// The sealed layers and the base, topmost first.
     fn layers(&self) -> impl Iterator<Item = &dyn Source> {
         let sealed = self.sealed.iter().rev().map(|layer| match layer {

@@ -103,7 +103,7 @@ impl Transaction {
     /// [`StoreError`] if an operation has failed, or the state would grow beyond its quota.
     pub fn into_state(self) -> Result<State, StoreError> {
         let mut state = self.overlay.state().clone();
-        self.into_writes()?.apply(&mut state)?;
+        self.into_writes()?.apply(&mut state, drop)?;
         Ok(state)
     }
 

@@ -57,7 +57,7 @@ fn set(model: &mut BTreeMap<Key, Bytes>, key: Key, value: Option<Bytes>) {
 fn write(state: &mut State, number: u8, value: Option<Bytes>) {
     let mut overlay = Overlay::new(state.clone());
     overlay.set(key(number), value).unwrap();
-    overlay.into_writes().apply(state).unwrap();
+    overlay.into_writes().apply(state, drop).unwrap();
 }
 
 /// Commits a whole state that has no base yet.
@@ -86,7 +86,7 @@ proptest! {
                 Step::Clear(first, count) => {
                     let mut overlay = Overlay::new(state.clone());
                     (*first..first + count).for_each(|number| overlay.set(key(number), None).unwrap());
-                    overlay.into_writes().apply(&mut state).unwrap();
+                    overlay.into_writes().apply(&mut state, drop).unwrap();
                     model.retain(|key, _| !(*first..first + count).contains(&key[1]));
                 }
                 Step::Spill => state.spill(&mut scratch, 0).unwrap(),
@@ -133,7 +133,7 @@ fn a_base_gives_the_state_back_after_a_restart() {
     let mut state = State::default();
     let mut overlay = Overlay::new(state.clone());
     overlay.set(key(7), Some(Bytes::from_static(b"value"))).unwrap();
-    overlay.into_writes().apply(&mut state).unwrap();
+    overlay.into_writes().apply(&mut state, drop).unwrap();
     assert!(state.freeze());
     assert!(!state.freeze(), "one commit is under way");
     let base: Arc<TestBase> = Arc::new(TestBase(next_base(&BTreeMap::new(), &state)));
@@ -232,6 +232,26 @@ fn a_pop_reads_as_little_after_thousands_of_pops_as_at_first() {
 }
 
 #[test]
+fn appended_keys_rarely_search_the_base_and_are_found_in_every_layer() {
+    let mut state = State::default();
+    write(&mut state, 200, Some(Bytes::from("old")));
+    let base = Arc::new(CountingBase(TestBase(commit(&mut state).0.clone()), AtomicUsize::new(0)));
+    let (mut state, mut scratch) = (State::of_base(base.clone()).unwrap(), None);
+    for (first, is_spilled) in [(0, false), (100, true)] {
+        base.1.store(0, Ordering::Relaxed);
+        (first..first + 100).for_each(|number| write(&mut state, number, Some(Bytes::new())));
+        assert!(base.1.load(Ordering::Relaxed) < 10, "{:?} reads", base.1);
+        assert_eq!(state.get(&key(200)), Ok(Some(Bytes::from("old"))), "the gap ends before this key");
+        if is_spilled {
+            state.spill(&mut scratch, 0).unwrap()
+        } else {
+            assert!(state.freeze())
+        }
+        assert!((0..first + 100).all(|number| state.get(&key(number)) == Ok(Some(Bytes::new()))));
+    }
+}
+
+#[test]
 fn a_key_that_is_deleted_again_after_a_failed_commit_stays_deleted() {
     let mut state = State::default();
     write(&mut state, 7, Some(Bytes::new()));
@@ -249,7 +269,7 @@ fn a_lifetime_goes_with_its_key_after_a_restart() {
     let mut state = State::default();
     let mut overlay = Overlay::new(state.clone());
     overlay.put_data(b"key", Bytes::new(), Some(Lifetime::Until(5))).unwrap();
-    overlay.into_writes().apply(&mut state).unwrap();
+    overlay.into_writes().apply(&mut state, drop).unwrap();
     let mut overlay = Overlay::new(State::of_base(commit(&mut state)).unwrap());
     overlay.delete_data(b"key").unwrap();
     assert_eq!(overlay.counters.bytes, 0);

@@ -30,7 +30,7 @@ fn state() -> State {
     let mut state = State::default();
     let mut overlay = Overlay::new(state.clone());
     [ANN, BOB].into_iter().for_each(|session| overlay.open_session(session).unwrap());
-    overlay.into_writes().apply(&mut state).unwrap();
+    overlay.into_writes().apply(&mut state, drop).unwrap();
     let mut call = command(&state, 0, None);
     call.put(key("permanent"), VALUE).unwrap();
     assert!(call.put_for(key("of ann"), VALUE, Lifetime::Session(ANN)).unwrap());

@@ -233,7 +233,7 @@ fn keys_belong_to_open_sessions_alone_and_a_put_frees_them() {
     overlay.open_session(3).unwrap();
     overlay.open_session(4).unwrap();
     let mut state = State::default();
-    overlay.into_writes().apply(&mut state).unwrap();
+    overlay.into_writes().apply(&mut state, drop).unwrap();
 
     let mut call = Transaction::command(state.clone(), context(), Some(3), u64::MAX);
     call.put(key("mine"), Bytes::new()).unwrap();
@@ -245,7 +245,7 @@ fn keys_belong_to_open_sessions_alone_and_a_put_frees_them() {
     let mut overlay = Overlay::new(call.into_state().unwrap());
     assert_eq!(overlay.end_session(3).unwrap(), [key("mine")]);
     assert_eq!(overlay.end_session(4).unwrap(), [key("theirs")]);
-    overlay.into_writes().apply(&mut state).unwrap();
+    overlay.into_writes().apply(&mut state, drop).unwrap();
 
     let mut call = Transaction::command(state, context(), Some(3), u64::MAX);
     assert!(reason(call.put(key("mine"), Bytes::new())).contains("has ended"));
