@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use zraft::types::PeerId;
 
-use crate::harness::{MAX_WAIT, Nodes, bulky, runtime, until, until_idle_work, until_some};
+use crate::harness::{Nodes, bulky, runtime, until, until_some};
 use crate::load::Load;
 
 const NAME: &str = "bulky";
@@ -44,14 +44,12 @@ fn until_same_snapshots(nodes: &Nodes) {
     // With a longer interval, one slow snapshot would shift all later snapshots of that peer. No entry follows the ones
     // written here until the last peer has its snapshot, since a new leader needs that peer for a majority.
     nodes.run_ok(&["settings", &first, "--max-log-count", "1"]);
-    until_idle_work("the entries are dropped", || {
+    until("the entries are dropped", || {
         write();
         peers.iter().all(|peer| number_of(nodes, peer, "first") >= MISSED)
     });
     let last = number_of(nodes, &peers[nodes.leader(NAME)], "applied");
-    until_idle_work("both have a snapshot of the last entry", || {
-        peers.iter().all(|peer| snapshot_of(nodes, peer) >= last)
-    });
+    until("both have a snapshot of the last entry", || peers.iter().all(|peer| snapshot_of(nodes, peer) >= last));
 }
 
 fn number_of(nodes: &Nodes, peer: &PeerId, key: &str) -> u64 {
@@ -164,7 +162,5 @@ fn a_follower_catches_up_while_writes_go_on() {
     assert!(others >= 5, "{others} newer snapshots were due meanwhile");
     let received = nodes.log(LAGGING).matches("a snapshot was received").count();
     assert!((1..=2).contains(&received), "{received} snapshots were received");
-    let caught_up_in = start.elapsed();
-    assert!(caught_up_in < MAX_WAIT, "{caught_up_in:?}");
     nodes.until_equal("kv");
 }

@@ -5,7 +5,6 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::time::Instant;
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
@@ -75,11 +74,7 @@ fn three_nodes_repair_a_flipped_bit_by_themselves() {
         let is_found = |nodes: &Nodes| nodes.log(number)[earlier..].contains("state.redb");
         match (seed, seed % 3) {
             // The cluster is idle, and the scrub starts its next pass within half a minute.
-            (6 | 7, _) => {
-                let deadline = Instant::now() + MAX_WAIT;
-                until("the next pass is due", || is_found(&nodes) || Instant::now() + MAX_WAIT / 4 > deadline);
-                until("the scrub has found it", || is_found(&nodes));
-            }
+            (6 | 7, _) => until("the scrub has found it", || is_found(&nodes)),
             (_, 0) => check_answers(&nodes, number),
             (_, 1) => {}
             _ => {

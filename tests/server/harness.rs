@@ -21,6 +21,9 @@ use zraft::wasm::Wasm;
 
 /// Timeout after which tests consider an operation broken.
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
+/// Timeout for whatever needs seconds of CPU time: compilations and snapshots, which yield to the other tests, and
+/// polling, which spawns processes. On a slow and busy machine, one compilation takes 20 s.
+pub const MAX_WORK: Duration = Duration::from_secs(180);
 /// The polling interval. Most checks spawn a process, which costs CPU time.
 const POLL: Duration = Duration::from_millis(50);
 
@@ -334,16 +337,7 @@ pub fn until(what: &str, holds: impl Fn() -> bool) {
 
 /// Polls `find` until it returns a value.
 pub fn until_some<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
-    poll(MAX_WAIT, what, find)
-}
-
-/// Like [`until`], with a longer timeout for heavy low-priority work, which yields to the other tests.
-pub fn until_idle_work(what: &str, holds: impl Fn() -> bool) {
-    poll(10 * MAX_WAIT, what, || holds().then_some(()));
-}
-
-fn poll<T>(timeout: Duration, what: &str, find: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + timeout;
+    let deadline = Instant::now() + MAX_WORK;
     loop {
         if let Some(found) = find() {
             return found;

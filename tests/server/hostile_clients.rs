@@ -19,7 +19,7 @@ use zraft::transport::{
 };
 use zraft::types::{PeerId, SessionId};
 
-use crate::harness::{KV, MAX_WAIT, Nodes, runtime};
+use crate::harness::{KV, MAX_WORK, Nodes, runtime};
 use crate::load::patient;
 
 const MAX_BYTES: usize = 32 << 20;
@@ -81,7 +81,7 @@ pub fn while_alice_is_served<F: Future<Output = ()>>(act: impl FnOnce(Mallory, A
                 alice.get("alice").await.unwrap().unwrap();
             }
         };
-        let acting = tokio::time::timeout(4 * MAX_WAIT, act(Mallory::new(&nodes), Arc::clone(&nodes)));
+        let acting = tokio::time::timeout(MAX_WORK, act(Mallory::new(&nodes), Arc::clone(&nodes)));
         tokio::select! {
             () = serving => unreachable!("Alice does not stop"),
             acted = acting => acted.expect("Mallory finishes in time"),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use zraft::client::{LightSession, Live, Service, ServiceError, Session, SessionOptions};
 
-use crate::harness::{MAX_WAIT, Nodes, runtime};
+use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, runtime};
 
 /// The second version of `seats`, which can also list holds.
 const SEATS_2: &[u8] = include_bytes!("../components/seats-2.wasm");
@@ -127,7 +127,7 @@ fn every_peer_knows_the_new_functions_once_an_upgrade_has_returned() {
         for session in sessions {
             services.push(Service::new(session).await.unwrap());
         }
-        client.upgrade(&peers[0], SEATS_2.into(), None, 4 * MAX_WAIT).await.unwrap();
+        client.upgrade(&peers[0], SEATS_2.into(), None, MAX_WORK).await.unwrap();
         for service in services {
             assert!(service.refresh().await.unwrap().find("held").is_some());
         }
@@ -156,7 +156,7 @@ fn calls_go_on_during_an_upgrade() {
         let upgrade = async {
             let (client, peer) = (nodes.client(), &nodes.peers("seats")[0]);
             // Compilation runs at low priority, and the calls keep the CPUs busy.
-            client.upgrade(peer, SEATS_2.into(), None, 4 * MAX_WAIT).await.unwrap();
+            client.upgrade(peer, SEATS_2.into(), None, MAX_WORK).await.unwrap();
             // The function is new, and this client has cached the old interface.
             let is_there = service.query("held", &json!(["concert"])).await;
             is_over.store(true, Ordering::Relaxed);

@@ -8,7 +8,7 @@ use zraft::client::{LightSession, NewCluster, Service};
 use crate::api::Api;
 use crate::chaos::work::http::{Endpoint, Socket};
 use crate::chaos::work::journal::{self, CLUSTER};
-use crate::harness::{MAX_WAIT, runtime, until};
+use crate::harness::{MAX_WAIT, MAX_WORK, runtime, until};
 
 /// Nodes with the service `journal`.
 struct Journal {
@@ -30,7 +30,7 @@ impl Journal {
 
     async fn upgrade(&self, build: Bytes) {
         let peer = &self.api.nodes.peers(CLUSTER)[0];
-        self.api.nodes.client().upgrade(peer, build, None, MAX_WAIT).await.unwrap();
+        self.api.nodes.client().upgrade(peer, build, None, MAX_WORK).await.unwrap();
     }
 
     fn restart_from_checkpoint(&mut self) {

@@ -11,7 +11,7 @@ use zraft::feature_level::FeatureLevel;
 use zraft::protocol::{MAX_MIGRATION_BYTES, RequestError, UpgradeRefusal};
 use zraft::types::{Digest, PeerId};
 
-use crate::harness::{KV, MAX_WAIT, Nodes, runtime, until};
+use crate::harness::{KV, MAX_WAIT, MAX_WORK, Nodes, runtime, until};
 
 const COUNTER: &[u8] = include_bytes!("../../guests/dist/counter.wasm");
 const MINIMAL: &str = include_str!("../components/minimal.wat");
@@ -178,7 +178,7 @@ fn if_a_backend_does_not_accept_the_state_all_replicas_keep_the_old_one() {
     until_on(&nodes, &peers, Digest::of(KV));
 
     // A backend can also refuse the state by returning an error.
-    let refused = runtime().block_on(async { nodes.client().upgrade(&peers[1], COUNTER.into(), None, MAX_WAIT).await });
+    let refused = runtime().block_on(async { nodes.client().upgrade(&peers[1], COUNTER.into(), None, MAX_WORK).await });
     let is_refusal = |error: &MembershipError| {
         matches!(error, MembershipError::Failed(RequestError::NotUpgraded(UpgradeRefusal::Refused(_))))
     };
@@ -209,7 +209,7 @@ fn an_impossible_upgrade_changes_nothing() {
     let next = write_component(&nodes, "2.wasm", &kv_with(2));
     let much = vec![b'm'; MAX_MIGRATION_BYTES + 1];
     let too_much =
-        runtime().block_on(async { nodes.client().upgrade(&peers[0], KV.into(), Some(much.into()), MAX_WAIT).await });
+        runtime().block_on(async { nodes.client().upgrade(&peers[0], KV.into(), Some(much.into()), MAX_WORK).await });
     assert!(too_much.is_err_and(|error| error.to_string().contains("262144 bytes")));
     let absent = format!("other@{}", nodes.address(0));
     assert!(nodes.run_err(5, &["upgrade", &absent, "--backend", &next]).contains("there is no peer"));

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use zraft::types::{Digest, PeerId};
 
-use crate::harness::{KV, MAX_WAIT, Nodes, until};
+use crate::harness::{KV, MAX_WORK, Nodes, until};
 use crate::upgrade::{Count, kv_with, until_on, until_runs, write_component};
 
 /// The point in an upgrade at which the leader is killed.
@@ -50,7 +50,7 @@ fn has_logged(nodes: &Nodes, number: usize, what: &str, component: Digest) -> bo
 
 /// Polls rapidly for a condition that might hold only briefly.
 fn as_soon_as(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + MAX_WAIT;
+    let deadline = Instant::now() + MAX_WORK;
     while !holds() {
         assert!(Instant::now() < deadline, "gave up waiting until {what}");
         std::thread::sleep(Duration::from_millis(1));
@@ -60,7 +60,7 @@ fn as_soon_as(what: &str, holds: impl Fn() -> bool) {
 /// Spawns a client that starts an upgrade and waits for it to finish.
 fn begin_upgrade(nodes: &Nodes, peer: &PeerId, file: &str) -> Child {
     Command::new(env!("CARGO_BIN_EXE_zraft"))
-        .args(["upgrade", &peer.to_string(), "--backend", file, "--timeout-ms", "30000"])
+        .args(["upgrade", &peer.to_string(), "--backend", file, "--timeout-ms", &MAX_WORK.as_millis().to_string()])
         .env("ZRAFT_CERTS", nodes.certs())
         .env_remove("ZRAFT_IDENTITY")
         .stdout(Stdio::piped())
