@@ -28,6 +28,10 @@ pub(super) const NO_SERVICES: &str = "knows no services";
 /// Maximum number of times that the timeout of an attempt is doubled.
 const MAX_DOUBLINGS: usize = 8;
 
+/// A node's session asks its own peer again if another has not answered for this long, which is less than an election
+/// takes. The own peer is cheap to ask, and knows of a new leader; a write sent to a frozen one could not be retried.
+const TRUST_IN_LEADER: Duration = Duration::from_millis(50);
+
 /// Timeouts of a [`LightSession`] or a [`Session`](crate::client::Session).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionOptions {
@@ -288,6 +292,9 @@ impl LightSession {
 
     /// Tries one peer after another until one answers or the time is up.
     async fn run(&self, request: impl Fn(&PeerId, u64) -> Request, kind: CallKind) -> Result<Reply, SessionError> {
+        if self.begins_with_own {
+            self.peers().return_to_first(TRUST_IN_LEADER);
+        }
         let (started, peer) = (Instant::now(), self.choose()?);
         let SessionOptions { request_timeout, attempt_timeout, .. } = self.options;
         let timeout = if kind == CallKind::Write { request_timeout } else { request_timeout.min(attempt_timeout) };

@@ -85,6 +85,20 @@ impl PeerSelector {
         self.choose()
     }
 
+    /// Prefers the first peer again if the preferred peer has not answered within `window`, unless the first has just failed.
+    pub(super) fn return_to_first(&mut self, window: Duration) {
+        let Some(preferred) = self.leader.as_ref().or(self.last_responder.as_ref()) else { return };
+        let has_answered = |peer: &PeerHealth| peer.answered_at.is_some_and(|at| at.elapsed() < window);
+        let first = &self.peers[0];
+        if first.id == *preferred || self.peers.iter().any(|peer| peer.id == *preferred && has_answered(peer)) {
+            return;
+        }
+        if !first.has_failed_within(self.options.fail_timeout) {
+            self.leader = None;
+            self.last_responder = Some(first.id.clone());
+        }
+    }
+
     /// The known peers.
     pub(super) fn ids(&self) -> impl Iterator<Item = &PeerId> {
         self.peers.iter().map(|peer| &peer.id)
@@ -186,6 +200,22 @@ mod tests {
     fn peers(fail_timeout: Duration) -> PeerSelector {
         let options = SessionOptions { fail_timeout, leader_fail_timeout: fail_timeout, ..SessionOptions::default() };
         PeerSelector::new(vec![peer("a"), peer("b"), peer("c")], 3, options)
+    }
+
+    #[test]
+    fn a_silent_leader_gives_way_to_the_first_peer_unless_that_has_failed() {
+        let mut peers = peers(Duration::MAX);
+        let mut choose = |has_first_failed, window| {
+            peers.succeeded(&peer("b"), true);
+            if has_first_failed {
+                peers.failed(&peer("a"));
+            }
+            peers.return_to_first(window);
+            peers.choose().unwrap()
+        };
+        assert_eq!(choose(false, Duration::MAX), peer("b"));
+        assert_eq!(choose(false, Duration::ZERO), peer("a"));
+        assert_eq!(choose(true, Duration::ZERO), peer("b"));
     }
 
     fn chosen(peers: &mut PeerSelector, count: usize) -> String {
