@@ -15,7 +15,7 @@ use crate::client::peers::PeerSelector;
 use crate::client::service::live::LiveQuery;
 use crate::client::service::live::mailbox::{Answer, Mailbox};
 use crate::client::service::{Arguments, Prepared};
-use crate::client::{CallError, Client, LightSession, ServiceError, SessionError};
+use crate::client::{CallError, Client, LightSession, ServiceError, SessionError, SessionOptions};
 use crate::protocol::{HostRefusal, Reply, Request, RequestError};
 use crate::transport::FrameError;
 use crate::types::PeerId;
@@ -92,7 +92,9 @@ impl Follower {
             let chosen = self.peers.choose_unless_lost(client.losses(), |node| client.take_lost(node));
             let Some(peer) = chosen else { return ServiceError::Session(SessionError::NoPeers) };
             let began = Instant::now();
-            let Err(ended) = self.ask(&peer).await;
+            let SessionOptions { request_timeout, attempt_timeout, retry_pause, .. } = self.session().options();
+            let left = request_timeout.max(timeout).saturating_sub(self.failing_since.elapsed());
+            let Err(ended) = self.ask(&peer, attempt_timeout.min(left)).await;
             if let Some(since) = self.answering_since.take() {
                 self.failing_since = Instant::now();
                 timeout = failover_timeout;
@@ -107,24 +109,24 @@ impl Follower {
                 }
                 Ended::Failed { is_lost, reason } => {
                     self.peers.attempt_failed((&peer, began), is_lost);
-                    self.reasons.note(&peer, reason, false);
+                    self.reasons.note(&peer, reason, left < attempt_timeout);
                 }
+            }
+            self.attempts = self.attempts.saturating_add(1);
+            let peers = u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
+            if self.attempts.is_multiple_of(peers) {
+                let left = timeout.saturating_sub(self.failing_since.elapsed());
+                sleep(pause_after(self.attempts / peers, retry_pause, MAX_PAUSE).min(left)).await;
             }
             let after = self.failing_since.elapsed();
             if after >= timeout {
                 return ServiceError::Session(SessionError::Timeout { after, last: self.reasons.to_string() });
             }
-            self.attempts = self.attempts.saturating_add(1);
-            let peers = u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
-            if self.attempts.is_multiple_of(peers) {
-                sleep(pause_after(self.attempts / peers, self.session().options().retry_pause, MAX_PAUSE)).await;
-            }
         }
     }
 
     /// Receives answers from one peer until it stops serving the query.
-    async fn ask(&mut self, peer: &PeerId) -> Result<Infallible, Ended> {
-        let timeout = self.session().options().attempt_timeout;
+    async fn ask(&mut self, peer: &PeerId, timeout: Duration) -> Result<Infallible, Ended> {
         let client = self.session().client().clone();
         if let Some(local) = client.local(peer.node()) {
             return self.ask_local(&**local, peer, timeout).await;
