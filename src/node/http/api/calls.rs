@@ -41,7 +41,10 @@ pub(super) async fn get_query(
 async fn query_by_url(mut target: ClusterRequest, request: Request, is_live: bool) -> Result<Response, ApiError> {
     let stream = is_live.then(|| target.take_stream()).transpose()?;
     let service = target.in_time(false, target.route.service()).await?;
-    let interface = service.interface();
+    let mut interface = service.interface();
+    if !interface.functions.contains_key(&target.function) {
+        interface = target.in_time(false, target.route.fetch_interface()).await?;
+    }
     let unknown = || {
         let (name, functions) = (target.function.clone(), interface.functions.keys().cloned().collect());
         ApiError::from(ServiceError::NoSuchFunction { name, functions })
@@ -89,8 +92,8 @@ pub(super) async fn raw_query(target: ClusterRequest, request: Request) -> Resul
 /// Returns the OpenAPI description of a service.
 pub(super) async fn openapi(target: ClusterRequest) -> Result<Response, ApiError> {
     let permit = target.route.limits.request(0)?;
-    let service = target.in_time(false, target.route.service()).await?;
-    json(&openapi_of_cluster(&service.interface(), target.route.name()), None, permit)
+    let interface = target.in_time(false, target.route.fetch_interface()).await?;
+    json(&openapi_of_cluster(&interface, target.route.name()), None, permit)
 }
 
 /// Reads the arguments in the body of a request.

@@ -277,12 +277,17 @@ impl Route {
     /// The service that the cluster runs. Each caller's first request asks for its functions, which checks the caller's
     /// access.
     pub(super) async fn service(&self) -> Result<&Service, ServiceError> {
-        let session = || session(&self.client, &self.peers);
         let fetch = || async {
-            let fetched = Service::new(session()).await?.interface();
-            Ok(Service::with_interface(session(), self.interface.share(fetched)))
+            let interface = self.fetch_interface().await?;
+            Ok(Service::with_interface(session(&self.client, &self.peers), interface))
         };
         self.service.get_or_try_init(fetch).await
+    }
+
+    /// Asks for the current functions of the service, which checks the caller's current access.
+    pub(super) async fn fetch_interface(&self) -> Result<Arc<Interface>, ServiceError> {
+        let fetched = Service::new(session(&self.client, &self.peers)).await?.interface();
+        Ok(self.interface.share(fetched))
     }
 
     /// Starts a live query that fails quickly if this node loses contact with the cluster.
