@@ -211,6 +211,30 @@ fn a_socket_that_does_not_read_its_answers_is_closed() {
 }
 
 #[test]
+fn unread_events_count_against_the_limit_of_their_caller() {
+    let api = Api::start(1, "");
+    let peer = api.nodes.peers("board")[0].to_string();
+    api.nodes.run_ok(&["create", "--service", concat!(env!("CARGO_MANIFEST_DIR"), "/guests/dist/board.wasm"), &peer]);
+    let token = api.token("alice");
+    // Each character takes six bytes in JSON, so an event has 1.2 MB.
+    let note = json!(["\u{1}".repeat(1_000), "blue", 0, 0]).to_string();
+    for _ in 0..200 {
+        assert_eq!(api.send_as(&bearer(&token), "POST /v1/board/call/add", "", note.as_bytes()).status, 200);
+    }
+    // The node can send only the first 64 KiB, because the window never grows. It accepts 200 streams.
+    let mut browser = Http2::connect(api.address());
+    let live = [&request(GET, "/v1/board/query/notes", &token)[..], &[0x0f, 4, 17], b"text/event-stream"].concat();
+    let accepted = (0..200).take_while(|number| {
+        let stream = 2 * number + 1;
+        browser.0.write_all(&frame(HEADERS, END_OF_HEADERS | END_OF_STREAM, stream, &live)).unwrap();
+        let mut frames = std::iter::from_fn(|| browser.receive());
+        // The status 200 is entry 8 of HPACK's static table.
+        frames.find(|(kind, of, _)| (*kind, *of) == (HEADERS, stream)).unwrap().2[0] == 0x88
+    });
+    assert!((100..200).contains(&accepted.count()));
+}
+
+#[test]
 fn an_event_stream_that_is_not_read_is_closed() {
     const NOTES: usize = 100;
     let api = Api::start(1, "");

@@ -19,11 +19,12 @@ use crate::client::{Live, ServiceError};
 use crate::node::http::api::arguments::{ACCESS_TOKEN, query_value};
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::headers::LAST_EVENT_ID;
-use crate::node::http::api::limits::StreamPermit;
+use crate::node::http::api::limits::{Limits, StreamPermit};
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::listener::connections::OpenStream;
 use crate::node::http::monitoring::status_counts::CountedAs;
 use crate::protocol::HostRefusal;
+use crate::transport::Charge;
 use crate::types::Index;
 
 /// The interval between keep-alive comments. Proxies close connections that are idle for half a minute or more.
@@ -45,7 +46,10 @@ type Answer = Result<(Index, Arc<str>), ServiceError>;
 /// The state of an event stream.
 struct Answers {
     live: Live,
-    first: Option<Answer>,
+    limits: Limits,
+    first: Option<Event>,
+    /// Counts the latest event against the caller's limits. The connection asks for another once it has written that.
+    unread: Option<Charge>,
     /// Completes when the token becomes invalid or the connection should close.
     ending: Pin<Box<dyn Future<Output = ()> + Send>>,
     _stream: OpenStream,
@@ -67,6 +71,8 @@ pub(super) async fn events(
         }
     };
     let (live, first) = target.in_time(false, beginning).await?;
+    let limits = target.route.limits.clone();
+    let (first, unread) = event(first, &limits)?;
     let (ended, expired) = (stream.ending(), target.identity.expiry());
     let ending = Box::pin(async move {
         tokio::select! {
@@ -74,7 +80,8 @@ pub(super) async fn events(
             _ = expired => {}
         }
     });
-    let answers = Answers { live, first: Some(first), ending, _stream: stream, _permit: permit };
+    let answers =
+        Answers { live, limits, first: Some(first), unread: Some(unread), ending, _stream: stream, _permit: permit };
     let events = stream::unfold(Some(answers), |answers| async { next(answers?).await });
     Ok(respond(events))
 }
@@ -122,21 +129,28 @@ pub(super) fn is_recoverable(error: &ServiceError) -> bool {
 
 async fn next(mut answers: Answers) -> Option<(Result<Event, Infallible>, Option<Answers>)> {
     if let Some(first) = answers.first.take() {
-        return Some((Ok(event(first).retry(RETRY)), Some(answers)));
+        return Some((Ok(first.retry(RETRY)), Some(answers)));
     }
+    answers.unread = None;
     let answer = tokio::select! {
         answer = answers.live.next_json() => answer,
         () = &mut answers.ending => return None,
     };
     let continues = answer.as_ref().err().is_none_or(is_recoverable);
-    Some((Ok(event(answer)), continues.then_some(answers)))
+    match event(answer, &answers.limits) {
+        Ok((event, unread)) => Some((Ok(event), continues.then_some(Answers { unread: Some(unread), ..answers }))),
+        Err(error) => Some((Ok(problem_event(&error)), None)),
+    }
 }
 
-fn event(answer: Answer) -> Event {
-    match answer {
-        Ok((index, json)) => Event::default().id(index.0.to_string()).data(&*json),
-        Err(error) => problem_event(&error.into()),
-    }
+/// Fails if the caller has too many unread bytes.
+fn event(answer: Answer, limits: &Limits) -> Result<(Event, Charge), ApiError> {
+    let (event, data) = match answer {
+        Ok((index, json)) => (Event::default().id(index.0.to_string()), json),
+        Err(error) => (Event::default().event(PROBLEM), ApiError::from(error).to_json().to_string().into()),
+    };
+    let unread = limits.bytes(data.len())?;
+    Ok((event.data(&*data), unread))
 }
 
 fn problem_event(error: &ApiError) -> Event {
