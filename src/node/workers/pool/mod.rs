@@ -9,7 +9,8 @@
 //! One more thread writes the snapshots of backends, one at a time and at low priority, because no request waits
 //! for them. Entries can wait for a service's commit, so commits have their own threads, at normal priority.
 
-pub(in crate::node) mod scheduler;
+pub(in crate::node) mod round_robin;
+mod scheduler;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use crate::node::workers::pool::round_robin::RoundRobin;
 use crate::node::workers::service::query::QueryTask;
 use crate::node::workers::task::ReadTask;
 use crate::replica::Query;
@@ -64,7 +65,8 @@ impl Turns {
 #[derive(Default)]
 pub(in crate::node::workers) struct ReadTasks {
     queries: VecDeque<ReadTask>,
-    live: VecDeque<ReadTask>,
+    /// Clients take turns, because one of them can have hundreds of slow live queries.
+    live: RoundRobin<Option<String>, ReadTask>,
     /// The queues alternate, because one change can affect thousands of live queries, and other queries should not wait
     /// for all of them.
     is_live_next: bool,
@@ -76,9 +78,9 @@ impl ReadTasks {
     }
 
     pub(in crate::node::workers) fn push(&mut self, task: ReadTask) {
-        match task {
+        match &task {
             ReadTask::Query(_) | ReadTask::Batch(_) => self.queries.push_back(task),
-            ReadTask::Live(_) => self.live.push_back(task),
+            ReadTask::Live(run) => self.live.push(run.owner.clone(), task),
         }
     }
 
@@ -100,9 +102,11 @@ impl ReadTasks {
     pub(in crate::node::workers) fn pop(&mut self) -> Option<ReadTask> {
         let is_live = self.is_live_next;
         self.is_live_next = !is_live;
-        let (first, second) =
-            if is_live { (&mut self.live, &mut self.queries) } else { (&mut self.queries, &mut self.live) };
-        first.pop_front().or_else(|| second.pop_front())
+        if is_live {
+            self.live.pop().or_else(|| self.queries.pop_front())
+        } else {
+            self.queries.pop_front().or_else(|| self.live.pop())
+        }
     }
 }
 

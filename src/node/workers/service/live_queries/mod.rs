@@ -21,6 +21,7 @@ mod recent_changes;
 mod run;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -88,6 +89,8 @@ struct Subscription {
     /// The read set of the latest answer.
     reads: ReadSet,
     is_running: bool,
+    /// A run that is still queued when this is dropped is skipped.
+    presence: Arc<()>,
 }
 
 impl LiveJob {
@@ -179,7 +182,17 @@ impl LiveQueries {
             let LiveQuery { caller, request, .. } = subscription.clients.values().next()?;
             subscription.is_running = true;
             self.recent.begin_run(view.applied().index);
-            Some(LiveRun { subscription: number, caller: caller.clone(), request: request.clone(), view: view.clone() })
+            let is_owner = |client: &&String| {
+                subscription.clients.values().all(|query| query.caller.client.as_ref() == Some(client))
+            };
+            Some(LiveRun {
+                subscription: number,
+                caller: caller.clone(),
+                request: request.clone(),
+                view: view.clone(),
+                is_wanted: Arc::downgrade(&subscription.presence),
+                owner: caller.client.as_ref().filter(is_owner).cloned(),
+            })
         };
         std::mem::take(&mut self.outdated).into_iter().filter_map(run).collect()
     }
@@ -199,8 +212,8 @@ impl LiveQueries {
         self.by_id.insert(query.id, number);
         let subscription = self.subscriptions.entry(number).or_insert_with(|| {
             self.outdated.insert(number);
-            let (clients, newcomers, reads) = Default::default();
-            Subscription { key, clients, newcomers, answer: None, reads, is_running: false }
+            let (clients, newcomers, reads, presence) = Default::default();
+            Subscription { key, clients, newcomers, answer: None, reads, is_running: false, presence }
         });
         let is_current = !subscription.is_running && !self.outdated.contains(&number);
         if let Some(answer) = subscription.answer.as_ref().filter(|_| is_current) {

@@ -1,5 +1,7 @@
 //! One run of a subscription's query, on any thread of the pool.
 
+use std::sync::Weak;
+
 use bytes::Bytes;
 
 use crate::machine::{Caller, Fault, Key, MachineView, ReadSet, ViewAnswer};
@@ -12,6 +14,10 @@ pub(in crate::node::workers) struct LiveRun {
     pub(super) caller: Caller,
     pub(super) request: Bytes,
     pub(super) view: MachineView,
+    /// Dead once the subscription has ended.
+    pub(super) is_wanted: Weak<()>,
+    /// The client whose turn the run takes. `None` for administrators, and if several clients share the run.
+    pub(in crate::node::workers) owner: Option<String>,
 }
 
 /// The result of a [`LiveRun`].
@@ -20,16 +26,16 @@ pub(in crate::node) struct Evaluated {
     pub(super) caller: Caller,
     pub(super) index: Index,
     pub(super) time_ms: u64,
-    /// `None` if this node cannot answer.
+    /// `None` if this node cannot answer, or the subscription has ended.
     pub(super) answer: Option<ViewAnswer>,
 }
 
 impl LiveRun {
     /// Runs the query on the calling thread.
     pub(in crate::node::workers) fn run(self) -> Evaluated {
-        let Self { subscription, caller, request, view } = self;
-        let answer = match view.query(&caller, &request) {
-            Ok(answer) => Some(answer),
+        let Self { subscription, caller, request, view, is_wanted, .. } = self;
+        let answer = match is_wanted.upgrade().map(|_| view.query(&caller, &request)).transpose() {
+            Ok(answer) => answer,
             Err(Fault::Guest { kind, message }) => {
                 // The read set is unknown, so the fault might depend on any key, and on the caller.
                 let reads = ReadSet { ranges: vec![(Key::new(), None)], caller: true, ..ReadSet::default() };
