@@ -48,13 +48,15 @@ pub(super) struct ComponentRegistry {
     wasm: Wasm,
     files: Components,
     compiled: Mutex<BTreeMap<Digest, WasmComponent>>,
+    /// Held while a stored component is compiled, so that all its peers wait for one compiler and share the result.
+    compiling: Mutex<BTreeMap<Digest, Arc<Mutex<()>>>>,
     /// Native code that runs in place of components.
     native: BTreeMap<Digest, Factory>,
 }
 
 impl ComponentRegistry {
     pub(super) fn new(wasm: Wasm, files: Components) -> Self {
-        Self { wasm, files, compiled: Mutex::default(), native: BTreeMap::new() }
+        Self { wasm, files, compiled: Mutex::default(), compiling: Mutex::default(), native: BTreeMap::new() }
     }
 
     /// Runs these native backends in place of the components with their digests.
@@ -141,7 +143,15 @@ impl ComponentRegistry {
         if let Some(compiled) = self.compiled(component) {
             return Ok(compiled);
         }
-        // Two peers might compile the same component concurrently. Both get the same result.
+        let gate = {
+            let mut compiling = self.compiling.lock().unwrap_or_else(PoisonError::into_inner);
+            compiling.retain(|_, gate| Arc::strong_count(gate) > 1);
+            Arc::clone(compiling.entry(component).or_default())
+        };
+        let _compiling = gate.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(compiled) = self.compiled(component) {
+            return Ok(compiled);
+        }
         let compiled = self.wasm.compile_again(&self.files.get(component)?)?;
         self.remember(component, compiled.clone());
         Ok(compiled)
