@@ -1,10 +1,12 @@
 //! The host's data for an instance: its limits, and what the guest can see of the current call.
 
+use std::borrow::Cow;
+
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::limits::InstanceLimits;
-use super::output::{self, InstanceId, LogLevel, OutputLine};
+use super::output::{self, InstanceId, LogLevel, Origin, OutputLine};
 use super::watchdog::WatchedInstance;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Moment;
@@ -93,19 +95,18 @@ impl Call {
     }
 
     /// Keeps the last lines of standard error, or the first lines of a Go panic.
-    fn keep(&mut self, line: String) {
-        let is_message = |line: &String| GO_MESSAGES.iter().any(|start| line.starts_with(start));
+    fn keep(&mut self, line: &str) {
+        let is_message = |line: &str| GO_MESSAGES.iter().any(|start| line.starts_with(start));
         let tail = &mut self.stderr_tail;
-        if is_message(&line) {
+        if is_message(line) {
             tail.clear();
         }
-        if tail.len() == MAX_STDERR_TAIL_LINES {
-            if tail.first().is_some_and(is_message) {
-                return;
-            }
-            tail.remove(0);
+        if tail.len() < MAX_STDERR_TAIL_LINES {
+            tail.push(line.to_owned());
+        } else if !is_message(&tail[0]) {
+            line.clone_into(&mut tail[0]);
+            tail.rotate_left(1);
         }
-        tail.push(line);
     }
 }
 
@@ -186,11 +187,21 @@ impl HostState {
         tail
     }
 
+    /// The fuel for output pays for its bytes, so a line that is dropped must cost next to nothing.
     pub(super) fn print(&mut self, is_stderr: bool, bytes: &[u8]) {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if self.call.logged_lines >= MAX_LINES_PER_CALL {
+                if !is_stderr {
+                    return;
+                }
+                if part == b"\n" && self.stderr.unfinished.is_empty() {
+                    continue;
+                }
+            }
             let buffer = if is_stderr { &mut self.stderr } else { &mut self.stdout };
             let Some(line) = buffer.feed(part) else { continue };
-            self.log_line(None, &line);
+            let line = line.trim_end();
+            self.log_line(None, line);
             if is_stderr && !line.is_empty() {
                 self.call.keep(line);
             }
@@ -199,7 +210,7 @@ impl HostState {
 
     /// Logs a message of the contract's function `log`, line by line.
     pub(super) fn log(&mut self, level: LogLevel, message: &str) {
-        for line in message.lines().take(MAX_LINES_PER_CALL) {
+        for line in message.lines().take(MAX_LINES_PER_CALL.saturating_sub(self.call.logged_lines)) {
             self.log_line(Some(level), &line[..line.floor_char_boundary(MAX_LINE_BYTES)]);
         }
     }
@@ -212,7 +223,12 @@ impl HostState {
             MAX_LINES_PER_CALL => "more lines of this call are dropped",
             _ => return,
         };
-        output::log(self.cluster, self.call.at.index, level.unwrap_or(LogLevel::Info), line);
+        let origin = match level {
+            None => Origin::Printed,
+            Some(_) if self.call.name == "query" => Origin::Query,
+            Some(_) => Origin::Command,
+        };
+        output::log(self.cluster, origin, self.call.at.index, level.unwrap_or(LogLevel::Info), line);
         self.notify_observer(line, level, false);
     }
 
@@ -350,11 +366,14 @@ struct LineBuffer {
 }
 
 impl LineBuffer {
-    /// Adds a part of a line. Returns the line if the part ends with a line break.
-    fn feed(&mut self, part: &[u8]) -> Option<String> {
+    /// Adds a part of a line. Returns the line if the part ends with a line break. It might end with white space.
+    fn feed<'a>(&mut self, part: &'a [u8]) -> Option<Cow<'a, str>> {
         let last = part.strip_suffix(b"\n");
+        if let Some(whole) = last.filter(|_| self.unfinished.is_empty()) {
+            return Some(String::from_utf8_lossy(&whole[..whole.len().min(MAX_LINE_BYTES)]));
+        }
         self.extend(last.unwrap_or(part));
-        last.map(|_| self.take())
+        last.map(|_| self.take().into())
     }
 
     fn finish(&mut self) -> Option<String> {

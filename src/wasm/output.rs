@@ -17,9 +17,24 @@ type Observer = Box<dyn Fn(&OutputLine<'_>) + Send + Sync>;
 
 static OBSERVER: OnceLock<Observer> = OnceLock::new();
 
-/// Maximum number of lines that a cluster logs in a second. Any client can make a service panic, and must not be able
-/// to fill the disk or slow down other clusters that way.
+/// Maximum number of lines that a cluster logs in a second, for each [`Origin`]. Any client can make a service panic,
+/// and must not be able to fill the disk or slow down other clusters that way.
 const MAX_LINES_PER_SECOND: u32 = 1_000;
+
+/// A line counts once more for each time that it has this many bytes in the log.
+const COUNTED_LINE_BYTES: usize = 256;
+
+/// The most that a control character takes in the log, where it is escaped.
+const ESCAPED_BYTES: usize = 8;
+
+/// Where a line comes from. Each origin has its own limit, so that neither panics nor queries can displace what
+/// commands log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Origin {
+    Printed,
+    Query,
+    Command,
+}
 
 /// `context.log-level`. Only the engine constructs most of the variants, from the guest's discriminants.
 #[allow(dead_code)]
@@ -89,11 +104,11 @@ pub(super) fn observer() -> Option<&'static Observer> {
 }
 
 /// Logs a line of the call at this index, unless its cluster has logged too many.
-pub(super) fn log(cluster: ClusterId, index: u64, level: LogLevel, line: &str) {
+pub(super) fn log(cluster: ClusterId, origin: Origin, index: u64, level: LogLevel, line: &str) {
     // The level of an event must be a constant.
     macro_rules! log_at {
         ($level:expr) => {
-            if tracing::enabled!(target: "zraft::backend", $level) && is_within_rate(cluster) {
+            if tracing::enabled!(target: "zraft::backend", $level) && is_within_rate(cluster, origin, line) {
                 tracing::event!(target: "zraft::backend", $level, %cluster, index, "{line}");
             }
         };
@@ -106,31 +121,38 @@ pub(super) fn log(cluster: ClusterId, index: u64, level: LogLevel, line: &str) {
     }
 }
 
-fn is_within_rate(cluster: ClusterId) -> bool {
-    static COUNTS: Mutex<LineCounts> = Mutex::new(LineCounts { since: None, by_cluster: BTreeMap::new() });
-    let count = COUNTS.lock().unwrap_or_else(PoisonError::into_inner).add(cluster, Instant::now());
-    if count == MAX_LINES_PER_SECOND + 1 {
+fn is_within_rate(cluster: ClusterId, origin: Origin, line: &str) -> bool {
+    static COUNTS: Mutex<LineCounts> = Mutex::new(LineCounts { since: None, counts: BTreeMap::new() });
+    let weight = weight(line);
+    let before = COUNTS.lock().unwrap_or_else(PoisonError::into_inner).add((cluster, origin), weight, Instant::now());
+    let is_within = before.saturating_add(weight) <= MAX_LINES_PER_SECOND;
+    if !is_within && before <= MAX_LINES_PER_SECOND {
         tracing::warn!(%cluster, "dropping the component's lines beyond {MAX_LINES_PER_SECOND} a second");
     }
-    count <= MAX_LINES_PER_SECOND
+    is_within
+}
+
+/// How many lines a line counts as.
+fn weight(line: &str) -> u32 {
+    let bytes: usize = line.chars().map(|char| if char.is_control() { ESCAPED_BYTES } else { char.len_utf8() }).sum();
+    u32::try_from(1 + bytes / COUNTED_LINE_BYTES).unwrap_or(u32::MAX)
 }
 
 /// The lines of each cluster in the current second.
 #[derive(Default)]
 struct LineCounts {
     since: Option<Instant>,
-    by_cluster: BTreeMap<ClusterId, u32>,
+    counts: BTreeMap<(ClusterId, Origin), u32>,
 }
 
 impl LineCounts {
-    /// Counts a line, and returns the cluster's count.
-    fn add(&mut self, cluster: ClusterId, now: Instant) -> u32 {
+    /// Counts lines, and returns the count before them.
+    fn add(&mut self, source: (ClusterId, Origin), lines: u32, now: Instant) -> u32 {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= Duration::from_secs(1)) {
-            *self = Self { since: Some(now), by_cluster: BTreeMap::new() };
+            *self = Self { since: Some(now), counts: BTreeMap::new() };
         }
-        let count = self.by_cluster.entry(cluster).or_default();
-        *count = count.saturating_add(1);
-        *count
+        let count = self.counts.entry(source).or_default();
+        std::mem::replace(count, count.saturating_add(lines))
     }
 }
 
@@ -139,9 +161,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_counted_for_each_cluster_and_second() {
+    fn lines_are_counted_for_each_cluster_origin_and_second() {
         let (mut counts, start) = (LineCounts::default(), Instant::now());
-        let mut add = |cluster, ms| counts.add(ClusterId(cluster), start + Duration::from_millis(ms));
-        assert_eq!([add(1, 0), add(1, 999), add(2, 999), add(1, 1_000), add(2, 1_999)], [1, 2, 1, 1, 1]);
+        let mut add =
+            |cluster, origin, ms| counts.add((ClusterId(cluster), origin), 3, start + Duration::from_millis(ms));
+        assert_eq!([add(1, Origin::Query, 0), add(1, Origin::Query, 999)], [0, 3]);
+        assert_eq!([add(2, Origin::Query, 999), add(1, Origin::Command, 999), add(1, Origin::Query, 1_000)], [0; 3]);
+    }
+
+    #[test]
+    fn long_lines_and_escapes_count_more() {
+        assert_eq!(["x".repeat(255), "x".repeat(1_024), "\u{1b}".repeat(1_024)].map(|line| weight(&line)), [1, 5, 33]);
     }
 }
