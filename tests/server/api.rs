@@ -191,6 +191,32 @@ fn the_limit_of_a_call_applies_to_its_arguments_and_not_to_their_json() {
 }
 
 #[test]
+fn a_revoked_client_no_longer_sees_the_functions() {
+    let api = Api::with_seats(1, "");
+    let statuses = || [api.send("GET /v1/seats/openapi.json", "", b"").status, api.query("steal").status];
+    assert_eq!(statuses(), [200, 404]);
+    api.nodes.run_ok(&["access", &api.nodes.peers("seats")[0].to_string(), "--default", "none"]);
+    assert_eq!(statuses(), [403, 403]);
+}
+
+#[test]
+fn a_call_without_a_key_is_not_sent_to_a_frozen_leader_that_was_replaced() {
+    let mut api = Api::with_seats(3, "");
+    let leader = api.nodes.leader("seats");
+    api.asked = (leader + 1) % 3;
+    let hold = json!(["rustconf", 2]);
+    assert_eq!(api.call("hold", &hold, "").status, 200);
+    api.nodes.pause(leader);
+    let peers = api.nodes.peers("seats");
+    until("the node knows of another leader", || {
+        let status = api.nodes.status(&peers[api.asked]).unwrap_or_default();
+        status["leader"].as_str().is_some_and(|known| known != peers[leader].to_string())
+    });
+    let answer = api.call("hold", &hold, "");
+    assert_eq!(answer.status, 200, "{}", answer.body);
+}
+
+#[test]
 fn a_call_runs_once_although_its_leader_is_killed_in_between() {
     let mut api = Api::with_seats(3, "");
     let leader = api.nodes.leader("seats");
