@@ -10,7 +10,7 @@ use super::upgrades::UpgradeSummary;
 use crate::cli::units::size;
 use crate::settings::Budgets;
 use crate::types::{Digest, Index};
-use crate::wasm::Usage;
+use crate::wasm::{CALL_MEMORY_BYTES, Usage};
 
 /// The result of a check.
 #[derive(Debug)]
@@ -101,6 +101,11 @@ impl Report {
         }
     }
 
+    /// The memory of a service's call has a fixed limit.
+    fn effective_budgets(&self) -> Budgets {
+        if self.is_service { Budgets { memory_bytes: CALL_MEMORY_BYTES, ..self.budgets } } else { self.budgets }
+    }
+
     pub(super) fn as_text(&self, file: &Path) -> String {
         let mut lines = vec![format!("{}: {}, sha256 {}", file.display(), size(self.size_bytes as u64), self.digest)];
         if let Some(run) = &self.run {
@@ -119,8 +124,8 @@ impl Report {
         if let Some(InstanceUse { rolled_back, fresh }) = self.instances.filter(|used| used.fresh > used.rolled_back) {
             lines.push(format!(
                 "note: {fresh} of {} calls needed a fresh instance, which is slower. That happens after a call that \
-                 fails, prints or grows its memory, and always if `zraft component inspect` or this host rules out \
-                 rollback",
+                 panics, prints, sleeps, grows its memory or touches much of it, and always if `zraft component inspect` \
+                 or this host rules out rollback",
                 fresh + rolled_back
             ));
         }
@@ -134,7 +139,7 @@ impl Report {
             lines.extend(differences.iter().take(MAX_FINDINGS).map(|difference| format!("  - {difference}")));
         }
         if let Some(run) = &self.run {
-            lines.extend(run.usage_as_text(&self.budgets));
+            lines.extend(run.usage_as_text(&self.effective_budgets()));
         }
         lines.join("\n")
     }
@@ -154,7 +159,7 @@ impl Report {
             "other_answers_after_upgrade": self.upgrades.as_ref().map(|upgrades| &upgrades.differences),
             "rolled_back_calls": self.instances.map(|instances| instances.rolled_back),
             "fresh_calls": self.instances.map(|instances| instances.fresh),
-            "run": self.run.as_ref().map(|run| run.as_json(&self.budgets)),
+            "run": self.run.as_ref().map(|run| run.as_json(&self.effective_budgets())),
         })
     }
 }
