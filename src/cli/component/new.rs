@@ -137,6 +137,7 @@ fn collect(dir: &Dir<'static>, files: &mut Vec<(PathBuf, Cow<'static, str>)>) {
 fn real_name(path: &Path) -> PathBuf {
     match path.to_str() {
         Some("manifest.toml") => PathBuf::from("Cargo.toml"),
+        Some("cargo-config.toml") => PathBuf::from(".cargo/config.toml"),
         Some("gitignore") => PathBuf::from(".gitignore"),
         _ => path.to_owned(),
     }
@@ -182,7 +183,8 @@ mod tests {
     #[test]
     fn a_service_has_all_files_that_its_build_needs() {
         let files = paths_of(New { name: "sums".to_owned(), lang: None, service: true });
-        let needed = ["Cargo.toml", "src/lib.rs", "wit/service.wit", "wit/deps/zraft-service.wit"];
+        let needed =
+            [".cargo/config.toml", "Cargo.toml", "src/lib.rs", "wit/service.wit", "wit/deps/zraft-service.wit"];
         let sdk = ["Cargo.toml", "src/lib.rs", "src/described/encoder.rs", "wit/service.wit"];
         let sdk = sdk.iter().map(|path| format!("zraft-service/{path}"));
         for path in needed.map(str::to_owned).into_iter().chain(sdk) {
