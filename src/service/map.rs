@@ -218,12 +218,22 @@ fn take<'a, T>(items: &mut Iter<'a, T>, order: Order) -> Option<&'a T> {
 }
 
 fn find<V>(entries: &[(NodeKey, V)], key: &SearchKey<'_>) -> Result<usize, usize> {
-    entries.binary_search_by(|(other, _)| other.compare(key))
+    let at = count_leading(entries, |other| other.compare(key).is_lt());
+    if entries.get(at).is_some_and(|(other, _)| other.compare(key).is_eq()) { Ok(at) } else { Err(at) }
+}
+
+/// Counts the leading items whose keys match, which must precede all others. It compares twice as many keys as a binary
+/// search, but in two rounds instead of five, and the CPU cache misses of a round overlap.
+fn count_leading<T>(items: &[(NodeKey, T)], matches: impl Fn(&NodeKey) -> bool) -> usize {
+    const BLOCK: usize = MAX_ENTRIES.isqrt() + 1;
+    let count = |(key, _): &(NodeKey, T)| usize::from(matches(key));
+    let start = BLOCK * items.chunks_exact(BLOCK).map(|block| count(&block[BLOCK - 1])).sum::<usize>();
+    start + items[start..].iter().take(BLOCK - 1).map(count).sum::<usize>()
 }
 
 /// Returns the position of the child that would contain `key`.
 fn child_of<V>(children: &[(NodeKey, Arc<Node<V>>)], key: &SearchKey<'_>) -> usize {
-    children[1..].partition_point(|(first, _)| first.compare(key).is_le())
+    count_leading(&children[1..], |first| first.compare(key).is_le())
 }
 
 /// Like [`find`], but tries a position first.
