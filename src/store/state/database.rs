@@ -32,6 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 
+use super::changes::apply_changes;
 use super::closing::Closing;
 use super::damage::DamageMark;
 use super::request_ids::{self, RequestIdTable};
@@ -184,17 +185,7 @@ impl StateDatabase {
             let mut transaction = self.database().begin_write()?;
             transaction.set_durability(Durability::Immediate)?;
             transaction.set_quick_repair(true);
-            {
-                let mut table = transaction.open_table(ENTRIES)?;
-                for change in changes {
-                    match change.map_err(io::Error::other)? {
-                        Change::Put(key, value) => drop(table.insert(&key[..], &seal(&key, &value)[..])?),
-                        Change::Delete(start, end) => {
-                            table.retain_in::<&[u8], _>(&start[..]..&end[..], |_, _| false)?
-                        }
-                    }
-                }
-            }
+            apply_changes(&mut transaction.open_table(ENTRIES)?, changes)?;
             let has_request_ids = request_ids::write(&transaction, request_ids)?;
             if let Some((header, peak_bytes)) = header {
                 let version = if has_request_ids { VERSION } else { FIRST_VERSION };

@@ -7,10 +7,11 @@
 //!
 //! - `open` shares each open database between its users, and replaces it when a whole new state arrives. `closing` lets
 //!   threads wait for the old file.
-//! - `request_ids` is the table of remembered writes, and `sealed` the checksum of each row.
+//! - `changes` writes rows, `sealed` is the checksum of each, and `request_ids` the table of remembered writes.
 //! - `compaction` reclaims disk space, and `scratch` holds the changes of a migration.
 //! - `damage` records and reports damage, and the `scrub` searches for it.
 
+mod changes;
 pub(super) mod checkpoint;
 pub(super) mod closing;
 pub(super) mod compaction;
