@@ -187,10 +187,10 @@ fn the_outcomes_of_a_creation_are_told_apart() {
 #[test]
 fn a_new_cluster_does_not_wait_for_an_election_timeout() {
     let mut nodes = Nodes::prepare(3);
-    // The election timeout is twice as long as the test waits for anything.
+    // The election timeout is twice as long as the test waits for its write.
     (0..3).for_each(|number| nodes.start_node_with(number, "election_timeout_ms = 60_000"));
     nodes.create("kv", "kv", &[]);
-    assert_eq!(nodes.leader("kv"), 0, "the first peer stands for election");
     let write = async { timeout(MAX_WAIT, nodes.kv("kv").put("key", "value")).await };
     runtime().block_on(write).unwrap().unwrap();
+    assert_eq!(nodes.leader("kv"), 0, "the first peer stands for election");
 }
