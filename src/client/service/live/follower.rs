@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use crate::client::attempts::{Reasons, pause_after, reason_of};
+use crate::client::attempts::{Reasons, is_too_late, pause_after, reason_of};
 use crate::client::calls::explained;
 use crate::client::exchange::Exchange;
 use crate::client::light_session::{NO_SERVICES, node_timeout_ms};
@@ -115,11 +115,12 @@ impl Follower {
             self.attempts = self.attempts.saturating_add(1);
             let peers = u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
             if self.attempts.is_multiple_of(peers) {
+                // The pause leaves time for another attempt.
                 let left = timeout.saturating_sub(self.failing_since.elapsed());
-                sleep(pause_after(self.attempts / peers, retry_pause, MAX_PAUSE).min(left)).await;
+                sleep(pause_after(self.attempts / peers, retry_pause, MAX_PAUSE).min(left / 2)).await;
             }
-            let after = self.failing_since.elapsed();
-            if after >= timeout {
+            if self.failing_since.checked_add(timeout).is_some_and(|deadline| is_too_late(deadline, timeout)) {
+                let after = self.failing_since.elapsed();
                 return ServiceError::Session(SessionError::Timeout { after, last: self.reasons.to_string() });
             }
         }
