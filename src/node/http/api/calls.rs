@@ -43,7 +43,8 @@ async fn query_by_url(mut target: ClusterRequest, request: Request, is_live: boo
     let service = target.in_time(false, target.route.service()).await?;
     let mut interface = service.interface();
     if !interface.functions.contains_key(&target.function) {
-        interface = target.in_time(false, target.route.fetch_interface()).await?;
+        let _permit = target.route.limits.request(0)?;
+        interface = target.in_time(false, service.refresh()).await?;
     }
     let unknown = || {
         let (name, functions) = (target.function.clone(), interface.functions.keys().cloned().collect());
