@@ -93,6 +93,7 @@ const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RESET: u8 = 3;
 const GO_AWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
 const END_OF_STREAM: u8 = 1;
 const END_OF_HEADERS: u8 = 4;
 
@@ -221,8 +222,9 @@ fn unread_events_count_against_the_limit_of_their_caller() {
     for _ in 0..200 {
         assert_eq!(api.send_as(&bearer(&token), "POST /v1/board/call/add", "", note.as_bytes()).status, 200);
     }
-    // The node can send only the first 64 KiB, because the window never grows. It accepts 200 streams.
+    // The node can send only the first 64 KiB of each, because a stream's window never grows. It accepts 200 streams.
     let mut browser = Http2::connect(api.address());
+    browser.0.write_all(&frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes())).unwrap();
     let live = [&request(GET, "/v1/board/query/notes", &token)[..], &[0x0f, 4, 17], b"text/event-stream"].concat();
     let accepted = (0..200).take_while(|number| {
         let stream = 2 * number + 1;

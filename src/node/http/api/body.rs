@@ -79,10 +79,24 @@ fn too_large(max_bytes: usize) -> ApiError {
     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
 }
 
+/// Returns `data` as bytes that keep `charge` until their last slice is dropped. A body cannot release a charge itself,
+/// because HTTP/2 takes data from it long before the client has read that.
+pub(super) fn charged(data: Bytes, charge: impl Send + 'static) -> Bytes {
+    struct Charged<T> {
+        data: Bytes,
+        _charge: T,
+    }
+    impl<T> AsRef<[u8]> for Charged<T> {
+        fn as_ref(&self) -> &[u8] {
+            &self.data
+        }
+    }
+    Bytes::from_owner(Charged { data, _charge: charge })
+}
+
 /// The body of a response.
 pub(super) struct AnswerBody {
     rest: Bytes,
-    _permit: RequestPermit,
 }
 
 impl AnswerBody {
@@ -90,7 +104,7 @@ impl AnswerBody {
     pub(super) fn with(data: Bytes, mut permit: RequestPermit) -> Result<Body, ApiError> {
         permit.release_bytes();
         permit.hold(data.len())?;
-        Ok(Body::new(Self { rest: data, _permit: permit }))
+        Ok(Body::new(Self { rest: charged(data, permit) }))
     }
 }
 
@@ -151,21 +165,24 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_until_its_last_part_is_taken() {
+    fn an_answer_counts_until_its_last_part_is_dropped() {
         let limits = Limits::default();
         let size = 100 << 20;
         let mut body = AnswerBody::with(Bytes::from(vec![7; size]), limits.request(0).ok().unwrap()).ok().unwrap();
         assert_eq!(body.size_hint().exact(), Some(size as u64));
         assert!(limits.request(size).is_err());
-        let mut left = size;
+        let (mut left, mut last) = (size, Bytes::new());
         run(std::future::poll_fn(|context| {
             while let Poll::Ready(Some(frame)) = Pin::new(&mut body).poll_frame(context) {
-                left -= frame.unwrap().into_data().unwrap().len();
+                last = frame.unwrap().into_data().unwrap();
+                left -= last.len();
             }
             Poll::Ready(())
         }));
         assert!(left == 0 && body.is_end_stream());
         drop(body);
+        assert!(limits.request(size).is_err());
+        drop(last);
         assert!(limits.request(size).is_ok());
     }
 }

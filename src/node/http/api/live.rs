@@ -4,19 +4,22 @@
 //! So a client that reconnects misses nothing, and needs `Last-Event-ID` only to detect whether anything has changed.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use futures_util::{Stream, stream};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
 use serde_json::Value;
 
 use crate::client::{Live, ServiceError};
 use crate::node::http::api::arguments::{ACCESS_TOKEN, query_value};
+use crate::node::http::api::body::charged;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::headers::LAST_EVENT_ID;
 use crate::node::http::api::limits::{Limits, StreamPermit};
@@ -24,14 +27,13 @@ use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::listener::connections::OpenStream;
 use crate::node::http::monitoring::status_counts::CountedAs;
 use crate::protocol::HostRefusal;
-use crate::transport::Charge;
 use crate::types::Index;
 
 /// The interval between keep-alive comments. Proxies close connections that are idle for half a minute or more.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// The reconnection delay that clients are asked to use.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_MS: u32 = 500;
 
 /// The minimum reconnection delay after a refusal. Jitter of up to the same amount spreads out browsers that were
 /// refused together.
@@ -47,9 +49,6 @@ type Answer = Result<(Index, Arc<str>), ServiceError>;
 struct Answers {
     live: Live,
     limits: Limits,
-    first: Option<Event>,
-    /// Counts the latest event against the caller's limits. The connection asks for another once it has written that.
-    unread: Option<Charge>,
     /// Completes when the token becomes invalid or the connection should close.
     ending: Pin<Box<dyn Future<Output = ()> + Send>>,
     _stream: OpenStream,
@@ -72,7 +71,7 @@ pub(super) async fn events(
     };
     let (live, first) = target.in_time(false, beginning).await?;
     let limits = target.route.limits.clone();
-    let (first, unread) = event(first, &limits)?;
+    let first = answer_event(first, Some(RETRY_MS), &limits)?;
     let (ended, expired) = (stream.ending(), target.identity.expiry());
     let ending = Box::pin(async move {
         tokio::select! {
@@ -80,10 +79,9 @@ pub(super) async fn events(
             _ = expired => {}
         }
     });
-    let answers =
-        Answers { live, limits, first: Some(first), unread: Some(unread), ending, _stream: stream, _permit: permit };
-    let events = stream::unfold(Some(answers), |answers| async { next(answers?).await });
-    Ok(respond(events))
+    let answers = Answers { live, limits, ending, _stream: stream, _permit: permit };
+    let later = stream::unfold(Some(answers), |answers| async { next(answers?).await });
+    Ok(respond(stream::iter([first]).chain(later)))
 }
 
 /// Whether a request for an event stream appears to come from a browser's `EventSource`. An `EventSource` cannot set
@@ -104,17 +102,19 @@ pub(super) fn retry_by_event(error: ApiError) -> Result<Response, ApiError> {
         return Err(error);
     }
     let retry_ms = RETRY_AFTER_REFUSAL_MS + getrandom::u32().unwrap_or(0) % RETRY_AFTER_REFUSAL_MS;
-    let mut response = respond(stream::iter([Ok(problem_event(&error).retry(Duration::from_millis(retry_ms.into())))]));
+    let mut response = respond(stream::iter([problem_event(&error, Some(retry_ms))]));
     response.extensions_mut().insert(CountedAs(status));
     Ok(response)
 }
 
-fn respond(events: impl Stream<Item = Result<Event, Infallible>> + Send + 'static) -> Response {
-    let mut response = Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response();
-    // Some proxies would buffer the events.
-    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, "text/event-stream"),
+        (header::CACHE_CONTROL, "no-store"),
+        // Some proxies would buffer the events.
+        (HeaderName::from_static("x-accel-buffering"), "no"),
+    ];
+    (headers, Body::from_stream(events.map(Ok::<_, Infallible>))).into_response()
 }
 
 /// Whether a live query survives this error: the function itself failed, and might succeed with other data. A function
@@ -127,32 +127,37 @@ pub(super) fn is_recoverable(error: &ServiceError) -> bool {
     }
 }
 
-async fn next(mut answers: Answers) -> Option<(Result<Event, Infallible>, Option<Answers>)> {
-    if let Some(first) = answers.first.take() {
-        return Some((Ok(first.retry(RETRY)), Some(answers)));
-    }
-    answers.unread = None;
+/// Returns the next event or comment, and the state of the stream unless it ends with that.
+async fn next(mut answers: Answers) -> Option<(Bytes, Option<Answers>)> {
     let answer = tokio::select! {
         answer = answers.live.next_json() => answer,
+        () = tokio::time::sleep(KEEP_ALIVE) => return Some((Bytes::from_static(b":\n\n"), Some(answers))),
         () = &mut answers.ending => return None,
     };
     let continues = answer.as_ref().err().is_none_or(is_recoverable);
-    match event(answer, &answers.limits) {
-        Ok((event, unread)) => Some((Ok(event), continues.then_some(Answers { unread: Some(unread), ..answers }))),
-        Err(error) => Some((Ok(problem_event(&error)), None)),
-    }
+    Some(match answer_event(answer, None, &answers.limits) {
+        Ok(event) => (event, continues.then_some(answers)),
+        Err(error) => (problem_event(&error, None), None),
+    })
 }
 
 /// Fails if the caller has too many unread bytes.
-fn event(answer: Answer, limits: &Limits) -> Result<(Event, Charge), ApiError> {
-    let (event, data) = match answer {
-        Ok((index, json)) => (Event::default().id(index.0.to_string()), json),
-        Err(error) => (Event::default().event(PROBLEM), ApiError::from(error).to_json().to_string().into()),
+fn answer_event(answer: Answer, retry_ms: Option<u32>, limits: &Limits) -> Result<Bytes, ApiError> {
+    let event = match answer {
+        Ok((index, json)) => encode(("id", index.0), &json, retry_ms),
+        Err(error) => problem_event(&error.into(), retry_ms),
     };
-    let unread = limits.bytes(data.len())?;
-    Ok((event.data(&*data), unread))
+    let charge = limits.bytes(event.len())?;
+    Ok(charged(event, charge))
 }
 
-fn problem_event(error: &ApiError) -> Event {
-    Event::default().event(PROBLEM).data(error.to_json().to_string())
+fn problem_event(error: &ApiError, retry_ms: Option<u32>) -> Bytes {
+    encode(("event", PROBLEM), &error.to_json().to_string(), retry_ms)
+}
+
+/// Encodes an event. Compact JSON has no line breaks, so it needs only one field. axum's events are not used, because
+/// their bytes cannot carry a charge.
+fn encode((name, value): (&str, impl Display), json: &str, retry_ms: Option<u32>) -> Bytes {
+    let retry = retry_ms.map(|ms| format!("retry: {ms}\n")).unwrap_or_default();
+    [&format!("{name}: {value}\ndata: "), json, "\n", &retry, "\n"].concat().into()
 }
