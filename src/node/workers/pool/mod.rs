@@ -9,7 +9,7 @@
 //! One more thread writes the snapshots of backends, one at a time and at low priority, because no request waits
 //! for them. Entries can wait for a service's commit, so commits have their own threads, at normal priority.
 
-pub(in crate::node) mod round_robin;
+mod round_robin;
 mod scheduler;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -132,7 +132,7 @@ impl PoolState {
         !self.build_tasks.is_empty() || self.ready.has_next(&self.reads())
     }
 
-    fn next_work(&mut self) -> Option<Work> {
+    fn next_work(&mut self, now: Instant) -> Option<Work> {
         if let Some((incarnation, task)) = self.build_tasks.pop_front() {
             return Some(Work::Build(incarnation, Box::new(task)));
         }
@@ -143,7 +143,7 @@ impl PoolState {
                 Turn::Read(incarnation) => {
                     // The peer may have been removed.
                     let Some(slot) = self.peers.get_mut(&incarnation) else { continue };
-                    let Some(task) = slot.read_tasks.pop() else { continue };
+                    let Some(task) = slot.read_tasks.pop(now) else { continue };
                     if !slot.read_tasks.is_empty() {
                         self.ready.push(Turn::Read(incarnation));
                     }
@@ -342,7 +342,7 @@ impl PoolShared {
             let starts = state.running.values().filter_map(|running| running.counted_since);
             let wait = time_to_wait(self.max_running, starts, now);
             if wait.is_zero() {
-                let Some(work) = state.next_work() else { continue };
+                let Some(work) = state.next_work(now) else { continue };
                 state.running.insert(thread, Running::of(&work, now));
                 if state.has_work() {
                     self.wake_one(state);

@@ -4,6 +4,7 @@
 //! are therefore reserved for jobs, and one peer's read tasks always leave a thread for those of other peers.
 
 use std::collections::VecDeque;
+use std::time::Instant;
 
 use crate::node::workers::pool::round_robin::RoundRobin;
 use crate::node::workers::service::query::QueryTask;
@@ -99,13 +100,13 @@ impl ReadTasks {
         taken
     }
 
-    pub(in crate::node::workers) fn pop(&mut self) -> Option<ReadTask> {
+    pub(in crate::node::workers) fn pop(&mut self, now: Instant) -> Option<ReadTask> {
         let is_live = self.is_live_next;
         self.is_live_next = !is_live;
         if is_live {
-            self.live.pop().or_else(|| self.queries.pop_front())
+            self.live.pop(now).or_else(|| self.queries.pop_front())
         } else {
-            self.queries.pop_front().or_else(|| self.live.pop())
+            self.queries.pop_front().or_else(|| self.live.pop(now))
         }
     }
 }
