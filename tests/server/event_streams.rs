@@ -4,6 +4,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
 use crate::api::Api;
@@ -73,6 +74,27 @@ fn a_node_that_is_full_of_streams_says_so_and_answers_short_requests() {
 }
 
 #[test]
+fn by_default_over_a_thousand_streams_leave_room_for_probes() {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    let api = Api::with_seats(1, "");
+    let tokens = ["a", "b", "c", "d", "e"].map(|user| api.token(user));
+    let open: Vec<_> = tokens.iter().cycle().take(1_030).map(|token| Events::as_client(&api, token, FREE)).collect();
+    assert!(open.iter().all(|events| events.status == 200));
+    assert_eq!(get(api.address(), "/livez").status, 200);
+}
+
+#[test]
+fn a_browser_is_asked_to_retry_while_the_cluster_is_unavailable() {
+    let api = Api::with_seats(3, "");
+    let token = api.token("alice");
+    (1..3).for_each(|other| api.nodes.pause(other));
+    let browser = Events::open(&api, &format!("{FREE}&access_token={token}"), "zraft-timeout-ms: 500\r\n");
+    assert_eq!(browser.status, 200, "a browser would give up after any other status");
+    assert!(browser.rest().contains("\nretry: "));
+}
+
+#[test]
 fn streams_that_wait_for_their_cluster_leave_room_for_calls() {
     let api = Api::with_seats(3, "http_max_connections = 16");
     api.nodes.run_ok(&["create", "--service", "seats", &api.nodes.peers("alone")[0].to_string()]);
@@ -112,6 +134,9 @@ fn a_stream_ends_when_its_node_loses_the_cluster() {
     assert_eq!(events.next(), Some(json!(100)));
     (1..3).for_each(|other| api.nodes.pause(other));
     let problem = events.next().unwrap();
+    let (_, waited) = problem["detail"].as_str().unwrap().split_once("within ").unwrap();
+    let waited_ms: u64 = waited.split(' ').next().unwrap().parse().unwrap();
+    assert!(waited_ms < 9_000, "it gives up sooner than a request, which waits 10 s: {problem}");
     assert_eq!(problem["type"], "urn:zraft:problem:unavailable", "{problem}");
     assert_eq!(events.rest().trim(), "");
 }

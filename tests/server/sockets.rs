@@ -265,13 +265,16 @@ fn a_repeated_call_gets_its_first_answer_after_an_upgrade_and_a_restart() {
                 journal.upgrade(build).await;
                 journal.restart_from_checkpoint();
             }
-            for ((arguments, key), length) in calls.iter().zip(1..) {
-                assert_eq!(journal.at(0).call("append", arguments, *key).await, Ok((200, json!(length))));
+            // The retries come both before and after the new call, which makes the node fetch the new interface.
+            for _ in 0..2 {
+                for ((arguments, key), length) in calls.iter().zip(1..) {
+                    assert_eq!(journal.at(0).call("append", arguments, *key).await, Ok((200, json!(length))));
+                }
+                let (status, _) = journal.at(0).call("append", &json!([1, 8]), 70).await.unwrap();
+                assert!(matches!(status, 404 | 409), "other arguments get {status}");
+                let (status, _) = journal.at(0).call("append", &calls[1].0, 72).await.unwrap();
+                assert!(matches!(status, 400 | 404), "a new call by the former signature gets {status}");
             }
-            let (status, _) = journal.at(0).call("append", &json!([1, 8]), 70).await.unwrap();
-            assert!(matches!(status, 404 | 409), "other arguments get {status}");
-            let (status, _) = journal.at(0).call("append", &calls[1].0, 72).await.unwrap();
-            assert!(matches!(status, 400 | 404), "a new call by the former signature gets {status}");
         }
         assert_eq!(journal.at(0).call("runs", &json!(["a"]), 72).await, Ok((200, json!(0))), "that key is still free");
     });
