@@ -54,6 +54,7 @@ struct Pair {
     original: WasmService,
     meter: Arc<Meter>,
     index: u64,
+    level: FeatureLevel,
 }
 
 impl Pair {
@@ -69,15 +70,16 @@ impl Pair {
         let (engine, interface) = (new_engine().unwrap(), Arc::new(interface_of(bytes).unwrap()));
         let component = wasmtime::component::Component::new(&engine, bytes).unwrap();
         let original = WasmService::new(&engine, &component, Digest::of(bytes), interface, None, Watchdog::default());
-        Self { rolled_back, original: original.unwrap(), meter: Arc::default(), index: 0 }
+        Self { rolled_back, original: original.unwrap(), meter: Arc::default(), index: 0, level: FeatureLevel::NEWEST }
     }
 
     /// Makes a call in both ways, and returns what both have in common.
     #[track_caller]
     fn call(&mut self, invocation: &Invocation<'_>, is_query: bool, fuel: u64) -> Observed {
         self.index += 1;
-        let observed = observe(&self.rolled_back, &self.meter, (self.index, invocation, is_query), fuel);
-        let expected = observe(&self.original, &Arc::default(), (self.index, invocation, is_query), fuel);
+        let call = (self.index, self.level, invocation, is_query);
+        let observed = observe(&self.rolled_back, &self.meter, call, fuel);
+        let expected = observe(&self.original, &Arc::default(), call, fuel);
         assert_eq!(observed, expected, "call {}: {invocation:?}", self.index);
         observed
     }
@@ -96,13 +98,13 @@ fn invocation<'a>(function: &'a str, arguments: &[u32]) -> Invocation<'a> {
 fn observe(
     service: &WasmService,
     meter: &Arc<Meter>,
-    (index, invocation, is_query): (u64, &Invocation<'_>, bool),
+    (index, level, invocation, is_query): (u64, FeatureLevel, &Invocation<'_>, bool),
     fuel: u64,
 ) -> Observed {
     let budgets = Budgets { apply_fuel: fuel, query_fuel: fuel, chunk_fuel: fuel, ..Budgets::default() };
     let functions = service.functions(ClusterId((index % 3).into()), budgets, Arc::clone(meter));
     let (at, config) = (Moment { index, time_ms: index }, Bytes::from(format!("the config at {index}")));
-    let context = CallContext { at, config, level: FeatureLevel::NEWEST, ..CallContext::default() };
+    let context = CallContext { at, config, level, ..CallContext::default() };
     let transaction = match is_query {
         true => Transaction::query(State::default(), context.clone()),
         false => Transaction::command(State::default(), context.clone(), None, u64::MAX),
@@ -178,6 +180,25 @@ fn a_call_runs_out_of_fuel_at_the_same_budget_even_within_the_start() {
         });
         let outcomes: Vec<_> = outcomes.collect();
         assert!(outcomes.is_sorted() && !outcomes[0] && outcomes[outcomes.len() - 1], "{outcomes:?}");
+    });
+}
+
+#[test]
+fn a_result_has_the_same_limit_although_the_added_functions_have_none() {
+    let bytes = component(
+        "package demo:run; interface api { run: func(length: u32) -> list<u8>; } world run { export api; }",
+        r#"(module (memory (export "memory") 64)
+            (func (export "demo:run/api#run") (param i32) (result i32)
+                (i32.store (i32.const 4) (local.get 0))
+                (i32.const 0)))"#,
+    );
+    on_guest_thread(move || {
+        // At this level, a list can have about 3 MiB.
+        let mut pair = Pair { level: FeatureLevel::SERVICES, ..Pair::of(&bytes) };
+        for length in [10, 4_000_000, 10, 10, 4_000_000] {
+            assert_eq!(pair.command("run", &[length]).result.is_ok(), length == 10);
+        }
+        assert_eq!(pair.meter.rolled_back_calls(), 2);
     });
 }
 
@@ -301,13 +322,15 @@ fn idle_instances_of_many_services_never_exhaust_the_pool() {
     let (meter, step) = (Arc::default(), invocation("step", &[0, 64, 64]));
     let expected = on_guest_thread({
         let (service, step) = (services[0].without_rollback(), step.clone());
-        move || observe(&service, &Arc::default(), (1, &step, false), FUEL).result
+        move || observe(&service, &Arc::default(), (1, FeatureLevel::NEWEST, &step, false), FUEL).result
     });
     std::thread::scope(|scope| {
         for first in 0..16 {
             let calls = services.iter().cycle().skip(first * 5).take(100).flat_map(|service| [service; 2]);
             let run = || {
-                calls.for_each(|service| assert_eq!(observe(service, &meter, (1, &step, false), FUEL).result, expected))
+                calls.for_each(|service| {
+                    assert_eq!(observe(service, &meter, (1, FeatureLevel::NEWEST, &step, false), FUEL).result, expected)
+                })
             };
             let thread = std::thread::Builder::new().stack_size(crate::wasm::GUEST_THREAD_STACK_BYTES);
             thread.spawn_scoped(scope, run).unwrap();
@@ -338,7 +361,7 @@ fn the_setting_turns_rollback_off() {
     let Ok(WasmComponent::Service(service)) = wasm.compile_component(&LEAKY) else { panic!("no service") };
     on_guest_thread(move || {
         let (meter, step) = (Arc::default(), invocation("step", &[0, 64, 64]));
-        (1..=4).for_each(|index| drop(observe(&service, &meter, (index, &step, false), FUEL)));
+        (1..=4).for_each(|index| drop(observe(&service, &meter, (index, FeatureLevel::NEWEST, &step, false), FUEL)));
         assert_eq!((meter.fresh_calls(), meter.rolled_back_calls()), (4, 0));
     });
 }
