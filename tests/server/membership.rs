@@ -15,7 +15,7 @@ use zraft::codec;
 use zraft::protocol::{ChangeRefusal, MAX_DATA_BYTES, RequestError};
 use zraft::types::PeerId;
 
-use crate::harness::{MAX_WAIT, Nodes, runtime, until, until_some};
+use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, runtime, until, until_some};
 
 /// Creates a cluster on the first `count` nodes. Returns its peer IDs for all nodes.
 fn create_on(nodes: &Nodes, count: usize) -> Vec<PeerId> {
@@ -113,12 +113,12 @@ fn three_peers_become_five_and_three_others_while_clients_write() {
     runtime().block_on(async {
         let load = Load::start(&nodes, &peers[..3]).await;
         let admin = nodes.client();
-        admin.set_new_conf(&peers[1], &peers, &peers[..3], MAX_WAIT).await.unwrap();
+        admin.set_new_conf(&peers[1], &peers, &peers[..3], MAX_WORK).await.unwrap();
         let now = admin.get_conf(&peers[4], MAX_WAIT).await.unwrap();
         assert!(now.is_stable());
         assert_eq!(now.peers.len(), 5);
         // The leader might be among the removed peers. The session and the change must both survive that.
-        admin.set_new_conf(&peers[0], &peers[2..], &peers, MAX_WAIT).await.unwrap();
+        admin.set_new_conf(&peers[0], &peers[2..], &peers, MAX_WORK).await.unwrap();
         assert_eq!(admin.get_conf(&peers[2], MAX_WAIT).await.unwrap().peers.len(), 3);
         let count = load.end(&nodes, &peers[2..]).await;
         assert!(count > 0);
@@ -140,7 +140,7 @@ fn every_peer_is_replaced_one_after_another_while_clients_write() {
         for step in 0..4 {
             let (leaves, joins) = (peers[step % 4].clone(), peers[(step + 3) % 4].clone());
             let new: Vec<_> = now.iter().filter(|peer| **peer != leaves).cloned().chain([joins.clone()]).collect();
-            admin.set_new_conf(&now[1], &new, &now, MAX_WAIT).await.unwrap();
+            admin.set_new_conf(&now[1], &new, &now, MAX_WORK).await.unwrap();
             now = new;
         }
         let set = |peers: &[PeerId]| peers.iter().cloned().collect::<BTreeSet<_>>();
@@ -206,7 +206,7 @@ fn a_paused_leader_is_replaced_and_does_no_harm_when_it_resumes() {
         let rest: Vec<_> = (0..3).filter(|number| *number != leader).map(|number| peers[number].clone()).collect();
         nodes.pause(leader);
         let new = [&rest[..], &peers[3..]].concat();
-        admin.set_new_conf(&rest[0], &new, &peers[..3], MAX_WAIT).await.unwrap();
+        admin.set_new_conf(&rest[0], &new, &peers[..3], MAX_WORK).await.unwrap();
         let writes = load.end(&nodes, &rest).await;
         assert!(writes > 0);
         let load = Load::start_from(&nodes, &new, writes).await;
@@ -289,8 +289,8 @@ fn one_of_two_changes_at_the_same_time_is_refused() {
         let (one, other) = (nodes.client(), nodes.client());
         let second = [&peers[..3], &peers[4..]].concat();
         let (first, second) = tokio::join!(
-            one.set_new_conf(&peers[0], &peers[..4], &peers[..3], MAX_WAIT),
-            other.set_new_conf(&peers[1], &second, &peers[..3], MAX_WAIT),
+            one.set_new_conf(&peers[0], &peers[..4], &peers[..3], MAX_WORK),
+            other.set_new_conf(&peers[1], &second, &peers[..3], MAX_WORK),
         );
         let (refused, added, other) = match (first, second) {
             (Ok(()), Err(error)) => (error, &peers[3], &peers[4]),
@@ -319,27 +319,27 @@ fn a_change_whose_new_peer_does_not_catch_up_can_be_withdrawn() {
             kv.put(format!("large {number}"), vec![b'x'; MAX_DATA_BYTES - 100]).await.unwrap();
         }
         let (changing, all, old) = (nodes.client(), peers.clone(), peers[..1].to_vec());
-        let change = tokio::spawn(async move { changing.set_new_conf(&old[0], &all, &old, MAX_WAIT).await });
+        let change = tokio::spawn(async move { changing.set_new_conf(&old[0], &all, &old, MAX_WORK).await });
         let joining = async {
             while admin.get_conf(&peers[0], MAX_WAIT).await.unwrap().joining.is_empty() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(MAX_WAIT, joining).await.expect("the new peer learns");
+        tokio::time::timeout(MAX_WORK, joining).await.expect("the new peer learns");
         nodes.kill(1);
         let now = admin.get_conf(&peers[0], MAX_WAIT).await.unwrap();
         assert_eq!((&now.peers[..], &now.joining[..]), (&peers[..1], &peers[1..]));
-        let other = admin.set_new_conf(&peers[0], &peers[1..], &peers[..1], MAX_WAIT).await.unwrap_err();
+        let other = admin.set_new_conf(&peers[0], &peers[1..], &peers[..1], MAX_WORK).await.unwrap_err();
         assert!(matches!(other, MembershipError::NotChanged(ChangeRefusal::InProgress)), "{other}");
         kv.put("meanwhile", "all goes on").await.unwrap();
-        admin.set_new_conf(&peers[0], &peers[..1], &peers[..1], MAX_WAIT).await.unwrap();
+        admin.set_new_conf(&peers[0], &peers[..1], &peers[..1], MAX_WORK).await.unwrap();
         let overtaken = change.await.unwrap().unwrap_err();
         assert!(matches!(overtaken, MembershipError::NotChanged(ChangeRefusal::Overtaken { .. })), "{overtaken}");
         assert!(admin.get_conf(&peers[0], MAX_WAIT).await.unwrap().is_stable());
         // When its node is back, the peer of the withdrawn change is removed.
         nodes.start_node(1);
         until_gone(&nodes, 1);
-        admin.set_new_conf(&peers[0], &peers, &peers[..1], MAX_WAIT).await.unwrap();
+        admin.set_new_conf(&peers[0], &peers, &peers[..1], MAX_WORK).await.unwrap();
     });
 }
 
@@ -370,13 +370,13 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
             tokio::time::timeout(MAX_WAIT, more).await.expect("clients are served");
         };
         let (changing, all, old) = (nodes.client(), peers.clone(), peers[..3].to_vec());
-        let change = tokio::spawn(async move { changing.set_new_conf(&old[0], &all, &old, MAX_WAIT).await });
+        let change = tokio::spawn(async move { changing.set_new_conf(&old[0], &all, &old, MAX_WORK).await });
         let joining = async {
             while admin.get_conf(&peers[0], MAX_WAIT).await.unwrap().joining.is_empty() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(MAX_WAIT, joining).await.expect("the new peer learns");
+        tokio::time::timeout(MAX_WORK, joining).await.expect("the new peer learns");
         nodes.pause(3);
         until_more_is_written().await;
         let leader = leader_among(&nodes, &peers[..3]);
@@ -398,7 +398,7 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(MAX_WAIT, done).await.expect("the change goes through");
+        tokio::time::timeout(MAX_WORK, done).await.expect("the change goes through");
         // The client might have received an error, since the leader changed.
         let _ = change.await.unwrap();
         until_more_is_written().await;
@@ -422,8 +422,8 @@ fn a_peer_that_joins_after_the_log_was_compacted_gets_a_snapshot() {
             kv.put("a", number.to_string()).await.unwrap();
         }
         until("the log is compacted", || nodes.status(&peers[0]).unwrap()["first"].as_u64().unwrap() > 1);
-        nodes.client().set_new_conf(&peers[0], &peers, &peers[..1], MAX_WAIT).await.unwrap();
-        nodes.client().set_new_conf(&peers[0], &peers[1..], &peers, MAX_WAIT).await.unwrap();
+        nodes.client().set_new_conf(&peers[0], &peers, &peers[..1], MAX_WORK).await.unwrap();
+        nodes.client().set_new_conf(&peers[0], &peers[1..], &peers, MAX_WORK).await.unwrap();
         until_gone(&nodes, 0);
         assert_eq!(nodes.run_ok(&["kv", "get", &peers[1].to_string(), "lock"]), "mine");
         assert_eq!(nodes.run_ok(&["kv", "get", &peers[1].to_string(), "a"]), "59");
