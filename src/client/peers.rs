@@ -85,7 +85,8 @@ impl PeerSelector {
         self.choose()
     }
 
-    /// Prefers the first peer again if the preferred peer has not answered within `window`, unless the first has just failed.
+    /// Prefers the first peer again if the preferred peer has not answered within `window`, unless the first has just
+    /// failed.
     pub(super) fn return_to_first(&mut self, window: Duration) {
         let Some(preferred) = self.leader.as_ref().or(self.last_responder.as_ref()) else { return };
         let has_answered = |peer: &PeerHealth| peer.answered_at.is_some_and(|at| at.elapsed() < window);
