@@ -5,6 +5,9 @@
 //! comes from a token. Neither a plain name nor an issuer's name can contain `#`, so a subject cannot impersonate the
 //! owner of a certificate or a subject of another issuer.
 
+mod claims;
+mod rules;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -14,12 +17,18 @@ use serde::{Deserialize, Serialize};
 use crate::feature_level::FeatureLevel;
 use crate::types::Index;
 
+pub use claims::Claims;
+pub use rules::{Callers, FunctionKind, FunctionRule, Rules};
+
 /// The prefix of a client's identity; the client's name follows.
 pub const CLIENT_PREFIX: &str = "zraft://client/";
 /// The prefix of an administrator's identity.
 pub const ADMIN_PREFIX: &str = "zraft://admin/";
 /// The prefix of a node's identity.
 pub const NODE_PREFIX: &str = "zraft://node/";
+
+/// The client name of all callers that have neither a certificate nor a token. No other client can have it.
+pub const ANONYMOUS: &str = "#anonymous";
 
 /// Separates the issuer from the subject in a qualified name.
 pub(crate) const ISSUER_SEPARATOR: char = '#';

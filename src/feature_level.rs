@@ -51,6 +51,8 @@ impl FeatureLevel {
     pub const TOKEN_SUBJECTS: Self = Self(6);
     /// A backend's refusal cannot be mistaken for one of the host.
     pub const ESCAPED_REFUSALS: Self = Self(6);
+    /// Services can describe their tables and functions, and calls can be anonymous or have claims.
+    pub const DESCRIPTIONS: Self = Self(6);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self::SETTINGS;
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::access::{ANONYMOUS, Claims};
 use crate::protocol::GuestFault;
 
 /// Identifies a piece of a backend's data for triggers. Only the backend knows its meaning.
@@ -21,13 +22,55 @@ pub struct Moment {
     pub time_ms: u64,
 }
 
-/// The sender of a command or a query.
+/// The sender of a command or a query. The default is an administrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Caller {
     /// The client's session, if it uses one.
     pub session: Option<u64>,
-    /// The client's name in access lists. `None` for nodes and administrators.
+    /// The client's name in access lists. `None` for nodes, administrators and the host.
     pub client: Option<String>,
+    /// The claims of the client's token that the service uses.
+    pub claims: Claims,
+    /// Whether the cluster makes the call itself, for a timer, an event or a migration.
+    pub is_host: bool,
+}
+
+/// The kinds of caller that a component can tell apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallerKind {
+    /// A client with neither a certificate nor a token.
+    Anonymous,
+    /// A client with a name.
+    User,
+    /// The owner of an admin certificate.
+    Administrator,
+    /// The cluster itself.
+    Host,
+}
+
+impl Caller {
+    /// The caller of timers, events and migrations.
+    #[must_use]
+    pub fn host() -> Self {
+        Self { is_host: true, ..Self::default() }
+    }
+
+    /// Its kind.
+    #[must_use]
+    pub fn kind(&self) -> CallerKind {
+        match self.client.as_deref() {
+            Some(ANONYMOUS) => CallerKind::Anonymous,
+            Some(_) => CallerKind::User,
+            None if self.is_host => CallerKind::Host,
+            None => CallerKind::Administrator,
+        }
+    }
+
+    /// Its name, if it is a user.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        self.client.as_deref().filter(|client| *client != ANONYMOUS)
+    }
 }
 
 /// One committed command, as a backend sees it.

@@ -10,7 +10,8 @@ mod state_reader;
 
 pub use backend::{Backend, BackendFactory, MemoryUse};
 pub use call::{
-    BackendAnswer, BackendCommand, BackendOutcome, BackendReply, Budget, Caller, Fault, Key, Moment, Origin, StartError,
+    BackendAnswer, BackendCommand, BackendOutcome, BackendReply, Budget, Caller, CallerKind, Fault, Key, Moment,
+    Origin, StartError,
 };
 pub use read_set::ReadSet;
 pub(crate) use state_reader::copy_state;

@@ -27,6 +27,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Rules;
+
 pub use call::{Call, MAX_FUNCTION_NAME_BYTES};
 #[cfg(feature = "client")]
 pub use describe::{openapi, openapi_of_cluster, python, typescript};
@@ -43,6 +45,9 @@ pub struct Interface {
     pub package: String,
     /// The functions by name.
     pub functions: BTreeMap<String, Function>,
+    /// Who may call each function, and how. `None` if the service has no description.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Rules>,
 }
 
 /// A function of a service.

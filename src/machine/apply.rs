@@ -497,7 +497,11 @@ fn refused(refusal: HostRefusal<'_>) -> CommandReply {
 
 /// The sender of a command to a service. For a backend, the client is not looked up.
 fn caller<'a>(kind: Kind, session: Option<SessionId>, client: impl FnOnce() -> Option<&'a str>) -> Option<Box<Caller>> {
-    let caller = || Caller { session: session.map(|session| session.0), client: client().map(str::to_owned) };
+    let caller = || Caller {
+        session: session.map(|session| session.0),
+        client: client().map(str::to_owned),
+        ..Caller::default()
+    };
     (kind == Kind::Service).then(|| Box::new(caller()))
 }
 

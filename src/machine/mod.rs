@@ -44,8 +44,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use crate::component::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Caller, Fault, Key,
-    MemoryUse, Moment, Origin, ReadSet, SnapshotError, StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Caller, CallerKind,
+    Fault, Key, MemoryUse, Moment, Origin, ReadSet, SnapshotError, StartError, StateReader,
 };
 pub use crate::service::{StateUsage, ViewAnswer};
 pub use command::Command;

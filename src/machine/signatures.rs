@@ -70,7 +70,7 @@ mod tests {
     fn interface(functions: &[(&str, Type)]) -> Interface {
         let function = |ty: &Type| Function { result: Some(ty.clone()), ..Function::default() };
         let functions = functions.iter().map(|(name, ty)| ((*name).to_owned(), function(ty))).collect();
-        Interface { package: String::new(), functions }
+        Interface { package: String::new(), functions, rules: None }
     }
 
     fn results(signatures: Vec<Signature>) -> Vec<(Type, Option<u64>)> {

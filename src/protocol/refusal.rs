@@ -29,6 +29,14 @@ pub const NO_EPHEMERAL_CALLS: &str = "this cluster takes no ephemeral calls: mak
 
 /// The start of the refusal of a live query that exceeds a limit.
 const TOO_MANY_LIVE_QUERIES: &str = "too many live queries";
+/// The refusal of an anonymous call of a function that is not for anybody.
+const UNAUTHENTICATED: &str = "this function takes no anonymous calls: send a token, or use a client certificate";
+/// Precedes the callers in [`HostRefusal::Forbidden`].
+const FORBIDDEN: &str = "this function is only for ";
+/// The refusal of an ephemeral call of a function that does not take them.
+const NOT_EPHEMERAL: &str = "this function takes no ephemeral calls: make an ordinary call";
+/// Precedes the index in [`HostRefusal::Duplicate`].
+const DUPLICATE: &str = "another row has the same key in the unique index ";
 /// Precedes the quota in [`HostRefusal::StateFull`].
 const BEFORE_QUOTA: &str = ": its keys and values may take ";
 /// Precedes the advice in [`HostRefusal::StateFull`].
@@ -57,6 +65,14 @@ pub(crate) enum HostRefusal<'a> {
     NoEphemeralCalls,
     /// A client, a peer or a node has its maximum number of live queries.
     TooManyLiveQueries { advice: &'a str },
+    /// The function is not for anonymous callers.
+    Unauthenticated,
+    /// The function is for other callers.
+    Forbidden { callers: &'a str },
+    /// The function takes no ephemeral calls.
+    NotEphemeral,
+    /// The call would give two rows the same key in a unique index.
+    Duplicate { index: &'a str },
 }
 
 impl<'a> HostRefusal<'a> {
@@ -74,7 +90,16 @@ impl<'a> HostRefusal<'a> {
             Self::RequestIdsFull => REQUEST_IDS_FULL.to_owned(),
             Self::NoEphemeralCalls => NO_EPHEMERAL_CALLS.to_owned(),
             Self::TooManyLiveQueries { advice } => format!("{TOO_MANY_LIVE_QUERIES}: {advice}"),
+            Self::Unauthenticated => UNAUTHENTICATED.to_owned(),
+            Self::Forbidden { callers } => format!("{FORBIDDEN}{callers}"),
+            Self::NotEphemeral => NOT_EPHEMERAL.to_owned(),
+            Self::Duplicate { index } => format!("{DUPLICATE}{index}"),
         }
+    }
+
+    /// Whether another caller might be allowed to make the same call.
+    pub(crate) fn is_about_caller(self) -> bool {
+        matches!(self, Self::Unauthenticated | Self::Forbidden { .. })
     }
 
     /// The inverse of [`encode`](Self::encode), for nodes, entries and snapshots of every version. Returns `None` for
@@ -95,7 +120,15 @@ impl<'a> HostRefusal<'a> {
         if let Some(rest) = reason.strip_prefix(TOO_MANY_LIVE_QUERIES) {
             return Some(Self::TooManyLiveQueries { advice: rest.strip_prefix(": ")? });
         }
+        if let Some(callers) = reason.strip_prefix(FORBIDDEN) {
+            return Some(Self::Forbidden { callers });
+        }
+        if let Some(index) = reason.strip_prefix(DUPLICATE) {
+            return Some(Self::Duplicate { index });
+        }
         match reason {
+            UNAUTHENTICATED => Some(Self::Unauthenticated),
+            NOT_EPHEMERAL => Some(Self::NotEphemeral),
             INTERFACE_CHANGED => Some(Self::InterfaceChanged),
             QUERY_WRITES => Some(Self::QueryWrites),
             REQUEST_ID_REUSED => Some(Self::RequestIdReused),
@@ -119,7 +152,14 @@ mod tests {
     use crate::protocol::fault::{BackendFault, GuestFault};
 
     /// Every variant with the text that clients, nodes and logs already have.
-    const ENCODINGS: [(HostRefusal<'static>, &str); 9] = [
+    const ENCODINGS: [(HostRefusal<'static>, &str); 13] = [
+        (
+            HostRefusal::Unauthenticated,
+            "this function takes no anonymous calls: send a token, or use a client certificate",
+        ),
+        (HostRefusal::Forbidden { callers: "users" }, "this function is only for users"),
+        (HostRefusal::NotEphemeral, "this function takes no ephemeral calls: make an ordinary call"),
+        (HostRefusal::Duplicate { index: "a.b" }, "another row has the same key in the unique index a.b"),
         (HostRefusal::TooManyLiveQueries { advice: "end one" }, "too many live queries: end one"),
         (HostRefusal::InterfaceChanged, "the interface has changed: ask for it again"),
         (HostRefusal::NoSuchFunction { name: "a\"b" }, "the service has no function \"a\"b\""),

@@ -134,7 +134,11 @@ impl Query {
         let of_host = |reply: Bytes| ViewAnswer { reply: Ok(reply), reads: ReadSet::default() };
         let answer = match &self.wanted {
             Wanted::Answer(request) => view.query(
-                &Caller { session: self.session.map(|session| session.0), client: self.client.clone() },
+                &Caller {
+                    session: self.session.map(|session| session.0),
+                    client: self.client.clone(),
+                    ..Caller::default()
+                },
                 request,
             ),
             Wanted::Access => Ok(of_host(Bytes::new())),

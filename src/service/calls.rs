@@ -9,7 +9,9 @@ use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
 use crate::protocol::{HostRefusal, MAX_REPLY_BYTES};
 use crate::service::overlay::Writes;
-use crate::service::{CallContext, Completed, Functions, Invocation, Returned, State, StoreError, Transaction};
+use crate::service::{
+    CallContext, Completed, Functions, Invocation, Returned, State, StoreError, Transaction, authorization,
+};
 
 /// A component, with the parameters that all its calls share.
 #[derive(Clone)]
@@ -52,8 +54,8 @@ impl Component {
     }
 
     /// Decodes the data of a command and runs the call.
-    pub(super) fn call(&self, data: &Bytes, transaction: Transaction, budget: Budget) -> Result<Called, Fault> {
-        let (function, arguments) = match decode(self.functions.interface(), data) {
+    pub(super) fn call(&self, data: &Bytes, mut transaction: Transaction, budget: Budget) -> Result<Called, Fault> {
+        let (function, arguments) = match decode(self.functions.interface(), data, &mut transaction) {
             Ok(call) => call,
             Err(reason) => return Ok(Called { reply: Err(reason), writes: None, fuel: 0 }),
         };
@@ -74,10 +76,13 @@ impl Component {
         caller: Caller,
         request: &Bytes,
     ) -> Result<ViewAnswer, Fault> {
-        let transaction = Transaction::query(state.clone(), self.context(at, caller));
-        let (function, arguments) = match decode(self.functions.interface(), request) {
+        let mut transaction = Transaction::query(state.clone(), self.context(at, caller));
+        let (function, arguments) = match decode(self.functions.interface(), request, &mut transaction) {
             Ok(call) => call,
-            Err(reason) => return Ok(ViewAnswer { reply: Err(reason), reads: Default::default() }),
+            Err(reason) => {
+                let caller = HostRefusal::decode(&reason).is_some_and(HostRefusal::is_about_caller);
+                return Ok(ViewAnswer { reply: Err(reason), reads: ReadSet { caller, ..ReadSet::default() } });
+            }
         };
         let completed =
             self.functions.run(Invocation::Call { function: &function, arguments }, transaction, Budget::Configured)?;
@@ -92,10 +97,9 @@ impl Component {
     }
 }
 
-/// Decodes a call, and checks that the function exists and that the arguments have the right types.
-///
-/// Errors are deterministic: they depend only on the component and the bytes.
-fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), String> {
+/// Decodes a call, and checks that the function exists, that its rule allows the call, and that the arguments have the
+/// right types. Errors are deterministic.
+fn decode(interface: &Interface, data: &Bytes, transaction: &mut Transaction) -> Result<(String, Vec<Value>), String> {
     let Call { window, function, digest, arguments } =
         Call::decode(data).map_err(|error| HostRefusal::NotACall { error: &error.to_string() }.encode())?;
     if window != 1 {
@@ -107,6 +111,7 @@ fn decode(interface: &Interface, data: &Bytes) -> Result<(String, Vec<Value>), S
     let Some(known) = interface.functions.get(&function) else {
         return Err(HostRefusal::NoSuchFunction { name: &function }.encode());
     };
+    authorization::admit(interface, &function, transaction)?;
     if Function::digest(known) != digest {
         return Err(HostRefusal::InterfaceChanged.encode());
     }

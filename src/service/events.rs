@@ -131,7 +131,7 @@ impl Service {
         if !component.functions.has_events() {
             return Ok((0, Some("the component does not export zraft:service/events".to_owned())));
         }
-        let transaction = component.command(&self.state, at, Caller::default(), None);
+        let transaction = component.command(&self.state, at, Caller::host(), None);
         let completed = component.functions.run(event, transaction, self.budget)?;
         self.count_fuel(completed.fuel);
         let failure = match (written(completed.transaction)?, completed.result) {

@@ -38,7 +38,7 @@ fn migrate(
     let mut progress = None;
     for _ in 0..MAX_MIGRATION_PIECES {
         let piece = Invocation::Migrate { argument, progress: progress.as_ref() };
-        let transaction = component.command(&state, at, Caller::default(), None).for_migration();
+        let transaction = component.command(&state, at, Caller::host(), None).for_migration();
         let Completed { transaction, result, .. } = component.functions.run(piece, transaction, Budget::Configured)?;
         let writes = written(transaction)?;
         let returned = result.map_err(StartError::Refused)?;

@@ -16,6 +16,7 @@
 //! Everything here must be deterministic. No result may depend on which layer holds a key, on how commands are batched,
 //! or on anything outside the log.
 
+mod authorization;
 mod base;
 mod calls;
 mod changes;

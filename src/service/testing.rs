@@ -49,7 +49,13 @@ impl Default for Seats {
             let params = params.iter().map(|(name, ty)| ((*name).to_owned(), ty.clone())).collect();
             (name.to_owned(), Function { docs: None, params, result })
         });
-        Self { interface: Arc::new(Interface { package: "test:seats".to_owned(), functions: functions.collect() }) }
+        Self {
+            interface: Arc::new(Interface {
+                package: "test:seats".to_owned(),
+                functions: functions.collect(),
+                rules: None,
+            }),
+        }
     }
 }
 

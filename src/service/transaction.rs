@@ -71,6 +71,8 @@ enum Puts {
     Ephemeral(u64),
     /// The key keeps its lifetime.
     Unchanged,
+    /// The function is a query, although it runs as a command.
+    Forbidden,
 }
 
 impl Transaction {
@@ -95,6 +97,17 @@ impl Transaction {
             writing.puts = Puts::Unchanged;
         }
         self
+    }
+
+    /// Refuses all writes of a command.
+    pub(super) fn forbid_writes(&mut self) {
+        if let Some(writing) = &mut self.writing {
+            writing.puts = Puts::Forbidden;
+        }
+    }
+
+    pub(super) fn is_ephemeral(&self) -> bool {
+        matches!(self.writing, Some(Writing { puts: Puts::Ephemeral(_), .. }))
     }
 
     /// The state after the call.
@@ -210,7 +223,7 @@ impl Transaction {
     pub fn put(&mut self, key: Key, value: Bytes) -> Result<(), StoreError> {
         self.write(|call| {
             let lifetime = match call.writing.as_ref().map(|writing| writing.puts) {
-                None | Some(Puts::Permanent) => None,
+                None | Some(Puts::Permanent | Puts::Forbidden) => None,
                 Some(Puts::Unchanged) => call.overlay.lifetime(&key)?.filter(|lifetime| !call.has_passed(*lifetime)),
                 Some(Puts::Ephemeral(session)) => call.ephemeral_lifetime(&key, session)?,
             };
@@ -444,6 +457,10 @@ impl Transaction {
         self.attempt(|call| {
             if call.is_read_only() {
                 return Err(StoreError::Refused(HostRefusal::QueryWrites.encode()));
+            }
+            if matches!(call.writing, Some(Writing { puts: Puts::Forbidden, .. })) {
+                let reason = "the function writes, but the service's description declares it as a query";
+                return Err(StoreError::Refused(reason.to_owned()));
             }
             let (before_bytes, work) = (call.overlay.counters.bytes, call.overlay.work);
             let result = run(call)?;

@@ -3,10 +3,11 @@
 use bytes::Bytes;
 
 use crate::component::{Caller, Fault, Moment};
+use crate::interface::Call;
 use crate::protocol::TimerInfo;
 use crate::service::calls::Component;
 use crate::service::overlay::Overlay;
-use crate::service::{State, ViewAnswer};
+use crate::service::{State, ViewAnswer, authorization};
 
 /// An immutable snapshot of a service's state. Any number of threads can use it at the same time.
 pub struct View {
@@ -25,6 +26,16 @@ impl View {
     /// [`Fault`] if the call did not return. The view remains usable.
     pub fn query(&self, at: Moment, caller: &Caller, request: &Bytes) -> Result<ViewAnswer, Fault> {
         self.component.query(&self.state, at, caller.clone(), request)
+    }
+
+    /// Checks whether a caller may call the function of a query, so that it may get an answer that another caller's run
+    /// has produced.
+    ///
+    /// # Errors
+    /// The refusal that the caller's own query would get.
+    pub fn check_caller(&self, caller: &Caller, request: &Bytes) -> Result<(), String> {
+        let function = Call::decode(request).map(|call| call.function).unwrap_or_default();
+        authorization::check_caller(self.component.functions.interface(), &function, caller)
     }
 
     /// Lists up to `limit` timers in the order of their names, starting after the name `after`.

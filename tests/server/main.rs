@@ -8,6 +8,7 @@ mod backend_check;
 mod backup;
 mod bench;
 mod bundled;
+mod callers;
 mod canary;
 mod catching_up;
 mod certificates;

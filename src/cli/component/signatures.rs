@@ -117,6 +117,6 @@ mod tests {
             "/// They are free again later.",
             "hold: func(event: string, seats: u32) -> result<ticket, string>",
         ];
-        assert_eq!(lines(&Interface { package: "demo:seats".to_owned(), functions }), expected);
+        assert_eq!(lines(&Interface { package: "demo:seats".to_owned(), functions, rules: None }), expected);
     }
 }

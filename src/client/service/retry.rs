@@ -35,7 +35,7 @@ impl Service {
         }
         for signature in former {
             let functions = [(function.to_owned(), Function::from_signature(&signature).map_err(malformed)?)].into();
-            let interface = Arc::new(Interface { package: String::new(), functions });
+            let interface = Arc::new(Interface { package: String::new(), functions, rules: None });
             let Ok(call) = Prepared::new(interface, function, &Arguments::Json(arguments)) else { continue };
             match self.send(&call, CallKind::Command { request_id: Some(id) }).await {
                 Ok(Written { index, reply }) => return Ok(Some(Called { index, result: call.read(&reply)? })),

@@ -36,7 +36,7 @@ struct LiveStream {
 
 fn interface(name: &str, ty: Type) -> Interface {
     let function = Function { params: vec![("value".to_owned(), ty.clone())], result: Some(ty), docs: None };
-    Interface { package: "test:echo".to_owned(), functions: [(name.to_owned(), function)].into() }
+    Interface { package: "test:echo".to_owned(), functions: [(name.to_owned(), function)].into(), rules: None }
 }
 
 async fn within<T>(work: impl Future<Output = T>) -> T {

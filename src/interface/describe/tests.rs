@@ -32,7 +32,7 @@ fn function(docs: &str, params: &[(&str, Type)], result: Option<Type>) -> Functi
 
 fn interface(package: &str, functions: Vec<(&str, Function)>) -> Interface {
     let functions = functions.into_iter().map(|(name, function)| (name.to_owned(), function)).collect();
-    Interface { package: package.to_owned(), functions }
+    Interface { package: package.to_owned(), functions, rules: None }
 }
 
 /// A service with every type, with names that other languages reserve, and with names that collide after conversion.

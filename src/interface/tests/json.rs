@@ -171,7 +171,7 @@ fn an_answer_is_a_value_or_an_error() {
 fn the_deepest_interface_round_trips_through_json() {
     let deepest = function(&[("value", nested(MAX_TYPE_DEPTH))], None);
     let functions = [("call".to_owned(), deepest)].into();
-    let interface = Interface { package: "demo:deep".to_owned(), functions };
+    let interface = Interface { package: "demo:deep".to_owned(), functions, rules: None };
     let text = serde_json::to_string(&interface).unwrap();
     assert_eq!(serde_json::from_str::<Interface>(&text).unwrap(), interface);
 }

@@ -40,7 +40,7 @@ impl ComponentSource for Staff {
             return Ok(Factory::Backend(Arc::new(ClerkFactory)));
         }
         let functions = [("who".to_owned(), who())].into_iter().collect();
-        let interface = Arc::new(Interface { package: "test:porter".to_owned(), functions });
+        let interface = Arc::new(Interface { package: "test:porter".to_owned(), functions, rules: None });
         Ok(Factory::Service(ServiceFactory::new(Arc::new(Porter(interface)), 1 << 20)))
     }
 }
@@ -125,7 +125,7 @@ impl Functions for Porter {
     }
 
     fn run(&self, _: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
-        let (key, Caller { session, client }) = (Key::from_static(b"calls"), transaction.context().caller.clone());
+        let (key, Caller { session, client, .. }) = (Key::from_static(b"calls"), transaction.context().caller.clone());
         let count = transaction.get(&key).unwrap().map_or(0, |count| count[0]);
         let mut text = format!("{count}: {client:?}");
         if !transaction.is_read_only() {
@@ -262,7 +262,7 @@ fn a_view_is_immutable() {
     let view = machine.view().unwrap();
     let list = AccessList { default: None, ..AccessList::default() };
     apply(&mut machine, &[count(2), entry(3, &Command::SetAccess { by: None, expected: Index(0), list })]);
-    let caller = Caller { session: None, client: Some("ann".to_owned()) };
+    let caller = Caller { client: Some("ann".to_owned()), ..Caller::default() };
     let ask = |view: &MachineView| text(&view.query(&caller, &call()).unwrap().reply.unwrap());
     assert_eq!((ask(&view), view.access().list.default), ("1: Some(\"ann\")".to_owned(), Some(Access::Write)));
     assert_eq!((view.applied().index, view.time_ms()), (Index(1), 1_001));

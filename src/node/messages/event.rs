@@ -3,6 +3,8 @@
 //!
 //! This module imports no handler, so every sender of events can depend on it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
@@ -29,6 +31,7 @@ use crate::replica::SessionStreamId;
 use crate::store::{Completion, SeenOpening, StoreError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId};
+use crate::wasm::Meter;
 
 pub(in crate::node) use crate::node::workers::service::live_queries::LiveUpdate;
 
@@ -56,6 +59,8 @@ pub(in crate::node) enum Event {
     FirstLive { peer: String, client: Option<String>, request: Bytes, timeout_ms: u64, reply: ReplyTo },
     /// Returns the component that a peer's machine runs. If `client` is set, it must have read access.
     Component { peer: String, client: Option<String>, reply: oneshot::Sender<Result<Digest, RequestError>> },
+    /// Returns the meter of a peer, which records its component's calls.
+    Meter { peer: String, reply: oneshot::Sender<Result<Arc<Meter>, RequestError>> },
     /// Sends a client the result of a query whenever it changes. `known` is the result that the client already has.
     /// While the channel is full, only the latest result is kept.
     ///

@@ -108,7 +108,7 @@ impl Listener {
         };
         let (sender, updates) = mpsc::channel(MAX_WAITING_ANSWERS);
         let client = identity.client();
-        let caller = Caller { session: None, client: client.clone() };
+        let caller = Caller { client: client.clone(), ..Caller::default() };
         let watch = Event::WatchLive { peer, caller, client, request, known, updates: sender };
         self.events.send(watch).await.map_err(|_| RequestError::Stopping)?;
         Ok(LiveAnswers { first: Some(first), updates, drain: self.drain.clone() })

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower};
 
+use crate::machine::CallerKind;
 use crate::service::{KeyRange, Lifetime, Order, Page, StoreError, Transaction};
 use crate::wasm::host_state::HostState;
 use crate::wasm::output::LogLevel;
@@ -121,7 +122,11 @@ fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
         })?,
         "user" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             charge(&mut context, CONTEXT_CALL_FUEL)?;
-            Ok((transaction(&mut context)?.caller().client.clone(),))
+            Ok((transaction(&mut context)?.caller().user().map(str::to_owned),))
+        })?,
+        "caller" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
+            charge(&mut context, CONTEXT_CALL_FUEL)?;
+            Ok((WitCallerKind::from(transaction(&mut context)?.caller().kind()),))
         })?,
         "config" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             let config = transaction(&mut context)?.context().config.clone();
@@ -244,6 +249,32 @@ impl From<WitOrder> for Order {
         match order {
             WitOrder::Ascending => Self::Ascending,
             WitOrder::Descending => Self::Descending,
+        }
+    }
+}
+
+/// `context.caller-kind`
+#[derive(Clone, Copy, ComponentType, Lower)]
+#[component(enum)]
+#[repr(u8)]
+enum WitCallerKind {
+    #[component(name = "anonymous")]
+    Anonymous,
+    #[component(name = "user")]
+    User,
+    #[component(name = "administrator")]
+    Administrator,
+    #[component(name = "host")]
+    Host,
+}
+
+impl From<CallerKind> for WitCallerKind {
+    fn from(kind: CallerKind) -> Self {
+        match kind {
+            CallerKind::Anonymous => Self::Anonymous,
+            CallerKind::User => Self::User,
+            CallerKind::Administrator => Self::Administrator,
+            CallerKind::Host => Self::Host,
         }
     }
 }

@@ -147,7 +147,7 @@ mod tests {
             ),
         ];
         let functions = [("hold".to_owned(), Function { params, ..Function::default() })].into();
-        Calls(Arc::new(Interface { package: "demo:seats".to_owned(), functions }))
+        Calls(Arc::new(Interface { package: "demo:seats".to_owned(), functions, rules: None }))
     }
 
     #[test]

@@ -94,7 +94,13 @@ fn status_of(refusal: HostRefusal<'_>) -> Option<(StatusCode, ProblemType)> {
         HostRefusal::RequestIdReused => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
         HostRefusal::QueryWrites => (StatusCode::BAD_REQUEST, ProblemType::QueryWrites),
         HostRefusal::StateFull { .. } => (StatusCode::INSUFFICIENT_STORAGE, ProblemType::QuotaExceeded),
-        HostRefusal::NoSuchFunction { .. } | HostRefusal::NotACall { .. } | HostRefusal::TooManyLiveQueries { .. } => {
+        HostRefusal::Unauthenticated
+        | HostRefusal::Forbidden { .. }
+        | HostRefusal::NotEphemeral
+        | HostRefusal::Duplicate { .. }
+        | HostRefusal::NoSuchFunction { .. }
+        | HostRefusal::NotACall { .. }
+        | HostRefusal::TooManyLiveQueries { .. } => {
             return None;
         }
     })

@@ -50,7 +50,7 @@ static INTERFACE: LazyLock<Arc<Interface>> = LazyLock::new(|| {
         ("look", function(&[("keys", bytes())], Some(bytes()))),
     ];
     let functions = functions.map(|(name, function)| (name.to_owned(), function)).into();
-    Arc::new(Interface { package: "sim:seats".to_owned(), functions })
+    Arc::new(Interface { package: "sim:seats".to_owned(), functions, rules: None })
 });
 
 fn bytes() -> Type {

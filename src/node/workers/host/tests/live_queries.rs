@@ -14,7 +14,7 @@ type Answers = watch::Receiver<Option<LiveUpdate>>;
 
 fn watch_as(host: &mut MachineHost, (id, client): (u64, Option<&str>), word: &'static str) -> Answers {
     let (latest, answers) = watch::channel(None);
-    let caller = Caller { session: None, client: client.map(str::to_owned) };
+    let caller = Caller { client: client.map(str::to_owned), ..Caller::default() };
     let query = LiveQuery { id: LiveQueryId(id), caller, request: request(word), latest };
     assert!(host.run(MachineJob::Live(LiveJob::Watch(query))).is_empty());
     answers

@@ -52,7 +52,7 @@ impl TestPeer {
     /// Like [`with_log`](Self::with_log), but runs the notes.
     pub(super) fn with_notes(words: &[&str]) -> (Self, Arc<Gate>) {
         let functions = [("run".to_owned(), function())].into_iter().collect();
-        let interface = Arc::new(Interface { package: "test:notes".to_owned(), functions });
+        let interface = Arc::new(Interface { package: "test:notes".to_owned(), functions, rules: None });
         let gate = Arc::<Gate>::default();
         let peer = Self::with_log(&[]).with_service(Arc::new(Notes { interface, gate: Arc::clone(&gate) }));
         peer.append((2..).zip(words).map(|(index, word)| note(index, word)).collect());
