@@ -8,6 +8,7 @@ pub mod access;
 #[doc(hidden)]
 pub mod codec;
 mod component;
+pub mod description;
 #[doc(hidden)]
 pub mod feature_level;
 pub mod interface;

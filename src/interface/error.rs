@@ -10,12 +10,11 @@ pub struct ValueError {
 }
 
 impl ValueError {
-    pub(super) fn new(problem: impl Into<String>) -> Self {
+    pub(crate) fn new(problem: impl Into<String>) -> Self {
         Self { path: String::new(), problem: problem.into() }
     }
 
-    #[cfg(any(test, feature = "client"))]
-    pub(super) fn expected(expected: impl fmt::Display, found: impl fmt::Display) -> Self {
+    pub(crate) fn expected(expected: impl fmt::Display, found: impl fmt::Display) -> Self {
         Self::new(format!("expected {expected}, but got {found}"))
     }
 
@@ -32,12 +31,12 @@ impl ValueError {
     }
 
     /// Prefixes the path with a field name.
-    pub(super) fn in_field(self, name: &str) -> Self {
+    pub(crate) fn in_field(self, name: &str) -> Self {
         self.inside(name.to_owned())
     }
 
     /// Prefixes the path with a list index.
-    pub(super) fn in_element(self, position: usize) -> Self {
+    pub(crate) fn in_element(self, position: usize) -> Self {
         self.inside(format!("[{position}]"))
     }
 

@@ -18,6 +18,7 @@
 //!
 //! Names are spelled as in WIT.
 
+#[cfg(feature = "client")]
 mod query_style;
 mod read;
 mod write;
@@ -26,10 +27,12 @@ use serde_json::Value as Json;
 
 use super::{Function, Type, Value, ValueError};
 
+#[cfg(feature = "client")]
 pub(crate) use query_style::QueryStyle;
+pub(crate) use read::{listed, quoted, summary};
 
 /// The largest integer that every JSON parser represents exactly.
-pub(super) const MAX_EXACT_INTEGER: u64 = (1 << 53) - 1;
+pub(crate) const MAX_EXACT_INTEGER: u64 = (1 << 53) - 1;
 
 /// The largest number that rounds to a finite `f32`. It exceeds `f32::MAX`, as does the shortest decimal form of
 /// `f32::MAX`.

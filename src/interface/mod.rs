@@ -16,7 +16,6 @@ mod call;
 mod describe;
 mod encoding;
 mod error;
-#[cfg(feature = "client")]
 mod json;
 mod matching;
 mod signature;
@@ -36,6 +35,7 @@ pub use encoding::{MAX_VALUES, encode_arguments};
 pub use error::ValueError;
 #[cfg(feature = "client")]
 pub(crate) use json::QueryStyle;
+pub(crate) use json::{MAX_EXACT_INTEGER, listed, quoted, summary};
 pub use matching::MAX_TYPE_DEPTH;
 
 /// The functions of a service that can be called from outside.

@@ -205,7 +205,7 @@ pub(super) fn description(ty: &Type) -> String {
 }
 
 /// Summarizes the JSON that was found, for error messages.
-pub(super) fn summary(json: &Json) -> String {
+pub(crate) fn summary(json: &Json) -> String {
     match json {
         Json::String(text) => quoted(text),
         Json::Array(values) => format!("an array of {}", values.len()),
@@ -216,14 +216,14 @@ pub(super) fn summary(json: &Json) -> String {
 }
 
 /// Quotes a string, truncating it and escaping control characters.
-pub(super) fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{:?}…", &text[..end]),
         None => format!("{text:?}"),
     }
 }
 
-pub(super) fn listed<T: AsRef<str>>(names: impl Iterator<Item = T>) -> String {
+pub(crate) fn listed<T: AsRef<str>>(names: impl Iterator<Item = T>) -> String {
     let mut names = names.map(|name| name.as_ref().to_owned());
     let mut listed = names.by_ref().take(MAX_LISTED_NAMES).collect::<Vec<_>>().join(", ");
     if names.next().is_some() {

@@ -1,0 +1,127 @@
+//! Checks that stored data has a type: a service with that type reads all of it, and reads it right.
+
+use super::datum::Datum;
+use super::{DataType, Field, Table, TimerKind, key};
+use crate::interface::ValueError;
+
+/// Where a value is, and which fields an upgrade may drop.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    /// The name of the table or timer, or of a field or case.
+    name: &'a str,
+    parent: Option<&'a Place<'a>>,
+    dropped: &'a [String],
+}
+
+impl Table {
+    /// Checks a stored row of the current version. It may have fields that its type lacks if they are in `dropped`, as
+    /// `table.field`.
+    pub(crate) fn check_row(&self, key: &[u8], row: &[u8], dropped: &[String]) -> Result<(), ValueError> {
+        key::to_json(key, &self.key)?;
+        match row.split_first() {
+            Some((version, row)) if *version == self.version => check_encoded(row, &self.row, &self.name, dropped),
+            Some((version, _)) => Err(ValueError::new(format!("it has version {version}, not {}", self.version))),
+            None => Err(ValueError::new("it is empty")),
+        }
+    }
+}
+
+impl TimerKind {
+    pub(crate) fn check_data(&self, data: &[u8], dropped: &[String]) -> Result<(), ValueError> {
+        check_encoded(data, &self.data, &self.name, dropped)
+    }
+}
+
+pub(super) fn check_encoded(bytes: &[u8], ty: &DataType, name: &str, dropped: &[String]) -> Result<(), ValueError> {
+    check(&Datum::decode(bytes)?, ty, &Place { name, parent: None, dropped })
+}
+
+fn check(datum: &Datum<'_>, ty: &DataType, place: &Place<'_>) -> Result<(), ValueError> {
+    let mismatch = || ValueError::expected(ty, datum.kind());
+    match (ty, datum) {
+        (DataType::Any, _)
+        | (DataType::Bool, Datum::Bool(_))
+        | (DataType::F32, Datum::F32(_))
+        | (DataType::F64, Datum::F32(_) | Datum::F64(_))
+        | (DataType::Char, Datum::Char(_))
+        | (DataType::String, Datum::Text(_))
+        | (DataType::Unit, Datum::Unit) => Ok(()),
+        (_, Datum::Unsigned(_) | Datum::Negative(_)) if ty.integer().is_some() => check_range(datum, ty),
+        (_, Datum::Packed(_)) if ty.is_bytes() => Ok(()),
+        (DataType::Bytes, _) => datum.bytes().map(drop).ok_or_else(mismatch),
+        (DataType::Option(inner), _) => datum.optional().map_or(Ok(()), |value| check(value, inner, place)),
+        (DataType::List(item), _) => {
+            let items = datum.items().ok_or_else(mismatch)?;
+            let check = |(at, value)| check(value, item, place).map_err(|error| error.in_element(at));
+            items.iter().enumerate().try_for_each(check)
+        }
+        (DataType::Tuple(types), _) => {
+            let items = datum.items().filter(|items| items.len() == types.len()).ok_or_else(mismatch)?;
+            let check = |(at, (value, ty))| check(value, ty, place).map_err(|error| error.in_element(at));
+            items.iter().zip(types).enumerate().try_for_each(check)
+        }
+        (DataType::Map(key_type, value_type), Datum::Map(entries)) => entries
+            .iter()
+            .try_for_each(|(key, value)| check(key, key_type, place).and_then(|()| check(value, value_type, place))),
+        (DataType::Record(fields), Datum::Map(entries)) => check_record(datum, entries, fields, place),
+        (DataType::Variant(cases), _) => {
+            let (name, value) = datum.case().ok_or_else(mismatch)?;
+            let unknown = || ValueError::new(format!("the type has no case {}", crate::interface::quoted(name)));
+            let case = cases.iter().find(|case| case.name == name).ok_or_else(unknown)?;
+            match (value, &case.ty) {
+                (None, None) => Ok(()),
+                (Some(value), Some(ty)) => check(value, ty, &place.inside(name)),
+                (None, Some(ty)) => Err(ValueError::expected(ty, "no value")),
+                (Some(value), None) => Err(ValueError::expected("no value", value.kind())),
+            }
+            .map_err(|error| error.in_field(name))
+        }
+        _ => Err(mismatch()),
+    }
+}
+
+/// Checks that an integer is within the range of a type.
+pub(super) fn check_range(datum: &Datum<'_>, ty: &DataType) -> Result<(), ValueError> {
+    match (datum, ty.integer()) {
+        (Datum::Unsigned(number), Some(integer)) if *number <= integer.max() => Ok(()),
+        (Datum::Negative(number), Some(integer)) if *number >= integer.min() => Ok(()),
+        (Datum::Unsigned(_) | Datum::Negative(_), Some(_)) => Err(ValueError::expected(ty, "an integer out of range")),
+        _ => Err(ValueError::expected(ty, datum.kind())),
+    }
+}
+
+fn check_record(
+    record: &Datum<'_>,
+    entries: &[(Datum<'_>, Datum<'_>)],
+    fields: &[Field],
+    place: &Place<'_>,
+) -> Result<(), ValueError> {
+    for (key, _) in entries {
+        let Datum::Text(name) = key else { return Err(ValueError::expected("the name of a field", key.kind())) };
+        if fields.iter().any(|field| field.name == *name) {
+            continue;
+        }
+        let path = place.inside(name).path();
+        if !place.dropped.contains(&path) {
+            let path = path.escape_debug();
+            return Err(ValueError::new(format!("it has the field {path}, which the type lacks (--drop deletes it)")));
+        }
+    }
+    fields.iter().try_for_each(|field| {
+        let checked = match record.field(&field.name) {
+            Some(value) => check(value, &field.ty, &place.inside(&field.name)),
+            None => field.fallback().map(drop).ok_or_else(|| ValueError::new("the field is missing")),
+        };
+        checked.map_err(|error| error.in_field(&field.name))
+    })
+}
+
+impl<'a> Place<'a> {
+    fn inside(&'a self, name: &'a str) -> Self {
+        Self { name, parent: Some(self), dropped: self.dropped }
+    }
+
+    fn path(&self) -> String {
+        self.parent.map_or_else(|| self.name.to_owned(), |parent| format!("{}.{}", parent.path(), self.name))
+    }
+}

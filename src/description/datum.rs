@@ -1,0 +1,222 @@
+//! Decodes rows. Their encoding carries the names of fields and cases, so it needs no type.
+
+use std::borrow::Cow;
+
+use crate::interface::ValueError;
+
+/// Maximum nesting of a value that the host reads.
+pub(super) const MAX_DEPTH: usize = 100;
+
+/// Maximum total size of the names in a value, in bytes. A reference of two bytes can repeat a long one.
+const MAX_NAME_BYTES: usize = 32 << 20;
+
+/// The first byte of a value.
+pub(super) mod tag {
+    pub const END: u8 = 0;
+    pub const UNIT: u8 = 1;
+    pub const NONE: u8 = 2;
+    pub const SOME: u8 = 3;
+    pub const FALSE: u8 = 4;
+    pub const TRUE: u8 = 5;
+    /// The tags of 2, 4, 8 and 16 bytes follow.
+    pub const U8: u8 = 6;
+    pub const U128: u8 = 10;
+    pub const I64: u8 = 11;
+    pub const I128: u8 = 12;
+    pub const F32: u8 = 13;
+    pub const F64: u8 = 14;
+    pub const CHAR: u8 = 15;
+    pub const STR: u8 = 16;
+    pub const BYTES: u8 = 17;
+    pub const SEQ: u8 = 18;
+    pub const MAP: u8 = 19;
+    pub const NEW_NAME: u8 = 20;
+    pub const NAME: u8 = 21;
+    pub const PACKED: u8 = 22;
+    /// Zero. The integers up to 127 follow.
+    pub const SMALL: u8 = 0x80;
+}
+
+/// A decoded value.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Datum<'a> {
+    Unit,
+    None,
+    Some(Box<Datum<'a>>),
+    Bool(bool),
+    Unsigned(u128),
+    Negative(i128),
+    F32(f32),
+    F64(f64),
+    Char(char),
+    /// A string, or the name of a field or a case.
+    Text(&'a str),
+    Bytes(&'a [u8]),
+    /// A sequence of integers below 256.
+    Packed(&'a [u8]),
+    Seq(Vec<Datum<'a>>),
+    Map(Vec<(Datum<'a>, Datum<'a>)>),
+}
+
+impl<'a> Datum<'a> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, ValueError> {
+        let mut decoder = Decoder { rest: bytes, names: Vec::new(), name_bytes: 0 };
+        let datum = decoder.value(0)?;
+        if decoder.rest.is_empty() { Ok(datum) } else { Err(malformed("more follows its end")) }
+    }
+
+    /// The value of an option. A value from before its field became optional has no tag.
+    pub(super) fn optional(&self) -> Option<&Self> {
+        match self {
+            Self::None => None,
+            Self::Some(inner) => Some(inner),
+            plain => Some(plain),
+        }
+    }
+
+    pub(super) fn items(&self) -> Option<Cow<'_, [Self]>> {
+        match self {
+            Self::Seq(items) => Some(Cow::Borrowed(items)),
+            Self::Packed(bytes) => Some(bytes.iter().map(|byte| Self::Unsigned((*byte).into())).collect()),
+            _ => None,
+        }
+    }
+
+    /// The value as bytes, in any of the three forms that they have.
+    pub(super) fn bytes(&self) -> Option<Cow<'a, [u8]>> {
+        let byte = |item: &Self| if let Self::Unsigned(number) = item { u8::try_from(*number).ok() } else { None };
+        match self {
+            Self::Bytes(bytes) | Self::Packed(bytes) => Some(Cow::Borrowed(bytes)),
+            Self::Seq(items) => items.iter().map(byte).collect(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn field(&self, name: &str) -> Option<&Self> {
+        let Self::Map(entries) = self else { return None };
+        entries.iter().find(|(key, _)| matches!(key, Self::Text(key) if *key == name)).map(|(_, value)| value)
+    }
+
+    /// The name of a variant's case, and its value.
+    pub(super) fn case(&self) -> Option<(&'a str, Option<&Self>)> {
+        match self {
+            Self::Text(name) => Some((name, None)),
+            Self::Map(entries) if let [(Self::Text(name), value)] = &entries[..] => Some((name, Some(value))),
+            _ => None,
+        }
+    }
+
+    /// Describes the value in an error, without its contents, which may be private.
+    pub(super) fn kind(&self) -> &'static str {
+        match self {
+            Self::Unit => "nothing",
+            Self::None | Self::Some(_) => "an option",
+            Self::Bool(_) => "a bool",
+            Self::Unsigned(_) | Self::Negative(_) => "an integer",
+            Self::F32(_) | Self::F64(_) => "a float",
+            Self::Char(_) => "a char",
+            Self::Text(_) => "a string or a case",
+            Self::Bytes(_) => "bytes",
+            Self::Packed(_) | Self::Seq(_) => "a list",
+            Self::Map(_) => "a record or a map",
+        }
+    }
+}
+
+struct Decoder<'a> {
+    rest: &'a [u8],
+    names: Vec<&'a str>,
+    name_bytes: usize,
+}
+
+impl<'a> Decoder<'a> {
+    fn value(&mut self, depth: usize) -> Result<Datum<'a>, ValueError> {
+        if depth > MAX_DEPTH {
+            return Err(ValueError::new(format!("it is nested deeper than {MAX_DEPTH}")));
+        }
+        Ok(match self.array::<1>()?[0] {
+            tag @ (tag::SMALL.. | tag::U8..=tag::U128) => Datum::Unsigned(self.unsigned(tag)?),
+            tag::I64 => signed(i64::from_le_bytes(self.array()?).into()),
+            tag::I128 => signed(i128::from_le_bytes(self.array()?)),
+            tag::UNIT => Datum::Unit,
+            tag::NONE => Datum::None,
+            tag::SOME => Datum::Some(Box::new(self.value(depth + 1)?)),
+            tag::FALSE => Datum::Bool(false),
+            tag::TRUE => Datum::Bool(true),
+            tag::F32 => Datum::F32(f32::from_le_bytes(self.array()?)),
+            tag::F64 => Datum::F64(f64::from_le_bytes(self.array()?)),
+            tag::CHAR => {
+                let code = u32::from_le_bytes(self.array()?);
+                Datum::Char(char::from_u32(code).ok_or_else(|| malformed("it has an invalid char"))?)
+            }
+            tag::STR => Datum::Text(self.text()?),
+            tag::BYTES => Datum::Bytes(self.with_length()?),
+            tag::PACKED => Datum::Packed(self.with_length()?),
+            tag @ (tag::NEW_NAME | tag::NAME) => Datum::Text(self.name(tag)?),
+            tag::SEQ => Datum::Seq(self.until_end(|decoder| decoder.value(depth + 1))?),
+            tag::MAP => Datum::Map(self.until_end(|it| Ok((it.value(depth + 1)?, it.value(depth + 1)?)))?),
+            _ => return Err(malformed("it has an unknown tag")),
+        })
+    }
+
+    fn until_end<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, ValueError>) -> Result<Vec<T>, ValueError> {
+        let mut items = Vec::new();
+        while self.rest.first() != Some(&tag::END) {
+            items.push(item(self)?);
+        }
+        self.take(1).map(|_| items)
+    }
+
+    fn name(&mut self, tag: u8) -> Result<&'a str, ValueError> {
+        if tag == tag::NEW_NAME {
+            let name = self.text()?;
+            self.names.push(name);
+            return Ok(name);
+        }
+        let number = self.length()?;
+        let name = *self.names.get(number).ok_or_else(|| malformed("it refers to an unknown name"))?;
+        self.name_bytes += name.len();
+        if self.name_bytes > MAX_NAME_BYTES { Err(malformed("it repeats too many names")) } else { Ok(name) }
+    }
+
+    fn unsigned(&mut self, tag: u8) -> Result<u128, ValueError> {
+        match tag {
+            tag::SMALL.. => Ok((tag - tag::SMALL).into()),
+            tag::U8..=tag::U128 => {
+                let bytes = self.take(1 << (tag - tag::U8))?;
+                Ok(bytes.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte)))
+            }
+            _ => Err(malformed("it has an invalid length")),
+        }
+    }
+
+    fn length(&mut self) -> Result<usize, ValueError> {
+        let [tag] = self.array()?;
+        Ok(self.unsigned(tag)?.try_into().unwrap_or(usize::MAX))
+    }
+
+    fn with_length(&mut self) -> Result<&'a [u8], ValueError> {
+        let length = self.length()?;
+        self.take(length)
+    }
+
+    fn text(&mut self) -> Result<&'a str, ValueError> {
+        str::from_utf8(self.with_length()?).map_err(|_| malformed("it has a string that is not UTF-8"))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], ValueError> {
+        Ok(self.take(N)?.try_into().expect("it has this length"))
+    }
+
+    fn take(&mut self, count: usize) -> Result<&'a [u8], ValueError> {
+        self.rest.split_off(..count).ok_or_else(|| malformed("it ends early"))
+    }
+}
+
+pub(super) fn signed(number: i128) -> Datum<'static> {
+    u128::try_from(number).map_or(Datum::Negative(number), Datum::Unsigned)
+}
+
+fn malformed(reason: &str) -> ValueError {
+    ValueError::new(format!("it is not in the encoding of rows: {reason}"))
+}

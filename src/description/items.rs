@@ -1,0 +1,156 @@
+//! The JSON of stored rows, timers and raw keys, as `zraft data` prints and imports it.
+
+use data_encoding::BASE64;
+use serde_json::{Map, Value as Json, json};
+
+use super::json::{self, base64};
+use super::{DataType, Description, Table, key, prefix_of, split_name};
+use crate::interface::{ValueError, listed, quoted, summary};
+use crate::protocol::{DataItem, Lifetime};
+
+impl Table {
+    /// The key of the store for a row whose key is given in JSON.
+    ///
+    /// # Errors
+    /// [`ValueError`] if the key has another type.
+    pub fn store_key(&self, key: &Json) -> Result<Vec<u8>, ValueError> {
+        Ok([prefix_of(&self.name), key::from_json(key, &self.key)?].concat())
+    }
+
+    /// The prefix in the store of the keys that begin with a string, or with the parts in an array.
+    ///
+    /// # Errors
+    /// [`ValueError`] if no key of this type can begin so.
+    pub fn store_prefix(&self, prefix: &Json) -> Result<Vec<u8>, ValueError> {
+        Ok([prefix_of(&self.name), key::prefix_from_json(prefix, &self.key)?].concat())
+    }
+
+    /// Shows a key of the table in a message.
+    pub(crate) fn show_key(&self, key: &[u8]) -> String {
+        key::to_json(key, &self.key).unwrap_or_else(|_| json!(BASE64.encode(key))).to_string()
+    }
+}
+
+impl Description {
+    /// Converts an item to an object with `table`, `key` and `row`; with `timer`, `at_ms` and `data`; or, if the
+    /// description does not cover it, with `raw_key` and `raw_value`, or `raw_data`. A key can also have `expires_ms` or
+    /// `session`.
+    #[must_use]
+    pub fn item_to_json(&self, item: &DataItem) -> Json {
+        match item {
+            DataItem::Key { key, value, lifetime } => {
+                let row = self.table_of(key).and_then(|(table, key)| {
+                    let row = json::decode(value.strip_prefix(&[table.version])?, &table.row).ok()?;
+                    Some(json!({ "table": table.name, "key": key::to_json(key, &table.key).ok()?, "row": row }))
+                });
+                let raw = || json!({ "raw_key": BASE64.encode(key), "raw_value": BASE64.encode(value) });
+                with_lifetime(row.unwrap_or_else(raw), *lifetime)
+            }
+            DataItem::Timer { name, at_ms, data } => {
+                match self.timer_kind(name).and_then(|kind| json::decode(data, &kind.data).ok()) {
+                    Some(data) => json!({ "timer": name, "at_ms": at_ms, "data": data }),
+                    None => json!({ "timer": name, "at_ms": at_ms, "raw_data": BASE64.encode(data) }),
+                }
+            }
+        }
+    }
+
+    /// The inverse of [`item_to_json`](Self::item_to_json).
+    ///
+    /// # Errors
+    /// [`ValueError`] if the JSON is not an item of this service.
+    pub fn item_from_json(&self, json: &Json) -> Result<DataItem, ValueError> {
+        let item = Item(json.as_object().ok_or_else(|| ValueError::expected("an object", summary(json)))?);
+        if item.0.contains_key("timer") {
+            return self.timer_from_json(&item);
+        }
+        let (key, value) = if item.0.contains_key("raw_key") {
+            item.has_only(&["raw_key", "raw_value", "expires_ms", "session"])?;
+            (item.read("raw_key", base64)?, item.read("raw_value", base64)?)
+        } else {
+            item.has_only(&["table", "key", "row", "expires_ms", "session"])?;
+            let table = item.read("table", |name| self.known_table(text(name)?))?;
+            let row = |row| json::encode(row, &table.row, vec![table.version]);
+            (item.read("key", |key| table.store_key(key))?, item.read("row", row)?)
+        };
+        let optional =
+            |name| item.0.get(name).filter(|json| !json.is_null()).map(|_| item.read(name, number)).transpose();
+        let lifetime = optional("session")?.map(Lifetime::Session).or(optional("expires_ms")?.map(Lifetime::Until));
+        Ok(DataItem::Key { key: key.into(), value: value.into(), lifetime })
+    }
+
+    /// Like [`table`](Self::table).
+    ///
+    /// # Errors
+    /// [`ValueError`] that lists the tables.
+    pub fn known_table(&self, name: &str) -> Result<&Table, ValueError> {
+        self.table(name).ok_or_else(|| {
+            let known = listed(self.tables.iter().map(|table| &table.name));
+            ValueError::new(format!("the service has no table {}; it has: {known}", quoted(name)))
+        })
+    }
+
+    fn timer_from_json(&self, item: &Item<'_>) -> Result<DataItem, ValueError> {
+        let name = item.read("timer", text)?;
+        let data = if item.0.contains_key("raw_data") {
+            item.has_only(&["timer", "at_ms", "raw_data"])?;
+            item.read("raw_data", base64)?
+        } else {
+            item.has_only(&["timer", "at_ms", "data"])?;
+            let unknown = || ValueError::new(format!("the service has no kind of timer for {}", quoted(name)));
+            let kind = self.timer_kind(name).ok_or_else(unknown)?;
+            item.read("data", |data| json::encode(data, &kind.data, Vec::new()))?
+        };
+        Ok(DataItem::Timer { name: name.to_owned(), at_ms: item.read("at_ms", number)?, data: data.into() })
+    }
+}
+
+/// Converts an item of a service without a description. What looks like the data of an SDK is shown as such, with its
+/// key in base64.
+#[must_use]
+pub fn guess_json(item: &DataItem) -> Json {
+    let guess = || match item {
+        DataItem::Key { key, value, lifetime } => {
+            let (name, key) = split_name(key)?;
+            let (table, row) = (str::from_utf8(name).ok()?, json::decode(value.get(1..)?, &DataType::Any).ok()?);
+            Some(with_lifetime(json!({ "table": table, "key": BASE64.encode(key), "row": row }), *lifetime))
+        }
+        DataItem::Timer { name, at_ms, data } => {
+            Some(json!({ "timer": name, "at_ms": at_ms, "data": json::decode(data, &DataType::Any).ok()? }))
+        }
+    };
+    guess().unwrap_or_else(|| Description::default().item_to_json(item))
+}
+
+fn with_lifetime(mut json: Json, lifetime: Option<Lifetime>) -> Json {
+    match lifetime {
+        Some(Lifetime::Until(time_ms)) => json["expires_ms"] = json!(time_ms),
+        Some(Lifetime::Session(session)) => json["session"] = json!(session),
+        None => {}
+    }
+    json
+}
+
+struct Item<'a>(&'a Map<String, Json>);
+
+impl<'a> Item<'a> {
+    fn read<T>(&self, name: &str, read: impl FnOnce(&'a Json) -> Result<T, ValueError>) -> Result<T, ValueError> {
+        let value = self.0.get(name).ok_or_else(|| ValueError::new("it is missing"));
+        value.and_then(read).map_err(|error| error.in_field(name))
+    }
+
+    fn has_only(&self, known: &[&str]) -> Result<(), ValueError> {
+        match self.0.keys().find(|name| !known.contains(&name.as_str())) {
+            Some(name) => Err(ValueError::expected(format!("only {}", known.join(", ")), quoted(name))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn text(json: &Json) -> Result<&str, ValueError> {
+    json.as_str().ok_or_else(|| ValueError::expected("a string", summary(json)))
+}
+
+fn number(json: &Json) -> Result<u64, ValueError> {
+    json.as_u64().ok_or_else(|| ValueError::expected("a whole number", summary(json)))
+}

@@ -1,0 +1,30 @@
+//! What a service says about its data, and the encodings of that data. `docs/reference/description.md` is the
+//! specification.
+//!
+//! - [`Description`] lists the tables, indexes, timers and functions. `validate` checks it.
+//! - `types` are the types of keys and rows, and `compare` says whether one can read the data of another.
+//! - `datum` decodes rows, `conform` checks them against their type, and `encoder` writes them. `key` encodes keys.
+//! - `index` finds the key that a row has in an index.
+//! - `json` and `items` convert stored data to JSON and back.
+//! - [`UpgradeArgument`] carries an operator's consent to lose data.
+
+mod argument;
+pub(crate) mod compare;
+mod conform;
+mod datum;
+mod declarations;
+mod encoder;
+mod index;
+mod items;
+mod json;
+mod key;
+mod types;
+mod validate;
+
+pub use argument::UpgradeArgument;
+pub use declarations::{ComputedIndex, Description, FunctionDeclaration, HostIndex, Table, TimerKind};
+pub(crate) use declarations::{prefix_of, split_name};
+pub(crate) use index::{IndexLayout, StoredRow};
+pub use items::guess_json;
+pub use types::{Case, DataType, Encoded, Field};
+pub use validate::{DescriptionError, MAX_DESCRIPTION_BYTES};
