@@ -3,11 +3,13 @@
 //! A QUIC stream carries one [`Request`] and one [`Reply`], each a length-prefixed frame encoded by [`codec`]. After
 //! [`Request::Create`], [`Request::Upgrade`] and [`Request::Canary`] the client sends the component's bytes on the same
 //! stream. Writes, queries and sessions share one multiplexed stream, which begins with [`Request::Numbered`].
-//! [`Request::Backup`] and [`Request::Live`] are answered by many frames, and [`Request::Restore`] is followed by many.
+//! [`Request::Backup`], [`Request::ReadData`] and [`Request::Live`] are answered by many frames, and
+//! [`Request::Restore`] is followed by many.
 //!
 //! The two sides negotiate the protocol's version by ALPN when they connect.
 
 mod canary;
+mod data;
 mod error;
 mod fault;
 mod membership;
@@ -25,6 +27,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use canary::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES, MAX_CANARY_MS, RunCanary};
+pub use data::{DataItem, DataPart, DataRead, DataWrite, DataWritten, Lifetime, TableSize, UpgradePlan, UpgradeTarget};
 pub use error::RequestError;
 pub use fault::{BackendFault, CommandError, CommandReply, GuestFault};
 pub use membership::{ChangeMembers, ChangeRefusal, Membership};
@@ -56,6 +59,8 @@ use crate::types::{ClusterId, Digest, Index, PeerId};
 
 /// Maximum size of a command or query, in bytes.
 pub const MAX_DATA_BYTES: usize = 1 << 20;
+/// Maximum size of an encoded [`DataWrite`], in bytes. The largest row fits, with its key.
+pub const MAX_DATA_WRITE_BYTES: usize = MAX_DATA_BYTES + (2 << 10);
 /// Maximum size of a component's reply, in bytes.
 pub const MAX_REPLY_BYTES: usize = 16 << 20;
 /// Maximum size of the frame of a request or a reply, in bytes: the data and its envelope.
@@ -295,6 +300,28 @@ pub enum Request {
         /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
+    /// Reads data of a service, as of one entry that includes every previously acknowledged write. Any peer answers,
+    /// with [`Reply::DataFollows`]. Nodes of earlier versions answer [`RequestError::Invalid`].
+    ReadData {
+        /// The peer's name on the node.
+        peer: String,
+        /// What to read.
+        read: DataRead,
+        /// Time after which the node answers with an error if the read has not begun, in milliseconds, at most
+        /// [`MAX_REQUEST_TIMEOUT_MS`].
+        timeout_ms: u64,
+    },
+    /// Changes data of a service. The answer is [`Reply::Written`], with an encoded [`DataWritten`]. Only the leader
+    /// accepts it; another peer answers [`RequestError::NotLeader`]. Nodes of earlier versions answer
+    /// [`RequestError::Invalid`].
+    WriteData {
+        /// The peer's name on the node.
+        peer: String,
+        /// The change.
+        write: DataWrite,
+        /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
+        timeout_ms: u64,
+    },
 }
 
 /// The current or a former signature of a service's function.
@@ -395,6 +422,15 @@ pub enum Reply {
         /// Whether the timer existed. If not, nothing was changed.
         existed: bool,
     },
+    /// The next frames are [`Reply::Data`], up to [`DataPart::End`] or a [`Reply::Failed`].
+    DataFollows {
+        /// They show the state after this entry.
+        index: Index,
+        /// The service's description at that entry, in JSON.
+        description: Option<String>,
+    },
+    /// A part of the answer to [`Request::ReadData`].
+    Data(DataPart),
 }
 
 impl Reply {

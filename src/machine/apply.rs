@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
+use crate::codec;
 use crate::component::BackendReply;
 use crate::feature_level::FeatureLevel;
 use crate::machine::command::unsupported;
@@ -172,6 +173,9 @@ impl Machine {
             }
             Command::ChangeTimer { by, name, action } => {
                 (self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped()), None)
+            }
+            Command::WriteData { by, write } => {
+                (self.decide_as_admin(by.as_deref(), Step::WriteData(write), skipped()), None)
             }
             Command::RaiseLevel { level } => return Err(unsupported(format_args!("entry {}", entry.index), level)),
         })
@@ -371,6 +375,10 @@ impl Machine {
                 Some(changed) => return Ok((Outcome::TimerChanged, changed)),
                 None => Outcome::NoSuchTimer,
             },
+            Step::WriteData(write) => {
+                let (written, changed) = self.instance.write_data(at, &write)?;
+                return Ok((Outcome::Written(Ok(codec::encode(&written).into())), changed));
+            }
             Step::NotAllowed(denied) => Outcome::Denied(denied),
             Step::Access(set) => set.map_or_else(Outcome::AccessNotSet, Outcome::AccessSet),
             Step::Level(level) => Outcome::Level(level),

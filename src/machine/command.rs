@@ -10,7 +10,7 @@ use crate::codec::{self, DecodeError};
 use crate::component::Fault;
 use crate::feature_level::FeatureLevel;
 use crate::machine::SessionTerms;
-use crate::protocol::TimerAction;
+use crate::protocol::{DataWrite, TimerAction};
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
@@ -99,6 +99,14 @@ pub enum Command {
         name: String,
         /// What to do with it.
         action: TimerAction,
+    },
+    /// Imports data into a service, or prepares its upgrade. The reply is an encoded
+    /// [`DataWritten`](crate::protocol::DataWritten).
+    WriteData {
+        /// The requesting client; `None` for administrators.
+        by: Option<String>,
+        /// The change.
+        write: DataWrite,
     },
 }
 

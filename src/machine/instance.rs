@@ -9,6 +9,7 @@ use crate::component::{
     SnapshotError, StartError, StateReader,
 };
 use crate::feature_level::FeatureLevel;
+use crate::protocol::{DataWrite, DataWritten};
 use crate::service::{self, Service, ServiceFactory, State};
 use crate::settings::Budgets;
 use crate::types::Digest;
@@ -164,6 +165,16 @@ impl Instance {
 
     pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         either!(self, it => it.advance_time(at))
+    }
+
+    pub(super) fn write_data(&mut self, at: Moment, write: &DataWrite) -> Result<(DataWritten, Vec<Key>), Fault> {
+        match self {
+            Self::Backend(_) => {
+                let reason = "the cluster runs a backend, which keeps its own data".to_owned();
+                Ok((DataWritten::Refused { item: None, reason }, Vec::new()))
+            }
+            Self::Service(service) => service.write_data(at, write),
+        }
     }
 
     pub(super) fn read_state(&mut self, at: Moment, budget: Budget) -> Result<Box<dyn StateReader + '_>, Fault> {

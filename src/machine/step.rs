@@ -8,7 +8,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::session::SessionCursor;
 use crate::machine::{BackendCommand, Kind, SessionTerms};
 use crate::protocol::{
-    BackendFault, CommandReply, HostRefusal, SessionEnd, SessionRefusal, TimerAction, UpgradeRefusal,
+    BackendFault, CommandReply, DataWrite, HostRefusal, SessionEnd, SessionRefusal, TimerAction, UpgradeRefusal,
 };
 use crate::raft::{Entry, Upgrade};
 use crate::settings::Setting;
@@ -85,6 +85,8 @@ pub(super) enum Step {
     ChangeSettings(Vec<Setting>),
     /// Run or drop a timer of a service. Always the last step of its batch.
     ChangeTimer { name: String, action: TimerAction },
+    /// Change the data of a service. Always the last step of its batch.
+    WriteData(DataWrite),
 }
 
 impl Step {
@@ -93,6 +95,7 @@ impl Step {
         match self {
             Self::End { .. } | Self::Orphan { .. } | Self::RunOnce { .. } => true,
             Self::AdvanceTime | Self::SkipDue(_) | Self::Level(_) | Self::ChangeTimer { .. } => true,
+            Self::WriteData(_) => true,
             Self::Open(_) => kind == Kind::Service,
             _ => false,
         }

@@ -97,6 +97,11 @@ impl<'a> HostRefusal<'a> {
         }
     }
 
+    /// The refusal of a change that exceeds the quota.
+    pub(crate) fn state_full(quota_bytes: u64) -> Self {
+        Self::StateFull { quota_bytes, advice: "raise the quota: zraft settings PEER --quota SIZE" }
+    }
+
     /// Whether another caller might be allowed to make the same call.
     pub(crate) fn is_about_caller(self) -> bool {
         matches!(self, Self::Unauthenticated | Self::Forbidden { .. })

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::{BackendAnswer, BackendReply, Budget, Caller, Fault, Moment, ReadSet};
+use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
 use crate::protocol::{HostRefusal, MAX_REPLY_BYTES};
@@ -17,6 +18,7 @@ use crate::service::{
 #[derive(Clone)]
 pub(super) struct Component {
     pub(super) functions: Arc<dyn Functions>,
+    pub(super) description: Option<Arc<Description>>,
     pub(super) config: Bytes,
     pub(super) max_state_bytes: u64,
     pub(super) level: FeatureLevel,
@@ -51,6 +53,7 @@ impl Component {
     /// Begins the transaction of a command. For an ephemeral command, `owner` is the session that owns what it writes.
     pub(super) fn command(&self, state: &State, at: Moment, caller: Caller, owner: Option<u64>) -> Transaction {
         Transaction::command(state.clone(), self.context(at, caller), owner, self.max_state_bytes)
+            .described(self.description.clone())
     }
 
     /// Decodes the data of a command and runs the call.
@@ -76,7 +79,8 @@ impl Component {
         caller: Caller,
         request: &Bytes,
     ) -> Result<ViewAnswer, Fault> {
-        let mut transaction = Transaction::query(state.clone(), self.context(at, caller));
+        let mut transaction =
+            Transaction::query(state.clone(), self.context(at, caller)).described(self.description.clone());
         let (function, arguments) = match decode(self.functions.interface(), request, &mut transaction) {
             Ok(call) => call,
             Err(reason) => {
@@ -128,9 +132,7 @@ fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), F
     }
     let value = match result {
         Ok(Returned::Value(value)) => value,
-        Ok(Returned::Progress(_)) => {
-            return Err(Fault::Host("a function has returned a migration's result".to_owned()));
-        }
+        Ok(_) => return Err(Fault::Host("a function has returned the result of another export".to_owned())),
         Err(reason) => return Ok((Err(reason), None)),
     };
     let mut reply = Vec::new();

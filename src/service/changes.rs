@@ -1,6 +1,6 @@
 //! The keys that a service reports as changed by an entry.
 //!
-//! The component's own keys come first, each prefixed with the byte 1. If the entry wrote anything,
+//! The component's own keys and the entries of its indexes come first, as `layout` has them. If the entry wrote anything,
 //! [`ReadSet::ANY_CHANGE`] follows, and then [`DIGEST`] with a digest of all writes. This puts the digest into the hash
 //! chain, which reveals replicas that wrote different data.
 

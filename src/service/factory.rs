@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::{Moment, Origin, StartError};
+use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::service::calls::Component;
-use crate::service::{Functions, Service, State, migration, snapshot};
+use crate::service::{Functions, Service, State, snapshot, upgrade};
 
 /// Identifies the format of the state. All services share it, so any service can take over the state of another.
 pub const VERSION: &str = "zraft service 1";
@@ -30,7 +31,8 @@ impl ServiceFactory {
     #[must_use]
     pub fn start(&self, config: Bytes, state: State) -> Service {
         let Self { functions, max_state_bytes } = self.clone();
-        Service::new(Component { functions, config, max_state_bytes, level: FeatureLevel::FIRST }, state)
+        let description = functions.description().cloned();
+        Service::new(Component { functions, description, config, max_state_bytes, level: FeatureLevel::FIRST }, state)
     }
 
     /// Starts a service from the chunks of a snapshot. `chunks` returns `None` after the last one.
@@ -51,7 +53,7 @@ impl ServiceFactory {
                 origin.version
             )));
         }
-        migrate(self.start(origin.config.clone(), snapshot::restore(chunks)?), at, origin.migration.as_ref())
+        migrate(self.start(origin.config.clone(), snapshot::restore(chunks)?), None, at, origin.migration.as_ref())
     }
 
     /// Starts a service on a copy-on-write clone of another one's state, and migrates it with `argument`, if there is
@@ -65,13 +67,18 @@ impl ServiceFactory {
         if let Some(budgets) = previous.budgets {
             service.set_budgets(budgets);
         }
-        migrate(service, at, argument)
+        migrate(service, previous.component.description.as_deref(), at, argument)
     }
 }
 
-fn migrate(mut service: Service, at: Moment, argument: Option<&Bytes>) -> Result<Service, StartError> {
+fn migrate(
+    mut service: Service,
+    old: Option<&Description>,
+    at: Moment,
+    argument: Option<&Bytes>,
+) -> Result<Service, StartError> {
     if let Some(argument) = argument {
-        service.state = migration::upgrade(&service.component, at, argument, service.state)?;
+        service.state = upgrade::switch(&service.component, old, at, argument, service.state)?;
     }
     Ok(service)
 }

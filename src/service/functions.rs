@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::{Budget, Fault, Key};
+use crate::description::Description;
 use crate::interface::{Interface, Value};
 use crate::service::Transaction;
 use crate::settings::Budgets;
@@ -13,6 +14,11 @@ use crate::settings::Budgets;
 pub trait Functions: Send + Sync {
     /// The functions that clients can call.
     fn interface(&self) -> &Arc<Interface>;
+
+    /// What the component says about its data, if anything.
+    fn description(&self) -> Option<&Arc<Description>> {
+        None
+    }
 
     /// Whether the component handles timers and ended sessions.
     fn has_events(&self) -> bool;
@@ -65,6 +71,20 @@ pub enum Invocation<'a> {
         /// The value that the previous step returned.
         progress: Option<&'a Bytes>,
     },
+    /// `description.convert`
+    Convert {
+        /// The table's name.
+        table: &'a str,
+        /// Its rows, as stored.
+        rows: &'a [&'a [u8]],
+    },
+    /// `description.index-keys`
+    IndexKeys {
+        /// The name of the computed index.
+        index: &'a str,
+        /// The rows with their keys.
+        rows: &'a [(&'a [u8], &'a [u8])],
+    },
 }
 
 /// The result of a call.
@@ -85,4 +105,8 @@ pub enum Returned {
     Value(Option<Value>),
     /// The input for the next step of a migration, or `None` if the migration is complete.
     Progress(Option<Bytes>),
+    /// The converted rows.
+    Rows(Vec<Bytes>),
+    /// The keys of each row in an index.
+    Keys(Vec<Vec<Bytes>>),
 }

@@ -12,6 +12,7 @@ use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
 use crate::protocol::TimerAction;
 use crate::service::calls::{Called, Component};
+use crate::service::catalog::Catalog;
 use crate::service::changes::Changed;
 use crate::service::overlay::{Overlay, Writes};
 use crate::service::snapshot::Reader;
@@ -46,7 +47,8 @@ pub struct StateUsage {
 }
 
 impl Service {
-    pub(super) fn new(component: Component, state: State) -> Self {
+    pub(super) fn new(component: Component, mut state: State) -> Self {
+        state.set_default_catalog(|| Catalog::initial(component.description.as_deref()));
         Self { component, state, budget: Budget::Configured, budgets: None, work: 0 }
     }
 
@@ -137,11 +139,15 @@ impl Service {
         self.atomically(|service| service.end_session(at, session))
     }
 
-    /// When the next key expires or the next timer is due, in milliseconds since the Unix epoch.
+    /// When the next key expires, the next timer is due, or an index is to be deleted, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let summary = self.state.summary();
-        summary.expiry_ms.into_iter().chain(summary.timer_ms).min()
+        summary.expiry_ms.into_iter().chain(summary.timer_ms).chain(self.catalog_deadline_ms()).min()
+    }
+
+    pub(super) fn catalog_deadline_ms(&self) -> Option<u64> {
+        self.state.catalog()?.deadline_ms()
     }
 
     /// Deletes expired keys, runs due timers, and returns the changed keys.

@@ -37,6 +37,11 @@ impl KeyRange {
         }
     }
 
+    /// The start of the range in the given order, up to and including `key`.
+    pub(super) fn up_to(&self, key: &Key, order: Order) -> Self {
+        self.from(key, if order == Order::Ascending { Order::Descending } else { Order::Ascending })
+    }
+
     /// The rest of the range in the given order, starting after `key`, which must be in the range.
     pub(super) fn after(&self, key: &Key, order: Order) -> Self {
         match order {

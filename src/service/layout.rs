@@ -13,14 +13,17 @@
 //! | 8 | how many of the next timers run one per entry (`events`) |
 //! | 8, 0, name | that timer has failed: how often, since when, and why |
 //! | 8, 1 | how many timers have failed |
+//! | 8, 2 | the catalog of indexes |
+//! | 8, 3, table | how far that table is prepared for an upgrade |
+//! | 8, 4, ID, key in the index, key of the row | an entry of that index: the length of the first key, in 2 bytes |
 //! | 9 | the [`Counters`] |
 //!
-//! Sessions, times and counts are big-endian 64-bit numbers, so their keys sort numerically.
+//! Sessions, times and counts are big-endian 64-bit numbers, so their keys sort numerically. An ID has 32 bits.
 
 use bytes::Bytes;
 
 use crate::component::Key;
-use crate::protocol::TimerFailure;
+use crate::protocol::{DataRead, Lifetime, TimerFailure};
 use crate::service::{KeyRange, StoreError};
 
 pub(super) const DATA: u8 = 1;
@@ -30,26 +33,23 @@ pub(super) const EXPIRY: u8 = 4;
 pub(super) const TIMER: u8 = 5;
 pub(super) const TIMER_TIME: u8 = 6;
 pub(super) const SESSION: u8 = 7;
-const TIMER_STATUS: u8 = 8;
+/// Whatever came after the first version: the counters must stay last.
+const OTHER: u8 = 8;
 pub(super) const COUNTERS: u8 = 9;
 
-pub(super) const LONE_TIMERS: Key = Key::from_static(&[TIMER_STATUS]);
-pub(super) const TIMER_FAILURE: Key = Key::from_static(&[TIMER_STATUS, 0]);
-pub(super) const FAILING_TIMERS: Key = Key::from_static(&[TIMER_STATUS, 1]);
+pub(super) const LONE_TIMERS: Key = Key::from_static(&[OTHER]);
+pub(super) const TIMER_FAILURE: Key = Key::from_static(&[OTHER, 0]);
+pub(super) const FAILING_TIMERS: Key = Key::from_static(&[OTHER, 1]);
+pub(super) const CATALOG: Key = Key::from_static(&[OTHER, 2]);
+const PROGRESS: &[u8] = &[OTHER, 3];
+pub(super) const INDEX_ENTRY: &[u8] = &[OTHER, 4];
+/// The size of what precedes the keys in an entry of an index.
+pub(super) const INDEX_PREFIX_BYTES: usize = INDEX_ENTRY.len() + size_of::<u32>();
 /// The key of the counters, which sorts after all others.
 pub(super) const END: Key = Key::from_static(&[COUNTERS]);
 
 const ENDS_WITH_SESSION: u8 = 0;
 const ENDS_AT_TIME: u8 = 1;
-
-/// When the host deletes a key automatically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lifetime {
-    /// When this session ends.
-    Session(u64),
-    /// At this time, in milliseconds since the Unix epoch.
-    Until(u64),
-}
 
 /// Totals that would otherwise require a scan of the whole state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -140,6 +140,25 @@ pub(super) fn decode_failure(value: &[u8]) -> Result<TimerFailure, StoreError> {
     decode().ok_or_else(|| damaged("a timer's failure"))
 }
 
+pub(super) fn progress(table: &str) -> Key {
+    [PROGRESS, table.as_bytes()].concat().into()
+}
+
+pub(super) fn index_entry(id: u32, index_key: &[u8], row_key: &[u8]) -> Key {
+    [INDEX_ENTRY, &id.to_be_bytes(), index_key, row_key].concat().into()
+}
+
+pub(super) fn encode_index_value(index_key_bytes: usize) -> Bytes {
+    Bytes::copy_from_slice(&(index_key_bytes as u16).to_be_bytes())
+}
+
+/// The key of the row that an entry of an index points to.
+pub(super) fn indexed_row<'a>(entry: &'a [u8], value: &[u8]) -> Result<&'a [u8], StoreError> {
+    let index_key_bytes = value.try_into().ok().map(u16::from_be_bytes);
+    let row_key = index_key_bytes.and_then(|bytes| entry.get(INDEX_PREFIX_BYTES + usize::from(bytes)..));
+    row_key.ok_or_else(|| damaged("an index"))
+}
+
 pub(super) fn encode_count(count: u64) -> Bytes {
     Bytes::copy_from_slice(&count.to_be_bytes())
 }
@@ -154,9 +173,7 @@ pub(super) fn count_or_zero(value: Option<&Bytes>) -> Result<u64, StoreError> {
 
 /// All keys that begin with a prefix.
 pub(super) fn all(prefix: Key) -> KeyRange {
-    let last = prefix.iter().rposition(|byte| *byte < u8::MAX);
-    let end = last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat().into());
-    KeyRange { start: prefix, end }
+    KeyRange { end: DataRead::end_of(&prefix), start: prefix }
 }
 
 /// All keys of a kind that begin with a time, up to and including this one.
@@ -178,10 +195,12 @@ pub(super) fn check(key: &Key, value: &Bytes) -> Result<(), StoreError> {
         Some(&(SESSION_KEY | EXPIRY | TIMER_TIME)) if value.is_empty() => number_and_name(key).map(|_| ()),
         Some(&TIMER) if std::str::from_utf8(&key[1..]).is_ok() => decode_timer(value).map(|_| ()),
         Some(&SESSION) if key.len() == 9 => decode_count(value).map(|_| ()),
-        Some(&TIMER_STATUS) if *key == LONE_TIMERS || *key == FAILING_TIMERS => decode_count(value).map(|_| ()),
-        Some(&TIMER_STATUS) if key[1] == TIMER_FAILURE[1] && std::str::from_utf8(&key[2..]).is_ok() => {
+        Some(&OTHER) if *key == LONE_TIMERS || *key == FAILING_TIMERS => decode_count(value).map(|_| ()),
+        Some(&OTHER) if key[1] == TIMER_FAILURE[1] && std::str::from_utf8(&key[2..]).is_ok() => {
             decode_failure(value).map(|_| ())
         }
+        Some(&OTHER) if *key == CATALOG || key.starts_with(PROGRESS) => Ok(()),
+        Some(&OTHER) if key.starts_with(INDEX_ENTRY) => indexed_row(key, value).map(|_| ()),
         Some(&COUNTERS) if key.len() == 1 => Counters::decode(value).map(|_| ()),
         _ => Err(damaged("an entry")),
     }

@@ -13,13 +13,21 @@ use crate::service::{KeyRange, Lifetime, Order, StoreError, reads};
 
 impl Overlay {
     /// Sets a key of the component, with an optional lifetime.
-    pub(super) fn put_data(&mut self, key: &[u8], value: Bytes, lifetime: Option<Lifetime>) -> Result<(), StoreError> {
+    pub(super) fn put_data(
+        &mut self,
+        key: &[u8],
+        value: Bytes,
+        lifetime: Option<Lifetime>,
+        now_ms: u64,
+    ) -> Result<(), StoreError> {
+        self.update_indexes(key, Some((&value, now_ms)))?;
         self.set_lifetime(key, lifetime)?;
         self.set(layout::named(DATA, key), Some(value))
     }
 
     /// Deletes a key of the component.
     pub(super) fn delete_data(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        self.update_indexes(key, None)?;
         self.set_lifetime(key, None)?;
         self.set(layout::named(DATA, key), None)
     }
@@ -36,6 +44,7 @@ impl Overlay {
         }
         let before = self.work.entries;
         for (key, value_bytes) in keys {
+            self.update_indexes(key, None)?;
             if with_lifetime.binary_search(key).is_ok() {
                 self.set_lifetime(key, None)?;
             }
@@ -77,7 +86,7 @@ impl Overlay {
         let before_bytes = self.counters.bytes;
         for (reference, _) in expired {
             self.delete_data(&layout::number_and_name(&reference)?.1)?;
-            if before_bytes - self.counters.bytes >= max_bytes {
+            if before_bytes.saturating_sub(self.counters.bytes) >= max_bytes {
                 break;
             }
         }

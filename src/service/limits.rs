@@ -78,3 +78,19 @@ pub const MAX_TIMER_REASON_BYTES: usize = 512;
 /// Maximum number of steps in a migration. All steps run in one entry while other calls wait, so a migration that never
 /// completes would stop the cluster.
 pub const MAX_MIGRATION_PIECES: usize = 10_000;
+
+/// Fuel for each byte of a row that the host decodes for its indexes.
+pub const INDEXED_BYTE_FUEL: u64 = 10;
+
+/// Maximum number of rows and index entries that one entry prepares for an upgrade, or deletes afterwards. It takes a
+/// few milliseconds, and other calls run in between.
+pub const MAX_PIECE_ENTRIES: usize = 4_000;
+
+/// Such an entry takes no further row once it has read this many bytes.
+pub const MAX_PIECE_BYTES: usize = 1 << 20;
+
+/// Maximum number of rows that an upgrade passes to one call of the component.
+pub const MAX_CONVERTED_ROWS: usize = 1_000;
+
+/// The preparation of an upgrade is abandoned if nobody continues it for this long.
+pub const PREPARATION_TTL_MS: u64 = 1_800_000;

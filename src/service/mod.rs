@@ -10,8 +10,11 @@
 //!   committed.
 //! - `functions`: the interface to the runtime that executes the component.
 //! - `factory` starts a service, and `view` answers its queries.
-//! - `instance` applies commands. `events` expires keys and fires timers, `migration` converts the data of an earlier
+//! - `instance` applies commands. `events` expires keys and fires timers, `upgrade` takes over the data of an earlier
 //!   version, and `snapshot` serializes the state.
+//! - For a service with a description: `authorization` decides who may call. `catalog` lists the indexes that the host
+//!   keeps, `indexes` maintains them, and `preparation` builds new ones. `data_reads` and `data_writes` serve
+//!   administrators, and `conversions` asks the component for what the description cannot say.
 //!
 //! Everything here must be deterministic. No result may depend on which layer holds a key, on how commands are batched,
 //! or on anything outside the log.
@@ -19,12 +22,17 @@
 mod authorization;
 mod base;
 mod calls;
+mod catalog;
 mod changes;
+mod conversions;
+mod data_reads;
+mod data_writes;
 mod error;
 mod events;
 mod factory;
 mod functions;
 mod gaps;
+mod indexes;
 mod instance;
 mod key_range;
 mod layer;
@@ -34,8 +42,8 @@ pub mod limits;
 mod map;
 mod map_key;
 mod merge;
-mod migration;
 mod overlay;
+mod preparation;
 mod ranges;
 mod reads;
 mod small_bytes;
@@ -46,21 +54,22 @@ mod state;
 pub mod testing;
 mod timers;
 mod transaction;
+mod upgrade;
 mod view;
 
 #[cfg(test)]
 mod tests;
 
-pub use crate::protocol::INTERFACE_CHANGED;
+pub use crate::protocol::{INTERFACE_CHANGED, Lifetime};
 pub use base::{Base, Change, Scratch};
 pub use calls::ViewAnswer;
 pub use changes::DIGEST;
+pub use data_reads::DataSink;
 pub use error::StoreError;
 pub use factory::{ServiceFactory, VERSION};
 pub use functions::{Completed, Functions, Invocation, Returned};
 pub use instance::{Service, StateUsage};
 pub use key_range::{KeyRange, Order};
-pub use layout::Lifetime;
 pub use snapshot::{BaseReader, read_entries};
 pub use state::State;
 pub use transaction::{CallContext, Page, Transaction};

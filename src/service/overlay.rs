@@ -52,8 +52,10 @@ struct Stored {
 pub(super) struct Work {
     /// How many entries were set or deleted.
     pub(super) entries: u64,
-    /// The bytes of the values that were read only to learn their size.
-    pub(super) replaced_bytes: u64,
+    /// The fuel for values that were read only to learn their size, or their keys in indexes.
+    pub(super) read_fuel: u64,
+    /// What the changes of indexes count towards the limit on writes.
+    pub(super) index_bytes: usize,
 }
 
 /// The change of one key.
@@ -135,7 +137,7 @@ impl Overlay {
                     Some((_, stored)) => stored,
                     None => {
                         let (stored, path) = self.state.search(write.key())?;
-                        self.work.replaced_bytes += stored.as_ref().map_or(0, size);
+                        self.work.read_fuel += stored.as_ref().map_or(0, size);
                         Stored { value_bytes: stored.as_ref().map(Bytes::len), path }
                     }
                 };
@@ -257,10 +259,10 @@ impl Writes {
         XxHash3_128::oneshot(&bytes).to_be_bytes()
     }
 
-    /// Applies the writes, and passes the keys of the component's data on to `changed`, including their prefix byte.
+    /// Applies the writes, and passes the keys that queries can read on to `changed`, including their prefix.
     pub(super) fn apply(self, state: &mut State, mut changed: impl FnMut(Key)) -> Result<(), StoreError> {
         state.apply(self.entries, self.counters, |key| {
-            if key[0] == layout::DATA {
+            if key[0] == layout::DATA || key.starts_with(layout::INDEX_ENTRY) {
                 changed(key);
             }
         })

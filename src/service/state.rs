@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::Key;
+use crate::service::catalog::Catalog;
 use crate::service::gaps::{self, Gaps};
 use crate::service::layer::Layer;
 use crate::service::layout::{self, Counters};
@@ -36,6 +37,8 @@ pub struct State {
     unsampled_keys: u32,
     counters: Counters,
     summary: Summary,
+    /// `None` until a service runs on a state that has no stored catalog.
+    catalog: Option<Arc<Catalog>>,
 }
 
 /// The sealed layers and the base.
@@ -166,6 +169,15 @@ impl State {
         self.summary
     }
 
+    pub(super) fn catalog(&self) -> Option<&Arc<Catalog>> {
+        self.catalog.as_ref()
+    }
+
+    /// Sets the catalog that applies until one is stored.
+    pub(super) fn set_default_catalog(&mut self, default: impl FnOnce() -> Catalog) {
+        self.catalog.get_or_insert_with(|| Arc::new(default()));
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.search(key).map(|(value, _)| value)
     }
@@ -210,6 +222,9 @@ impl State {
         for (key, Write { value, replaces, path }) in writes {
             self.written_bytes += (key.len() + value.as_ref().map_or(0, Bytes::len) + WRITE_COST) as u64;
             is_first_deleted |= !self.summary.update(&key, value.as_ref())?;
+            if let Some(value) = value.as_ref().filter(|_| key == layout::CATALOG) {
+                self.catalog = Some(Arc::new(Catalog::decode(value)?));
+            }
             match value {
                 Some(value) => self.top.put(&key, path, value, replaces),
                 None => deleted.push(key.clone()),
@@ -266,6 +281,7 @@ impl State {
     fn summarized(mut self) -> Result<Self, StoreError> {
         self.summary.may_have_lifetimes = self.first_key(layout::LIFETIME)?.is_some();
         self.summary.failing_timers = layout::count_or_zero(self.get(&layout::FAILING_TIMERS)?.as_ref())?;
+        self.catalog = self.get(&layout::CATALOG)?.map(|value| Catalog::decode(&value)).transpose()?.map(Arc::new);
         self.find_deadlines()?;
         Ok(self)
     }

@@ -116,6 +116,7 @@ impl Functions for Seats {
                 store.put(Key::from_static(b"last-ended"), left.into()).map(|()| Returned::Value(None))
             }
             Invocation::Migrate { argument, progress } => migrate(store, argument, progress).map(Returned::Progress),
+            Invocation::Convert { .. } | Invocation::IndexKeys { .. } => unreachable!("it has no description"),
         };
         Ok(Completed { transaction, result: result.map_err(|error| error.to_string()), fuel })
     }

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 
 use crate::component::Key;
-use crate::protocol::{TimerFailure, TimerInfo};
+use crate::protocol::{DataItem, TimerFailure, TimerInfo};
 use crate::service::layout::{self, FAILING_TIMERS, LONE_TIMERS, TIMER, TIMER_FAILURE, TIMER_TIME};
-use crate::service::limits::{FIRST_TIMER_RETRY_MS, MAX_TIMER_REASON_BYTES, MAX_TIMER_RETRY_MS, MAX_TIMERS};
+use crate::service::limits::{
+    FIRST_TIMER_RETRY_MS, MAX_PIECE_BYTES, MAX_TIMER_REASON_BYTES, MAX_TIMER_RETRY_MS, MAX_TIMERS,
+};
 use crate::service::overlay::Overlay;
 use crate::service::{KeyRange, Order, StoreError};
 
@@ -88,6 +90,25 @@ impl Overlay {
             Ok(TimerInfo { failure: self.failure_of(&name)?, name, at_ms, data_bytes: data.len() as u64 })
         };
         self.entries(&range, Order::Ascending).take(limit).map(describe).collect()
+    }
+
+    /// The first timers whose names are in a range, with their data, and the rest of that range.
+    pub(super) fn timer_items(
+        &self,
+        names: &KeyRange,
+        limit: usize,
+    ) -> Result<(Vec<DataItem>, Option<KeyRange>), StoreError> {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for entry in self.entries(&layout::inside(TIMER, names), Order::Ascending) {
+            let (key, value) = entry?;
+            if items.len() >= limit || bytes >= MAX_PIECE_BYTES {
+                return Ok((items, Some(names.from(&key.slice(1..), Order::Ascending))));
+            }
+            let (at_ms, data) = layout::decode_timer(&value)?;
+            bytes += key.len() + value.len();
+            items.push(DataItem::Timer { name: text(&key[1..])?.to_owned(), at_ms, data });
+        }
+        Ok((items, None))
     }
 
     /// How many of the next timers run one per entry.

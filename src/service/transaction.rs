@@ -3,9 +3,12 @@
 //! A failed operation aborts the call: later operations fail too, and the transaction is rolled back whatever the call
 //! returns.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::component::{Caller, Key, Moment, ReadSet};
+use crate::description::{Description, prefix_of, split_name};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::HostRefusal;
 use crate::service::layout::{self, DATA};
@@ -42,6 +45,7 @@ pub struct Page {
 #[derive(Debug)]
 pub struct Transaction {
     context: CallContext,
+    description: Option<Arc<Description>>,
     overlay: Overlay,
     /// `None` for a query.
     writing: Option<Writing>,
@@ -80,7 +84,17 @@ impl Transaction {
     #[must_use]
     pub fn query(state: State, context: CallContext) -> Self {
         let (overlay, reads) = (Overlay::new(state), ReadSet::default());
-        Self { context, overlay, writing: None, reads, passed: 0, fuel: 0, fuel_limit: u64::MAX, failure: None }
+        Self {
+            context,
+            description: None,
+            overlay,
+            writing: None,
+            reads,
+            passed: 0,
+            fuel: 0,
+            fuel_limit: u64::MAX,
+            failure: None,
+        }
     }
 
     /// Begins a transaction that can write. `max_state_bytes` is the quota for keys and values. For an ephemeral
@@ -89,6 +103,11 @@ impl Transaction {
     pub fn command(state: State, context: CallContext, owner: Option<u64>, max_state_bytes: u64) -> Self {
         let puts = owner.map_or(Puts::Permanent, Puts::Ephemeral);
         Self { writing: Some(Writing { puts, max_state_bytes, written_bytes: 0 }), ..Self::query(state, context) }
+    }
+
+    /// Holds the call to what the service has declared.
+    pub(super) fn described(self, description: Option<Arc<Description>>) -> Self {
+        Self { description, ..self }
     }
 
     /// Turns the transaction into a step of a migration.
@@ -128,10 +147,7 @@ impl Transaction {
         // The quota applies to the call as a whole, so it can add before it deletes, even if the state exceeds a
         // lowered quota.
         if self.context.level >= FeatureLevel::SETTINGS {
-            self.check_quota(
-                self.overlay.state().counters().bytes,
-                "raise the quota: zraft settings PEER --quota SIZE",
-            )?;
+            self.check_quota(self.overlay.state().counters().bytes, HostRefusal::state_full)?;
         }
         Ok(self.overlay.into_writes())
     }
@@ -171,6 +187,19 @@ impl Transaction {
     pub fn caller(&mut self) -> &Caller {
         self.reads.caller |= self.is_read_only();
         &self.context.caller
+    }
+
+    /// The values of a claim of the caller.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the description does not name the claim, which would therefore always be missing.
+    pub fn claim(&mut self, name: &str) -> Result<Vec<String>, StoreError> {
+        self.attempt(|call| {
+            if !call.description.as_ref().is_some_and(|description| description.names_claim(name)) {
+                return Err(undeclared("claim", name.as_bytes()));
+            }
+            Ok(call.caller().claims.values(name).to_vec())
+        })
     }
 
     /// Sets the fuel that the next operation may use. If it needs more, it fails.
@@ -324,16 +353,63 @@ impl Transaction {
                     return Ok((0, true));
                 }
                 page.rest = Some(range.from(&key, order));
-                match order {
-                    Order::Ascending => read.end = Some(reads::after(&key)),
-                    Order::Descending => read.start = key,
-                }
+                read = range.up_to(&key, order);
                 Ok((value.len() as u64, false))
             })?;
             call.use_fuel(SCAN_FUEL)?;
             call.pass(&read)?;
             if call.is_read_only() {
                 let read = layout::inside(DATA, &read);
+                reads::add_range(&mut call.reads, (read.start, read.end));
+            }
+            Ok(page)
+        })
+    }
+
+    /// Reads up to `limit` entries of an index that the host keeps, each with its row as the value.
+    ///
+    /// # Errors
+    /// [`StoreError`]
+    pub fn scan_index(&mut self, name: &str, range: &KeyRange, order: Order, limit: u32) -> Result<Page, StoreError> {
+        self.attempt(|call| {
+            check_range(range)?;
+            let found = call.overlay.state().catalog().and_then(|catalog| catalog.find(name));
+            let (table, id) =
+                found.map(|(table, index)| (prefix_of(table), index.id)).ok_or_else(|| call.no_index(name))?;
+            let entry_of = |key: &Key| layout::index_entry(id, key, &[]);
+            let end = range.end.as_ref().map(entry_of).or_else(|| layout::all(entry_of(&Key::new())).end);
+            let mut read = KeyRange { start: entry_of(&range.start), end };
+            let limit = MAX_PAGE_ENTRIES.min(limit as usize);
+            let mut fuel = SCAN_FUEL + if call.overlay.merge_deletions()? { SCAN_AFTER_DELETE_FUEL } else { 0 };
+            let (mut page, mut bytes) = (Page::default(), 0);
+            for entry in call.overlay.entries(&read, order).expecting(limit + 1) {
+                let (entry, value) = entry?;
+                let store_key = [&table, layout::indexed_row(&entry, &value)?].concat();
+                fuel += EXTRA_ENTRY_FUEL;
+                if fuel > call.fuel_limit {
+                    break;
+                }
+                let place = layout::named(DATA, &store_key);
+                // An expired row can be written again without a change to its entry.
+                if call.writing.is_none() {
+                    reads::add_key(&mut call.reads, place.clone());
+                }
+                if call.is_expired(&store_key)? {
+                    continue;
+                }
+                let row = call.overlay.get(&place)?.ok_or_else(|| layout::damaged("an index"))?;
+                let key = entry.slice(layout::INDEX_PREFIX_BYTES..);
+                bytes += key.len() + row.len();
+                if page.entries.len() >= limit || bytes > MAX_PAGE_BYTES && !page.entries.is_empty() {
+                    page.rest = Some(range.from(&key, order));
+                    read = read.up_to(&entry, order);
+                    fuel += row.len() as u64;
+                    break;
+                }
+                page.entries.push((key, row));
+            }
+            call.use_fuel(fuel)?;
+            if call.is_read_only() {
                 reads::add_range(&mut call.reads, (read.start, read.end));
             }
             Ok(page)
@@ -349,6 +425,9 @@ impl Transaction {
         self.write(|call| {
             check_size("the name of a timer", name.len(), MAX_TIMER_NAME_BYTES)?;
             check_size("the data of a timer", data.len(), MAX_TIMER_DATA_BYTES)?;
+            if call.declarations().is_some_and(|description| description.timer_kind(name).is_none()) {
+                return Err(undeclared("kind of timer", name.split('/').next().unwrap_or_default().as_bytes()));
+            }
             call.charge(name.len() + data.len())?;
             // A timer that is due immediately could otherwise fire forever within one entry.
             let at_ms = at_ms.max(call.context.at.time_ms + 1);
@@ -439,7 +518,26 @@ impl Transaction {
         check_key(key)?;
         check_size("a value", value.len(), MAX_VALUE_BYTES)?;
         self.charge(key.len() + value.len())?;
-        self.overlay.put_data(key, value, lifetime)
+        if self.declarations().is_some_and(|it| it.table_of(key).is_none() && !it.is_computed_entry(key)) {
+            return Err(undeclared("table", split_name(key).map_or(key, |(name, _)| name)));
+        }
+        self.overlay.put_data(key, value, lifetime, self.context.at.time_ms)
+    }
+
+    /// The description, if the call may write only what it declares. A migration can still use former tables.
+    fn declarations(&self) -> Option<&Description> {
+        let is_migration = matches!(self.writing, Some(Writing { puts: Puts::Unchanged, .. }));
+        self.description.as_deref().filter(|description| !description.raw && !is_migration)
+    }
+
+    fn no_index(&self, name: &str) -> StoreError {
+        let mut indexes = self.description.iter().flat_map(|it| &it.tables).flat_map(|table| &table.indexes);
+        match indexes.any(|index| index.name == name) {
+            true => StoreError::Refused(format!(
+                "the index {name} cannot be built until the migration has mended its table"
+            )),
+            false => undeclared("index", name.as_bytes()),
+        }
     }
 
     /// Runs an operation unless an earlier one has failed, and records its failure.
@@ -465,21 +563,30 @@ impl Transaction {
             let (before_bytes, work) = (call.overlay.counters.bytes, call.overlay.work);
             let result = run(call)?;
             if call.context.level < FeatureLevel::SETTINGS {
-                call.check_quota(before_bytes, "raise the limit")?;
+                call.check_quota(before_bytes, |quota_bytes| HostRefusal::StateFull {
+                    quota_bytes,
+                    advice: "raise the limit",
+                })?;
+            }
+            if let Some(writing) = &mut call.writing {
+                writing.written_bytes += call.overlay.work.index_bytes - work.index_bytes;
+                if writing.written_bytes > MAX_WRITTEN_BYTES {
+                    return Err(writes_too_much());
+                }
             }
             let extra_entries = (call.overlay.work.entries - work.entries).saturating_sub(1);
-            call.use_fuel(EXTRA_ENTRY_FUEL * extra_entries + call.overlay.work.replaced_bytes - work.replaced_bytes)?;
+            call.use_fuel(EXTRA_ENTRY_FUEL * extra_entries + call.overlay.work.read_fuel - work.read_fuel)?;
             Ok(result)
         })
     }
 
     /// Checks the quota. A change that does not grow the state beyond `before_bytes` passes even if the state is full.
-    fn check_quota(&self, before_bytes: u64, advice: &str) -> Result<(), StoreError> {
+    fn check_quota(&self, before_bytes: u64, refusal: fn(u64) -> HostRefusal<'static>) -> Result<(), StoreError> {
         match self.writing {
             Some(Writing { max_state_bytes, .. })
                 if self.overlay.counters.bytes > max_state_bytes.max(before_bytes) =>
             {
-                Err(StoreError::Refused(HostRefusal::StateFull { quota_bytes: max_state_bytes, advice }.encode()))
+                Err(StoreError::Refused(refusal(max_state_bytes).encode()))
             }
             _ => Ok(()),
         }
@@ -514,6 +621,11 @@ impl Transaction {
             "the call scans again and again over keys that it has deleted: begin behind them, or delete them last";
         Err(StoreError::Refused(reason.to_owned()))
     }
+}
+
+fn undeclared(what: &str, name: &[u8]) -> StoreError {
+    let name = crate::interface::quoted(&String::from_utf8_lossy(name));
+    StoreError::Refused(format!("the service uses the {what} {name}, which its description lacks: declare it there"))
 }
 
 fn check_key(key: &[u8]) -> Result<(), StoreError> {

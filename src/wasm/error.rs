@@ -120,6 +120,9 @@ pub enum ComponentError {
     /// The component is a service, but a backend is required.
     #[error("it is a service, and this needs a backend that exports {MACHINE}")]
     IsService,
+    /// The service's description cannot be read, or is invalid.
+    #[error("{0}")]
+    Description(String),
 }
 
 struct CommaSeparated<'a>(&'a [String]);

@@ -21,6 +21,7 @@ use super::service::rollback::instrument;
 use super::service::{WasmService, interface_of};
 use super::watchdog::Watchdog;
 use super::world::World;
+use crate::description::Description;
 use crate::interface::Interface;
 use crate::machine::{Backend, Budget, Moment, StartError};
 use crate::settings::Budgets;
@@ -47,6 +48,10 @@ pub struct Inspection {
     pub refusal: Option<ComponentError>,
     /// The functions of a service. `None` for a backend.
     pub interface: Option<Arc<Interface>>,
+    /// The description of a service, if it has one.
+    pub description: Option<Arc<Description>>,
+    /// Whether it is a service that exports a migration.
+    pub has_migration: bool,
     /// Why each call of a service gets a fresh instance, which is slower than a rollback.
     pub rollback_obstacle: Option<String>,
     /// The first calls of an instance; `None` if a node would reject the file.
@@ -108,6 +113,8 @@ impl Inspection {
             compiled: None,
             refusal: None,
             interface: None,
+            description: None,
+            has_migration: false,
             rollback_obstacle: None,
             first_calls: None,
         };
@@ -118,6 +125,8 @@ impl Inspection {
             }
             Ok(WasmComponent::Service(service)) => {
                 inspection.interface = Some(Arc::clone(service.interface()));
+                inspection.description = service.description().cloned();
+                inspection.has_migration = service.has_migration();
                 let start = |first_calls: &mut FirstCalls| {
                     let (used, obstacle) = service.try_start(budgets.apply_fuel)?;
                     first_calls.calls.push(used);

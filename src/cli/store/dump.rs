@@ -10,6 +10,7 @@ use crate::cli::store::selection::keep_peer;
 use crate::cli::units::utc;
 use crate::machine::{Command, Ruling};
 use crate::node::{NodeLog, PeerRecord};
+use crate::protocol::DataWrite;
 use crate::raft::{Configuration, Entry, LogRead, LogReadPurpose, Payload, Upgrade};
 use crate::store::StoredPeer;
 use crate::types::{Index, PeerId};
@@ -110,6 +111,13 @@ fn command_as_text(command: &Command) -> String {
         Command::ChangeTimer { by, name, action } => {
             format!("{action} timer '{}' by {}", name.escape_debug(), by.as_deref().unwrap_or("an admin"))
         }
+        Command::WriteData { by, write } => {
+            let what = match write {
+                DataWrite::Import(items) => format!("import of {} items", items.len()),
+                DataWrite::Prepare(_) => "preparation of an upgrade".to_owned(),
+            };
+            format!("{what} by {}", by.as_deref().unwrap_or("an admin"))
+        }
         Command::ChangeSettings { by, changes } => {
             let changes = changes.iter().map(ToString::to_string).collect::<Vec<_>>();
             format!("settings by {}: {}", by.as_deref().unwrap_or("an admin"), changes.join(" "))
@@ -143,6 +151,10 @@ fn command_as_json(command: &Command, json: &mut Value) {
             ("raise_level", None)
         }
         Command::AdvanceTime => ("advance_time", None),
+        Command::WriteData { by, write } => {
+            json["client"] = json!(by);
+            (if matches!(write, DataWrite::Import(_)) { "import" } else { "prepare_upgrade" }, None)
+        }
         Command::ChangeTimer { by, name, action } => {
             json["client"] = json!(by);
             json["timer"] = json!(name);

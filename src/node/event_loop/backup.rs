@@ -1,10 +1,11 @@
 //! Starts backups: authorizes the client, and makes the peer retain the log entries that the backup needs.
-//! `server::backups` sends the backup.
+//! `server::backups` sends the backup. Reads of a service's data begin alike, but need only a view.
 
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+use crate::machine::MachineView;
 use crate::node::event_loop::state::{EventLoop, RequestKind};
 use crate::node::messages::event::BackupEvent;
 use crate::node::messages::plan::BackupPlan;
@@ -23,6 +24,13 @@ impl EventLoop {
                 }
             }
             BackupEvent::Begin { peer, reply } => drop(reply.send(self.begin_backup(&peer))),
+        }
+    }
+
+    /// Asks a peer's machine for a view.
+    pub(super) fn send_view(&mut self, name: &str, reply: oneshot::Sender<Option<MachineView>>) {
+        if let Ok((incarnation, _)) = self.peer_named(name) {
+            self.parts.workers.give(incarnation, MachineJob::View(reply));
         }
     }
 

@@ -219,6 +219,7 @@ impl EventLoop {
             Event::Component { peer, client, reply } => {
                 drop(reply.send(self.component_of(&peer, client.as_deref())));
             }
+            Event::View { peer, reply } => self.send_view(&peer, reply),
             Event::Meter { peer, reply } => {
                 drop(reply.send(self.peer_named(&peer).map(|(_, peer)| std::sync::Arc::clone(&peer.usage.meter))));
             }

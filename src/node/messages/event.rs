@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::access::AccessList;
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Caller, Command};
+use crate::machine::{Caller, Command, MachineView};
 use crate::node::messages::plan::{
     BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, UpgradePlan,
 };
@@ -59,6 +59,8 @@ pub(in crate::node) enum Event {
     FirstLive { peer: String, client: Option<String>, request: Bytes, timeout_ms: u64, reply: ReplyTo },
     /// Returns the component that a peer's machine runs. If `client` is set, it must have read access.
     Component { peer: String, client: Option<String>, reply: oneshot::Sender<Result<Digest, RequestError>> },
+    /// Returns a view of a peer's service, or `None` for a backend. Drops the sender if the peer has no machine.
+    View { peer: String, reply: oneshot::Sender<Option<MachineView>> },
     /// Returns the meter of a peer, which records its component's calls.
     Meter { peer: String, reply: oneshot::Sender<Result<Arc<Meter>, RequestError>> },
     /// Sends a client the result of a query whenever it changes. `known` is the result that the client already has.
@@ -229,6 +231,7 @@ impl Event {
 pub(in crate::node) enum AdminChange {
     Settings,
     Timer,
+    Data,
 }
 
 impl AdminChange {
@@ -237,6 +240,7 @@ impl AdminChange {
         match self {
             Self::Settings => FeatureLevel::SETTINGS,
             Self::Timer => FeatureLevel::TIMER_RETRIES,
+            Self::Data => FeatureLevel::DESCRIPTIONS,
         }
     }
 }

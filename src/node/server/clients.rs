@@ -115,6 +115,9 @@ impl Listener {
             Request::Backup { peer, timeout_ms } => {
                 return Box::pin(self.send_backup(identity, (peer, timeout_ms), &mut writer)).await;
             }
+            Request::ReadData { peer, read, timeout_ms } => {
+                return Box::pin(self.send_data(identity, (peer, read, timeout_ms), &mut writer)).await;
+            }
             Request::Live { peer, request, timeout_ms } => {
                 let Ok(_slot) = slots.live.try_acquire() else {
                     return refuse(writer, too_many_live_queries()).await;

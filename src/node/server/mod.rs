@@ -5,8 +5,8 @@
 //! stream, as sessions do. Another node uses one connection for Raft messages ([`peers`]), and others for components
 //! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
 //! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] tells
-//! their interfaces, [`live`] serves each live query on its own stream, and [`administration`] handles settings and
-//! timers.
+//! their interfaces, [`live`] serves each live query on its own stream, [`administration`] handles settings and
+//! timers, and [`service_data`] the rows of services.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`local`]).
 //! Such requests have the client's rights and quota.
@@ -23,6 +23,7 @@ pub(super) mod multiplexed;
 pub(super) mod peers;
 pub(super) mod quota;
 pub(super) mod requests;
+mod service_data;
 pub(super) mod services;
 pub(super) mod stream_slots;
 mod transfers;
@@ -73,6 +74,7 @@ pub(super) struct Listener {
     /// For components that other nodes download.
     node_download_slots: Arc<Semaphore>,
     backup_slots: Arc<Semaphore>,
+    data_slots: Arc<Semaphore>,
     /// For the live queries of this node's HTTP listener.
     local_live_slots: Arc<Semaphore>,
 }
@@ -101,6 +103,7 @@ impl Listener {
             node_upload_slots: slots(),
             node_download_slots: slots(),
             backup_slots: Arc::new(Semaphore::new(MAX_BACKUPS)),
+            data_slots: Arc::new(Semaphore::new(service_data::MAX_DATA_READS)),
             local_live_slots: Arc::new(Semaphore::new(stream_slots::MAX_LIVE)),
         }
     }

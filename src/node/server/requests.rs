@@ -94,6 +94,7 @@ impl Listener {
             Request::ChangeTimer { peer, name, action, timeout_ms } => {
                 self.change_timer(peer, client, (name, action), timeout_ms).await
             }
+            Request::WriteData { peer, write, timeout_ms } => self.write_data(peer, client, write, timeout_ms).await,
             Request::ChangeMembers { peer, change, timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
                 let coordinator = self.coordinator.clone();
@@ -122,9 +123,11 @@ impl Listener {
                 self.signatures(identity, peer, function, timeout_ms).await
             }
             Request::Interface { peer } => self.interface(identity, peer).await,
-            Request::Numbered | Request::Backup { .. } | Request::Live { .. } | Request::OnBehalfOf { .. } => {
-                Err(invalid("a stream must begin with this request".to_owned()))
-            }
+            Request::Numbered
+            | Request::Backup { .. }
+            | Request::ReadData { .. }
+            | Request::Live { .. }
+            | Request::OnBehalfOf { .. } => Err(invalid("a stream must begin with this request".to_owned())),
         }
     }
 
@@ -150,6 +153,7 @@ impl Listener {
             | Request::SetAccess { .. }
             | Request::Settings { .. }
             | Request::Timers { .. }
+            | Request::WriteData { .. }
             | Request::ChangeTimer { .. } => {
                 return if identity.is_node() { denied() } else { Ok(()) };
             }

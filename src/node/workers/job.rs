@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Applied, ApplyFailure, SessionTerms};
+use crate::machine::{Applied, ApplyFailure, MachineView, SessionTerms};
 use crate::node::components::MissingComponent;
 use crate::node::workers::backend::build::Built;
 use crate::node::workers::backend::query_batch::Returned;
@@ -47,6 +47,8 @@ pub(in crate::node) enum MachineJob {
     Canary(CanaryOrder),
     /// Returns the current state, for a backup. Drops the sender if there is no machine.
     Backup(oneshot::Sender<Result<BackupState, StoreError>>),
+    /// Returns a view of a service, or `None` for a backend. Drops the sender if there is no machine.
+    View(oneshot::Sender<Option<MachineView>>),
     /// Another thread is done with a query machine.
     Returned(Box<Returned>),
     /// A job for live queries.
@@ -58,7 +60,7 @@ impl MachineJob {
     pub(super) fn needs_state(&self) -> bool {
         match self {
             Self::Replica(job) => !matches!(job, Job::Restore(_) | Job::Rewind(..)),
-            job => matches!(job, Self::Backup(_)),
+            job => matches!(job, Self::Backup(_) | Self::View(_)),
         }
     }
 }

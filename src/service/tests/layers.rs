@@ -268,7 +268,7 @@ fn a_key_that_is_deleted_again_after_a_failed_commit_stays_deleted() {
 fn a_lifetime_goes_with_its_key_after_a_restart() {
     let mut state = State::default();
     let mut overlay = Overlay::new(state.clone());
-    overlay.put_data(b"key", Bytes::new(), Some(Lifetime::Until(5))).unwrap();
+    overlay.put_data(b"key", Bytes::new(), Some(Lifetime::Until(5)), 0).unwrap();
     overlay.into_writes().apply(&mut state, drop).unwrap();
     let mut overlay = Overlay::new(State::of_base(commit(&mut state)).unwrap());
     overlay.delete_data(b"key").unwrap();

@@ -255,7 +255,7 @@ fn keys_belong_to_open_sessions_alone_and_a_put_frees_them() {
 fn a_session_has_a_limited_number_of_keys() {
     let mut overlay = Overlay::new(State::default());
     overlay.open_session(3).unwrap();
-    let mut put = |number: u64| overlay.put_data(&number.to_be_bytes(), Bytes::new(), Some(Lifetime::Session(3)));
+    let mut put = |number: u64| overlay.put_data(&number.to_be_bytes(), Bytes::new(), Some(Lifetime::Session(3)), 0);
     (0..MAX_SESSION_KEYS).for_each(|number| put(number).unwrap());
     put(0).unwrap();
     assert!(reason(put(MAX_SESSION_KEYS)).contains("would end with session 3"));

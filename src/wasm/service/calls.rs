@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use twox_hash::XxHash3_128;
 use wasmtime::component::{ComponentExportIndex, Instance, Val};
 use wasmtime::{OutOfMemory, Store};
 
 use super::rollback::{Baseline, Obstacle, Reusable};
 use super::values::{from_engine, to_engine};
 use super::{Exports, Service, WasmService, transfer};
+use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Function, Interface, Value};
 use crate::machine::{Budget, Fault, GuestFault, Moment};
@@ -51,7 +53,9 @@ impl ServiceFunctions {
             _ if is_read_only => ("query", query_fuel),
             Invocation::Call { .. } | Invocation::Timer { .. } => ("apply", apply_fuel),
             Invocation::SessionEnded { .. } => ("expire-session", apply_fuel),
-            Invocation::Migrate { .. } => ("migrate", chunk_fuel),
+            Invocation::Migrate { .. } | Invocation::Convert { .. } | Invocation::IndexKeys { .. } => {
+                ("migrate", chunk_fuel)
+            }
         }
     }
 
@@ -139,6 +143,15 @@ impl ServiceFunctions {
                 let (result,) = migrate.call(store, (argument, progress.map(|progress| &progress[..])))?;
                 Ok(Returned::Progress(result.map_err(Failure::Refused)?.map(Bytes::from)))
             }
+            Invocation::Convert { table, rows } => {
+                Ok(self.exports().description.as_ref().ok_or_else(missing)?.convert(store, instance, (table, rows))?)
+            }
+            Invocation::IndexKeys { index, rows } => Ok(self
+                .exports()
+                .description
+                .as_ref()
+                .ok_or_else(missing)?
+                .index_keys(store, instance, (index, rows))?),
         }
     }
 }
@@ -195,12 +208,16 @@ impl Functions for ServiceFunctions {
         self.service.interface()
     }
 
+    fn description(&self) -> Option<&Arc<Description>> {
+        self.service.description()
+    }
+
     fn has_events(&self) -> bool {
         self.exports().events.is_some()
     }
 
     fn has_migration(&self) -> bool {
-        self.exports().migrate.is_some()
+        self.service.has_migration()
     }
 
     fn with_budgets(&self, budgets: Budgets) -> Option<Arc<dyn Functions>> {
@@ -262,7 +279,10 @@ fn call_function(
 /// Distinguishes the calls of one entry. Without it, two timers would draw the same random numbers.
 fn random_salt(invocation: &Invocation<'_>) -> Vec<u8> {
     match invocation {
-        Invocation::Call { .. } => Vec::new(),
+        Invocation::Call { .. } | Invocation::IndexKeys { .. } => Vec::new(),
+        Invocation::Convert { table, rows } => {
+            [b"convert ", table.as_bytes(), &XxHash3_128::oneshot(&rows.concat()).to_le_bytes()].concat()
+        }
         Invocation::Timer { name, .. } => [b"timer ", name.as_bytes()].concat(),
         Invocation::SessionEnded { session, .. } => [&b"session "[..], &session.to_le_bytes()].concat(),
         Invocation::Migrate { progress, .. } => {

@@ -1,4 +1,4 @@
-//! The imports of a service: the store and the context of the call, as defined in `wit/service.wit`.
+//! The imports of a service: the store, the indexes and the context of the call, as defined in `wit/service.wit`.
 //!
 //! Imports cost fuel per call and per byte; otherwise a loop of scans would be nearly free. The costs must be the same
 //! on every replica, so changing them requires a new feature level.
@@ -16,6 +16,7 @@ use crate::wasm::world::is_of_contract;
 
 /// The interfaces, without their version.
 const STORE: &str = "zraft:service/store";
+const INDEXES: &str = "zraft:service/indexes";
 const CONTEXT: &str = "zraft:service/context";
 
 /// Fuel for a store call. It takes 2 to 4 µs, in which a component executes a few thousand instructions.
@@ -41,7 +42,7 @@ type Context<'a> = StoreContextMut<'a, HostState>;
 
 /// Whether an import is a compatible version of one of these interfaces.
 pub(in crate::wasm) fn is_provided(interface: &str) -> bool {
-    is_of_contract(interface, STORE) || is_of_contract(interface, CONTEXT)
+    [STORE, INDEXES, CONTEXT].iter().any(|provided| is_of_contract(interface, provided))
 }
 
 /// Links a function of one of these interfaces. Returns false if there is no such function.
@@ -50,7 +51,11 @@ pub(in crate::wasm) fn define(
     interface: &str,
     function: &str,
 ) -> wasmtime::Result<bool> {
-    if is_of_contract(interface, STORE) { define_store(linker, function) } else { define_context(linker, function) }
+    match interface {
+        _ if is_of_contract(interface, STORE) => define_store(linker, function),
+        _ if is_of_contract(interface, INDEXES) => define_indexes(linker, function),
+        _ => define_context(linker, function),
+    }
 }
 
 fn define_store(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {
@@ -92,9 +97,7 @@ fn define_store(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> w
             |mut context: Context<'_>, (range, order, limit): (WitRange, WitOrder, u32)| {
                 charge(&mut context, STORE_CALL_FUEL + READ_BYTE_FUEL * range.len() as u64)?;
                 let page = operate(&mut context, |store| store.scan(&range.into(), order.into(), limit))?;
-                let bytes: usize = page.entries.iter().map(|(key, value)| key.len() + value.len()).sum();
-                charge(&mut context, ENTRY_FUEL * page.entries.len() as u64 + READ_BYTE_FUEL * bytes as u64)?;
-                Ok((WitPage::from(page),))
+                hand_over(&mut context, page)
             },
         )?,
         "delete-range" => linker.func_wrap(function, |mut context: Context<'_>, (range,): (WitRange,)| {
@@ -104,6 +107,15 @@ fn define_store(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> w
         _ => return Ok(false),
     }
     Ok(true)
+}
+
+fn define_indexes(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {
+    let scan = |mut context: Context<'_>, (index, range, order, limit): (String, WitRange, WitOrder, u32)| {
+        charge(&mut context, STORE_CALL_FUEL + READ_BYTE_FUEL * (index.len() + range.len()) as u64)?;
+        let page = operate(&mut context, |store| store.scan_index(&index, &range.into(), order.into(), limit))?;
+        hand_over(&mut context, page)
+    };
+    if function == "scan" { linker.func_wrap(function, scan).map(|()| true) } else { Ok(false) }
 }
 
 fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {
@@ -127,6 +139,10 @@ fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
         "caller" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             charge(&mut context, CONTEXT_CALL_FUEL)?;
             Ok((WitCallerKind::from(transaction(&mut context)?.caller().kind()),))
+        })?,
+        "claim" => linker.func_wrap(function, |mut context: Context<'_>, (name,): (String,)| {
+            charge(&mut context, STORE_CALL_FUEL + READ_BYTE_FUEL * name.len() as u64)?;
+            Ok((operate(&mut context, |store| store.claim(&name))?,))
         })?,
         "config" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             let config = transaction(&mut context)?.context().config.clone();
@@ -172,6 +188,13 @@ fn operate<T>(
         fuel => charge(context, fuel)?,
     }
     Ok(result?)
+}
+
+/// Charges for a page, and converts it.
+fn hand_over(context: &mut Context<'_>, page: Page) -> wasmtime::Result<(WitPage,)> {
+    let bytes: usize = page.entries.iter().map(|(key, value)| key.len() + value.len()).sum();
+    charge(context, ENTRY_FUEL * page.entries.len() as u64 + READ_BYTE_FUEL * bytes as u64)?;
+    Ok((page.into(),))
 }
 
 fn charge_write(context: &mut Context<'_>, bytes: usize) -> wasmtime::Result<()> {

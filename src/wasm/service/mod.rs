@@ -7,13 +7,15 @@
 //! - [`WasmService`] is a compiled service.
 //! - `interface` reads the types of its functions from the component, and `docs` their doc comments.
 //! - `calls` calls them and classifies their failures.
-//! - `host` provides the imports: the store and the context.
+//! - `description` asks it for its description.
+//! - `host` provides the imports: the store, the indexes and the context.
 //! - `values` converts arguments and results for the engine.
 //! - `transfer` bounds the memory that large results take.
 //! - `pool` is an engine whose instances start quickly.
 //! - `rollback` makes a used instance fresh again, which is faster still.
 
 mod calls;
+mod description;
 mod docs;
 pub(super) mod host;
 mod interface;
@@ -40,11 +42,13 @@ use super::imports::{self, Import};
 use super::meter::Meter;
 use super::watchdog::Watchdog;
 use super::world::{World, is_of_contract, is_own};
+use crate::description::Description;
 use crate::interface::Interface;
 use crate::service::Functions;
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use calls::ServiceFunctions;
+use description::{ConvertParams, DescriptionExports, IndexKeysParams};
 use pool::Slots;
 use rollback::{Reuse, Rollback};
 
@@ -55,6 +59,7 @@ pub use interface::interface_of;
 /// The interfaces that a service can export in addition to its own, without their version.
 const EVENTS: &str = "zraft:service/events";
 const MIGRATION: &str = "zraft:service/migration";
+const DESCRIPTION: &str = "zraft:service/description";
 
 /// A compiled service. Cheap to clone.
 #[derive(Clone)]
@@ -64,6 +69,7 @@ pub struct WasmService(Arc<Service>);
 struct Service {
     digest: Digest,
     interface: Arc<Interface>,
+    description: Option<Arc<Description>>,
     pre: InstancePre<HostState>,
     exports: Exports,
     /// The instance slots, if instances come from a pool.
@@ -89,6 +95,7 @@ struct Exports {
     functions: BTreeMap<String, ComponentExportIndex>,
     events: Option<Events>,
     migrate: Option<ComponentExportIndex>,
+    description: Option<DescriptionExports>,
 }
 
 #[derive(Clone)]
@@ -103,7 +110,7 @@ impl WasmService {
         engine: &Engine,
         component: &Component,
         digest: Digest,
-        interface: Arc<Interface>,
+        mut interface: Arc<Interface>,
         pooled: Option<Pooled>,
         watchdog: Watchdog,
     ) -> Result<Self, ComponentError> {
@@ -117,9 +124,28 @@ impl WasmService {
         let pre = pre.map_err(|error| ComponentError::WrongType(format!("{error:#}")))?;
         let exports = Exports::of(engine, component)?;
         let (slots, rollback) = pooled.map(|Pooled { slots, rollback }| (slots, rollback)).unzip();
+        let describe = |exports: &DescriptionExports| {
+            let _slot = slots.as_ref().map(|slots| slots.take());
+            exports.read(&pre, &watchdog).map(Arc::new)
+        };
+        let description = exports.description.as_ref().map(describe).transpose()?;
+        if let Some(description) = &description {
+            description.check_functions(&interface).map_err(|error| ComponentError::Description(error.to_string()))?;
+            Arc::make_mut(&mut interface).rules = Some(description.rules());
+        }
         let reuse = rollback.flatten().and_then(|rollback| Reuse::new(rollback, component, digest)).map(Arc::new);
         let earlier_table_maximum = slots.as_ref().and_then(|_| pool::earlier_table_maximum(component));
-        Ok(Self(Arc::new(Service { digest, interface, pre, exports, slots, reuse, earlier_table_maximum, watchdog })))
+        Ok(Self(Arc::new(Service {
+            digest,
+            interface,
+            description,
+            pre,
+            exports,
+            slots,
+            reuse,
+            earlier_table_maximum,
+            watchdog,
+        })))
     }
 
     /// Returns the same service with a fresh instance for every call, for comparing the two ways.
@@ -140,6 +166,18 @@ impl WasmService {
         &self.0.interface
     }
 
+    /// What the service says about its tables, timers and functions, if anything.
+    #[must_use]
+    pub fn description(&self) -> Option<&Arc<Description>> {
+        self.0.description.as_ref()
+    }
+
+    /// Whether the service exports a migration.
+    #[must_use]
+    pub fn has_migration(&self) -> bool {
+        self.0.exports.migrate.is_some()
+    }
+
     /// Binds the functions to one cluster: its budgets limit their fuel, and its ID seeds their random numbers. `meter`
     /// records what the calls use.
     #[must_use]
@@ -156,7 +194,7 @@ impl fmt::Debug for WasmService {
 
 impl Exports {
     fn of(engine: &Engine, component: &Component) -> Result<Self, ComponentError> {
-        let mut exports = Self { functions: BTreeMap::new(), events: None, migrate: None };
+        let mut exports = Self { functions: BTreeMap::new(), events: None, migrate: None, description: None };
         for (name, export) in component.component_type().exports(engine) {
             let index = component.get_export_index(None, name);
             let index = index.ok_or_else(|| ComponentError::Host(format!("the engine does not find {name}")))?;
@@ -172,6 +210,13 @@ impl Exports {
                 ComponentItem::ComponentInstance(_) if is_of_contract(name, MIGRATION) => {
                     exports.migrate =
                         Some(found.function::<(&[u8], Option<&[u8]>), (calls::MigrationResult,)>("migrate")?);
+                }
+                ComponentItem::ComponentInstance(_) if is_of_contract(name, DESCRIPTION) => {
+                    exports.description = Some(DescriptionExports {
+                        describe: found.function::<(), (String,)>("describe")?,
+                        convert: found.function::<ConvertParams<'_>, (Vec<Vec<u8>>,)>("convert")?,
+                        index_keys: found.function::<IndexKeysParams<'_>, (Vec<Vec<Vec<u8>>>,)>("index-keys")?,
+                    });
                 }
                 ComponentItem::ComponentInstance(instance) if is_own(name) => {
                     let functions =

@@ -140,7 +140,7 @@ impl Model {
             Command::SetAccess { by, expected, list } => {
                 (self.set_access(index, by.as_deref(), expected, list), vec![])
             }
-            Command::ChangeSettings { .. } | Command::ChangeTimer { .. } => {
+            Command::ChangeSettings { .. } | Command::ChangeTimer { .. } | Command::WriteData { .. } => {
                 unreachable!("the stories in tests/machine have this command")
             }
             Command::RaiseLevel { level } => {

@@ -104,7 +104,7 @@ impl SessionPromises {
             Command::AdvanceTime => {
                 assert!(self.level >= FeatureLevel::SERVICES, "entry {index} is one that not all peers know")
             }
-            Command::ChangeSettings { .. } | Command::ChangeTimer { .. } => {
+            Command::ChangeSettings { .. } | Command::ChangeTimer { .. } | Command::WriteData { .. } => {
                 unreachable!("no simulated client sends this command")
             }
             Command::RaiseLevel { level } => {

@@ -71,7 +71,8 @@ impl History {
                 | Command::SetAccess { .. }
                 | Command::RaiseLevel { .. }
                 | Command::ChangeSettings { .. }
-                | Command::ChangeTimer { .. },
+                | Command::ChangeTimer { .. }
+                | Command::WriteData { .. },
             )
             | None => "nothing".to_owned(),
         };

@@ -169,7 +169,11 @@ impl MachineHost {
             (MachineJob::SnapshotDone(_), Runtime::Service(_), _) => common.events.push(MachineEvent::SnapshotDeclined),
             (MachineJob::Start(snapshot), ..) => self.start(snapshot)?,
             (
-                job @ (MachineJob::Replica(_) | MachineJob::Canary(_) | MachineJob::Backup(_) | MachineJob::Unload),
+                job @ (MachineJob::Replica(_)
+                | MachineJob::Canary(_)
+                | MachineJob::Backup(_)
+                | MachineJob::View(_)
+                | MachineJob::Unload),
                 _,
                 Some(_),
             ) => {
@@ -201,6 +205,12 @@ impl MachineHost {
                 if let Some(state) = BackupState::of(runner, source) {
                     // The client may have disconnected.
                     let _ = reply.send(state);
+                }
+            }
+            MachineJob::View(reply) => {
+                if let Some(machine) = runner.machine() {
+                    // The client may have disconnected.
+                    let _ = reply.send(machine.view());
                 }
             }
             MachineJob::Unload => {

@@ -44,6 +44,7 @@ impl Functions for Seats {
         let dies_of = |number: u64| check_cost(number ^ (self.version << 32), wear, budget);
         let (store, mut fuel) = (&mut transaction, 0);
         let result = match invocation {
+            Invocation::Convert { .. } | Invocation::IndexKeys { .. } => unreachable!("it has no description"),
             Invocation::Call { function: "look", arguments } => look(store, &arguments).map(Returned::Value),
             Invocation::Call { function, arguments } => {
                 let [Value::U8(event), .., Value::U64(tag)] = arguments[..] else { panic!("{function} {arguments:?}") };

@@ -1,0 +1,224 @@
+//! Reads and imports the data of a service, and plans and prepares its upgrades. All of it needs an admin certificate, or
+//! admin access to the cluster.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::client::calls::explained;
+use crate::client::exchange::Exchange;
+use crate::client::{CallError, Client, MembershipError, SessionError, SessionOptions};
+use crate::codec;
+use crate::description::{Description, guess_json};
+use crate::protocol::{
+    DataItem, DataPart, DataRead, DataWrite, DataWritten, Reply, Request, RequestError, TableSize, UpgradePlan,
+    UpgradeTarget,
+};
+use crate::types::{Index, PeerId};
+
+/// Completes the error message for nodes that predate these requests.
+const NO_DATA: &str = "cannot show or change the data of a service";
+
+/// Data of a service that a node sends. All of it is from one state.
+pub struct DataDownload {
+    exchange: Exchange,
+    index: Index,
+    description: Option<Description>,
+    has_ended: bool,
+}
+
+/// The tables of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tables {
+    /// They are as of this entry.
+    pub index: Index,
+    /// The service's description, if it has one.
+    pub description: Option<Description>,
+    /// The size of each table.
+    pub sizes: Vec<TableSize>,
+}
+
+/// Sends changes to the data of a service, and follows its leader.
+pub struct DataWriter {
+    client: Client,
+    /// The peer to ask first comes first.
+    peers: Vec<PeerId>,
+}
+
+impl Client {
+    /// Starts to read data of a service at one of its peers. The data includes every write that was acknowledged before
+    /// this call. The node must start within `timeout`.
+    ///
+    /// # Errors
+    /// [`SessionError::Call`] if the peer's node does not answer, [`SessionError::Failed`] if it refuses.
+    pub async fn read_data(
+        &self,
+        peer: &PeerId,
+        read: DataRead,
+        timeout: Duration,
+    ) -> Result<DataDownload, SessionError> {
+        let node = peer.node();
+        // The node gives up slightly earlier than the client, so that its own error still arrives.
+        let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
+        let request = Request::ReadData { peer: peer.name().to_owned(), read, timeout_ms };
+        let mismatched = || SessionError::Call(CallError::Mismatched { node: node.clone() });
+        match Exchange::ask(self, node, &request, timeout).await.map_err(SessionError::Call)? {
+            (exchange, Reply::DataFollows { index, description }) => {
+                let description =
+                    description.as_deref().map(Description::parse).transpose().map_err(|_| mismatched())?;
+                Ok(DataDownload { exchange, index, description, has_ended: false })
+            }
+            (_, Reply::Failed(error)) => Err(SessionError::Failed(explained(error, node, NO_DATA))),
+            _ => Err(mismatched()),
+        }
+    }
+
+    /// Returns the tables of a service, and counts up to `max_rows` rows of each.
+    ///
+    /// # Errors
+    /// See [`read_data`](Self::read_data).
+    pub async fn tables(&self, peer: &PeerId, max_rows: u64, timeout: Duration) -> Result<Tables, SessionError> {
+        let mut download = self.read_data(peer, DataRead::Tables { max_rows }, timeout).await?;
+        let DataPart::Tables(sizes) = download.part().await? else { return Err(download.mismatched()) };
+        Ok(Tables { index: download.index, description: download.description, sizes })
+    }
+
+    /// Returns what an [upgrade](Self::upgrade) of a service would change, and why it would be refused. If the plan
+    /// [needs preparation](UpgradePlan::needs_preparation), repeat [`DataWrite::Prepare`] until it is done before you
+    /// upgrade. Otherwise the upgrade does that work itself, while calls wait.
+    ///
+    /// # Errors
+    /// See [`read_data`](Self::read_data).
+    pub async fn plan_upgrade(
+        &self,
+        peer: &PeerId,
+        target: UpgradeTarget,
+        timeout: Duration,
+    ) -> Result<UpgradePlan, SessionError> {
+        let mut download = self.read_data(peer, DataRead::Plan(target), timeout).await?;
+        let DataPart::Plan(plan) = download.part().await? else { return Err(download.mismatched()) };
+        Ok(plan)
+    }
+
+    /// Returns a writer for the cluster of a peer.
+    ///
+    /// # Errors
+    /// See [`members`](Self::members).
+    pub async fn data_writer(&self, peer: &PeerId) -> Result<DataWriter, SessionError> {
+        let others = self.members(peer).await?.into_iter().filter(|other| other != peer);
+        Ok(DataWriter { client: self.clone(), peers: [peer.clone()].into_iter().chain(others).collect() })
+    }
+}
+
+impl DataDownload {
+    /// The data is as of this entry.
+    #[must_use]
+    pub fn index(&self) -> Index {
+        self.index
+    }
+
+    /// The service's description at that entry, if it has one.
+    #[must_use]
+    pub fn description(&self) -> Option<&Description> {
+        self.description.as_ref()
+    }
+
+    /// Converts an item with [`Description::item_to_json`], or with [`guess_json`] if there is no description.
+    #[must_use]
+    pub fn to_json(&self, item: &DataItem) -> serde_json::Value {
+        self.description.as_ref().map_or_else(|| guess_json(item), |description| description.item_to_json(item))
+    }
+
+    /// Returns the next keys or timers, or `None` after the last.
+    ///
+    /// # Errors
+    /// [`SessionError`]. The data is incomplete.
+    pub async fn next(&mut self) -> Result<Option<Vec<DataItem>>, SessionError> {
+        match self.part().await? {
+            DataPart::Items(items) => Ok(Some(items)),
+            DataPart::End => Ok(None),
+            DataPart::Tables(_) | DataPart::Plan(_) => Err(self.mismatched()),
+        }
+    }
+
+    async fn part(&mut self) -> Result<DataPart, SessionError> {
+        if self.has_ended {
+            return Ok(DataPart::End);
+        }
+        match self.exchange.reply().await.map_err(SessionError::Call)? {
+            Reply::Data(part) => {
+                self.has_ended = part == DataPart::End;
+                Ok(part)
+            }
+            Reply::Failed(error) => Err(SessionError::Failed(error)),
+            _ => Err(self.mismatched()),
+        }
+    }
+
+    fn mismatched(&self) -> SessionError {
+        SessionError::Call(CallError::Mismatched { node: self.exchange.node.clone() })
+    }
+}
+
+impl DataWriter {
+    /// How long one peer gets before the next is asked.
+    const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+
+    /// The peer that has last answered as the leader.
+    #[must_use]
+    pub fn leader(&self) -> &PeerId {
+        &self.peers[0]
+    }
+
+    /// Applies a change of up to [`MAX_DATA_WRITE_BYTES`](crate::protocol::MAX_DATA_WRITE_BYTES). If its outcome is
+    /// unknown, it is sent again until `timeout`: an import then writes the same items twice.
+    ///
+    /// # Errors
+    /// [`MembershipError`]. After [`MembershipError::Unknown`] and [`RequestError::Unknown`] the change may have been
+    /// applied.
+    pub async fn write(&mut self, write: &DataWrite, timeout: Duration) -> Result<DataWritten, MembershipError> {
+        let request = |peer: &PeerId, timeout_ms| Request::WriteData {
+            peer: peer.name().to_owned(),
+            write: write.clone(),
+            timeout_ms,
+        };
+        let (deadline, mut unknown) = (Instant::now() + timeout, None);
+        loop {
+            let limit = deadline.saturating_duration_since(Instant::now()).min(Self::ATTEMPT_TIMEOUT);
+            let error = match self.client.ask_leader(self.leader(), request, limit, true).await {
+                Ok((leader, reply)) => return self.answered(leader, reply),
+                Err(error) => error.explained(NO_DATA),
+            };
+            let error = match error {
+                MembershipError::Unknown(_) | MembershipError::Failed(RequestError::Unknown) => {
+                    unknown = Some(error);
+                    None
+                }
+                MembershipError::Failed(ref refusal) if !is_transient(refusal) => return Err(error),
+                error => Some(error),
+            };
+            tokio::time::sleep(SessionOptions::default().retry_pause).await;
+            if Instant::now() >= deadline {
+                return Err(unknown.or(error).expect("the attempt has failed with one of them"));
+            }
+            self.peers.rotate_left(1);
+        }
+    }
+
+    fn answered(&mut self, leader: PeerId, reply: Reply) -> Result<DataWritten, MembershipError> {
+        let mismatched = MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() });
+        self.peers.retain(|peer| *peer != leader);
+        self.peers.insert(0, leader);
+        match reply {
+            Reply::Written { reply: Ok(written), .. } => codec::decode(&written).map_err(|_| mismatched),
+            _ => Err(mismatched),
+        }
+    }
+}
+
+/// Whether another peer, or the same one later, might accept the request.
+fn is_transient(error: &RequestError) -> bool {
+    use RequestError::{NoLeader, NotApplied, Overloaded, PeerStopped, Quarantined, Stopping};
+    matches!(error, NoLeader | NotApplied | Overloaded | PeerStopped { .. } | Quarantined | Stopping)
+}

@@ -1,0 +1,120 @@
+//! Sends the data of a service to an administrator, and proposes an administrator's changes to it.
+//!
+//! A read keeps one view of the state from start to end. A blocking thread reads it a little ahead of the network.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use crate::codec;
+use crate::description::Description;
+use crate::machine::{Command, MachineView};
+use crate::node::messages::event::{AdminChange, BackupEvent, Event};
+use crate::node::server::Listener;
+use crate::node::server::administration::AdminWrite;
+use crate::node::server::limits::invalid;
+use crate::protocol::{
+    DataPart, DataRead, DataWrite, MAX_DATA_WRITE_BYTES, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError,
+};
+use crate::service::StoreError;
+use crate::transport::{FrameError, FrameWriter, Role};
+
+/// Maximum number of reads that a node serves at a time. Each takes a thread, and keeps an old state on disk.
+pub(super) const MAX_DATA_READS: usize = 16;
+
+/// How many parts of about a quarter of a megabyte wait for the network.
+const PARTS_AHEAD: usize = 2;
+
+/// How long a client may pause. Meanwhile the database cannot reuse the pages of the view.
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+
+impl Listener {
+    /// Answers [`Request::ReadData`](crate::protocol::Request::ReadData) on a stream.
+    pub(super) async fn send_data(
+        &self,
+        identity: &Role,
+        (peer, read, timeout_ms): (String, DataRead, u64),
+        writer: &mut FrameWriter,
+    ) -> Result<(), FrameError> {
+        let last = match self.view(identity, peer, timeout_ms).await {
+            Ok((slot, view)) => send_parts(slot, view, read, writer).await?,
+            Err(error) => Some(Reply::Failed(error)),
+        };
+        if let Some(last) = last {
+            writer.write(&codec::encode(&last)).await?;
+        }
+        writer.finish();
+        Ok(())
+    }
+
+    /// Proposes a change. `client` is `None` for administrators.
+    pub(super) async fn write_data(
+        &self,
+        peer: String,
+        client: Option<String>,
+        write: DataWrite,
+        timeout_ms: u64,
+    ) -> Result<Reply, RequestError> {
+        let size_bytes = codec::encode(&write).len();
+        if size_bytes > MAX_DATA_WRITE_BYTES {
+            return Err(invalid(format!("{size_bytes} bytes are more than the {MAX_DATA_WRITE_BYTES} of one write")));
+        }
+        let command = Command::WriteData { by: client.clone(), write };
+        self.write_as_admin(AdminWrite { peer, client, command, kind: AdminChange::Data, timeout_ms })
+            .await?
+            .map_err(invalid)
+    }
+
+    /// Returns a view that has all acknowledged writes, if the client may administer the cluster.
+    async fn view(
+        &self,
+        identity: &Role,
+        peer: String,
+        timeout_ms: u64,
+    ) -> Result<(OwnedSemaphorePermit, MachineView), RequestError> {
+        if identity.is_node() {
+            return Err(RequestError::PermissionDenied { identity: identity.to_string() });
+        }
+        let (name, client, timeout_ms) = (peer.clone(), identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
+        let authorized = self
+            .ask(|reply| Event::Backup(BackupEvent::Authorize { peer: name, client, timeout_ms, reply: reply.into() }));
+        if let Reply::Failed(error) = authorized.await? {
+            return Err(error);
+        }
+        let slot = Arc::clone(&self.data_slots).try_acquire_owned().map_err(|_| {
+            invalid(format!("this node serves {MAX_DATA_READS} reads of data already: ask another one, or try again"))
+        })?;
+        // The sender is dropped if the machine has stopped since, or was replaced.
+        let view = self.ask(|reply| Event::View { peer, reply }).await.map_err(|_| RequestError::Overloaded)?;
+        let backend = "the cluster runs a backend, which keeps its own data: only a service has tables";
+        Ok((slot, view.ok_or_else(|| invalid(backend.to_owned()))?))
+    }
+}
+
+/// Sends all but the last frame of an answer. Returns that, or `None` if the client has stopped reading.
+async fn send_parts(
+    slot: OwnedSemaphorePermit,
+    view: MachineView,
+    read: DataRead,
+    writer: &mut FrameWriter,
+) -> Result<Option<Reply>, FrameError> {
+    let (index, description) = (view.applied().index, view.state().description().map(Description::to_json));
+    writer.write(&codec::encode(&Reply::DataFollows { index, description })).await?;
+    let (sender, mut frames) = mpsc::channel(PARTS_AHEAD);
+    let reading = tokio::task::spawn_blocking(move || {
+        let _slot = slot;
+        let gone = |_| StoreError::Refused("the client has stopped reading".to_owned());
+        let mut send = |part| sender.blocking_send(codec::encode(&Reply::Data(part))).map_err(gone);
+        view.state().read_data(view.time_ms(), &read, &mut send)
+    });
+    while let Some(frame) = frames.recv().await {
+        let Ok(written) = tokio::time::timeout(MAX_PAUSE, writer.write(&frame)).await else { return Ok(None) };
+        written?;
+    }
+    Ok(Some(match reading.await {
+        Ok(Ok(())) => Reply::Data(DataPart::End),
+        Ok(Err(error)) => Reply::Failed(invalid(error.to_string())),
+        Err(_) => Reply::Failed(RequestError::Stopping),
+    }))
+}

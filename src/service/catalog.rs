@@ -1,0 +1,124 @@
+//! The catalog: the indexes that the host keeps, and those that it prepares for an upgrade.
+//!
+//! It is part of the state, so that every write maintains them, whichever component makes it. Until the first upgrade
+//! it follows from the description, and is not stored.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::codec;
+use crate::description::{Description, IndexLayout, Table};
+use crate::service::{StoreError, layout};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Catalog {
+    next_id: u32,
+    /// The complete indexes, by table.
+    pub(super) ready: BTreeMap<String, Vec<Index>>,
+    /// The tables that are being prepared for an upgrade, by name. Each has a [`Progress`].
+    pub(super) pending: BTreeMap<String, Pending>,
+    /// When the preparation is abandoned, unless it continues.
+    pub(super) pending_until_ms: u64,
+    /// The indexes whose entries have yet to be deleted.
+    pub(super) garbage: Vec<u32>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Index {
+    /// The prefix of its entries. No other index ever has it.
+    pub(super) id: u32,
+    pub(super) layout: IndexLayout,
+}
+
+/// A table as the next component describes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Pending {
+    pub(super) table: Table,
+    /// Set if its rows must be checked against their type: the fields that they may have beyond it.
+    pub(super) check: Option<Vec<String>>,
+    /// Its new indexes.
+    pub(super) indexes: Vec<Index>,
+}
+
+/// How far the preparation of a table has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Progress {
+    /// It has passed this many rows, and continues at this key of the store.
+    At {
+        rows: u64,
+        next: Bytes,
+    },
+    Done,
+    /// A row has an older version, which only the next component can convert.
+    Outdated,
+    Failed(String),
+}
+
+impl Catalog {
+    /// The catalog of a new cluster.
+    pub(super) fn initial(description: Option<&Description>) -> Self {
+        let mut catalog = Self::default();
+        for table in description.iter().flat_map(|description| &description.tables) {
+            let indexes: Vec<_> = layouts(table).map(|layout| catalog.new_index(layout)).collect();
+            catalog.add_ready(&table.name, indexes);
+        }
+        catalog
+    }
+
+    pub(super) fn new_index(&mut self, layout: IndexLayout) -> Index {
+        self.next_id += 1;
+        Index { id: self.next_id, layout }
+    }
+
+    pub(super) fn add_ready(&mut self, table: &str, indexes: Vec<Index>) {
+        if !indexes.is_empty() {
+            self.ready.entry(table.to_owned()).or_default().extend(indexes);
+        }
+    }
+
+    /// Whether writes have nothing to maintain.
+    pub(super) fn is_idle(&self) -> bool {
+        self.ready.is_empty() && self.pending.is_empty()
+    }
+
+    pub(super) fn ready_of(&self, table: &str) -> &[Index] {
+        self.ready.get(table).map_or(&[], Vec::as_slice)
+    }
+
+    /// The complete index of this name, with the name of its table.
+    pub(super) fn find(&self, name: &str) -> Option<(&str, &Index)> {
+        let mut all = self.ready.iter().flat_map(|(table, indexes)| indexes.iter().map(move |it| (&**table, it)));
+        all.find(|(_, index)| index.layout.name == name)
+    }
+
+    /// When there is something to delete, in milliseconds since the Unix epoch.
+    pub(super) fn deadline_ms(&self) -> Option<u64> {
+        if self.garbage.is_empty() { (!self.pending.is_empty()).then_some(self.pending_until_ms) } else { Some(0) }
+    }
+
+    /// JSON, whose parser limits the nesting of types.
+    pub(super) fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).expect("its keys are strings").into()
+    }
+
+    pub(super) fn decode(value: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(value).map_err(|_| layout::damaged("the catalog"))
+    }
+}
+
+impl Progress {
+    pub(super) fn encode(&self) -> Bytes {
+        codec::encode(self).into()
+    }
+
+    pub(super) fn decode(value: &[u8]) -> Result<Self, StoreError> {
+        codec::decode(value).map_err(|_| layout::damaged("the progress of an upgrade"))
+    }
+}
+
+/// The layouts of a table's indexes. A description whose indexes have none does not parse.
+pub(super) fn layouts(table: &Table) -> impl Iterator<Item = IndexLayout> {
+    table.indexes.iter().filter_map(|index| IndexLayout::of(table, index).ok())
+}

@@ -1,0 +1,137 @@
+//! Prepares tables for an upgrade in pieces: fills their new indexes and checks their rows. Writes in between do the
+//! same for the rows that they touch (`indexes`), so a table that is done stays so.
+//!
+//! It also deletes, in pieces, the indexes that are no longer needed.
+
+use bytes::Bytes;
+
+use crate::description::{IndexLayout, Table, prefix_of};
+use crate::service::catalog::{Catalog, Pending, Progress};
+use crate::service::layout::{self, DATA};
+use crate::service::limits::{MAX_PIECE_BYTES, MAX_PIECE_ENTRIES, MAX_VALUE_BYTES};
+use crate::service::overlay::Overlay;
+use crate::service::{KeyRange, Order, StoreError};
+
+/// What a table needs before the next component can serve.
+pub(super) struct Needs<'a> {
+    pub(super) table: &'a Table,
+    /// See [`Pending::check`].
+    pub(super) check: Option<Vec<String>>,
+    pub(super) indexes: Vec<IndexLayout>,
+}
+
+impl Needs<'_> {
+    fn is_met_by(&self, Pending { table, check, indexes }: &Pending) -> bool {
+        self.table == table && self.check == *check && self.indexes.iter().eq(indexes.iter().map(|it| &it.layout))
+    }
+}
+
+impl Overlay {
+    /// A copy of the catalog, for [`set_catalog`](Self::set_catalog).
+    pub(super) fn catalog(&self) -> Catalog {
+        self.state().catalog().map(|catalog| Catalog::clone(catalog)).unwrap_or_default()
+    }
+
+    /// Replaces the catalog. It takes effect when the writes are applied.
+    pub(super) fn set_catalog(&mut self, catalog: &Catalog) -> Result<(), StoreError> {
+        let encoded = catalog.encode();
+        if encoded.len() > MAX_VALUE_BYTES {
+            return Err(StoreError::Refused("the tables and their indexes have too large a description".to_owned()));
+        }
+        self.set(layout::CATALOG, Some(encoded))
+    }
+
+    /// Makes exactly these tables pending. Those that already are keep their progress.
+    pub(super) fn set_pending(&mut self, catalog: &mut Catalog, all: &[Needs<'_>]) -> Result<(), StoreError> {
+        let is_stale = |(_, pending): &(&String, &Pending)| !all.iter().any(|needs| needs.is_met_by(pending));
+        let stale: Vec<_> = catalog.pending.iter().filter(is_stale).map(|(name, _)| name.clone()).collect();
+        stale.iter().try_for_each(|name| self.abandon(catalog, name))?;
+        for Needs { table, check, indexes } in all {
+            if !catalog.pending.contains_key(&table.name) {
+                let indexes = indexes.iter().map(|layout| catalog.new_index(layout.clone())).collect();
+                let pending = Pending { table: (*table).clone(), check: check.clone(), indexes };
+                catalog.pending.insert(table.name.clone(), pending);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives up the preparation of a table.
+    pub(super) fn abandon(&mut self, catalog: &mut Catalog, table: &str) -> Result<(), StoreError> {
+        let indexes = catalog.pending.remove(table).into_iter().flat_map(|pending| pending.indexes);
+        catalog.garbage.extend(indexes.map(|index| index.id));
+        self.set(layout::progress(table), None)
+    }
+
+    /// Makes the new indexes of a table that is done readable.
+    pub(super) fn promote(&mut self, catalog: &mut Catalog, table: &str) -> Result<(), StoreError> {
+        let indexes = catalog.pending.remove(table).map(|pending| pending.indexes);
+        catalog.add_ready(table, indexes.unwrap_or_default());
+        self.set(layout::progress(table), None)
+    }
+
+    pub(super) fn progress(&self, table: &str) -> Result<Progress, StoreError> {
+        match self.get(&layout::progress(table))? {
+            Some(value) => Progress::decode(&value),
+            None => Ok(Progress::At { rows: 0, next: prefix_of(table).into() }),
+        }
+    }
+
+    /// Prepares the next rows of a table, unless its preparation has ended. Returns its progress.
+    pub(super) fn prepare_piece(&mut self, pending: &Pending, now_ms: u64) -> Result<Progress, StoreError> {
+        let name = &pending.table.name;
+        let (rows, next) = match self.progress(name)? {
+            Progress::At { rows, next } => (rows, next),
+            ended => return Ok(ended),
+        };
+        let range = KeyRange { start: next, ..layout::all(prefix_of(name).into()) };
+        let (piece, rest) = self.piece(&range, MAX_PIECE_ENTRIES / (1 + pending.indexes.len()))?;
+        let rows = rows + piece.len() as u64;
+        let mut progress = rest.map_or(Progress::Done, |rest| Progress::At { rows, next: rest.start });
+        for (store_key, value) in &piece {
+            // An expired row is never read again, and is deleted soon.
+            if !self.has_expired(store_key, now_ms)?
+                && let Err(ended) = self.prepare_row(pending, &store_key[name.len() + 1..], None, value, now_ms)?
+            {
+                progress = ended;
+                break;
+            }
+        }
+        self.set(layout::progress(name), Some(progress.encode())).map(|()| progress)
+    }
+
+    /// Reads the first keys of the component in a range, and returns the rest of the range.
+    pub(super) fn piece(&self, range: &KeyRange, max_keys: usize) -> Result<Piece, StoreError> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for entry in self.entries(&layout::inside(DATA, range), Order::Ascending).expecting(max_keys + 1) {
+            let (key, value) = entry?;
+            let key = key.slice(1..);
+            if entries.len() >= max_keys || bytes >= MAX_PIECE_BYTES {
+                return Ok((entries, Some(range.from(&key, Order::Ascending))));
+            }
+            bytes += key.len() + value.len();
+            entries.push((key, value));
+        }
+        Ok((entries, None))
+    }
+
+    /// Abandons a preparation that nobody continues, and deletes the next entries of an index that is garbage.
+    pub(super) fn collect_garbage(&mut self, now_ms: u64) -> Result<(), StoreError> {
+        let mut catalog = self.catalog();
+        if catalog.pending_until_ms <= now_ms {
+            self.set_pending(&mut catalog, &[])?;
+        }
+        if let Some(&id) = catalog.garbage.last() {
+            let entries = self.entries(&layout::all(layout::index_entry(id, &[], &[])), Order::Ascending);
+            let entries = entries.take(MAX_PIECE_ENTRIES).collect::<Result<Vec<_>, _>>()?;
+            if entries.len() < MAX_PIECE_ENTRIES {
+                catalog.garbage.pop();
+            }
+            entries.into_iter().try_for_each(|(key, value)| self.delete_existing(key, value.len()))?;
+        }
+        if catalog == self.catalog() { Ok(()) } else { self.set_catalog(&catalog) }
+    }
+}
+
+/// Keys with their values, and the range that follows them.
+pub(super) type Piece = (Vec<(Bytes, Bytes)>, Option<KeyRange>);

@@ -1,0 +1,17 @@
+//! Upgrades between services: the new component takes over the state only if it will read all of it right.
+//!
+//! - `plan` compares the descriptions, and decides what to do and what to refuse.
+//! - `leftovers` finds data that the new description does not cover.
+//! - `switch` does all that the plan needs, atomically, at the entry of the upgrade. It takes over what a
+//!   [preparation](super::preparation) has done in earlier entries, but does not depend on it.
+//! - `migration` runs the author's own conversion.
+
+mod leftovers;
+mod migration;
+mod plan;
+mod switch;
+mod workspace;
+
+pub(super) use leftovers::groups;
+pub(super) use plan::{Plan, Target};
+pub(super) use switch::switch;

@@ -1,0 +1,273 @@
+//! Carries out the plan of an upgrade, at its entry.
+
+use bytes::Bytes;
+
+use super::plan::{Plan, Rows, TablePlan, Target};
+use super::workspace::Workspace;
+use crate::component::{Moment, StartError};
+use crate::description::{Description, Table, TimerKind, UpgradeArgument, prefix_of};
+use crate::feature_level::FeatureLevel;
+use crate::protocol::{DataItem, HostRefusal};
+use crate::service::calls::Component;
+use crate::service::catalog::{Progress, layouts};
+use crate::service::layout::{self, DATA};
+use crate::service::limits::{MAX_CONVERTED_ROWS, MAX_PIECE_ENTRIES, MAX_VALUE_BYTES};
+use crate::service::preparation::Needs;
+use crate::service::{KeyRange, State, authorization};
+
+/// How many rows show whether the function of a computed index has changed although its version has not.
+const SAMPLE_ROWS: usize = 200;
+
+/// Returns the state for a new component. `old` is the description of the previous one.
+pub(in crate::service) fn switch(
+    component: &Component,
+    old: Option<&Description>,
+    at: Moment,
+    argument: &Bytes,
+    state: State,
+) -> Result<State, StartError> {
+    let new = component.description.as_deref();
+    let mut work = Workspace::new(component, at, state);
+    let UpgradeArgument { drop, migration } = match component.level >= FeatureLevel::DESCRIPTIONS {
+        true => UpgradeArgument::decode(argument),
+        false => UpgradeArgument { drop: Vec::new(), migration: Some(argument.clone()) },
+    };
+    let migration = migration.unwrap_or_default();
+    if old.is_none() && new.is_none() {
+        work.migrate(&migration)?;
+    } else {
+        let target = Target { description: new, has_migration: component.functions.has_migration(), drop: &drop };
+        work.follow(&Plan::new(&work.state, old, target)?, old.is_some(), target, &migration)?;
+    }
+    work.retry_timers()?;
+    Ok(work.state)
+}
+
+impl Workspace<'_> {
+    fn follow(
+        &mut self,
+        plan: &Plan<'_>,
+        has_old: bool,
+        target: Target<'_>,
+        migration: &Bytes,
+    ) -> Result<(), StartError> {
+        if target.description.is_some() {
+            authorization::check_level(self.component.level).map_err(StartError::Refused)?;
+        }
+        if !plan.refusals.is_empty() {
+            return Err(StartError::Refused(plan.refusals.join("; ")));
+        }
+        let before_bytes = self.state.size_bytes();
+        let mut needs = plan.needs(&self.state, false);
+        self.replace_indexes(plan, has_old, &needs)?;
+        plan.cleared_keys.iter().try_for_each(|range| self.clear_keys(range))?;
+        plan.cleared_timers.iter().try_for_each(|range| self.clear_timers(range))?;
+        plan.tables.iter().try_for_each(|table| self.convert(table))?;
+        // The migration can read the tables that are complete by now, and mend the others.
+        if let Some(reason) = self.complete(&mut needs)?.filter(|_| !target.has_migration) {
+            return Err(StartError::Refused(reason));
+        }
+        plan.tables.iter().try_for_each(|table| self.rebuild_computed(table))?;
+        self.migrate(migration)?;
+        if let Some(reason) = self.complete(&mut needs)? {
+            return Err(StartError::Refused(reason));
+        }
+        self.delete_leftovers(plan)?;
+        plan.checked_timers.iter().try_for_each(|kind| self.check_timers(kind, target.drop))?;
+        let quota_bytes = self.component.max_state_bytes;
+        if self.state.size_bytes() > quota_bytes.max(before_bytes) {
+            return Err(StartError::Refused(HostRefusal::state_full(quota_bytes).encode()));
+        }
+        Ok(())
+    }
+
+    /// Retires the indexes that the new description lacks, and begins or continues the new ones.
+    fn replace_indexes(&mut self, plan: &Plan<'_>, has_old: bool, needs: &[Needs<'_>]) -> Result<(), StartError> {
+        self.change(|overlay| {
+            let mut catalog = overlay.catalog();
+            for (name, indexes) in std::mem::take(&mut catalog.ready) {
+                let table = plan.tables.iter().map(|plan| plan.table).find(|table| has_old && table.name == name);
+                let wanted: Vec<_> = table.into_iter().flat_map(layouts).collect();
+                let (kept, retired): (Vec<_>, _) =
+                    indexes.into_iter().partition(|index| wanted.contains(&index.layout));
+                catalog.add_ready(&name, kept);
+                catalog.garbage.extend(retired.iter().map(|index| index.id));
+            }
+            overlay.set_pending(&mut catalog, needs)?;
+            overlay.set_catalog(&catalog)
+        })
+    }
+
+    /// Prepares the pending tables to their end, and removes those that are done from `needs`. Returns why the first
+    /// of the others has failed.
+    fn complete(&mut self, needs: &mut Vec<Needs<'_>>) -> Result<Option<String>, StartError> {
+        // The rows may have changed since a failure.
+        self.change(|overlay| {
+            let mut catalog = overlay.catalog();
+            for Needs { table, .. } in needs.iter() {
+                if matches!(overlay.progress(&table.name)?, Progress::Outdated | Progress::Failed(_)) {
+                    overlay.abandon(&mut catalog, &table.name)?;
+                }
+            }
+            overlay.set_pending(&mut catalog, needs)?;
+            overlay.set_catalog(&catalog)
+        })?;
+        let (mut failure, now_ms) = (None, self.at.time_ms);
+        for (name, pending) in self.read().catalog().pending {
+            let reason = loop {
+                match self.change(|overlay| overlay.prepare_piece(&pending, now_ms))? {
+                    Progress::At { .. } => {}
+                    Progress::Done => break None,
+                    Progress::Outdated => break Some(format!("the table {name} still has rows of an older version")),
+                    Progress::Failed(reason) => break Some(reason),
+                }
+            };
+            if reason.is_none() {
+                needs.retain(|needs| needs.table.name != name);
+                self.change(|overlay| {
+                    let mut catalog = overlay.catalog();
+                    overlay.promote(&mut catalog, &name).and_then(|()| overlay.set_catalog(&catalog))
+                })?;
+            }
+            failure = failure.or(reason);
+        }
+        Ok(failure)
+    }
+
+    /// Has the new component rewrite the rows that have an older version or a dropped field.
+    fn convert(&mut self, TablePlan { table, rows, dropped, .. }: &TablePlan<'_>) -> Result<(), StartError> {
+        let is_needed = match rows {
+            Rows::Kept | Rows::Cleared => false,
+            Rows::Converted | Rows::Trimmed => true,
+            Rows::Checked => !dropped.is_empty() || self.read().progress(&table.name)? != Progress::Done,
+        };
+        let is_due = |(store_key, value): &(Bytes, Bytes)| {
+            let check = |dropped| table.check_row(&store_key[table.name.len() + 1..], value, dropped).is_ok();
+            let is_older = value.first().is_some_and(|version| (1..table.version).contains(version));
+            // A row with a field that nobody has agreed to drop is left for the check to report.
+            is_older || *rows == Rows::Trimmed || !dropped.is_empty() && !check(&[]) && check(dropped)
+        };
+        let (mut rest, now_ms) = (is_needed.then(|| rows_of(table)), self.at.time_ms);
+        while let Some(range) = rest {
+            let mut piece;
+            (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
+            piece.retain(is_due);
+            let converted =
+                self.component.convert(&self.state, self.at, table, &piece)?.map_err(StartError::Refused)?;
+            if converted.iter().any(|row| row.len() > MAX_VALUE_BYTES) {
+                let name = &table.name;
+                return Err(StartError::Refused(format!(
+                    "a row of the table {name} grows beyond {MAX_VALUE_BYTES} bytes"
+                )));
+            }
+            self.change(|overlay| {
+                let mut rows = piece.iter().zip(converted);
+                rows.try_for_each(|((key, _), row)| match overlay.has_expired(key, now_ms)? {
+                    true => overlay.delete_data(key),
+                    false => overlay.put_data(key, row, overlay.lifetime(key)?, now_ms),
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    fn rebuild_computed(&mut self, TablePlan { table, rebuilt, .. }: &TablePlan<'_>) -> Result<(), StartError> {
+        for index in &table.computed_indexes {
+            if !rebuilt.contains(&index) && self.has_sample_entries(table, &index.name)? {
+                continue;
+            }
+            self.clear_keys(&layout::all(prefix_of(&index.name).into()))?;
+            let (mut rest, now_ms) = (Some(rows_of(table)), self.at.time_ms);
+            while let Some(range) = rest {
+                let (piece, entries);
+                (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
+                entries = self.component.computed_entries(&self.state, self.at, &index.name, &piece)?;
+                let entries = entries.map_err(StartError::Refused)?;
+                self.change(|overlay| {
+                    for ((key, _), entries) in piece.iter().zip(entries) {
+                        let lifetime = overlay.lifetime(key)?;
+                        entries.iter().try_for_each(|entry| overlay.put_data(entry, Bytes::new(), lifetime, now_ms))?;
+                    }
+                    Ok(())
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn has_sample_entries(&self, table: &Table, index: &str) -> Result<bool, StartError> {
+        let overlay = self.read();
+        let (mut sample, _) = overlay.piece(&rows_of(table), SAMPLE_ROWS)?;
+        // Expired rows and their entries are not deleted at the same time.
+        sample.retain(|(key, _)| overlay.has_expired(key, self.at.time_ms) != Ok(true));
+        let entries = self.component.computed_entries(&self.state, self.at, index, &sample)?;
+        for entry in entries.map_err(StartError::Refused)?.into_iter().flatten() {
+            if overlay.get(&layout::named(DATA, &entry))?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn delete_leftovers(&mut self, plan: &Plan<'_>) -> Result<(), StartError> {
+        loop {
+            let leftovers = plan.leftovers(&self.state)?;
+            if leftovers.is_empty() {
+                return Ok(());
+            }
+            for (kind, group) in leftovers {
+                plan.check_leftover(kind, &group).map_err(StartError::Refused)?;
+                if kind == DATA { self.clear_keys(&group.range) } else { self.clear_timers(&group.range) }?;
+            }
+        }
+    }
+
+    fn clear_keys(&mut self, range: &KeyRange) -> Result<(), StartError> {
+        let mut rest = Some(range.clone());
+        while let Some(range) = rest {
+            let piece;
+            (piece, rest) = self.read().piece(&range, MAX_PIECE_ENTRIES)?;
+            let keys: Vec<_> = piece.into_iter().map(|(key, value)| (key, value.len())).collect();
+            self.change(|overlay| overlay.delete_visited(&keys, u64::MAX))?;
+        }
+        Ok(())
+    }
+
+    fn clear_timers(&mut self, names: &KeyRange) -> Result<(), StartError> {
+        let mut rest = Some(names.clone());
+        while let Some(range) = rest {
+            let timers;
+            (timers, rest) = self.read().timer_items(&range, MAX_PIECE_ENTRIES)?;
+            self.change(|overlay| {
+                timers.iter().try_for_each(|timer| match timer {
+                    DataItem::Timer { name, .. } => overlay.remove_timer(name).map(drop),
+                    DataItem::Key { .. } => Ok(()),
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    fn check_timers(&self, kind: &TimerKind, dropped: &[String]) -> Result<(), StartError> {
+        let mut rest = Some(layout::all(format!("{}/", kind.name).into()));
+        while let Some(range) = rest {
+            let timers;
+            (timers, rest) = self.read().timer_items(&range, MAX_PIECE_ENTRIES)?;
+            for timer in timers {
+                if let DataItem::Timer { name, data, .. } = timer
+                    && let Err(error) = kind.check_data(&data, dropped)
+                {
+                    return Err(StartError::Refused(format!(
+                        "the data of the timer {} does not fit the description: {error}; declare it as it is stored",
+                        name.escape_debug()
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn rows_of(table: &Table) -> KeyRange {
+    layout::all(prefix_of(&table.name).into())
+}

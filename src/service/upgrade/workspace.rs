@@ -1,0 +1,50 @@
+//! The state during an upgrade. It is a clone, so the old component keeps the original if the upgrade fails.
+
+use crate::component::{Fault, Moment, StartError};
+use crate::service::calls::Component;
+use crate::service::overlay::{Overlay, Writes};
+use crate::service::{Scratch, State, StoreError};
+
+/// An upgrade spills its changes to disk when they use this much memory.
+const MAX_MEMORY_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 32 << 20 };
+
+pub(super) struct Workspace<'a> {
+    /// The new component.
+    pub(super) component: &'a Component,
+    pub(super) at: Moment,
+    pub(super) state: State,
+    scratch: Option<Box<dyn Scratch>>,
+}
+
+impl<'a> Workspace<'a> {
+    pub(super) fn new(component: &'a Component, at: Moment, state: State) -> Self {
+        Self { component, at, state, scratch: None }
+    }
+
+    pub(super) fn read(&self) -> Overlay {
+        Overlay::new(self.state.clone())
+    }
+
+    pub(super) fn change<T>(
+        &mut self,
+        make: impl FnOnce(&mut Overlay) -> Result<T, StoreError>,
+    ) -> Result<T, StartError> {
+        let mut overlay = self.read();
+        let result = make(&mut overlay)?;
+        self.apply(overlay.into_writes()).map(|()| result)
+    }
+
+    pub(super) fn apply(&mut self, writes: Writes) -> Result<(), StartError> {
+        writes.apply(&mut self.state, drop)?;
+        Ok(self.state.spill(&mut self.scratch, MAX_MEMORY_BYTES)?)
+    }
+}
+
+impl From<StoreError> for StartError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Refused(reason) => Self::Refused(reason),
+            error @ StoreError::Host(_) => Fault::from(error).into(),
+        }
+    }
+}
