@@ -1,33 +1,46 @@
-//! Secondary indexes, which their table keeps up to date.
+//! Secondary indexes. The host maintains those on fields, and a table maintains its computed ones.
+
+mod host;
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
+use crate::description::Declaration;
+use crate::description::schema::{IndexKind, IndexSchema};
 use crate::limits::check_key;
+use crate::page::{self, InvalidCursor, Page, page_methods};
 use crate::piece::Piece;
-use crate::scan::Scan;
-use crate::table::{check_name, prefix_of, range_of, within};
-use crate::{Key, ToKey};
+use crate::scan::{ReadIndex, Scan};
+use crate::store::Order;
+use crate::table::{check_name, prefix_of, range_of};
+use crate::{Key, ToKey, ToPrefix};
 
 /// A secondary index, which finds the rows of a [`Table`](crate::Table) by something other than their key.
+///
+/// `I` is the type of the index key, and `K` and `V` are those of the table. The name of an index must differ from
+/// those of all tables and other indexes.
 ///
 /// ```
 /// use zraft_service::{Index, Table};
 ///
-/// #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+/// #[derive(serde::Serialize, serde::Deserialize)]
 /// struct Order {
 ///     customer: String,
 ///     cents: u64,
 /// }
 ///
-/// const BY_CUSTOMER: Index<String, u64, Order> = Index::new("orders.customer", |_, order| order.customer.clone());
-/// const ORDERS: Table<u64, Order> = Table::new("orders").indexed(&[&BY_CUSTOMER]);
+/// zraft_service::describe! {
+///     const ORDERS: Table<u64, Order> = Table::new("orders").indexed(&[&BY_CUSTOMER]);
+///     const BY_CUSTOMER: Index<String, u64, Order> = Index::on("orders.customer", &["customer"]);
+///
+///     query spent: users;
+/// }
 ///
 /// fn spent(customer: String) -> u64 {
 ///     ORDERS.by(&BY_CUSTOMER, &customer).map(|(_, order)| order.cents).sum()
 /// }
-/// # let mut cluster = zraft_service::testing::Cluster::new();
+/// # let mut cluster = zraft_service::testing::Cluster::of(DESCRIPTION);
 /// # let order = |customer: &str, cents| Order { customer: customer.to_owned(), cents };
 /// # cluster.run(|| (1..4).for_each(|id| ORDERS.put(id, &order("ann", id))));
 /// # cluster.run(|| ORDERS.put(2, &order("bob", 20)));
@@ -36,12 +49,36 @@ use crate::{Key, ToKey};
 pub struct Index<I, K, V> {
     name: &'static str,
     keys: Keys<I, K, V>,
+    version: u8,
 }
 
 enum Keys<I, K, V> {
+    /// `read` is a function pointer so that a service without such indexes does not import `indexes`, and still runs on
+    /// nodes that lack it.
+    Fields {
+        fields: &'static [&'static str],
+        is_unique: bool,
+        read: ReadIndex,
+    },
     One(fn(&K, &V) -> I),
     Many(fn(&K, &V) -> Vec<I>),
 }
+
+impl<I, K, V> Clone for Keys<I, K, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<I, K, V> Copy for Keys<I, K, V> {}
+
+impl<I, K, V> Clone for Index<I, K, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<I, K, V> Copy for Index<I, K, V> {}
 
 impl<I, K, V> fmt::Debug for Index<I, K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,53 +87,167 @@ impl<I, K, V> fmt::Debug for Index<I, K, V> {
 }
 
 impl<I, K, V> Index<I, K, V> {
-    /// Creates an index with one key per row. Its name must differ from those of all tables and other indexes.
+    /// Creates an index on fields, which the host maintains. Its table must be in [`describe!`](crate::describe!).
+    ///
+    /// A field is `customer` or `address.city` in the row, `$row` for the whole row, `$key` for the whole key, and
+    /// `$key.0` or `$key.tenant` for a part of the key. `I` is the type of the field, or a tuple for several fields.
+    #[must_use]
+    pub const fn on(name: &'static str, fields: &'static [&'static str]) -> Self {
+        assert!(!fields.is_empty(), "an index needs at least one field");
+        Self::with(name, Keys::Fields { fields, is_unique: false, read: host::scan })
+    }
+
+    /// Creates a computed index, in which a function gives each row one key.
     #[must_use]
     pub const fn new(name: &'static str, key: fn(&K, &V) -> I) -> Self {
-        check_name(name);
-        Self { name, keys: Keys::One(key) }
+        Self::with(name, Keys::One(key))
     }
 
-    /// Creates an index with zero or more keys per row.
+    /// Creates a computed index, in which a function gives each row zero or more keys.
     #[must_use]
     pub const fn many(name: &'static str, keys: fn(&K, &V) -> Vec<I>) -> Self {
-        check_name(name);
-        Self { name, keys: Keys::Many(keys) }
+        Self::with(name, Keys::Many(keys))
     }
 
-    /// Removes up to `limit` index entries, or fewer if they are long, without touching the rows. Returns true if
-    /// entries remain: call it again from a later call or the next step of a migration.
+    const fn with(name: &'static str, keys: Keys<I, K, V>) -> Self {
+        check_name(name);
+        Self { name, keys, version: 1 }
+    }
+
+    /// Makes an index on fields unique: the host aborts a call that gives two rows the same key. Rows with `None` in
+    /// one of the fields are exempt.
     ///
-    /// Use it for an index that no table maintains any more, or before [`rewrite`](crate::Table::rewrite) if the index
-    /// function has changed.
+    /// ```
+    /// # use zraft_service::{Index, Table};
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct User {
+    /// #     email: String,
+    /// # }
+    /// zraft_service::describe! {
+    ///     const USERS: Table<u64, User> = Table::new("users").indexed(&[&BY_EMAIL]);
+    ///     const BY_EMAIL: Index<String, u64, User> = Index::on("users.email", &["email"]).unique();
+    ///
+    ///     query user_id: admins;
+    /// }
+    ///
+    /// fn user_id(email: String) -> Option<u64> {
+    ///     USERS.find(&BY_EMAIL, &email).map(|(id, _)| id)
+    /// }
+    /// # let mut cluster = zraft_service::testing::Cluster::of(DESCRIPTION);
+    /// # cluster.run(|| USERS.put(7, &User { email: "ann@example.com".to_owned() }));
+    /// # assert_eq!(cluster.query(|| user_id("ann@example.com".to_owned())), Some(7));
+    /// ```
+    #[must_use]
+    pub const fn unique(self) -> Self {
+        let Keys::Fields { fields, read, .. } = self.keys else { panic!("only `Index::on` can be unique") };
+        Self { keys: Keys::Fields { fields, is_unique: true, read }, ..self }
+    }
+
+    /// Sets the version of a computed index. The default is 1. Raise it whenever the function changes: the upgrade of a
+    /// service with a description then rebuilds the index.
+    ///
+    /// ```
+    /// # use zraft_service::{Index, Table};
+    /// fn words(_id: &u64, text: &String) -> Vec<String> {
+    ///     text.split_whitespace().map(str::to_lowercase).collect()
+    /// }
+    ///
+    /// zraft_service::describe! {
+    ///     const NOTES: Table<u64, String> = Table::new("notes").indexed(&[&BY_WORD]);
+    ///     // Version 1 did not convert to lowercase.
+    ///     const BY_WORD: Index<String, u64, String> = Index::many("notes.words", words).version(2);
+    /// }
+    /// # let mut cluster = zraft_service::testing::Cluster::of(DESCRIPTION);
+    /// # cluster.run(|| NOTES.put(7, &"Buy Tea".to_owned()));
+    /// # assert_eq!(cluster.query(|| BY_WORD.keys("tea").collect::<Vec<_>>()), [7]);
+    /// ```
+    #[must_use]
+    pub const fn version(self, version: u8) -> Self {
+        assert!(!matches!(self.keys, Keys::Fields { .. }), "only a computed index has a version");
+        assert!(version > 0, "versions start at 1");
+        Self { version, ..self }
+    }
+
+    /// Removes up to `limit` entries of a computed index, or fewer if they are long, without touching the rows. Returns
+    /// true if entries remain: call it again from a later call or the next step of a migration.
+    ///
+    /// Only a service without a description needs this: for an index that no table maintains any more, or before
+    /// [`rewrite`](crate::Table::rewrite) if the index function has changed.
     #[must_use = "there may be more entries"]
     pub fn clear_some(&self, limit: u32) -> bool {
         Piece::new(limit).delete_keys(range_of(self.name))
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn declaration(&self) -> Declaration {
+        Declaration::Index(self.name)
     }
 }
 
 impl<I: Key, K: Key, V> Index<I, K, V> {
     /// Returns the keys of the rows that have the given index key, in order.
     pub fn keys(&self, key: impl ToKey<I>) -> RowKeys<I, K> {
-        self.entries_in(self.store_key(&key), Bound::Unbounded, Bound::Unbounded).map(|(_, key)| key)
+        self.entries_of(self.scan_key(&key)).map(|(_, key)| key)
     }
 
     /// Returns the index keys within a range, in order, each paired with the key of its row.
     #[must_use]
     pub fn range<T: ToKey<I>>(&self, range: impl RangeBounds<T>) -> Entries<I, K> {
-        let store_key = |key: &T| self.store_key(key);
-        self.entries_in(prefix_of(self.name), range.start_bound().map(store_key), range.end_bound().map(store_key))
+        self.entries_of(self.scan_range(range))
     }
 
-    fn store_key(&self, key: &impl ToKey<I>) -> Vec<u8> {
+    /// Returns the index keys that start with `prefix`, in order, each paired with the key of its row.
+    #[must_use]
+    pub fn prefix(&self, prefix: impl ToPrefix<I>) -> Entries<I, K> {
+        self.entries_of(self.scan_prefix(&prefix))
+    }
+
+    /// Returns all index keys, in order, each paired with the key of its row.
+    #[must_use]
+    pub fn iter(&self) -> Entries<I, K> {
+        self.range::<I>(..)
+    }
+
+    pub(crate) fn scan_key(&self, key: &impl ToKey<I>) -> Scan {
+        self.scan(self.store_key(|bytes| key.write(bytes)), Bound::Unbounded, Bound::Unbounded)
+    }
+
+    pub(crate) fn scan_prefix(&self, prefix: &impl ToPrefix<I>) -> Scan {
+        self.scan(self.store_key(|bytes| prefix.write_prefix(bytes)), Bound::Unbounded, Bound::Unbounded)
+    }
+
+    pub(crate) fn scan_range<T: ToKey<I>>(&self, range: impl RangeBounds<T>) -> Scan {
+        let store_key = |key: &T| self.store_key(|bytes| key.write(bytes));
+        self.scan(prefix_of(self.name), range.start_bound().map(store_key), range.end_bound().map(store_key))
+    }
+
+    fn scan(&self, prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Scan {
+        let scan = Scan::within(prefix, start, end);
+        match self.keys {
+            Keys::Fields { read, .. } => scan.of_index(self.name, read),
+            Keys::One(_) | Keys::Many(_) => scan,
+        }
+    }
+
+    fn store_key(&self, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
         let mut store_key = prefix_of(self.name);
-        key.write(&mut store_key);
+        write(&mut store_key);
         check_key("index", self.name, &store_key);
         store_key
     }
 
-    fn entries_in(&self, prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Entries<I, K> {
-        Entries { name: self.name, scan: Scan::new(within(prefix, start, end)), keys: PhantomData }
+    fn entries_of(&self, scan: Scan) -> Entries<I, K> {
+        Entries { name: self.name, scan, keys: PhantomData }
+    }
+
+    /// Returns the keys that the function of a computed index gives a row.
+    fn computed_keys(&self, key: &K, row: &V) -> Vec<I> {
+        match self.keys {
+            Keys::Fields { .. } => Vec::new(),
+            Keys::One(of) => vec![of(key, row)],
+            Keys::Many(of) => of(key, row),
+        }
     }
 }
 
@@ -112,10 +263,10 @@ pub struct Entries<I, K> {
 }
 
 impl<I: Key, K: Key> Entries<I, K> {
-    fn read(&self, (entry, _): (Vec<u8>, Vec<u8>)) -> (I, K) {
-        let mut rest = &entry[self.name.len() + 1..];
-        let keys = I::read(&mut rest).zip(K::read(&mut rest)).filter(|_| rest.is_empty());
-        keys.unwrap_or_else(|| panic!("an entry of the index '{}' cannot be read: {entry:?}", self.name))
+    page_methods!((I, K));
+
+    fn read_page(self, order: Order, cursor: Option<String>, limit: u32) -> Result<Page<(I, K)>, InvalidCursor> {
+        page::read(self.scan, order, cursor, limit, |(entry, _)| Some((split_entry(self.name, entry), entry.len())))
     }
 }
 
@@ -123,16 +274,21 @@ impl<I: Key, K: Key> Iterator for Entries<I, K> {
     type Item = (I, K);
 
     fn next(&mut self) -> Option<(I, K)> {
-        let entry = self.scan.next()?;
-        Some(self.read(entry))
+        self.scan.next().map(|(entry, _)| split_entry(self.name, &entry))
     }
 }
 
 impl<I: Key, K: Key> DoubleEndedIterator for Entries<I, K> {
     fn next_back(&mut self) -> Option<(I, K)> {
-        let entry = self.scan.next_back()?;
-        Some(self.read(entry))
+        self.scan.next_back().map(|(entry, _)| split_entry(self.name, &entry))
     }
+}
+
+/// Returns the index key and the row key in an entry of the index with this name.
+pub(crate) fn split_entry<I: Key, K: Key>(name: &str, entry: &[u8]) -> (I, K) {
+    let mut rest = &entry[name.len() + 1..];
+    let keys = I::read(&mut rest).zip(K::read(&mut rest)).filter(|_| rest.is_empty());
+    keys.unwrap_or_else(|| panic!("an entry of the index '{name}' cannot be read: {entry:?}"))
 }
 
 /// An index over a table with keys `K` and rows `V`. Only [`Index`] implements this trait.
@@ -141,9 +297,21 @@ pub trait IndexOf<K, V>: Sync + sealed::Sealed {
     #[doc(hidden)]
     fn name(&self) -> &'static str;
 
-    /// Returns the index entries for a row.
+    /// Returns whether the table has to maintain the index.
+    #[doc(hidden)]
+    fn is_computed(&self) -> bool;
+
+    /// Returns the entries that the table writes for a row.
     #[doc(hidden)]
     fn entries(&self, key: &K, row: &V) -> Vec<Vec<u8>>;
+
+    /// Returns the encoded index keys in those entries.
+    #[doc(hidden)]
+    fn index_keys(&self, key: &K, row: &V) -> Vec<Vec<u8>>;
+
+    /// Describes the index.
+    #[doc(hidden)]
+    fn schema(&self) -> IndexSchema;
 }
 
 mod sealed {
@@ -156,6 +324,10 @@ impl<I: Key, K: Key, V> IndexOf<K, V> for Index<I, K, V> {
         self.name
     }
 
+    fn is_computed(&self) -> bool {
+        !matches!(self.keys, Keys::Fields { .. })
+    }
+
     fn entries(&self, key: &K, row: &V) -> Vec<Vec<u8>> {
         let entry = |index_key: I| {
             let mut entry = prefix_of(self.name);
@@ -163,9 +335,26 @@ impl<I: Key, K: Key, V> IndexOf<K, V> for Index<I, K, V> {
             ToKey::<K>::write(key, &mut entry);
             entry
         };
-        match self.keys {
-            Keys::One(of) => vec![entry(of(key, row))],
-            Keys::Many(of) => of(key, row).into_iter().map(entry).collect(),
-        }
+        self.computed_keys(key, row).into_iter().map(entry).collect()
+    }
+
+    fn index_keys(&self, key: &K, row: &V) -> Vec<Vec<u8>> {
+        let encode = |index_key: I| {
+            let mut bytes = Vec::new();
+            ToKey::<I>::write(&index_key, &mut bytes);
+            bytes
+        };
+        self.computed_keys(key, row).into_iter().map(encode).collect()
+    }
+
+    fn schema(&self) -> IndexSchema {
+        let kind = match self.keys {
+            Keys::Fields { fields, is_unique, .. } => IndexKind::Host { fields, is_unique },
+            Keys::One(_) | Keys::Many(_) => IndexKind::Computed { version: self.version },
+        };
+        IndexSchema { name: self.name, key: I::key_type(), kind }
     }
 }
+
+#[cfg(test)]
+mod tests;

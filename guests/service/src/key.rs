@@ -4,12 +4,21 @@
 //! sign bit of signed types inverted. In strings and byte strings, each zero byte is followed by 255, and two zero
 //! bytes mark the end. Keys are persistent, so this encoding must never change.
 
+use crate::Type;
+
 /// A type that can be the key of a [`Table`](crate::Table): integers, `bool`, `char`, `String`, `Vec<u8>`, `Option`,
 /// tuples, and your own types through [`key!`](crate::key!).
 pub trait Key: ToKey<Self> + Sized {
     /// Decodes a key from the start of `bytes` and advances the slice past it. Returns `None` if the bytes are not a
     /// valid key.
     fn read(bytes: &mut &[u8]) -> Option<Self>;
+
+    /// Returns the type that the description states for this key. It must have exactly the same encoding: a wrapper
+    /// around a `u64` returns `u64::key_type()`. By default the host treats the key as opaque bytes.
+    #[must_use]
+    fn key_type() -> Type {
+        Type::Any
+    }
 }
 
 /// A value that can be used as a key of type `K`, such as `K` itself, a reference to it, or `str` for `String`.
@@ -55,6 +64,10 @@ macro_rules! numbers {
             fn read(bytes: &mut &[u8]) -> Option<Self> {
                 take(bytes).map(|taken| <$number>::from_be_bytes(taken) ^ $sign)
             }
+
+            fn key_type() -> Type {
+                if $sign == 0 { Type::Unsigned(Self::BITS) } else { Type::Signed(Self::BITS) }
+            }
         }
     )+ };
 }
@@ -78,6 +91,10 @@ impl Key for bool {
             _ => None,
         }
     }
+
+    fn key_type() -> Type {
+        Type::Bool
+    }
 }
 
 impl ToKey<char> for char {
@@ -89,6 +106,10 @@ impl ToKey<char> for char {
 impl Key for char {
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         char::from_u32(Key::read(bytes)?)
+    }
+
+    fn key_type() -> Type {
+        Type::Char
     }
 }
 
@@ -141,6 +162,10 @@ impl Key for Vec<u8> {
             }
         }
     }
+
+    fn key_type() -> Type {
+        Type::Bytes
+    }
 }
 
 impl ToKey<String> for str {
@@ -165,6 +190,10 @@ impl Key for String {
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         Self::from_utf8(Key::read(bytes)?).ok()
     }
+
+    fn key_type() -> Type {
+        Type::String
+    }
 }
 
 impl<K, T: ToKey<K>> ToKey<Option<K>> for Option<T> {
@@ -180,6 +209,10 @@ impl<K: Key> Key for Option<K> {
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         if bool::read(bytes)? { K::read(bytes).map(Some) } else { Some(None) }
     }
+
+    fn key_type() -> Type {
+        Type::Option(Box::new(K::key_type()))
+    }
 }
 
 /// The unit key, for tables with a single row.
@@ -190,6 +223,10 @@ impl ToKey<()> for () {
 impl Key for () {
     fn read(_bytes: &mut &[u8]) -> Option<Self> {
         Some(())
+    }
+
+    fn key_type() -> Type {
+        Type::Unit
     }
 }
 
@@ -204,6 +241,10 @@ macro_rules! tuples {
         impl<$($key: Key),+> Key for ($($key,)+) {
             fn read(bytes: &mut &[u8]) -> Option<Self> {
                 Some(($($key::read(bytes)?,)+))
+            }
+
+            fn key_type() -> Type {
+                Type::Tuple(vec![$($key::key_type()),+])
             }
         }
     )+ };
@@ -259,7 +300,8 @@ prefixes! {
 /// const SEATS: zraft_service::Table<(State, Seat), String> = zraft_service::Table::new("seats");
 /// ```
 ///
-/// You can add new variants later, but only at the end.
+/// You can add new variants later, but only at the end. The description has the Rust names of fields and variants, so
+/// a type that an index takes from a row must not rename them with serde.
 #[macro_export]
 macro_rules! key {
     (enum $name:ident { $($case:ident),+ $(,)? }) => {
@@ -279,6 +321,10 @@ macro_rules! key {
                     $(if place == Place::$case as u8 { return Some($name::$case); })+
                     None
                 }
+
+                fn key_type() -> $crate::Type {
+                    $crate::Type::Variant(::std::vec![$((::std::stringify!($case).trim_start_matches("r#"), None)),+])
+                }
             }
         };
     };
@@ -286,6 +332,10 @@ macro_rules! key {
         const _: () = {
             fn write<K: $crate::Key>(key: &K, bytes: &mut Vec<u8>) {
                 $crate::ToKey::<K>::write(key, bytes);
+            }
+
+            fn field<K: $crate::Key>(name: &'static str, _get: fn(&$name) -> &K) -> $crate::Field {
+                $crate::Field::new(name.trim_start_matches("r#"), K::key_type())
             }
 
             impl $crate::ToKey<$name> for $name {
@@ -297,6 +347,10 @@ macro_rules! key {
             impl $crate::Key for $name {
                 fn read(bytes: &mut &[u8]) -> Option<Self> {
                     Some($name { $($field: $crate::Key::read(bytes)?),+ })
+                }
+
+                fn key_type() -> $crate::Type {
+                    $crate::Type::Record(::std::vec![$(field(::std::stringify!($field), |key| &key.$field)),+])
                 }
             }
         };

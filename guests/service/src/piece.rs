@@ -15,18 +15,24 @@ const READ_BYTES_PER_BYTE: usize = 16;
 pub(crate) struct Piece {
     rows_left: u32,
     bytes: usize,
+    max_bytes: usize,
 }
 
 impl Piece {
     pub(crate) fn new(max_rows: u32) -> Self {
-        Self { rows_left: max_rows.max(1), bytes: 0 }
+        Self { rows_left: max_rows.max(1), bytes: 0, max_bytes: MAX_PIECE_BYTES }
+    }
+
+    /// Leaves room for the entries that the host deletes with each row.
+    pub(crate) fn with_host_indexes(self, count: usize) -> Self {
+        Self { max_bytes: self.max_bytes / (1 + count), ..self }
     }
 
     /// Charges the budget for one row and the keys written or deleted for it. Returns false, without charging, if the
     /// row does not fit.
     pub(crate) fn admit<'a>(&mut self, keys: impl IntoIterator<Item = &'a Vec<u8>>, value_bytes: usize) -> bool {
         let bytes = self.bytes + value_bytes + keys.into_iter().map(|key| WRITE_COST + key.len()).sum::<usize>();
-        let fits = self.rows_left > 0 && (self.bytes == 0 || bytes <= MAX_PIECE_BYTES);
+        let fits = self.rows_left > 0 && (self.bytes == 0 || bytes <= self.max_bytes);
         if fits {
             self.rows_left -= 1;
             self.bytes = bytes;

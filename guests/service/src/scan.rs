@@ -1,8 +1,10 @@
 //! Reads a range of the store from both ends, page by page.
 
 use std::collections::VecDeque;
+use std::ops::Bound;
 
-use crate::store::{self, Order, Range};
+use crate::store::{self, Order, Page, Range};
+use crate::table::{prefix_end, within};
 
 /// Number of keys in the first page. It is small because most loops end early, and a live query watches everything it
 /// reads.
@@ -11,7 +13,10 @@ const FIRST_PAGE: u32 = 16;
 /// Maximum number of keys in a page.
 const LARGEST_PAGE: u32 = 1024;
 
-type Entry = (Vec<u8>, Vec<u8>);
+pub(crate) type Entry = (Vec<u8>, Vec<u8>);
+
+/// Reads a page of the index with the given name, like `store::scan`.
+pub(crate) type ReadIndex = fn(&str, &Range, Order, u32) -> Page;
 
 /// An iterator over the keys and values in a range.
 #[derive(Debug)]
@@ -23,27 +28,63 @@ pub(crate) struct Scan {
     /// Entries fetched from the end of the range, in ascending order.
     back: VecDeque<Entry>,
     page: u32,
+    /// A prefix of all keys in the range.
+    prefix: Vec<u8>,
+    /// The index of the host that is read in place of the store.
+    index: Option<(&'static str, ReadIndex)>,
 }
 
 impl Scan {
     pub(crate) fn new(range: Range) -> Self {
-        // A reversed range such as 5..3 is empty.
-        let is_empty = range.end.as_ref().is_some_and(|end| *end <= range.start);
-        Self { rest: (!is_empty).then_some(range), front: VecDeque::new(), back: VecDeque::new(), page: FIRST_PAGE }
+        let (front, back) = (VecDeque::new(), VecDeque::new());
+        Self { rest: non_empty(range), front, back, page: FIRST_PAGE, prefix: Vec::new(), index: None }
     }
 
-    /// Starts with a page of one key, for callers that need only the first or the last.
-    pub(crate) fn single(self) -> Self {
-        Self { page: 1, ..self }
+    /// Scans the keys that start with `prefix` and lie between two bounds.
+    pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Self {
+        Self { prefix: prefix.clone(), ..Self::new(within(prefix, start, end)) }
+    }
+
+    /// Reads an index of the host in place of the store.
+    pub(crate) fn of_index(self, name: &'static str, read: ReadIndex) -> Self {
+        Self { index: Some((name, read)), ..self }
+    }
+
+    /// Starts with a page of this many keys, for callers that know how many they need.
+    pub(crate) fn expecting(self, keys: u32) -> Self {
+        Self { page: keys, ..self }
+    }
+
+    pub(crate) fn prefix(&self) -> &[u8] {
+        &self.prefix
+    }
+
+    /// Drops `key` and the keys that come before it in this order, without reading them. The range never grows.
+    pub(crate) fn skip_through(&mut self, key: Vec<u8>, order: Order) {
+        let remains = |(own, _): &Entry| if order == Order::Ascending { *own > key } else { *own < key };
+        self.front.retain(remains);
+        self.back.retain(remains);
+        self.rest = self.rest.take().and_then(|Range { start, end }| match order {
+            Order::Ascending => non_empty(Range { start: start.max(prefix_end(key)?), end }),
+            Order::Descending => non_empty(Range { start, end: end.filter(|end| *end < key).or(Some(key)) }),
+        });
     }
 
     fn read(&mut self, order: Order) -> Vec<Entry> {
         let Some(range) = self.rest.take() else { return Vec::new() };
-        let page = store::scan(&range, order, self.page);
+        let page = match self.index {
+            Some((name, read)) => read(name, &range, order, self.page),
+            None => store::scan(&range, order, self.page),
+        };
         self.page = (self.page * 4).min(LARGEST_PAGE);
         self.rest = page.rest;
         page.entries
     }
+}
+
+/// A reversed range such as 5..3 is empty too.
+fn non_empty(range: Range) -> Option<Range> {
+    range.end.as_ref().is_none_or(|end| range.start < *end).then_some(range)
 }
 
 impl Iterator for Scan {

@@ -1,5 +1,8 @@
 //! Typed tables over the store.
 
+mod declaration;
+mod lookup;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -9,10 +12,12 @@ use serde::de::DeserializeOwned;
 
 use crate::index::IndexOf;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, check_key};
+use crate::page::{self, InvalidCursor, Page, page_methods};
 use crate::piece::Piece;
-use crate::scan::Scan;
-use crate::store::{self, Lifetime, Range};
-use crate::{Index, Key, ToKey, ToPrefix, described};
+use crate::scan::{Entry, Scan};
+use crate::store::{self, Lifetime, Order, Range};
+use crate::{Key, ToKey, ToPrefix, described};
+pub use lookup::IndexedRows;
 
 /// Maximum length of a table or index name, in bytes.
 const MAX_NAME_BYTES: usize = 100;
@@ -39,7 +44,8 @@ const MAX_NAME_BYTES: usize = 100;
 ///
 /// A row can be any type that implements serde's traits. Rows are stored with their field names, so a later version of
 /// the service can add fields with `#[serde(default)]`, remove fields, and widen integer types. For larger changes,
-/// give the rows a [`version`](Self::version).
+/// give the rows a [`version`](Self::version). A record from the WIT file cannot have serde's attributes, so a new field
+/// in it must be an `option`, or come with a new version.
 ///
 /// # Limits
 ///
@@ -112,8 +118,8 @@ impl<K, V> Table<K, V> {
         Self { name, version: 1, convert: None, indexes: &[], change_entries: |_, _| {} }
     }
 
-    /// Sets the version of newly written rows. The default is 1. Whenever a row with an older version is read,
-    /// `convert` turns it into the current type.
+    /// Sets the version of newly written rows. The default is 1. `convert` turns a row with an older version into
+    /// the current type: during the upgrade if the service has a description, and otherwise whenever the row is read.
     ///
     /// ```
     /// # use zraft_service::Table;
@@ -135,9 +141,10 @@ impl<K, V> Table<K, V> {
         Self { version, convert: Some(convert), ..self }
     }
 
-    /// Attaches indexes, which the table updates on every write: `.indexed(&[&BY_USER])`.
+    /// Attaches indexes, which follow every write: `.indexed(&[&BY_USER])`.
     ///
-    /// A new index does not contain existing rows. To add them, call [`rewrite`](Self::rewrite) in a migration.
+    /// If the service has a description, an upgrade fills a new index. Otherwise, call [`rewrite`](Self::rewrite) in a
+    /// migration.
     #[must_use]
     pub const fn indexed(self, indexes: &'static [&'static dyn IndexOf<K, V>]) -> Self {
         Self { indexes, change_entries: EntryChanges::apply, ..self }
@@ -231,14 +238,14 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// Returns all rows with their keys, in key order. Use `.rev()` for descending order.
     #[must_use]
     pub fn iter(&self) -> Rows<K, V> {
-        self.rows(range_of(self.name))
+        self.rows(self.start(), Bound::Unbounded, Bound::Unbounded)
     }
 
     /// Returns the rows whose keys are in a range, such as `5..` or `"a"..="c"`, in key order.
     #[must_use]
     pub fn range<T: ToKey<K>>(&self, range: impl RangeBounds<T>) -> Rows<K, V> {
         let store_key = |key: &T| self.store_key(key);
-        self.rows(within(self.start(), range.start_bound().map(store_key), range.end_bound().map(store_key)))
+        self.rows(self.start(), range.start_bound().map(store_key), range.end_bound().map(store_key))
     }
 
     /// Returns the rows whose keys start with `prefix`, in key order. For example, `(event,)` matches the keys
@@ -248,7 +255,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         let mut start = self.start();
         prefix.write_prefix(&mut start);
         check_key("table", self.name, &start);
-        self.rows(within(start, Bound::Unbounded, Bound::Unbounded))
+        self.rows(start, Bound::Unbounded, Bound::Unbounded)
     }
 
     /// Returns the row with the smallest key.
@@ -263,22 +270,13 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         self.iter().single().next_back()
     }
 
-    /// Returns the rows that have the given key in `index`, ordered by row key.
-    pub fn by<I: Key>(&self, index: &Index<I, K, V>, key: impl ToKey<I>) -> impl Iterator<Item = (K, V)> {
-        let table = *self;
-        index.keys(key).filter_map(move |key| {
-            let row = table.get_at(&table.store_key(&key))?;
-            Some((key, row))
-        })
-    }
-
     /// Removes all rows and index entries in one call.
     ///
     /// One call may delete up to 16 MiB, counting each key's length plus 64 bytes. That is about 200,000 short keys,
     /// including index entries. If the table is larger, the call fails and is rolled back.
     /// [`clear_some`](Self::clear_some) works for tables of any size.
     pub fn clear(&self) {
-        let names = self.indexes.iter().map(|index| index.name()).chain([self.name]);
+        let names = self.computed_indexes().map(|index| index.name()).chain([self.name]);
         names.for_each(|name| store::delete_range(&range_of(name)));
     }
 
@@ -298,8 +296,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// ```
     #[must_use = "there may be more rows"]
     pub fn clear_some(&self, limit: u32) -> bool {
-        let mut piece = Piece::new(limit);
-        if self.indexes.is_empty() {
+        let mut piece = Piece::new(limit).with_host_indexes(self.indexes.len() - self.computed_indexes().count());
+        if !self.has_computed_indexes() {
             return piece.delete_keys(range_of(self.name));
         }
         for (store_key, bytes) in Scan::new(range_of(self.name)) {
@@ -311,7 +309,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
             keys.iter().for_each(|key| store::delete(key));
         }
         // An index whose function has changed may still have entries.
-        self.indexes.iter().any(|index| piece.delete_keys(range_of(index.name())))
+        self.computed_indexes().any(|index| piece.delete_keys(range_of(index.name())))
     }
 
     /// Rewrites up to `limit` rows, or fewer if they exceed 4 MiB, in the current version and adds them to all indexes.
@@ -347,8 +345,21 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         None
     }
 
-    fn rows(&self, range: Range) -> Rows<K, V> {
-        Rows { table: *self, scan: Scan::new(range), key: PhantomData }
+    fn rows(&self, prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Rows<K, V> {
+        Rows { table: *self, scan: Scan::within(prefix, start, end), key: PhantomData }
+    }
+
+    /// Returns the indexes that the table maintains. The host maintains the others.
+    fn computed_indexes(&self) -> impl Iterator<Item = &'static dyn IndexOf<K, V>> + use<K, V> {
+        self.indexes.iter().copied().filter(|index| index.is_computed())
+    }
+
+    fn has_computed_indexes(&self) -> bool {
+        self.computed_indexes().next().is_some()
+    }
+
+    fn row_at(&self, (store_key, bytes): &Entry) -> (K, V) {
+        (self.key_at(store_key), self.decode(bytes))
     }
 
     fn start(&self) -> Vec<u8> {
@@ -402,12 +413,12 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
 
     /// Returns the index entries of a row, each with the name of its index.
     fn entries(&self, store_key: &[u8], row: &V) -> Vec<(&'static str, Vec<u8>)> {
-        if self.indexes.is_empty() {
+        if !self.has_computed_indexes() {
             return Vec::new();
         }
         let key = self.key_at(store_key);
-        let of = |index: &&'static dyn IndexOf<K, V>| std::iter::repeat(index.name()).zip(index.entries(&key, row));
-        self.indexes.iter().flat_map(of).collect()
+        let of = |index: &'static dyn IndexOf<K, V>| std::iter::repeat(index.name()).zip(index.entries(&key, row));
+        self.computed_indexes().flat_map(of).collect()
     }
 
     /// Returns the index entries that can exist for a stored row. Oversized entries are skipped: a row that predates an
@@ -419,8 +430,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
 
     /// Returns the index entries of the row that is currently stored under this key.
     fn entries_at(&self, store_key: &[u8]) -> Vec<Vec<u8>> {
-        // Without an index, the old row need not be read.
-        if self.indexes.is_empty() {
+        // Without a computed index, the old row need not be read.
+        if !self.has_computed_indexes() {
             return Vec::new();
         }
         self.get_at(store_key).map_or_else(Vec::new, |row| self.stored_entries(store_key, &row))
@@ -445,9 +456,11 @@ struct EntryChanges {
 impl EntryChanges {
     /// Applies the changes. The row must already be written, because the entries inherit its lifetime.
     fn apply(self, store_key: &[u8]) {
-        let lifetime = store::lifetime_of(store_key);
         self.deleted.iter().for_each(|entry| store::delete(entry));
-        self.written.iter().for_each(|entry| put_with_lifetime(entry, &[], lifetime));
+        if !self.written.is_empty() {
+            let lifetime = store::lifetime_of(store_key);
+            self.written.iter().for_each(|entry| put_with_lifetime(entry, &[], lifetime));
+        }
     }
 }
 
@@ -480,12 +493,14 @@ impl<K, V> fmt::Debug for Rows<K, V> {
 }
 
 impl<K: Key, V: Serialize + DeserializeOwned> Rows<K, V> {
-    fn single(self) -> Self {
-        Self { scan: self.scan.single(), ..self }
+    page_methods!((K, V));
+
+    fn read_page(self, order: Order, cursor: Option<String>, limit: u32) -> Result<Page<(K, V)>, InvalidCursor> {
+        page::read(self.scan, order, cursor, limit, |entry| Some((self.table.row_at(entry), entry.1.len())))
     }
 
-    fn row(&self, (store_key, bytes): (Vec<u8>, Vec<u8>)) -> (K, V) {
-        (self.table.key_at(&store_key), self.table.decode(&bytes))
+    fn single(self) -> Self {
+        Self { scan: self.scan.expecting(1), ..self }
     }
 }
 
@@ -493,15 +508,13 @@ impl<K: Key, V: Serialize + DeserializeOwned> Iterator for Rows<K, V> {
     type Item = (K, V);
 
     fn next(&mut self) -> Option<(K, V)> {
-        let entry = self.scan.next()?;
-        Some(self.row(entry))
+        self.scan.next().map(|entry| self.table.row_at(&entry))
     }
 }
 
 impl<K: Key, V: Serialize + DeserializeOwned> DoubleEndedIterator for Rows<K, V> {
     fn next_back(&mut self) -> Option<(K, V)> {
-        let entry = self.scan.next_back()?;
-        Some(self.row(entry))
+        self.scan.next_back().map(|entry| self.table.row_at(&entry))
     }
 }
 
@@ -547,7 +560,7 @@ pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>
 
 /// Returns the smallest key that is greater than all keys with this prefix. This also works for a complete key, because
 /// no key is a prefix of another key of the same table.
-fn prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
+pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
     while let Some(last) = prefix.pop() {
         if last < 0xff {
             prefix.push(last + 1);

@@ -4,7 +4,11 @@
 //! use zraft_service::testing::Cluster;
 //! use zraft_service::{Lifetime, Table, context};
 //!
-//! const HOLDS: Table<String, u32> = Table::new("holds");
+//! zraft_service::describe! {
+//!     const HOLDS: Table<String, u32> = Table::new("holds");
+//!
+//!     command hold: users;
+//! }
 //!
 //! // In a crate with `service!` this is a function of the trait `Guest`.
 //! fn hold(seat: String) -> Result<(), String> {
@@ -15,7 +19,7 @@
 //!     HOLDS.put_for(&seat, &1, Lifetime::Until(until_ms)).then_some(()).ok_or("too late".to_owned())
 //! }
 //!
-//! let mut cluster = Cluster::new();
+//! let mut cluster = Cluster::of(DESCRIPTION);
 //! assert_eq!(cluster.call(|| hold("4a".to_owned())), Ok(()));
 //! assert!(cluster.call(|| hold("4a".to_owned())).is_err());
 //! cluster.wait_ms(30_000);
@@ -23,13 +27,24 @@
 //! ```
 //!
 //! The clock advances only when the test calls [`Cluster::wait_ms`].
+//!
+//! A test calls Rust functions directly, so the rules of who may call do not stop it. [`Client::may_call`] checks them.
 
+mod caller;
+mod fields;
 pub(crate) mod host;
+mod tables;
 
 use std::panic::{self, AssertUnwindSafe};
 
+use crate::Description;
+use crate::context::CallerKind;
+use crate::description::FunctionKind;
+use crate::description::schema::wit_name;
 use crate::store::Lifetime;
+use caller::Caller;
 use host::{Call, CallKind, State};
+use tables::Tables;
 
 /// The initial time: a day in 2026.
 const START_MS: u64 = 1_780_000_000_000;
@@ -67,7 +82,18 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// Creates an empty cluster.
+    /// Creates an empty cluster for a service with a description. Like a node, it maintains the indexes on fields, and
+    /// aborts a call that violates a unique index or writes outside the tables.
+    ///
+    /// # Panics
+    /// Panics if the description contradicts itself, such as with an index on a field that does not exist.
+    #[must_use]
+    pub fn of(description: Description) -> Self {
+        let state = State { tables: Some(Tables::new(description.schema())), ..State::default() };
+        Self { state, ..Self::new() }
+    }
+
+    /// Creates an empty cluster for a service without a description.
     #[must_use]
     pub fn new() -> Self {
         let (state, config) = (State::default(), Vec::new());
@@ -109,7 +135,12 @@ impl Cluster {
 
     /// Returns an anonymous client without a session.
     pub fn client(&mut self) -> Client<'_> {
-        Client { cluster: self, user: None, session: None, is_ephemeral: false }
+        Client { cluster: self, caller: Caller::new(CallerKind::Anonymous), session: None, is_ephemeral: false }
+    }
+
+    /// Returns the caller of timers, events and migrations.
+    fn host(&mut self) -> Client<'_> {
+        Client { caller: Caller::new(CallerKind::Host), ..self.client() }
     }
 
     /// Calls a fallible function as a command. An error rolls back its writes.
@@ -146,7 +177,7 @@ impl Cluster {
         self.index += 1;
         let deleted = self.delete(|lifetime| lifetime == Lifetime::Session(session));
         if let Some(session_ended) = self.session_ended {
-            let call = self.client().as_call(CallKind::Command);
+            let call = self.host().as_call(CallKind::Command);
             self.state = host::run(call, || session_ended(session, deleted)).1;
         }
     }
@@ -203,7 +234,7 @@ impl Cluster {
         let (mut progress, mut pieces) = (None, 0);
         loop {
             pieces += 1;
-            let call = migrated.client().as_call(CallKind::Migration);
+            let call = migrated.host().as_call(CallKind::Migration);
             let (result, state) = host::run(call, || migrate(argument.to_vec(), progress));
             progress = result?;
             migrated.state = state;
@@ -225,13 +256,15 @@ impl Cluster {
 
     /// Deletes the keys whose lifetime has ended, and returns them.
     fn delete(&mut self, has_ended: impl Fn(Lifetime) -> bool) -> Vec<Vec<u8>> {
-        let ended = self.state.keys.extract_if(.., |_, (_, lifetime)| lifetime.is_some_and(&has_ended));
-        ended.map(|(key, _)| key).collect()
+        let ended = self.state.keys.iter().filter(|(_, (_, lifetime))| lifetime.is_some_and(&has_ended));
+        let keys: Vec<_> = ended.map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.state.remove(key));
+        keys
     }
 
     /// Calls a timer that is due, and schedules a retry if it panics.
     fn run_timer(&mut self, name: String) {
-        let mut call = self.client().as_call(CallKind::Command);
+        let mut call = self.host().as_call(CallKind::Command);
         // An earlier timer may have cancelled it, or set it to a later time.
         let Some(mut due) = call.state.timers.remove(&name).filter(|due| due.at_ms <= self.now_ms) else { return };
         let timer = self.timer.expect("a timer is due: give the cluster its function with `on_timer`");
@@ -254,7 +287,7 @@ impl Cluster {
 #[derive(Debug)]
 pub struct Client<'a> {
     cluster: &'a mut Cluster,
-    user: Option<String>,
+    caller: Caller,
     session: Option<u64>,
     is_ephemeral: bool,
 }
@@ -263,7 +296,24 @@ impl Client<'_> {
     /// Sets the user name, which a real client has in its certificate or token.
     #[must_use]
     pub fn user(self, name: &str) -> Self {
-        Self { user: Some(name.to_owned()), ..self }
+        Self { caller: Caller { kind: CallerKind::User, user: Some(name.to_owned()), ..self.caller }, ..self }
+    }
+
+    /// Adds a value of a claim to the user's token. Call it again for more values.
+    ///
+    /// # Panics
+    /// Panics unless the client is a [`user`](Self::user).
+    #[must_use]
+    pub fn claim(mut self, name: &str, value: &str) -> Self {
+        assert!(self.caller.kind == CallerKind::User, "only a user has claims: call `user` first");
+        self.caller.claims.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Makes the client an administrator, who has neither a name nor claims.
+    #[must_use]
+    pub fn admin(self) -> Self {
+        Self { caller: Caller::new(CallerKind::Administrator), ..self }
     }
 
     /// Sets the client's session.
@@ -289,6 +339,29 @@ impl Client<'_> {
             self.cluster.state = state;
         }
         result
+    }
+
+    /// Like [`call`](Self::call), for a call that might be aborted: by a panic, a limit or a unique index.
+    ///
+    /// # Errors
+    /// Returns the reason if the call is aborted. Its writes are then rolled back.
+    pub fn try_call<T, E>(&mut self, function: impl FnOnce() -> Result<T, E>) -> Result<Result<T, E>, String> {
+        panic::catch_unwind(AssertUnwindSafe(|| self.call(function))).map_err(|panic| {
+            let literal = panic.downcast_ref::<&str>().copied();
+            literal.or(panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("the function panicked").to_owned()
+        })
+    }
+
+    /// Returns whether the description lets this client call a function, given by its WIT name or its Rust name.
+    ///
+    /// # Panics
+    /// Panics if the cluster has no description, or that has no such function.
+    #[must_use]
+    pub fn may_call(&self, function: &str) -> bool {
+        let tables = self.cluster.state.tables.as_ref().expect("there are no rules: use `Cluster::of(DESCRIPTION)`");
+        let found = tables.schema.functions.iter().find(|own| own.name == wit_name(function));
+        let found = found.unwrap_or_else(|| panic!("the description has no function '{function}'"));
+        self.caller.is_among(found.callers) && (!self.is_ephemeral || found.kind == FunctionKind::EphemeralCommand)
     }
 
     /// Calls an infallible function as a command.
@@ -319,7 +392,7 @@ impl Client<'_> {
             session: self.session,
             kind,
             written_bytes: 0,
-            user: self.user.clone(),
+            caller: self.caller.clone(),
             config: self.cluster.config.clone(),
         }
     }

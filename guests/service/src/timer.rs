@@ -5,6 +5,8 @@ use std::fmt::{self, Display};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::description::Declaration;
+use crate::types::type_of;
 use crate::{context, described};
 
 /// A named family of timers, each with an ID and data of type `T`.
@@ -16,8 +18,12 @@ use crate::{context, described};
 /// ```
 /// use zraft_service::{Table, Timer, context};
 ///
-/// const MESSAGES: Table<u64, String> = Table::new("messages");
-/// const REMINDERS: Timer<String> = Timer::new("remind");
+/// zraft_service::describe! {
+///     const MESSAGES: Table<u64, String> = Table::new("messages");
+///     const REMINDERS: Timer<String> = Timer::new("remind");
+///
+///     command remind: users;
+/// }
 ///
 /// fn remind(text: String, at_ms: u64) -> u64 {
 ///     REMINDERS.set(context::index(), at_ms, &text);
@@ -30,7 +36,7 @@ use crate::{context, described};
 ///         MESSAGES.put(context::index(), &text);
 ///     }
 /// }
-/// # let mut cluster = zraft_service::testing::Cluster::new().on_timer(timer);
+/// # let mut cluster = zraft_service::testing::Cluster::of(DESCRIPTION).on_timer(timer);
 /// # let at_ms = cluster.now_ms() + 50;
 /// # cluster.run(|| remind("tea".to_owned(), at_ms));
 /// # cluster.wait_ms(49);
@@ -86,6 +92,12 @@ impl<T: Serialize + DeserializeOwned> Timer<T> {
         name.strip_prefix(self.name)?.strip_prefix('/')?;
         let data = described::read(data);
         Some(data.unwrap_or_else(|error| panic!("the data of the timer '{name}' cannot be read: {error}")))
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn declaration(&self) -> Declaration {
+        Declaration::Timer(self.name, type_of::<T>)
     }
 
     fn named(&self, id: impl Display) -> String {

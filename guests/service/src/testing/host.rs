@@ -1,10 +1,13 @@
 //! An in-process implementation of the host's store and context, for tests.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ops::Bound;
 
-use crate::context::LogLevel;
+use super::caller::Caller;
+use super::tables::Tables;
+use crate::context::{CallerKind, LogLevel};
+use crate::description::Callers;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST};
 use crate::store::{Lifetime, Order, Page, Range};
 
@@ -23,6 +26,25 @@ pub(super) struct State {
     pub(super) keys: BTreeMap<Vec<u8>, Stored>,
     pub(super) timers: BTreeMap<String, PendingTimer>,
     pub(super) sessions: BTreeSet<u64>,
+    /// Present if the service has a description.
+    pub(super) tables: Option<Tables>,
+}
+
+impl State {
+    fn insert(&mut self, key: &[u8], value: &[u8], lifetime: Option<Lifetime>) {
+        self.remove(key);
+        if let Some(tables) = &mut self.tables {
+            tables.check_write(key, value);
+            tables.add(key, value);
+        }
+        self.keys.insert(key.to_vec(), (value.to_vec(), lifetime));
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        if let (Some((value, _)), Some(tables)) = (self.keys.remove(key), &mut self.tables) {
+            tables.remove(key, &value);
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -54,7 +76,7 @@ pub(super) struct Call {
     pub(super) index: u64,
     pub(super) now_ms: u64,
     pub(super) session: Option<u64>,
-    pub(super) user: Option<String>,
+    pub(super) caller: Caller,
     pub(super) config: Vec<u8>,
     pub(super) written_bytes: usize,
 }
@@ -83,7 +105,7 @@ impl Call {
         check_size("a key", key.len(), MAX_KEY_BYTES);
         check_size("a value", value.len(), MAX_VALUE_BYTES);
         self.count_write(key.len() + value.len());
-        self.state.keys.insert(key.to_vec(), (value.to_vec(), lifetime));
+        self.state.insert(key, value, lifetime);
     }
 
     fn count_write(&mut self, bytes: usize) {
@@ -94,12 +116,12 @@ impl Call {
             MAX_WRITTEN_BYTES >> 20
         );
     }
+}
 
-    fn entries(&self, range: &Range) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Stored)> {
-        let start = range.start.as_slice();
-        let end = range.end.as_deref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(start)));
-        self.state.keys.range::<[u8], _>((Bound::Included(start), end))
-    }
+fn entries_in<'a, V>(map: &'a BTreeMap<Vec<u8>, V>, range: &Range) -> btree_map::Range<'a, Vec<u8>, V> {
+    let start = range.start.as_slice();
+    let end = range.end.as_deref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(start)));
+    map.range::<[u8], _>((Bound::Included(start), end))
 }
 
 thread_local! {
@@ -192,37 +214,56 @@ pub fn delete(key: &[u8]) {
     check_size("a key", key.len(), MAX_KEY_BYTES);
     write(|call| {
         call.count_write(key.len());
-        call.state.keys.remove(key);
+        call.state.remove(key);
     });
 }
 
 /// Deletes all keys of a range.
 pub fn delete_range(range: &Range) {
-    let keys: Vec<_> = write(|call| call.entries(range).map(|(key, _)| key.clone()).collect());
+    let keys: Vec<_> = write(|call| entries_in(&call.state.keys, range).map(|(key, _)| key.clone()).collect());
     keys.iter().for_each(|key| delete(key));
 }
 
 /// Reads up to `limit` keys of a range.
 #[must_use]
 pub fn scan(range: &Range, order: Order, limit: u32) -> Page {
+    with(|call| page(entries_in(&call.state.keys, range).map(|(key, (value, _))| (key, value)), range, order, limit))
+}
+
+/// Reads up to `limit` entries of an index on fields, with their rows.
+pub(crate) fn scan_index(name: &str, range: &Range, order: Order, limit: u32) -> Page {
     with(|call| {
-        let mut all = call.entries(range);
-        let (mut entries, mut bytes) = (Vec::<(Vec<u8>, Vec<u8>)>::new(), 0);
-        while let Some((key, (value, _))) = if order == Order::Ascending { all.next() } else { all.next_back() } {
-            bytes += key.len() + value.len();
-            let is_full = entries.len() >= limit.min(MAX_PAGE_ENTRIES) as usize || bytes > MAX_PAGE_BYTES;
-            // A page has at least one key, so that every scan makes progress.
-            if let Some((last, _)) = entries.last().filter(|_| is_full) {
-                let rest = match order {
-                    Order::Ascending => Range { start: key.clone(), end: range.end.clone() },
-                    Order::Descending => Range { start: range.start.clone(), end: Some(last.clone()) },
-                };
-                return Page { entries, rest: Some(rest) };
-            }
-            entries.push((key.clone(), value.clone()));
-        }
-        Page { entries, rest: None }
+        let index = call.state.tables.as_ref().and_then(|tables| tables.index(name)).unwrap_or_else(|| {
+            panic!(
+                "the cluster has no index '{name}': put its table in `describe!`, and use `Cluster::of(DESCRIPTION)`"
+            )
+        });
+        page(entries_in(index, range).map(|(entry, key)| (entry, &call.state.keys[key].0)), range, order, limit)
     })
+}
+
+/// Returns the first page of `all`, which are the entries in `range`.
+fn page<'a>(
+    mut all: impl DoubleEndedIterator<Item = (&'a Vec<u8>, &'a Vec<u8>)>,
+    range: &Range,
+    order: Order,
+    limit: u32,
+) -> Page {
+    let (mut entries, mut bytes) = (Vec::<(Vec<u8>, Vec<u8>)>::new(), 0);
+    while let Some((key, value)) = if order == Order::Ascending { all.next() } else { all.next_back() } {
+        bytes += key.len() + value.len();
+        let is_full = entries.len() >= limit.min(MAX_PAGE_ENTRIES) as usize || bytes > MAX_PAGE_BYTES;
+        // A page has at least one key, so that every scan makes progress.
+        if let Some((last, _)) = entries.last().filter(|_| is_full) {
+            let rest = match order {
+                Order::Ascending => Range { start: key.clone(), end: range.end.clone() },
+                Order::Descending => Range { start: range.start.clone(), end: Some(last.clone()) },
+            };
+            return Page { entries, rest: Some(rest) };
+        }
+        entries.push((key.clone(), value.clone()));
+    }
+    Page { entries, rest: None }
 }
 
 /// Returns the log index of the command. In a query, returns the index of the last applied command.
@@ -243,10 +284,33 @@ pub fn session() -> Option<u64> {
     with(|call| call.session)
 }
 
-/// Returns the name in the client's certificate or token, or `None` for administrators and timers.
+/// Returns the name in the client's certificate or token, or `None` if the caller is not a user.
 #[must_use]
 pub fn user() -> Option<String> {
-    with(|call| call.user.clone())
+    with(|call| call.caller.user.clone())
+}
+
+/// Returns who has made the call.
+#[must_use]
+pub fn caller() -> CallerKind {
+    with(|call| call.caller.kind)
+}
+
+/// Returns the values of a claim in the caller's token, or an empty list if it has none. The description must name the
+/// claim.
+#[must_use]
+pub fn claim(name: &str) -> Vec<String> {
+    with(|call| {
+        if let Some(Tables { schema, .. }) = &call.state.tables {
+            let mut rules = schema.functions.iter().map(|function| function.callers);
+            assert!(
+                schema.claims.contains(&name)
+                    || rules.any(|rule| matches!(rule, Callers::Claim(own, _) if own == name)),
+                "the description does not name the claim '{name}': add `claims \"{name}\";` to `describe!`"
+            );
+        }
+        call.caller.claim(name)
+    })
 }
 
 /// Returns the configuration that the cluster was created with.
@@ -267,6 +331,9 @@ pub fn set_timer(name: &str, at_ms: u64, data: &[u8]) {
     check_size("the data of a timer", data.len(), MAX_TIMER_DATA_BYTES);
     write(|call| {
         call.count_write(name.len() + data.len());
+        if let Some(tables) = &call.state.tables {
+            tables.check_timer(name);
+        }
         // Otherwise a timer that reschedules itself for the current time would loop without the clock advancing.
         let at_ms = at_ms.max(call.now_ms + 1);
         call.state.timers.insert(name.to_owned(), PendingTimer { at_ms, data: data.to_vec(), failures: 0 });

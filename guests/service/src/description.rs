@@ -1,0 +1,208 @@
+//! What a service declares about itself with [`describe!`](crate::describe!).
+
+mod json;
+mod macros;
+pub(crate) mod schema;
+
+use std::fmt;
+
+use crate::types::Type;
+use schema::{FunctionSchema, Schema, TableSchema};
+
+/// The description of a service: its tables, indexes, timers and functions. [`describe!`](crate::describe!) defines it
+/// as the constant `DESCRIPTION`, which tests pass to `testing::Cluster::of`.
+#[derive(Clone, Copy)]
+pub struct Description {
+    /// The declarations of each statement of the macro.
+    statements: &'static [&'static [Declaration]],
+}
+
+/// One thing that a service declares.
+#[derive(Clone, Copy)]
+pub enum Declaration {
+    /// A table and its name.
+    Table(&'static str, &'static dyn AnyTable),
+    /// The name of an index. Its table describes it.
+    Index(&'static str),
+    /// The name of a kind of timer, and a function that returns the type of its data.
+    Timer(&'static str, fn() -> Type),
+    /// A function by its Rust name.
+    Function(&'static str, FunctionKind, Callers),
+    /// A claim that the service reads.
+    Claim(&'static str),
+    /// The service writes keys outside its tables.
+    Raw,
+}
+
+/// How a function can be called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FunctionKind {
+    /// It only reads.
+    Query,
+    /// It may write.
+    Command,
+    /// It may write, and takes ephemeral calls.
+    EphemeralCommand,
+}
+
+/// Who may call a function.
+#[derive(Clone, Copy, Debug)]
+pub enum Callers {
+    /// Anonymous clients, users and administrators.
+    Anybody,
+    /// Users and administrators.
+    Users,
+    /// Administrators, and users who have this claim with one of these values, or with any value if there are none.
+    Claim(&'static str, &'static [&'static str]),
+    /// Administrators.
+    Admins,
+    /// No client.
+    Host,
+}
+
+/// A table without its Rust types. Keys are encoded, without the name of the table or the index.
+pub trait AnyTable {
+    /// Describes the table and its indexes.
+    fn schema(&self) -> TableSchema;
+
+    /// Returns a stored row of any version in the current version.
+    fn convert(&self, row: &[u8]) -> Vec<u8>;
+
+    /// Returns the keys of each row in a computed index, or `None` if the table has no such index.
+    fn index_keys(&self, index: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Option<Vec<Vec<Vec<u8>>>>;
+}
+
+impl fmt::Debug for Description {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Description").finish_non_exhaustive()
+    }
+}
+
+impl Description {
+    /// Fails the build if two declarations have the same name.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(statements: &'static [&'static [Declaration]]) -> Self {
+        let description = Self { statements };
+        let mut position = 0;
+        while let Some(declaration) = description.nth(position) {
+            position += 1;
+            let Some((kind, name)) = declaration.stored_name() else { continue };
+            let mut later = position;
+            while let Some(other) = description.nth(later) {
+                later += 1;
+                if matches!(other.stored_name(), Some(other) if is_equal(other.0, kind) && is_equal(other.1, name)) {
+                    fail(&["two ", kind, " are named '", name, "'"]);
+                }
+            }
+        }
+        description
+    }
+
+    /// Returns the description as the host reads it.
+    ///
+    /// # Panics
+    /// Panics if the declarations contradict each other.
+    #[must_use]
+    pub fn to_json(&self) -> String {
+        json::write(&self.schema())
+    }
+
+    /// Implements `convert` of `zraft:service/description`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn convert(&self, table: &str, rows: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        let found = self.tables().find(|(name, _)| *name == table);
+        let (_, table) = found.unwrap_or_else(|| panic!("the description has no table '{table}'"));
+        rows.iter().map(|row| table.convert(row)).collect()
+    }
+
+    /// Implements `index-keys` of `zraft:service/description`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index_keys(&self, index: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Vec<Vec<Vec<u8>>> {
+        let keys = self.tables().find_map(|(_, table)| table.index_keys(index, rows));
+        keys.unwrap_or_else(|| panic!("the description has no computed index '{index}'"))
+    }
+
+    pub(crate) fn schema(&self) -> Schema {
+        let (mut schema, mut indexes) = (Schema::default(), Vec::new());
+        for declaration in self.declarations() {
+            match declaration {
+                Declaration::Table(_, table) => schema.tables.push(table.schema()),
+                Declaration::Index(name) => indexes.push(name),
+                Declaration::Timer(name, data) => schema.timers.push((name, data())),
+                Declaration::Function(name, kind, callers) => {
+                    schema.functions.push(FunctionSchema { name: schema::wit_name(name), kind, callers });
+                }
+                Declaration::Claim(name) => schema.claims.push(name),
+                Declaration::Raw => schema.is_raw = true,
+            }
+        }
+        schema.check(&indexes);
+        schema
+    }
+
+    fn declarations(&self) -> impl Iterator<Item = Declaration> {
+        self.statements.iter().copied().flatten().copied()
+    }
+
+    fn tables(&self) -> impl Iterator<Item = (&'static str, &'static dyn AnyTable)> {
+        self.declarations().filter_map(|declaration| match declaration {
+            Declaration::Table(name, table) => Some((name, table)),
+            _ => None,
+        })
+    }
+
+    /// The same as `declarations().nth(position)`, for constants.
+    const fn nth(&self, mut position: usize) -> Option<Declaration> {
+        let mut statements = self.statements;
+        while let [first, rest @ ..] = statements {
+            if position < first.len() {
+                return Some(first[position]);
+            }
+            position -= first.len();
+            statements = rest;
+        }
+        None
+    }
+}
+
+impl Declaration {
+    /// Returns the name under which data is stored, after the set of names that it belongs to.
+    const fn stored_name(self) -> Option<(&'static str, &'static str)> {
+        match self {
+            Self::Table(name, _) | Self::Index(name) => Some(("tables or indexes", name)),
+            Self::Timer(name, _) => Some(("timers", name)),
+            _ => None,
+        }
+    }
+}
+
+const fn is_equal(left: &str, right: &str) -> bool {
+    let (mut left, mut right) = (left.as_bytes(), right.as_bytes());
+    while let ([a, left_rest @ ..], [b, right_rest @ ..]) = (left, right) {
+        if *a != *b {
+            return false;
+        }
+        (left, right) = (left_rest, right_rest);
+    }
+    left.is_empty() && right.is_empty()
+}
+
+/// Panics with the concatenation of the parts. A constant cannot use `format!`.
+const fn fail(mut parts: &[&str]) -> ! {
+    let (mut message, mut length) = ([0; 512], 0);
+    while let [part, rest @ ..] = parts {
+        message.split_at_mut(length).1.split_at_mut(part.len()).0.copy_from_slice(part.as_bytes());
+        length += part.len();
+        parts = rest;
+    }
+    match std::str::from_utf8(message.split_at(length).0) {
+        Ok(message) => panic!("{}", message),
+        Err(_) => unreachable!(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! What a description adds to the store of a test: indexes on fields, unique keys, and checks of what is written.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::fields;
+use crate::described;
+use crate::description::schema::{IndexKind, Schema, TableSchema};
+use crate::limits::check_key;
+use crate::table::prefix_of;
+use crate::types::Value;
+
+/// Maps each entry of an index, which is its key followed by the key of the row, to the store key of the row.
+type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
+
+#[derive(Clone, Debug)]
+pub(super) struct Tables {
+    pub(super) schema: Arc<Schema>,
+    indexes: BTreeMap<&'static str, Entries>,
+}
+
+/// The key of a row in an index on fields.
+struct IndexKey {
+    index: &'static str,
+    key: Vec<u8>,
+    entry: Vec<u8>,
+    is_unique: bool,
+}
+
+impl Tables {
+    /// # Panics
+    /// Panics if an index does not match its table.
+    pub(super) fn new(schema: Schema) -> Self {
+        let mut indexes = BTreeMap::new();
+        for table in &schema.tables {
+            for index in &table.indexes {
+                if let IndexKind::Host { fields, .. } = index.kind {
+                    fields::typed(table, index.name, fields, &index.key);
+                    indexes.insert(index.name, Entries::new());
+                }
+            }
+        }
+        Self { schema: Arc::new(schema), indexes }
+    }
+
+    pub(super) fn index(&self, name: &str) -> Option<&Entries> {
+        self.indexes.get(name)
+    }
+
+    /// Panics unless the service may write this value under this key.
+    pub(super) fn check_write(&self, store_key: &[u8], value: &[u8]) {
+        if let Some((table, _)) = self.table_of(store_key) {
+            let (row, ty) = (decode(table, value), &table.row);
+            assert!(row.fits(ty), "a row of the table '{}' is no {ty:?}: {row:?}", table.name);
+            return;
+        }
+        let mut indexes = self.schema.tables.iter().flat_map(|table| &table.indexes);
+        let is_entry = indexes.any(|index| {
+            matches!(index.kind, IndexKind::Computed { .. }) && store_key.starts_with(&prefix_of(index.name))
+        });
+        assert!(
+            is_entry || self.schema.is_raw,
+            "the key \"{}\" is in no table of the description: add its table to `describe!`, or add `raw;`",
+            store_key.escape_ascii()
+        );
+    }
+
+    /// Panics unless the service may set a timer of this name.
+    pub(super) fn check_timer(&self, name: &str) {
+        let kind = name.split_once('/').map(|(kind, _)| kind);
+        assert!(
+            self.schema.is_raw || self.schema.timers.iter().any(|(own, _)| Some(*own) == kind),
+            "the timer '{name}' is of no kind in the description: add it to `describe!`, or add `raw;`"
+        );
+    }
+
+    /// Adds a row to its indexes.
+    ///
+    /// # Panics
+    /// Panics if another row has the same key in a unique index.
+    pub(super) fn add(&mut self, store_key: &[u8], value: &[u8]) {
+        for IndexKey { index, key, entry, is_unique } in self.index_keys(store_key, value) {
+            check_key("index", index, &[prefix_of(index), entry.clone()].concat());
+            let entries = self.indexes.entry(index).or_default();
+            let is_taken = entries.range(key.clone()..).next().is_some_and(|(other, _)| other.starts_with(&key));
+            assert!(!(is_unique && is_taken), "another row has the same key in the unique index '{index}'");
+            entries.insert(entry, store_key.to_vec());
+        }
+    }
+
+    /// Removes a row from its indexes.
+    pub(super) fn remove(&mut self, store_key: &[u8], value: &[u8]) {
+        for IndexKey { index, entry, .. } in self.index_keys(store_key, value) {
+            self.indexes.entry(index).or_default().remove(&entry);
+        }
+    }
+
+    /// Returns the table of a store key, and the key without the name.
+    fn table_of<'a>(&self, store_key: &'a [u8]) -> Option<(&TableSchema, &'a [u8])> {
+        self.schema.tables.iter().find_map(|table| Some((table, store_key.strip_prefix(&*prefix_of(table.name))?)))
+    }
+
+    fn index_keys(&self, store_key: &[u8], value: &[u8]) -> Vec<IndexKey> {
+        let Some((table, row_key)) = self.table_of(store_key) else { return Vec::new() };
+        let keys = table.indexes.iter().filter_map(|index| {
+            let IndexKind::Host { fields, is_unique } = index.kind else { return None };
+            let fields = fields::typed(table, index.name, fields, &index.key);
+            let (key, has_none) = fields::index_key(table, &fields, row_key, &decode(table, value));
+            let entry = [&key, row_key].concat();
+            Some(IndexKey { index: index.name, key, entry, is_unique: is_unique && !has_none })
+        });
+        keys.collect()
+    }
+}
+
+fn decode(table: &TableSchema, value: &[u8]) -> Value {
+    let row = value.strip_prefix(&[table.version]).and_then(|row| described::read(row).ok());
+    row.unwrap_or_else(|| panic!("a value in the table '{}' is no row of version {}", table.name, table.version))
+}
