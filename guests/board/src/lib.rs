@@ -19,11 +19,22 @@ const MAX_Y: u32 = 1_200;
 const MAX_CHANGES: usize = 50;
 const CHANGE_LIFETIME_MS: u64 = 24 * 3_600_000;
 
-const NOTES: Table<u64, Note> = Table::new("notes");
-/// The changes of each user, by their place in the log.
-const CHANGES: Table<(String, u64), Change> = Table::new("changes");
-/// The name of the user of each session.
-const PRESENT: Table<u64, String> = Table::new("present");
+zraft_service::describe! {
+    const NOTES: Table<u64, Note> = Table::new("notes");
+    /// The changes of each user, by their place in the log.
+    const CHANGES: Table<(String, u64), Change> = Table::new("changes");
+    /// The name of the user of each session.
+    const PRESENT: Table<u64, String> = Table::new("present");
+
+    query notes: users;
+    command add: users;
+    command move_: users;
+    command write: users;
+    command delete: users;
+    command undo: users;
+    ephemeral command here: users;
+    query people: users;
+}
 
 /// What a user has done to a note. Without `before` it was added, without `after` deleted.
 #[derive(Debug, Serialize, Deserialize)]

@@ -17,7 +17,7 @@ fn notes(cluster: &mut Cluster) -> Vec<(String, u32, u32)> {
 
 #[test]
 fn notes_are_written_moved_and_deleted_within_limits() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::of(DESCRIPTION);
     let tea = add(&mut cluster, "ann", "tea");
     cluster.call(|| Board::write(tea, "green tea".to_owned())).unwrap();
     cluster.call(|| Board::move_(tea, 30, u32::MAX)).unwrap();
@@ -34,7 +34,7 @@ fn notes_are_written_moved_and_deleted_within_limits() {
 
 #[test]
 fn each_user_takes_back_own_changes() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::of(DESCRIPTION);
     let tea = add(&mut cluster, "ann", "tea");
     let milk = add(&mut cluster, "bob", "milk");
     cluster.client().user("ann").call(|| Board::move_(tea, 5, 5)).unwrap();
@@ -51,7 +51,7 @@ fn each_user_takes_back_own_changes() {
 
 #[test]
 fn nobody_takes_back_what_others_have_changed_since() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::of(DESCRIPTION);
     let first = add(&mut cluster, "ann", "first");
     let second = add(&mut cluster, "ann", "second");
     cluster.client().user("bob").call(|| Board::write(second, "bob's".to_owned())).unwrap();
@@ -62,7 +62,7 @@ fn nobody_takes_back_what_others_have_changed_since() {
 
 #[test]
 fn changes_are_kept_for_a_day_and_up_to_a_number() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::of(DESCRIPTION);
     for _ in 0..MAX_CHANGES + 5 {
         add(&mut cluster, "ann", "");
     }
@@ -75,7 +75,7 @@ fn changes_are_kept_for_a_day_and_up_to_a_number() {
 
 #[test]
 fn who_leaves_is_not_at_the_board_any_more() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::of(DESCRIPTION);
     assert!(cluster.call(Board::here).is_err(), "without a session");
     let sessions = ["bob", "ann", "ann"].map(|user| (cluster.open_session(), user));
     for (session, user) in sessions {

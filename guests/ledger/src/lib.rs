@@ -9,6 +9,19 @@ use exports::test::ledger::api::Guest;
 const BALANCES: Table<String, i64> = Table::new("balances");
 const BOOKINGS: Table<u64, Booking> = Table::new("bookings");
 
+#[cfg(feature = "described")]
+zraft_service::describe! {
+    include BALANCES, BOOKINGS;
+    // The archive uses the store directly.
+    raw;
+
+    command book: users;
+    query balance: users;
+    query turnover: users;
+    command archive: users;
+    query is_archived: users;
+}
+
 #[derive(Serialize, Deserialize)]
 struct Booking {
     account: String,

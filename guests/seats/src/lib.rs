@@ -4,9 +4,7 @@
 //! A timer ends each hold and releases its seats. Presence needs no cleanup, because its rows expire with their
 //! session.
 
-#[cfg(feature = "second")]
-mod second;
-#[cfg(test)]
+#[cfg(all(test, not(feature = "plain")))]
 mod tests;
 
 use serde::{Deserialize, Serialize};
@@ -26,11 +24,28 @@ const EVENTS: Table<String, Event> = Table::new("events");
 #[cfg(not(feature = "second"))]
 const HOLDS: Table<u64, Hold> = Table::new("holds");
 #[cfg(feature = "second")]
-use second::HOLDS;
+const HOLDS: Table<u64, Hold> = Table::new("holds").indexed(&[&BY_EVENT]);
+#[cfg(feature = "second")]
+const BY_EVENT: zraft_service::Index<String, u64, Hold> = zraft_service::Index::on("holds.event", &["event"]);
 /// The sessions that are viewing each event.
 const PRESENT: Table<(String, u64), ()> = Table::new("present");
 /// Ends the hold with this ID.
 const HOLD_ENDS: Timer<u64> = Timer::new("hold");
+
+#[cfg(not(feature = "plain"))]
+zraft_service::describe! {
+    include EVENTS, HOLDS, PRESENT, HOLD_ENDS;
+
+    command hold: users;
+    command confirm: users;
+    query free: anybody;
+    query sold: anybody;
+    command set_capacity: users;
+    ephemeral command here: users;
+    query present: anybody;
+    #[cfg(feature = "second")]
+    query held: users;
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Event {
@@ -112,7 +127,7 @@ impl Guest for Seats {
 
     #[cfg(feature = "second")]
     fn held(event: String) -> Vec<Ticket> {
-        second::held(&event)
+        HOLDS.by(&BY_EVENT, event).map(|(id, hold)| Ticket { id, until_ms: hold.until_ms }).collect()
     }
 }
 

@@ -3,7 +3,7 @@ use zraft_service::testing::Cluster;
 use super::*;
 
 fn start() -> Cluster {
-    Cluster::new().on_timer(<Seats as events::Guest>::timer).on_session_ended(<Seats as events::Guest>::session_ended)
+    Cluster::of(DESCRIPTION).on_timer(<Seats as events::Guest>::timer)
 }
 
 fn hold(cluster: &mut Cluster, seats: u32) -> Result<Ticket, String> {
@@ -57,17 +57,18 @@ fn presence_ends_with_the_session() {
     assert_eq!(present(&mut cluster), 1);
 }
 
+#[test]
+fn a_client_cannot_tie_a_hold_to_its_session() {
+    let mut cluster = start();
+    let client = cluster.client().user("ann").ephemeral();
+    assert!(client.may_call("here") && !client.may_call("hold"));
+}
+
 #[cfg(feature = "second")]
 #[test]
-fn the_second_version_finds_the_holds_of_the_first() {
-    use exports::zraft::service::migration::Guest as _;
-    const FIRST: Table<u64, Hold> = Table::new("holds");
+fn the_second_version_lists_the_holds_of_an_event() {
     let mut cluster = start();
-    let hold_of = |event: &str| Hold { event: event.to_owned(), seats: 1, until_ms: 7 };
-    cluster.run(|| (0..2500).for_each(|id| FIRST.put(id, &hold_of(if id % 2 == 0 { "rustconf" } else { "other" }))));
-    let held = |cluster: &mut Cluster| cluster.query(|| Seats::held("rustconf".to_owned()));
-    assert_eq!(held(&mut cluster), []);
-    assert_eq!(cluster.migrate(b"", Seats::migrate), Ok(3));
-    let held = held(&mut cluster);
-    assert_eq!((held.len(), held[1].clone()), (1250, Ticket { id: 2, until_ms: 7 }));
+    let ticket = hold(&mut cluster, 2).unwrap();
+    cluster.call(|| Seats::hold("other".to_owned(), 1)).unwrap();
+    assert_eq!(cluster.query(|| Seats::held("rustconf".to_owned())), [ticket]);
 }

@@ -3,7 +3,12 @@ use zraft_service::Table;
 zraft_service::service!(Sums);
 use exports::my::service::api::Guest;
 
-const SUMS: Table<String, i64> = Table::new("sums");
+zraft_service::describe! {
+    const SUMS: Table<String, i64> = Table::new("sums");
+
+    command add: users;
+    query sum: anybody;
+}
 
 struct Sums;
 
@@ -26,7 +31,7 @@ mod tests {
 
     #[test]
     fn a_refused_call_changes_nothing() {
-        let mut cluster = Cluster::new();
+        let mut cluster = Cluster::of(DESCRIPTION);
         let mut add = |number| cluster.call(|| Sums::add("apples".to_owned(), number));
         assert_eq!(add(i64::MAX), Ok(i64::MAX));
         assert!(add(1).is_err());
