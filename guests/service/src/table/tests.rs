@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::Index;
 use crate::testing::Cluster;
 
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
