@@ -1,7 +1,7 @@
 //! What a service declares about itself with [`describe!`](crate::describe!).
 
 mod json;
-mod macros;
+mod names;
 pub(crate) mod schema;
 
 use std::fmt;
@@ -83,20 +83,8 @@ impl Description {
     #[doc(hidden)]
     #[must_use]
     pub const fn new(statements: &'static [&'static [Declaration]]) -> Self {
-        let description = Self { statements };
-        let mut position = 0;
-        while let Some(declaration) = description.nth(position) {
-            position += 1;
-            let Some((kind, name)) = declaration.stored_name() else { continue };
-            let mut later = position;
-            while let Some(other) = description.nth(later) {
-                later += 1;
-                if matches!(other.stored_name(), Some(other) if is_equal(other.0, kind) && is_equal(other.1, name)) {
-                    fail(&["two ", kind, " are named '", name, "'"]);
-                }
-            }
-        }
-        description
+        names::check(statements);
+        Self { statements }
     }
 
     /// Returns the description as the host reads it.
@@ -152,55 +140,6 @@ impl Description {
             Declaration::Table(name, table) => Some((name, table)),
             _ => None,
         })
-    }
-
-    /// The same as `declarations().nth(position)`, for constants.
-    const fn nth(&self, mut position: usize) -> Option<Declaration> {
-        let mut statements = self.statements;
-        while let [first, rest @ ..] = statements {
-            if position < first.len() {
-                return Some(first[position]);
-            }
-            position -= first.len();
-            statements = rest;
-        }
-        None
-    }
-}
-
-impl Declaration {
-    /// Returns the name under which data is stored, after the set of names that it belongs to.
-    const fn stored_name(self) -> Option<(&'static str, &'static str)> {
-        match self {
-            Self::Table(name, _) | Self::Index(name) => Some(("tables or indexes", name)),
-            Self::Timer(name, _) => Some(("timers", name)),
-            _ => None,
-        }
-    }
-}
-
-const fn is_equal(left: &str, right: &str) -> bool {
-    let (mut left, mut right) = (left.as_bytes(), right.as_bytes());
-    while let ([a, left_rest @ ..], [b, right_rest @ ..]) = (left, right) {
-        if *a != *b {
-            return false;
-        }
-        (left, right) = (left_rest, right_rest);
-    }
-    left.is_empty() && right.is_empty()
-}
-
-/// Panics with the concatenation of the parts. A constant cannot use `format!`.
-const fn fail(mut parts: &[&str]) -> ! {
-    let (mut message, mut length) = ([0; 512], 0);
-    while let [part, rest @ ..] = parts {
-        message.split_at_mut(length).1.split_at_mut(part.len()).0.copy_from_slice(part.as_bytes());
-        length += part.len();
-        parts = rest;
-    }
-    match std::str::from_utf8(message.split_at(length).0) {
-        Ok(message) => panic!("{}", message),
-        Err(_) => unreachable!(),
     }
 }
 

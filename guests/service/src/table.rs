@@ -27,14 +27,18 @@ const MAX_NAME_BYTES: usize = 100;
 /// ```
 /// use zraft_service::Table;
 ///
-/// const STOCK: Table<String, u32> = Table::new("stock");
+/// zraft_service::describe! {
+///     const STOCK: Table<String, u32> = Table::new("stock");
+///
+///     command take: users;
+/// }
 ///
 /// fn take(item: String, number: u32) -> Result<u32, String> {
 ///     let left = STOCK.get(&item).unwrap_or(0).checked_sub(number).ok_or("not enough in stock")?;
 ///     STOCK.put(&item, &left);
 ///     Ok(left)
 /// }
-/// # let mut cluster = zraft_service::testing::Cluster::new();
+/// # let mut cluster = zraft_service::testing::Cluster::of(DESCRIPTION);
 /// # cluster.run(|| STOCK.put("nails", &10));
 /// # assert_eq!(cluster.call(|| take("nails".to_owned(), 3)), Ok(7));
 /// # assert!(cluster.call(|| take("nails".to_owned(), 8)).is_err());
@@ -221,6 +225,29 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 
     /// Removes a row, if it exists.
+    ///
+    /// A migration can use this to move rows to a table with another key:
+    ///
+    /// ```
+    /// # use zraft_service::Table;
+    /// const OLD_BALANCES: Table<u32, i64> = Table::new("balances");
+    ///
+    /// zraft_service::describe! {
+    ///     const BALANCES: Table<u64, i64> = Table::new("balances-2");
+    /// }
+    ///
+    /// fn migrate(_argument: Vec<u8>, _progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+    ///     for (account, balance) in OLD_BALANCES.iter().take(1000) {
+    ///         BALANCES.put(u64::from(account), &balance);
+    ///         OLD_BALANCES.remove(account);
+    ///     }
+    ///     Ok(OLD_BALANCES.first().map(|_| Vec::new()))
+    /// }
+    /// # let mut cluster = zraft_service::testing::Cluster::new();
+    /// # cluster.run(|| (0..1500).for_each(|account| OLD_BALANCES.put(account, &7)));
+    /// # assert_eq!(cluster.migrate(b"", migrate), Ok(2));
+    /// # assert_eq!(cluster.query(|| (OLD_BALANCES.first(), BALANCES.last())), (None, Some((1499, 7))));
+    /// ```
     pub fn remove(&self, key: impl ToKey<K>) {
         let store_key = self.store_key(&key);
         self.entries_at(&store_key).iter().for_each(|entry| store::delete(entry));

@@ -22,7 +22,8 @@ pub(super) fn typed<'a>(
     for (field, ty) in fields.iter().zip(types) {
         let found = select(table, field, &Value::None, &Value::None).map(|(found, _)| found);
         let found = found.unwrap_or_else(|| panic!("the index '{index}' is on '{field}', which is no described field"));
-        assert!(holds(ty, found), "the index '{index}' has {ty:?} for the field '{field}', which is {found:?}");
+        let fits = if field.starts_with("$key") { ty == found && is_known(&table.key) } else { holds(ty, found) };
+        assert!(fits, "the index '{index}' has {ty:?} for the field '{field}', which is {found:?}");
     }
     fields.iter().copied().zip(types).collect()
 }
@@ -43,23 +44,31 @@ pub(super) fn index_key(table: &TableSchema, fields: &[(&str, &Type)], mut key: 
 /// Follows the path of a field through the types and the values.
 fn select<'a>(table: &'a TableSchema, field: &str, key: &Value, row: &Value) -> Option<(&'a Type, Value)> {
     let mut path = field.split('.').peekable();
-    let start = match path.next_if(|first| ["$key", "$row"].contains(first)) {
-        Some("$key") => (&table.key, key.clone()),
-        _ => (&table.row, row.clone()),
-    };
+    let is_key = path.next_if(|first| ["$key", "$row"].contains(first)) == Some("$key");
+    let start = if is_key { (&table.key, key.clone()) } else { (&table.row, row.clone()) };
     path.try_fold(start, |(ty, value), name| match ty {
         Type::Record(fields) => {
             let field = fields.iter().find(|field| field.name == name)?;
             let default = || described::read(field.default.as_ref()?).ok();
             Some((&field.ty, value.get(&name.into()).cloned().or_else(default).unwrap_or(Value::None)))
         }
-        Type::Tuple(types) => {
+        Type::Tuple(types) if is_key => {
             let position: usize = name.parse().ok()?;
             let item = if let Value::List(items) = &value { items.get(position).cloned() } else { None };
             Some((types.get(position)?, item.unwrap_or(Value::None)))
         }
         _ => None,
     })
+}
+
+/// Returns whether a key has no opaque part.
+fn is_known(key: &Type) -> bool {
+    match key {
+        Type::Option(part) => is_known(part),
+        Type::Tuple(parts) => parts.iter().all(is_known),
+        Type::Record(fields) => fields.iter().all(|field| is_known(&field.ty)),
+        _ => *key != Type::Any,
+    }
 }
 
 /// Returns whether a key of type `key` can hold every value of type `field`.
@@ -73,9 +82,6 @@ fn holds(key: &Type, field: &Type) -> bool {
         (Type::Option(key), field) => holds(key, field),
         (Type::Tuple(keys), Type::Tuple(fields)) => {
             keys.len() == fields.len() && keys.iter().zip(fields).all(|(key, field)| holds(key, field))
-        }
-        (Type::Record(keys), Type::Record(fields)) => {
-            keys.iter().all(|key| fields.iter().any(|field| field.name == key.name && holds(&key.ty, &field.ty)))
         }
         (Type::Variant(keys), Type::Variant(cases)) => cases.iter().all(|case| keys.contains(case)),
         _ => key == field,

@@ -85,33 +85,32 @@ macro_rules! describe {
         /// The description of this service.
         #[allow(dead_code, unused_doc_comments)]
         pub(crate) const DESCRIPTION: $crate::Description = {
-            use $crate::__private::{Declaration, FunctionKind};
-            const STATEMENTS: &[&[Declaration]] = &[$(
+            const ZRAFT_STATEMENTS: &[&[$crate::__private::Declaration]] = &[$(
                 $(#[$($attribute)*])*
                 &[
-                    $(Declaration::Function(
+                    $($crate::__private::Declaration::Function(
                         ::std::stringify!($query),
-                        FunctionKind::Query,
+                        $crate::__private::FunctionKind::Query,
                         $crate::__callers!($query_callers $($($query_claim),+)?),
                     ),)?
-                    $(Declaration::Function(
+                    $($crate::__private::Declaration::Function(
                         ::std::stringify!($command),
-                        FunctionKind::Command,
+                        $crate::__private::FunctionKind::Command,
                         $crate::__callers!($command_callers $($($command_claim),+)?),
                     ),)?
-                    $(Declaration::Function(
+                    $($crate::__private::Declaration::Function(
                         ::std::stringify!($ephemeral),
-                        FunctionKind::EphemeralCommand,
+                        $crate::__private::FunctionKind::EphemeralCommand,
                         $crate::__callers!($ephemeral_callers $($($ephemeral_claim),+)?),
                     ),)?
                     $($($($included)::+.declaration(),)+)?
-                    $($(Declaration::Claim($claim),)+)?
+                    $($($crate::__private::Declaration::Claim($claim),)+)?
                     // `$raw` never matches. A repetition needs a variable to expand.
-                    $(Declaration::Raw $($raw)?,)?
+                    $($crate::__private::Declaration::Raw $($raw)?,)?
                     $($name.declaration(),)?
                 ]
             ),*];
-            $crate::Description::new(STATEMENTS)
+            $crate::Description::new(ZRAFT_STATEMENTS)
         };
 
         #[cfg(target_arch = "wasm32")]
