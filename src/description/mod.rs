@@ -18,6 +18,8 @@ mod index;
 mod items;
 mod json;
 mod key;
+#[cfg(test)]
+mod tests;
 mod types;
 mod validate;
 

@@ -101,6 +101,12 @@ impl DataType {
         })
     }
 
+    /// Whether it is one of the integer types.
+    #[must_use]
+    pub fn is_integer(&self) -> bool {
+        self.integer().is_some()
+    }
+
     /// Whether its values are bytes, which are base64 in JSON.
     #[must_use]
     pub fn is_bytes(&self) -> bool {

@@ -84,7 +84,7 @@ pub const INDEXED_BYTE_FUEL: u64 = 10;
 
 /// Maximum number of rows and index entries that one entry prepares for an upgrade, or deletes afterwards. It takes a
 /// few milliseconds, and other calls run in between.
-pub const MAX_PIECE_ENTRIES: usize = 4_000;
+pub const MAX_PIECE_ENTRIES: usize = if cfg!(test) { 6 } else { 4_000 };
 
 /// Such an entry takes no further row once it has read this many bytes.
 pub const MAX_PIECE_BYTES: usize = 1 << 20;

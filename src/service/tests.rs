@@ -1,5 +1,6 @@
 //! Tests of services in native code.
 
+mod described;
 mod events;
 mod layers;
 mod lifetimes;

@@ -1,0 +1,220 @@
+//! The indexes that the host keeps.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::service::Lifetime;
+use crate::service::layout;
+use crate::service::limits::{MAX_PIECE_ENTRIES, PREPARATION_TTL_MS};
+
+const SESSION: u64 = 7;
+
+/// A table from a byte to two bytes, with some of three indexes: `a` is unique, and `b` has two definitions.
+fn build(variant: u8) -> Build {
+    let all = [
+        json!({ "name": "a", "key": { "option": "u8" }, "fields": ["a"], "unique": true }),
+        json!({ "name": "b", "key": "u8", "fields": ["b"] }),
+        json!({ "name": "b", "key": { "tuple": ["u8", "u8"] }, "fields": ["b", "$key"] }),
+    ];
+    let indexes: Vec<_> =
+        [(variant % 2 == 1).then_some(&all[0]), all.get(1 + usize::from(variant / 2))].into_iter().flatten().collect();
+    let row = json!({ "record": [{ "name": "a", "type": { "option": "u8" } }, { "name": "b", "type": "u8" }] });
+    Build::of(&json!({ "tables": [{ "name": "t", "key": "u8", "row": row, "indexes": indexes }] }))
+}
+
+type Row = (Option<u8>, u8);
+
+fn item(key: u8, (a, b): Row, lifetime: Option<Lifetime>) -> DataItem {
+    static BUILD: LazyLock<Build> = LazyLock::new(|| build(0));
+    let item = BUILD.item(&json!({ "table": "t", "key": key, "row": { "a": a, "b": b } }));
+    let DataItem::Key { key, value, .. } = item else { panic!() };
+    DataItem::Key { key, value, lifetime }
+}
+
+fn store_key(key: u8) -> Bytes {
+    vec![b't', 0, key].into()
+}
+
+fn entry_count(replica: &Replica) -> usize {
+    replica.service.state.entries(&layout::all(Bytes::from_static(layout::INDEX_ENTRY)), Order::Ascending).count()
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Put(u8, Row, Option<Lifetime>),
+    Delete(u8),
+    DeleteRange(u8, u8),
+    /// Time passes, and with `true` what has expired is deleted.
+    Wait(u64, bool),
+    EndSession,
+    PreparePiece(u8),
+    Upgrade(u8),
+    Restart,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let lifetime = prop_oneof![Just(Lifetime::Session(SESSION)), (1..30_u64).prop_map(Lifetime::Until)];
+    let row = (prop::option::of(0..12_u8), 0..3_u8);
+    prop_oneof![
+        12 => (0..12_u8, row, prop::option::of(lifetime)).prop_map(|(key, row, life)| Step::Put(key, row, life)),
+        2 => (0..12_u8).prop_map(Step::Delete),
+        1 => (0..12_u8, 0..4_u8).prop_map(|(start, length)| Step::DeleteRange(start, start + length)),
+        3 => (0..20_u64, prop::bool::weighted(0.3)).prop_map(|(ms, deletes)| Step::Wait(ms, deletes)),
+        1 => Just(Step::EndSession),
+        4 => (0..2_u8).prop_map(|it| Step::PreparePiece(1 + 2 * it)),
+        2 => (0..6_u8).prop_map(Step::Upgrade),
+        1 => Just(Step::Restart),
+    ]
+}
+
+/// The rows that a call should see, and the description that is in force.
+#[derive(Default)]
+struct Model {
+    rows: BTreeMap<u8, (Row, Option<Lifetime>)>,
+    variant: u8,
+}
+
+impl Model {
+    fn has_duplicates(&self) -> bool {
+        let all: Vec<_> = self.rows.values().filter_map(|((a, _), _)| *a).collect();
+        all.iter().enumerate().any(|(at, a)| all[..at].contains(a))
+    }
+
+    fn run(&mut self, step: Step, replica: &mut Replica) {
+        match step {
+            Step::Put(key, row, lifetime) => {
+                let lifetime = lifetime
+                    .map(|it| if let Lifetime::Until(ms) = it { Lifetime::Until(replica.at.time_ms + ms) } else { it });
+                let before = self.rows.clone();
+                self.rows.insert(key, (row, lifetime));
+                let is_refused = self.variant % 2 == 1 && self.has_duplicates();
+                assert_eq!(replica.put(item(key, row, lifetime)).is_err(), is_refused);
+                if is_refused {
+                    self.rows = before;
+                }
+            }
+            Step::Delete(key) => {
+                replica.call(|store| store.delete(&store_key(key))).unwrap();
+                self.rows.remove(&key);
+            }
+            Step::DeleteRange(start, end) => {
+                let range = KeyRange { start: store_key(start), end: Some(store_key(end)) };
+                replica.call(|store| store.delete_range(&range)).unwrap();
+                self.rows.retain(|key, _| !(start..end).contains(key));
+            }
+            Step::Wait(ms, deletes) => {
+                if deletes {
+                    replica.wait(ms)
+                } else {
+                    replica.at.time_ms += ms
+                }
+                self.rows.retain(|_, (_, it)| !matches!(*it, Some(Lifetime::Until(ms)) if ms <= replica.at.time_ms));
+            }
+            Step::EndSession => {
+                replica.service.expire_session(replica.at, SESSION).unwrap();
+                replica.service.open_session(SESSION).unwrap();
+                self.rows.retain(|_, (_, lifetime)| *lifetime != Some(Lifetime::Session(SESSION)));
+            }
+            Step::PreparePiece(variant) => drop(replica.write(&DataWrite::Prepare(build(variant).target(&[])))),
+            Step::Upgrade(variant) => {
+                let is_possible = variant % 2 == 0 || !self.has_duplicates();
+                assert_eq!(replica.upgrade(&build(variant), &[]).is_ok(), is_possible);
+                self.variant = if is_possible { variant } else { self.variant };
+            }
+            Step::Restart => replica.restart(),
+        }
+    }
+
+    /// The entries of each index, with keys that are encoded here.
+    fn indexes(&self) -> Vec<(&'static str, Vec<(Bytes, Bytes)>)> {
+        let entries = |index_key: fn(u8, Row) -> Vec<u8>| {
+            let entry = |(key, (row, _)): (&u8, &(Row, _))| {
+                let DataItem::Key { value, .. } = item(*key, *row, None) else { panic!() };
+                (Bytes::from([index_key(*key, *row), vec![*key]].concat()), value)
+            };
+            self.rows.iter().map(entry).collect::<BTreeMap<_, _>>().into_iter().collect()
+        };
+        let a = (self.variant % 2 == 1).then(|| ("a", entries(|_, (a, _)| a.map_or(vec![0], |a| vec![1, a]))));
+        let b = match self.variant / 2 {
+            0 => Some(("b", entries(|_, (_, b)| vec![b]))),
+            1 => Some(("b", entries(|key, (_, b)| vec![b, key]))),
+            _ => None,
+        };
+        a.into_iter().chain(b).collect()
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn indexes_equal_their_tables_after_calls_upgrades_expiries_and_restarts(steps in prop::collection::vec(step(), 1..80)) {
+        let (mut model, mut replica) = (Model::default(), Replica::new(build(0)));
+        replica.service.open_session(SESSION).unwrap();
+        for step in steps {
+            model.run(step, &mut replica);
+            for (name, mut expected) in model.indexes() {
+                prop_assert_eq!(&replica.index(name, Order::Ascending).unwrap(), &expected);
+                expected.reverse();
+                prop_assert_eq!(replica.index(name, Order::Descending).unwrap(), expected);
+            }
+        }
+        model.run(Step::Wait(PREPARATION_TTL_MS, true), &mut replica);
+        prop_assert_eq!(entry_count(&replica), model.indexes().iter().map(|(_, entries)| entries.len()).sum::<usize>());
+        prop_assert_eq!(replica.service.next_deadline_ms(), None);
+    }
+}
+
+#[test]
+fn a_prepared_index_is_unreadable_until_the_upgrade_which_then_writes_no_entry() {
+    let mut replica = Replica::new(build(4));
+    (0..100).for_each(|key| replica.put(item(key, (Some(key), 0), None)).unwrap());
+    assert!(replica.plan(&build(5), &[]).needs_preparation);
+    replica.write(&DataWrite::Prepare(build(5).target(&[])));
+    assert!((1..=MAX_PIECE_ENTRIES).contains(&entry_count(&replica)));
+    assert!(replica.index("a", Order::Ascending).unwrap_err().contains("\"a\", which its description lacks"));
+    replica.prepare(&build(5), &[]).unwrap();
+    let before_bytes = replica.service.state.written_bytes();
+    replica.upgrade(&build(5), &[]).unwrap();
+    assert!(replica.service.state.written_bytes() - before_bytes < 2_000, "only the catalog has changed");
+    assert_eq!(replica.index("a", Order::Ascending).unwrap().len(), 100);
+}
+
+#[test]
+fn a_query_of_an_index_depends_on_its_range_and_its_rows_only() {
+    let mut replica = Replica::new(build(0));
+    [(1, 1), (2, 2)].into_iter().for_each(|(key, b)| replica.put(item(key, (None, b), None)).unwrap());
+    let context = crate::service::CallContext { level: FeatureLevel::NEWEST, ..Default::default() };
+    let mut query = Transaction::query(replica.service.state.clone(), context);
+    assert_eq!(query.scan_index("b", &layout::all(vec![1].into()), Order::Ascending, 10).unwrap().entries.len(), 1);
+    let mut affects = |key, row| {
+        let (at, import) = (replica.next(), DataWrite::Import(vec![item(key, row, None)]));
+        replica.service.write_data(at, &import).unwrap().1.iter().any(|key| query.reads().contains(key))
+    };
+    assert_eq!([affects(2, (Some(5), 2)), affects(1, (Some(5), 1)), affects(3, (None, 1))], [false, true, true]);
+}
+
+#[test]
+fn a_call_fails_by_name_if_it_breaks_an_index_or_leaves_the_description() {
+    let mut replica = Replica::new(build(1));
+    replica.put(item(1, (Some(1), 0), None)).unwrap();
+    assert_eq!(
+        replica.put(item(2, (Some(1), 0), None)).unwrap_err(),
+        "another row has the same key in the unique index a"
+    );
+    let failures = [
+        (
+            replica.call(|store| store.put(store_key(3), Bytes::from_static(b"\x01\x13\x00"))),
+            "index b: b: the field is",
+        ),
+        (replica.call(|store| store.put(Bytes::from_static(b"other\0"), Bytes::new())), "the table \"other\""),
+        (replica.call(|store| store.set_timer("other/1", 5, Bytes::new())), "the kind of timer \"other\""),
+        (replica.call(|store| store.claim("role").map(drop)), "the claim \"role\""),
+    ];
+    for (result, named) in failures {
+        assert!(result.as_ref().is_err_and(|reason| reason.contains(named)), "{named}: {result:?}");
+    }
+}
