@@ -8,7 +8,7 @@ use wasmparser::{Parser, Payload};
 use crate::cli::output::Failure;
 use crate::cli::progress;
 use crate::client::Client;
-use crate::wasm::is_machine;
+use crate::wasm::{is_description, is_machine};
 
 /// The bundled key-value backend: `--backend kv`.
 pub(super) const BUNDLED_KV: &[u8] = include_bytes!("../../bundled/components/kv.wasm");
@@ -55,6 +55,15 @@ pub(super) fn read_component(path: &Path) -> Result<Bytes, Failure> {
 /// Whether a component is a service, judging by its exports: a backend exports the state machine interface. This does
 /// not validate the component, and a core module counts as a backend.
 pub(super) fn is_service(component: &[u8]) -> bool {
+    Parser::is_component(component) && !has_export(component, is_machine)
+}
+
+/// Whether a component exports a description.
+pub(super) fn is_described(component: &[u8]) -> bool {
+    has_export(component, is_description)
+}
+
+fn has_export(component: &[u8], is_wanted: fn(&str) -> bool) -> bool {
     let mut depth = 0_usize;
     for payload in Parser::new(0).parse_all(component).map_while(Result::ok) {
         match payload {
@@ -62,14 +71,14 @@ pub(super) fn is_service(component: &[u8]) -> bool {
             Payload::End(_) => depth -= 1,
             Payload::ComponentExportSection(exports)
                 if depth == 1
-                    && exports.clone().into_iter().map_while(Result::ok).any(|export| is_machine(export.name.name)) =>
+                    && exports.clone().into_iter().map_while(Result::ok).any(|export| is_wanted(export.name.name)) =>
             {
-                return false;
+                return true;
             }
             _ => {}
         }
     }
-    Parser::is_component(component)
+    false
 }
 
 #[cfg(test)]

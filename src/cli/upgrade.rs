@@ -1,5 +1,7 @@
 //! `zraft upgrade`: upgrades a cluster to another component, or tests the upgrade with a canary.
 
+mod plan;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,13 +10,14 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::component_file::{COMPILING, component_progress, read_component};
+use crate::cli::component_file::{COMPILING, component_progress, is_described, read_component};
 use crate::cli::connect::Identity;
 use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
 use crate::cli::runtime::block_on;
-use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES};
+use crate::description::UpgradeArgument;
+use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, UpgradePlan};
 use crate::types::{Digest, PeerId};
 
 #[derive(Debug, Args)]
@@ -27,6 +30,13 @@ pub(super) struct Upgrade {
     /// Argument for the new component's migration; `-` reads standard input.
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     migrate: Option<OsString>,
+    /// Allow the loss of this data: a table, a kind of timer, or a field as `table.field`. `description` allows a
+    /// service without one. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    drop: Vec<String>,
+    /// Only print what the upgrade of a service would change. Exits 1 if it would be refused.
+    #[arg(long, conflicts_with = "canary")]
+    dry_run: bool,
     /// Test the upgrade without performing it: run the new component next to the current one, on a copy of its state
     /// and with the same commands, and print each result that differs. Exits 1 if there are any.
     #[arg(long)]
@@ -49,6 +59,7 @@ impl Upgrade {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let component = read_component(&self.backend)?;
         let migration = self.migrate.map(bytes_of).transpose()?.map(Bytes::from);
+        let migration = UpgradeArgument { drop: self.drop.clone(), migration }.encode();
         if migration.as_ref().is_some_and(|migration| migration.len() > MAX_MIGRATION_BYTES) {
             return Err(Failure::usage(format!("--migrate takes at most {MAX_MIGRATION_BYTES} bytes")));
         }
@@ -64,16 +75,39 @@ impl Upgrade {
             })?;
             return show(&report, &peer, output);
         }
+        // Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
+        let has_plan = self.dry_run || !self.drop.is_empty() || is_described(&component);
+        let target = has_plan.then(|| plan::target(&component, self.drop)).transpose()?;
         block_on(async {
             let client = self.identity.client()?;
-            let upgrading = client.upgrade(&peer, component, migration, timeout);
+            let plan = match &target {
+                Some(target) => client.plan_upgrade(&peer, target.clone(), timeout).await?,
+                None => UpgradePlan::default(),
+            };
+            plan::show(&plan, output)?;
+            if self.dry_run {
+                let text = match plan.needs_preparation {
+                    true => "dry run: the descriptions allow this upgrade, which will also check the rows",
+                    false => "dry run: the descriptions allow this upgrade",
+                };
+                output.result(text, &json!({ "backend": digest.to_string(), "changes": plan.changes }));
+                return Ok(());
+            }
+            let asked = match target.filter(|_| plan.needs_preparation) {
+                Some(target) => plan::prepare(&client, &peer, target, timeout).await?,
+                None => peer.clone(),
+            };
+            let upgrading = client.upgrade(&asked, component, migration, timeout);
             let index =
                 progress::during(upgrading, async || component_progress(&client, size_bytes, COMPILING)).await?;
             let text = match index {
                 Some(index) => format!("the cluster of {peer} runs {digest} from entry {index} on"),
                 None => format!("the cluster of {peer} already runs {digest}"),
             };
-            output.result(text, &json!({ "backend": digest.to_string(), "index": index.map(|index| index.0) }));
+            output.result(
+                text,
+                &json!({ "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": plan.changes }),
+            );
             Ok(())
         })
     }

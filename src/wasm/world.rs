@@ -53,6 +53,12 @@ pub fn is_machine(export: &str) -> bool {
     is_of_contract(export, "zraft:backend/machine")
 }
 
+/// Whether an export is the description of a service.
+#[must_use]
+pub fn is_description(export: &str) -> bool {
+    is_of_contract(export, "zraft:service/description")
+}
+
 /// Whether an export is defined by the author rather than by a contract or by WASI.
 pub(super) fn is_own(export: &str) -> bool {
     !["wasi:", "zraft:backend/", SERVICE_PACKAGE].iter().any(|package| export.starts_with(package))

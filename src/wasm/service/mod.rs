@@ -41,7 +41,7 @@ use super::host_state::HostState;
 use super::imports::{self, Import};
 use super::meter::Meter;
 use super::watchdog::Watchdog;
-use super::world::{World, is_of_contract, is_own};
+use super::world::{World, is_description, is_of_contract, is_own};
 use crate::description::Description;
 use crate::interface::Interface;
 use crate::service::Functions;
@@ -59,7 +59,6 @@ pub use interface::interface_of;
 /// The interfaces that a service can export in addition to its own, without their version.
 const EVENTS: &str = "zraft:service/events";
 const MIGRATION: &str = "zraft:service/migration";
-const DESCRIPTION: &str = "zraft:service/description";
 
 /// A compiled service. Cheap to clone.
 #[derive(Clone)]
@@ -211,7 +210,7 @@ impl Exports {
                     exports.migrate =
                         Some(found.function::<(&[u8], Option<&[u8]>), (calls::MigrationResult,)>("migrate")?);
                 }
-                ComponentItem::ComponentInstance(_) if is_of_contract(name, DESCRIPTION) => {
+                ComponentItem::ComponentInstance(_) if is_description(name) => {
                     exports.description = Some(DescriptionExports {
                         describe: found.function::<(), (String,)>("describe")?,
                         convert: found.function::<ConvertParams<'_>, (Vec<Vec<u8>>,)>("convert")?,

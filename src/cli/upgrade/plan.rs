@@ -1,0 +1,58 @@
+//! Shows what the upgrade of a service changes, and prepares it while the old component serves.
+
+use std::time::Duration;
+
+use crate::cli::output::{Failure, Output};
+use crate::cli::printable::in_line;
+use crate::cli::progress::Progress;
+use crate::client::Client;
+use crate::protocol::{DataWrite, DataWritten, UpgradePlan, UpgradeTarget};
+use crate::settings::Budgets;
+use crate::types::PeerId;
+use crate::wasm::Inspection;
+
+/// Compiles a service here, to learn its description.
+pub(super) fn target(component: &[u8], drop: Vec<String>) -> Result<UpgradeTarget, Failure> {
+    let inspection = Inspection::of(component, &[], Budgets::default());
+    match inspection.map_err(|error| Failure::failed(error.to_string()))? {
+        Inspection { refusal: Some(reason), .. } => Err(Failure::failed(format!("nodes would refuse it: {reason}"))),
+        Inspection { interface: None, .. } => {
+            Err(Failure::usage("only the upgrade of a service has a plan; --canary tests that of a backend"))
+        }
+        Inspection { description, has_migration, .. } => {
+            Ok(UpgradeTarget { description: description.map(|it| it.to_json()), has_migration, drop })
+        }
+    }
+}
+
+/// Prints a plan, and fails if the upgrade would be refused.
+pub(super) fn show(plan: &UpgradePlan, output: Output) -> Result<(), Failure> {
+    plan.changes.iter().for_each(|change| output.say(format_args!("- {}", in_line(change.as_bytes()))));
+    if plan.refusals.is_empty() {
+        return Ok(());
+    }
+    let refusals: String = plan.refusals.iter().map(|refusal| format!("\n- {}", in_line(refusal.as_bytes()))).collect();
+    Err(Failure::failed(format!("the upgrade would lose or misread data, so nothing was changed:{refusals}")))
+}
+
+/// Fills new indexes and checks rows, one piece per entry. Returns the leader, since the node of `peer` may be gone by
+/// then. `timeout` applies to each piece.
+pub(super) async fn prepare(
+    client: &Client,
+    peer: &PeerId,
+    target: UpgradeTarget,
+    timeout: Duration,
+) -> Result<PeerId, Failure> {
+    let (mut writer, mut progress) = (client.data_writer(peer).await?, Progress::begin());
+    let piece = DataWrite::Prepare(target);
+    let interrupted = |error| Failure::from(error).with_advice("the old component serves; run this again to continue");
+    loop {
+        match writer.write(&piece, timeout).await.map_err(interrupted)? {
+            DataWritten::Done => return Ok(writer.leader().clone()),
+            DataWritten::Preparing { table, rows } => progress.show(|| format!("preparing {table}: {rows} rows")),
+            DataWritten::Refused { reason, .. } => {
+                return Err(Failure::failed(format!("the cluster keeps the old component: {reason}")));
+            }
+        }
+    }
+}
