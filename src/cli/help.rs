@@ -26,7 +26,7 @@ Exit codes:
 /// The headings of the help, each with its commands. Every visible command is in exactly one group.
 pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     ("Develop", &["demo", "dev", "component", "generate", "completions"]),
-    ("Use", &["call", "query", "write", "session", "kv", "timers", "bench"]),
+    ("Use", &["call", "query", "write", "session", "kv", "data", "timers", "bench"]),
     (
         "Operate",
         &[

@@ -32,6 +32,7 @@ mod progress;
 mod replace;
 mod runtime;
 mod serve;
+mod service_data;
 mod session;
 mod settings;
 mod signals;
@@ -101,6 +102,9 @@ enum Command {
     Access(access::AccessCommand),
     /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs.
     Settings(settings::SettingsCommand),
+    /// Show, export or import the rows and timers of a service.
+    #[command(subcommand)]
+    Data(service_data::Data),
     /// List the timers of a service, or run or drop one.
     Timers(timers::Timers),
     /// List the clusters that nodes host.
@@ -168,6 +172,7 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Members(members) => members.run(output),
         Command::Access(access) => access.run(output),
         Command::Settings(settings) => settings.run(output),
+        Command::Data(data) => data.run(output),
         Command::Timers(timers) => timers.run(output),
         Command::List(list) => list.run(output),
         Command::Upgrade(upgrade) => upgrade.run(output),

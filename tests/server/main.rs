@@ -47,6 +47,7 @@ mod request_trace;
 mod rolled_back;
 mod security;
 mod service_commands;
+mod service_data;
 mod service_state;
 mod services;
 mod sessions;

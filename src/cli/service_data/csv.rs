@@ -1,0 +1,81 @@
+//! The records of CSV (RFC 4180), with the separators that spreadsheets use.
+//!
+//! The crate `csv` accepts any input by design: after a quote that is not closed, it takes the rest of the file as one
+//! cell, without a limit. An import must refuse that.
+
+use std::io::Read;
+
+use super::lines::{Lines, MAX_LINE_BYTES};
+
+const SEPARATORS: [char; 3] = [',', ';', '\t'];
+
+/// Appends a record. It also quotes what a spreadsheet with another separator would split.
+pub(super) fn write_record(cells: &[String], out: &mut String) {
+    for (at, cell) in cells.iter().enumerate() {
+        out.extend((at > 0).then_some(','));
+        match cell.contains(SEPARATORS) || cell.contains(['"', '\r', '\n']) || cell.trim() != cell {
+            true => out.extend(["\"", &cell.replace('"', "\"\""), "\""]),
+            false => out.push_str(cell),
+        }
+    }
+    out.push('\n');
+}
+
+/// Reads the header, and returns it with the separator that it uses.
+pub(super) fn read_header(lines: &mut Lines<impl Read>) -> Result<(Vec<String>, char), String> {
+    let mut stated = None;
+    loop {
+        let line = lines.next()?.ok_or("the file is empty: it needs a header with the names of the columns")?;
+        // Excel reads and sometimes writes such a line.
+        if let Some(separator) = line.trim_start_matches('"').strip_prefix("sep=").filter(|_| stated.is_none()) {
+            stated = separator.chars().next();
+        } else if !line.trim().is_empty() {
+            let separator = stated.or_else(|| line.chars().find(|char| SEPARATORS.contains(char))).unwrap_or(',');
+            return Ok((read_record(line, separator, lines)?, separator));
+        }
+    }
+}
+
+/// Parses the record that begins with `line`, and continues in `lines` while a quote is open.
+pub(super) fn read_record(line: String, separator: char, lines: &mut Lines<impl Read>) -> Result<Vec<String>, String> {
+    #[derive(Clone, Copy, PartialEq)]
+    enum State {
+        Start,
+        Plain,
+        Quoted,
+        AfterQuote,
+    }
+    let (mut cells, mut cell, mut state, mut line, mut bytes) = (Vec::new(), String::new(), State::Start, line, 0);
+    loop {
+        for char in line.chars() {
+            state = match (state, char) {
+                (State::Start, '"') => State::Quoted,
+                (State::Quoted, '"') => State::AfterQuote,
+                (State::Quoted, _) | (State::AfterQuote, '"') => {
+                    cell.push(char);
+                    State::Quoted
+                }
+                (_, '\r' | '\n') => break,
+                _ if char == separator => {
+                    cells.push(std::mem::take(&mut cell));
+                    State::Start
+                }
+                (State::AfterQuote, _) => {
+                    let column = cells.len() + 1;
+                    return Err(format!("text follows the closing quote in column {column}: double a quote in a cell"));
+                }
+                _ => {
+                    cell.push(char);
+                    State::Plain
+                }
+            };
+        }
+        if state != State::Quoted {
+            cells.push(cell);
+            return Ok(cells);
+        }
+        bytes += line.len();
+        let not_closed = || format!("the quote in column {} is not closed", cells.len() + 1);
+        line = lines.next()?.filter(|_| bytes <= MAX_LINE_BYTES).ok_or_else(not_closed)?;
+    }
+}

@@ -1,0 +1,75 @@
+//! Upgrades of services with a description, and `zraft data`, on real nodes.
+
+use serde_json::{Value, json};
+
+use crate::harness::Nodes;
+
+const ROWS: usize = 5_000;
+
+fn component(name: &str) -> String {
+    format!("{}/tests/components/{name}.wasm", env!("CARGO_MANIFEST_DIR"))
+}
+
+#[test]
+fn data_survives_an_upgrade_an_export_and_an_import() {
+    let mut nodes = Nodes::start(3);
+    nodes.create("old", &component("catalog"), &[]);
+    let peers: Vec<_> = nodes.peers("old").iter().map(ToString::to_string).collect();
+    let (all, second) = (peers.join(","), component("catalog-2"));
+    nodes.run_ok(&["call", &all, "fill", "0", &ROWS.to_string()]);
+    nodes.run_ok(&["call", &all, "set-deposit", "7", "3"]);
+    nodes.run_ok(&["call", &all, "put", "7", r#"{"name":"=Tea, \"é\"","group":7,"price":1}"#]);
+
+    // The upgrade builds one index, rebuilds another and converts a table. It needs no more than a majority.
+    let plan = nodes.run_ok(&["upgrade", &peers[0], "--service", &second, "--dry-run"]);
+    let said = ["the index items.group is built", "computed index items.name", "deposits goes from version 1 to 2"];
+    assert!(said.iter().all(|change| plan.contains(change)), "{plan}");
+    assert_eq!(nodes.run_ok(&["query", &all, "by-group", "7"]), "null");
+    let leader = nodes.leader("old");
+    nodes.kill(leader);
+    let peer = &peers[(leader + 1) % 3];
+    nodes.leader("old");
+    assert!(nodes.run_ok(&["upgrade", peer, "--service", &second]).contains(said[0]));
+    nodes.start_node(leader);
+    nodes.until_equal("old");
+    let answers = |nodes: &Nodes, peers: &str| {
+        [["by-group", "7"], ["by-name", "ITEM 8"], ["by-name", "Item 7"], ["deposit", "7"]]
+            .map(|[function, argument]| nodes.run_ok(&["query", peers, function, argument]))
+    };
+    let expected = ["5", "[8]", "[]", "300"];
+    assert_eq!(answers(&nodes, &peers[leader]), expected);
+    let refusal = nodes.run_err(1, &["upgrade", peer, "--service", &component("catalog")]);
+    assert!(refusal.contains("the table deposits goes from version 2 to 1"), "{refusal}");
+
+    let row: Value = serde_json::from_str(&nodes.run_ok(&["data", "get", peer, "deposits", "7"])).unwrap();
+    assert_eq!(row, json!({ "table": "deposits", "key": 7, "row": { "cents": 300 } }));
+    nodes.run_err(5, &["data", "get", peer, "deposits", "8"]);
+    let page =
+        nodes.run_ok(&["data", "scan", peer, "items", "--to", "8", "--reverse", "--limit", "2", "--format", "csv"]);
+    assert_eq!(page, "$key,name,group,price,$expires_ms\n7,\"'=Tea, \"\"é\"\"\",7,1,\n6,Item 6,6,6,");
+    assert!(nodes.run_ok(&["data", "tables", peer]).contains(&format!("items: {ROWS} rows")));
+
+    // A copy, with one table from CSV and the other from JSON lines.
+    nodes.create("new", &second, &[]);
+    let copy = nodes.peers("new")[2].to_string();
+    let file = |name: &str| nodes.folder().join(name).to_str().unwrap().to_owned();
+    for (table, file) in [("items", file("items.csv")), ("deposits", file("deposits.jsonl"))] {
+        nodes.run_ok(&["data", "export", peer, &file, "--table", table]);
+        nodes.run_ok(&["data", "import", &copy, &file, "--table", table]);
+    }
+    let exported = nodes.run_ok(&["data", "export", &copy]);
+    assert!(exported.lines().count() == ROWS + 1 && exported == nodes.run_ok(&["data", "export", peer]));
+    assert_eq!(answers(&nodes, &copy), expected);
+
+    // Only the cluster can tell that the third line does not fit an index.
+    let long = "x".repeat(1_100);
+    std::fs::write(file("bad.csv"), format!("$key,name,group,price\n9000,a,1,1\n9001,{long},1,1\n9002,c,1,1\n"))
+        .unwrap();
+    let failure = nodes.run_err(3, &["data", "import", &copy, &file("bad.csv"), "--table", "items"]);
+    assert!(failure.contains("line 3: the index items.name") && failure.contains("the 1 rows"), "{failure}");
+    assert_eq!(nodes.run_ok(&["data", "scan", &copy, "items", "--from", "9000"]).lines().count(), 1);
+
+    // Rows are for administrators.
+    nodes.run_ok(&["cert", "client", "ann", "--certs", nodes.certs().to_str().unwrap()]);
+    assert!(nodes.run_err(1, &["data", "scan", &copy, "items", "--as", "ann"]).contains("admin access"));
+}
