@@ -55,6 +55,8 @@ impl Constants {
     /// Evaluates integers, other constants, `Duration::from_secs` and `from_millis`, parentheses, `<<`, `+`, `*` and
     /// `/`.
     fn evaluate(&self, file: &Path, expression: &str) -> u64 {
+        // Of `if cfg!(test) { … } else { … }`, users get the second value.
+        let expression = expression.rsplit_once("else {").map_or(expression, |(_, it)| it.trim_end_matches([' ', '}']));
         let expression = expression.replace("Duration::from_secs", "1000 * ").replace("Duration::from_millis", "");
         let evaluate = |part| self.evaluate(file, part);
         if let Some((before, after)) = expression.split_once(')') {
