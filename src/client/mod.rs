@@ -6,7 +6,8 @@
 //!
 //! - [`Client`] connects to nodes and administers clusters: it [creates](Client::create) them, reads their
 //!   [status](Client::status), and changes their [peers](Client::set_new_conf), [access list](Client::set_access) and
-//!   [component](Client::upgrade). It also takes [backups](Client::backup) and [restores](Client::restore) them.
+//!   [component](Client::upgrade). It also takes [backups](Client::backup) and [restores](Client::restore) them,
+//!   and [reads](Client::read_data) and [imports](Client::data_writer) the rows of services.
 //! - [`LightSession`] writes and reads. The servers keep no state for it, so the outcome of a write may be unknown if
 //!   the connection breaks, unless it has a request ID ([`LightSession::write_once`]).
 //! - [`Session`] runs each write exactly once and in order. Its ephemeral data is removed when it ends, and its

@@ -11,8 +11,10 @@ fn timers(nodes: &Nodes, peer: &str, flags: &[&str]) -> Vec<Value> {
 
 #[test]
 fn a_failing_timer_is_listed_and_counted_until_it_is_dropped_or_succeeds() {
+    // Without a description, an upgrade can leave timers without a handler.
+    const SEATS: &str = "tests/components/seats-plain.wasm";
     let nodes = Nodes::start(2);
-    nodes.create("seats", "seats", &[]);
+    nodes.create("seats", SEATS, &[]);
     let follower = &nodes.peers("seats")[1 - nodes.leader("seats")];
     let peer = &follower.to_string();
     (0..2).for_each(|_| drop(nodes.run_ok(&["call", peer, "hold", "gig", "1"])));
@@ -43,7 +45,7 @@ fn a_failing_timer_is_listed_and_counted_until_it_is_dropped_or_succeeds() {
     let status = nodes.run_ok(&["status", peer]);
     assert!(status.contains("timers 1, 1 failing") && status.contains("WARNING: 1 of the timers"), "{status}");
 
-    nodes.run_ok(&["upgrade", peer, "--backend", "seats"]);
+    nodes.run_ok(&["upgrade", peer, "--backend", SEATS]);
     until("it has succeeded", || names(&[]).is_empty());
     assert_eq!(nodes.run_ok(&["query", peer, "free", "gig"]), "99", "the hold whose timer was dropped stays");
     nodes.until_equal("seats");

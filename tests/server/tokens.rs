@@ -68,7 +68,8 @@ fn a_subject_keeps_its_own_name_in_access_lists_request_ids_and_services() {
 
 #[test]
 fn qualified_names_wait_for_their_feature_level() {
-    let mut api = Api::with_seats(1, &format!("feature_level = 5\n{LOGIN}"));
+    let mut api = Api::start(1, &format!("feature_level = 5\n{LOGIN}"));
+    api.nodes.create("seats", "tests/components/seats-plain.wasm", &[]);
     let (peer, token) = (api.nodes.peers("seats")[0].to_string(), of_login(&api.nodes, "ann"));
     let free = |nodes: &Nodes, token: &str| send(nodes, 0, token, ("GET /v1/seats/query/free?event=a", ""), "");
     assert_eq!(free(&api.nodes, &api.token("ann")).status, 200);

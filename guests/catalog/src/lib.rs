@@ -1,4 +1,4 @@
-//! A service for tests of upgrades. Its interface is `wit/catalog.wit`, and its two builds differ in their tables.
+//! A service for tests of upgrades. Its interface is `wit/catalog.wit`, and its builds differ in their tables.
 
 #[cfg_attr(not(feature = "second"), path = "first.rs")]
 #[cfg_attr(feature = "second", path = "second.rs")]

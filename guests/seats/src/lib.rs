@@ -141,3 +141,11 @@ impl events::Guest for Seats {
 
     fn session_ended(_session: u64, _deleted: Vec<Vec<u8>>) {}
 }
+
+/// The index would be filled without this. It is here so that tests of upgrades run a migration.
+#[cfg(feature = "second")]
+impl exports::zraft::service::migration::Guest for Seats {
+    fn migrate(_argument: Vec<u8>, progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+        Ok(HOLDS.rewrite(progress, 1000))
+    }
+}
