@@ -11,11 +11,15 @@ pub struct Process(pub u32);
 impl Process {
     /// Returns the resident memory, in bytes.
     pub fn memory(self) -> u64 {
-        self.status("VmRSS")
+        self.status("VmRSS").unwrap()
     }
 
     /// Returns the peak resident memory since [`forget_peak`](Self::forget_peak), in bytes.
     pub fn peak_memory(self) -> u64 {
+        self.peak_memory_unless_ended().unwrap()
+    }
+
+    pub fn peak_memory_unless_ended(self) -> Option<u64> {
         self.status("VmHWM")
     }
 
@@ -45,10 +49,10 @@ impl Process {
         Duration::from_nanos(nanoseconds.sum())
     }
 
-    fn status(self, name: &str) -> u64 {
+    fn status(self, name: &str) -> Option<u64> {
         let status = fs::read_to_string(self.path().join("status")).unwrap();
-        let line = status.lines().find(|line| line.starts_with(name)).unwrap();
-        line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() << 10
+        let line = status.lines().find(|line| line.starts_with(name))?;
+        Some(line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() << 10)
     }
 
     fn path(self) -> PathBuf {

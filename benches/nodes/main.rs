@@ -23,6 +23,9 @@
 //! cargo bench --bench nodes -- streams tls   # one scenario: plain, tls or broadcast
 //! cargo bench --bench nodes -- service       # a service with 20 GB of state: memory and restarts; five minutes
 //! cargo bench --bench nodes -- service 2     # with 2 GB
+//! cargo bench --bench nodes -- rows          # 1,000,000 rows: a new index under load, export, import; three minutes
+//! cargo bench --bench nodes -- rows 50000    # with 50,000 rows
+//! cargo bench --bench nodes -- described     # calls of a service with a description, versus without; two minutes
 //! ```
 //!
 //! Data goes to a new directory under `target/` or `ZRAFT_BENCH_DIR`, which must be on a real disk. A full kv (740 MB)
@@ -32,6 +35,7 @@
 //! The exit code is 1 if a target is missed.
 
 mod backup;
+mod described;
 mod failover;
 mod full;
 #[path = "../../tests/server/harness.rs"]
@@ -48,6 +52,7 @@ mod long_queries;
 #[path = "../common/native.rs"]
 mod native;
 mod neighbours;
+mod rows;
 mod scrape;
 mod service_state;
 mod start;
@@ -66,7 +71,7 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB]";
+const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB] | rows [COUNT] | described";
 
 fn main() -> ExitCode {
     // Cargo adds `--bench`.
@@ -94,6 +99,9 @@ fn main() -> ExitCode {
         ["streams", scenario] => streams::measure(data_dir().path(), scenario),
         ["service"] => service_state::measure(data_dir().path(), service_state::GIGABYTES),
         ["service", gigabytes] => service_state::measure(data_dir().path(), gigabytes.parse().expect(USAGE)),
+        ["rows"] => rows::measure(data_dir().path(), rows::ROWS),
+        ["rows", count] => rows::measure(data_dir().path(), count.parse().expect(USAGE)),
+        ["described"] => described::measure(data_dir().path()),
         ["native"] => in_place::measure(data_dir().path()),
         [in_place::NODE, kind, .., config] => in_place::serve(kind, Path::new(config)),
         // A plain `cargo bench` also runs this program, and should not spend half an hour on it.
