@@ -8,7 +8,6 @@ use std::ops::{Bound, RangeBounds};
 
 use crate::description::Declaration;
 use crate::description::schema::{IndexKind, IndexSchema};
-use crate::limits::check_key;
 use crate::page::{self, InvalidCursor, Page, page_methods};
 use crate::piece::Piece;
 use crate::scan::{ReadIndex, Scan};
@@ -233,7 +232,6 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     fn store_key(&self, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
         let mut store_key = prefix_of(self.name);
         write(&mut store_key);
-        check_key("index", self.name, &store_key);
         store_key
     }
 

@@ -7,7 +7,6 @@
 use std::fmt;
 
 use crate::hex;
-use crate::limits::MAX_KEY_BYTES;
 use crate::scan::{Entry, Scan};
 use crate::store::Order;
 
@@ -95,7 +94,7 @@ pub(crate) fn read<T>(
     // One more entry shows whether this is the last page.
     let mut scan = scan.expecting(limit + 1);
     if let Some(cursor) = cursor {
-        let key = key_of(&cursor, scan.prefix(), order).ok_or(InvalidCursor)?;
+        let key = key_of(&cursor, &scan, order).ok_or(InvalidCursor)?;
         scan.skip_through(key, order);
     }
     let (mut items, mut bytes, mut last) = (Vec::new(), 0, Vec::new());
@@ -116,11 +115,11 @@ fn cursor_at(key: &[u8], prefix: &[u8], order: Order) -> String {
     format!("{}{}{}", letter(order), hex::encode(&key[prefix.len()..]), hex::encode(&checksum(key)))
 }
 
-fn key_of(cursor: &str, prefix: &[u8], order: Order) -> Option<Vec<u8>> {
-    let digits = cursor.strip_prefix(letter(order)).filter(|digits| digits.len() <= 2 * (MAX_KEY_BYTES + 4))?;
+fn key_of(cursor: &str, scan: &Scan, order: Order) -> Option<Vec<u8>> {
+    let digits = cursor.strip_prefix(letter(order)).filter(|digits| digits.len() <= 2 * (scan.max_key_bytes() + 4))?;
     let bytes = hex::decode(digits)?;
     let (rest, sum) = bytes.split_last_chunk()?;
-    Some([prefix, rest].concat()).filter(|key| key.len() <= MAX_KEY_BYTES && checksum(key) == *sum)
+    Some([scan.prefix(), rest].concat()).filter(|key| key.len() <= scan.max_key_bytes() && checksum(key) == *sum)
 }
 
 /// The letter also keeps the command line from reading a cursor as a number.

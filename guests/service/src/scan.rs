@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Bound;
 
+use crate::limits::MAX_KEY_BYTES;
 use crate::store::{self, Order, Page, Range};
 use crate::table::{prefix_end, within};
 
@@ -59,6 +60,11 @@ impl Scan {
         &self.prefix
     }
 
+    /// The size of the longest key that it can find. The host does not count the name of its index.
+    pub(crate) fn max_key_bytes(&self) -> usize {
+        MAX_KEY_BYTES + self.index.map_or(0, |(name, _)| name.len() + 1)
+    }
+
     /// Drops `key` and the keys that come before it in this order, without reading them. The range never grows.
     pub(crate) fn skip_through(&mut self, key: Vec<u8>, order: Order) {
         let remains = |(own, _): &Entry| if order == Order::Ascending { *own > key } else { *own < key };
@@ -71,7 +77,11 @@ impl Scan {
     }
 
     fn read(&mut self, order: Order) -> Vec<Entry> {
-        let Some(range) = self.rest.take() else { return Vec::new() };
+        let Some(mut range) = self.rest.take() else { return Vec::new() };
+        // The host refuses longer ends, and no key sorts between one and its start.
+        let max_bytes = self.max_key_bytes() + 1;
+        range.end.iter_mut().chain([&mut range.start]).for_each(|key| key.truncate(max_bytes));
+        let Some(range) = non_empty(range) else { return Vec::new() };
         let page = match self.index {
             Some((name, read)) => read(name, &range, order, self.page),
             None => store::scan(&range, order, self.page),

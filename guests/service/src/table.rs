@@ -159,19 +159,19 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// Returns the row with the given key.
     #[must_use]
     pub fn get(&self, key: impl ToKey<K>) -> Option<V> {
-        self.get_at(&self.store_key(&key))
+        self.get_at(&self.possible_key(&key)?)
     }
 
     /// Returns whether a row with the given key exists.
     #[must_use]
     pub fn contains(&self, key: impl ToKey<K>) -> bool {
-        store::get(&self.store_key(&key)).is_some()
+        self.possible_key(&key).is_some_and(|key| store::get(&key).is_some())
     }
 
     /// Returns the lifetime of a row, or `None` if the row is permanent or missing.
     #[must_use]
     pub fn lifetime(&self, key: impl ToKey<K>) -> Option<Lifetime> {
-        store::lifetime_of(&self.store_key(&key))
+        store::lifetime_of(&self.possible_key(&key)?)
     }
 
     /// Inserts or replaces a row, and makes it permanent. Use [`update`](Self::update) to keep a row's lifetime.
@@ -213,7 +213,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// # assert_eq!(cluster.query(|| (VISITS.get("ann"), VISITS.lifetime("ann"))), (Some(2), Some(lifetime)));
     /// ```
     pub fn update<R>(&self, key: impl ToKey<K>, change: impl FnOnce(&mut V) -> R) -> Option<R> {
-        let store_key = self.store_key(&key);
+        let store_key = self.possible_key(&key)?;
         let mut row = self.get_at(&store_key)?;
         let lifetime = store::lifetime_of(&store_key);
         let result = change(&mut row);
@@ -249,7 +249,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// # assert_eq!(cluster.query(|| (OLD_BALANCES.first(), BALANCES.last())), (None, Some((1499, 7))));
     /// ```
     pub fn remove(&self, key: impl ToKey<K>) {
-        let store_key = self.store_key(&key);
+        let Some(store_key) = self.possible_key(&key) else { return };
         self.entries_at(&store_key).iter().for_each(|entry| store::delete(entry));
         store::delete(&store_key);
     }
@@ -271,7 +271,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// Returns the rows whose keys are in a range, such as `5..` or `"a"..="c"`, in key order.
     #[must_use]
     pub fn range<T: ToKey<K>>(&self, range: impl RangeBounds<T>) -> Rows<K, V> {
-        let store_key = |key: &T| self.store_key(key);
+        let store_key = |key: &T| self.encode_key(key);
         self.rows(self.start(), range.start_bound().map(store_key), range.end_bound().map(store_key))
     }
 
@@ -281,7 +281,6 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     pub fn prefix(&self, prefix: impl ToPrefix<K>) -> Rows<K, V> {
         let mut start = self.start();
         prefix.write_prefix(&mut start);
-        check_key("table", self.name, &start);
         self.rows(start, Bound::Unbounded, Bound::Unbounded)
     }
 
@@ -394,11 +393,22 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 
     /// Returns the store key of a row: the table's prefix, followed by the encoded key.
-    fn store_key(&self, key: &impl ToKey<K>) -> Vec<u8> {
+    fn encode_key(&self, key: &impl ToKey<K>) -> Vec<u8> {
         let mut store_key = self.start();
         key.write(&mut store_key);
+        store_key
+    }
+
+    /// Returns the store key of a row to write.
+    fn store_key(&self, key: &impl ToKey<K>) -> Vec<u8> {
+        let store_key = self.encode_key(key);
         check_key("table", self.name, &store_key);
         store_key
+    }
+
+    /// Returns the store key of a row to look up, unless no row can have it. Callers choose such keys.
+    fn possible_key(&self, key: &impl ToKey<K>) -> Option<Vec<u8>> {
+        Some(self.encode_key(key)).filter(|store_key| store_key.len() <= MAX_KEY_BYTES)
     }
 
     fn key_at(&self, store_key: &[u8]) -> K {

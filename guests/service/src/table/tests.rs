@@ -249,6 +249,18 @@ fn a_key_that_is_too_long_names_its_table() {
 }
 
 #[test]
+fn a_key_that_is_too_long_finds_nothing() {
+    let long = "x".repeat(1100);
+    Cluster::new().run(|| {
+        ["x", "y"].iter().for_each(|text| NEIGHBOUR.put((*text, 0), &0));
+        NEIGHBOUR.remove((&long, 0));
+        assert!(NEIGHBOUR.get((&long, 0)).is_none() && !NEIGHBOUR.contains((&long, 0)));
+        assert_eq!([NEIGHBOUR.prefix((&long,)).count(), HOLDS.by(&BY_EVENT, &long).count()], [0, 0]);
+        assert_eq!([NEIGHBOUR.range((&long, 0)..).count(), NEIGHBOUR.range(..=(&long, 0)).count()], [1, 1]);
+    });
+}
+
+#[test]
 #[should_panic(expected = "a key of the index 'holds.event' takes")]
 fn an_entry_that_is_too_long_names_its_index() {
     Cluster::new().run(|| HOLDS.put(1, &hold(&"x".repeat(1100), 0)));

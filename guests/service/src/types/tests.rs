@@ -340,3 +340,15 @@ fn a_value_does_not_fit_a_narrower_type() {
     assert!(!row.fits(&record([])) && !row.fits(&record([field("a", Unit), field("b", Unit)])));
     assert!(!row.fits(&Variant(vec![("a", None)])));
 }
+
+#[test]
+fn an_enum_with_a_tag_and_a_content_is_no_record() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "t", content = "c")]
+    enum Payment {
+        Card(u32),
+        Cash,
+        Voucher(String),
+    }
+    assert_eq!(type_of::<Payment>(), Type::Any);
+}

@@ -36,11 +36,17 @@ fn resolve(place: &Place<'_>, node: &Node) -> Type {
             let step = |at: usize| Step::Item { before: samples(&items[..at]), after: samples(&items[at + 1..]) };
             Some(Type::Tuple(items.iter().enumerate().map(|(at, item)| part(step(at), item)).collect()))
         }
+        // An enum with `tag` and `content` reads like a record, but its content depends on its case.
+        Parts::Record(members) if is_adjacently_tagged(members) && node.samples.is_empty() => None,
         Parts::Record(members) => record(place, node, members),
         Parts::Variant(members) => variant(place, members),
     };
     let written = node.sample().and_then(|sample| place.written(&sample));
     ty.filter(|ty| written.is_none_or(|written| written.fits(ty))).unwrap_or(Type::Any)
+}
+
+fn is_adjacently_tagged(members: &[Member]) -> bool {
+    matches!(members, [tag, content] if matches!((&tag.node.parts, &content.node.parts), (Parts::Variant(_), Parts::Leaf(Type::Any))))
 }
 
 /// Leaves out aliases. Returns `None` if it is unknown which of a member's names is written.
