@@ -17,7 +17,9 @@ pub(super) fn check_caller(interface: &Interface, function: &str, caller: &Calle
         (_, CallerKind::Administrator) | (Callers::Users, CallerKind::User) => true,
         (_, CallerKind::Anonymous) => return Err(HostRefusal::Unauthenticated.encode()),
         (Callers::Claim { name, values }, CallerKind::User) => {
-            caller.claims.values(name).iter().any(|value| values.is_empty() || values.contains(value))
+            // A token can say `"verified": false`.
+            let is_set = |value: &str| !["", "false"].contains(&value);
+            caller.claims.values(name).iter().any(|value| values.contains(value) || values.is_empty() && is_set(value))
         }
         (Callers::Admins, CallerKind::User) => false,
     };

@@ -157,6 +157,7 @@ fn each_rule_admits_its_callers() {
     assert_eq!(allowed(cluster.client().user("ann").claim("role", "guest").claim("plan", "clerk")), "catalog move");
     let clerk = cluster.client().user("ann").claim("role", "guest").claim("role", "clerk");
     assert_eq!(allowed(clerk), "catalog move refund-order");
+    assert_eq!(allowed(cluster.client().user("ann").claim("tenant", "").claim("tenant", "false")), "catalog move");
     assert_eq!(allowed(cluster.client().user("ann").claim("tenant", "acme")), "catalog move mine");
     assert_eq!(allowed(cluster.client().admin()), "catalog move refund-order mine audit");
     assert_eq!(allowed(cluster.client().admin().ephemeral()), "move");

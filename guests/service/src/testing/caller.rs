@@ -25,7 +25,9 @@ impl Caller {
             (Callers::Host, kind) => kind == CallerKind::Host,
             (Callers::Anybody, _) | (_, CallerKind::Administrator) | (Callers::Users, CallerKind::User) => true,
             (Callers::Claim(name, values), CallerKind::User) => {
-                self.claim(name).iter().any(|value| values.is_empty() || values.contains(&value.as_str()))
+                let counts =
+                    |value: &str| values.contains(&value) || values.is_empty() && !["", "false"].contains(&value);
+                self.claim(name).iter().any(|value| counts(value))
             }
             _ => false,
         }
