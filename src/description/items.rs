@@ -105,15 +105,15 @@ impl Description {
     }
 }
 
-/// Converts an item of a service without a description. What looks like the data of an SDK is shown as such, with its
-/// key in base64.
+/// Shows an item of a service without a description. What looks like a row of an SDK has `table`, `key_base64` and `row`.
+/// That can be a wrong guess, so it cannot be imported.
 #[must_use]
 pub fn guess_json(item: &DataItem) -> Json {
     let guess = || match item {
         DataItem::Key { key, value, lifetime } => {
             let (name, key) = split_name(key)?;
             let (table, row) = (str::from_utf8(name).ok()?, json::decode(value.get(1..)?, &DataType::Any).ok()?);
-            Some(with_lifetime(json!({ "table": table, "key": BASE64.encode(key), "row": row }), *lifetime))
+            Some(with_lifetime(json!({ "table": table, "key_base64": BASE64.encode(key), "row": row }), *lifetime))
         }
         DataItem::Timer { name, at_ms, data } => {
             Some(json!({ "timer": name, "at_ms": at_ms, "data": json::decode(data, &DataType::Any).ok()? }))

@@ -89,7 +89,12 @@ impl Columns {
             (value, Some(part)) => value.get(part),
             (value, None) => Some(value),
         };
-        Ok(self.columns.iter().flatten().map(|it| value(it).map_or_else(String::new, |json| it.cell(json))).collect())
+        let cell = |column| value(column).map_or_else(String::new, |json| column.cell(json));
+        let cells: Vec<_> = self.columns.iter().flatten().map(cell).collect();
+        if cells.iter().all(|cell| cell.trim().is_empty()) {
+            return Err("a row has only empty cells, which an import would skip: use JSON lines".to_owned());
+        }
+        Ok(cells)
     }
 
     /// The columns that a header names, in its order.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use serde_json::json;
@@ -55,6 +56,13 @@ pub(super) struct Items<'a, R> {
     csv: Option<(Columns, char)>,
 }
 
+/// The numbers of rows whose lifetimes have ended.
+#[derive(Default)]
+struct LeftOut {
+    of_sessions: u64,
+    expired: u64,
+}
+
 /// Sends items in batches.
 struct Batches<'a> {
     source: &'a Source,
@@ -85,12 +93,15 @@ impl Import {
         }
         let (writer, items, lines) = (client.data_writer(&self.source.peer).await?, Vec::new(), Vec::new());
         let mut batches = Batches { source: &self.source, writer, items, lines, bytes: 0, imported: 0 };
-        let of_sessions = self.send(self.open(&description, table)?, &mut batches).await?;
+        let LeftOut { of_sessions, expired } = self.send(self.open(&description, table)?, &mut batches).await?;
         let mut text = format!("imported {} rows and timers", batches.imported);
         if of_sessions > 0 {
             text.push_str(&format!(", and left out {of_sessions} rows that belonged to a session"));
         }
-        output.result(text, &json!({ "items": batches.imported, "of_sessions": of_sessions }));
+        if expired > 0 {
+            text.push_str(&format!(", and left out {expired} rows whose expires_ms has passed"));
+        }
+        output.result(text, &json!({ "items": batches.imported, "of_sessions": of_sessions, "expired": expired }));
         Ok(())
     }
 
@@ -134,9 +145,11 @@ impl Import {
         Ok(count)
     }
 
-    /// Returns how many rows were left out because they belong to a session.
-    async fn send(&self, mut items: Items<'_, impl Read>, batches: &mut Batches<'_>) -> Result<u64, Failure> {
-        let (mut of_sessions, mut progress) = (0, Progress::begin());
+    async fn send(&self, mut items: Items<'_, impl Read>, batches: &mut Batches<'_>) -> Result<LeftOut, Failure> {
+        let (mut left_out, mut progress) = (LeftOut::default(), Progress::begin());
+        let has_passed = |time_ms| {
+            SystemTime::now().duration_since(UNIX_EPOCH).is_ok_and(|now| now.as_millis() >= u128::from(time_ms))
+        };
         loop {
             let next = items.next();
             let has_room = matches!(&next, Ok(Some((_, item))) if batches.has_room_for(item));
@@ -145,9 +158,12 @@ impl Import {
                 progress.show(|| format!("importing: {}", self.position(&items)));
             }
             match next.map_err(|mistake| self.failure(&mistake, batches.imported))? {
-                Some((_, DataItem::Key { lifetime: Some(Lifetime::Session(_)), .. })) => of_sessions += 1,
+                Some((_, DataItem::Key { lifetime: Some(Lifetime::Session(_)), .. })) => left_out.of_sessions += 1,
+                Some((_, DataItem::Key { lifetime: Some(Lifetime::Until(time_ms)), .. })) if has_passed(time_ms) => {
+                    left_out.expired += 1
+                }
                 Some((line, item)) => batches.add(line, item),
-                None => return Ok(of_sessions),
+                None => return Ok(left_out),
             }
         }
     }

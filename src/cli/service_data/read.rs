@@ -14,7 +14,7 @@ use crate::cli::printable::in_line;
 use crate::cli::progress::Progress;
 use crate::cli::units::size;
 use crate::client::{Client, DataDownload};
-use crate::description::{DataType, Table, prefix_of};
+use crate::description::{DataType, Description, Table, prefix_of};
 use crate::protocol::{DataItem, DataRead, Lifetime, TableSize};
 
 #[derive(Debug, Args)]
@@ -270,7 +270,8 @@ async fn copy(mut download: DataDownload, writer: &mut Writer, is_export: bool) 
                 copied.of_sessions += 1;
                 continue;
             }
-            writer.write(&download.to_json(item))?;
+            let is_raw = is_export && download.description().is_none();
+            writer.write(&if is_raw { Description::default().item_to_json(item) } else { download.to_json(item) })?;
             copied.items += 1;
         }
         if !writer.is_terminal() {
