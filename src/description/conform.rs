@@ -1,8 +1,13 @@
 //! Checks that stored data has a type: a service with that type reads all of it, and reads it right.
 
+use std::cell::Cell;
+
 use super::datum::Datum;
-use super::{DataType, Field, Table, TimerKind, key};
+use super::{DataType, Field, Table, TimerKind, json, key};
 use crate::interface::ValueError;
+
+/// Maximum size of the defaults that a default takes in for the fields that it omits. They multiply with each level.
+const MAX_NESTED_DEFAULT_BYTES: usize = 64 << 10;
 
 /// Where a value is, and which fields an upgrade may drop.
 #[derive(Clone, Copy)]
@@ -11,6 +16,8 @@ struct Place<'a> {
     name: &'a str,
     parent: Option<&'a Place<'a>>,
     dropped: &'a [String],
+    /// Within a default, the size of the other defaults that it has taken in so far.
+    default_bytes: Option<&'a Cell<usize>>,
 }
 
 impl Table {
@@ -30,10 +37,21 @@ impl TimerKind {
     pub(crate) fn check_data(&self, data: &[u8], dropped: &[String]) -> Result<(), ValueError> {
         check_encoded(data, &self.data, &self.name, dropped)
     }
+
+    /// Checks the data, and returns it without the dropped fields.
+    pub(crate) fn trim_data(&self, data: &[u8], dropped: &[String]) -> Result<Vec<u8>, ValueError> {
+        self.check_data(data, dropped)?;
+        json::encode(&json::decode(data, &self.data)?, &self.data, Vec::new())
+    }
 }
 
-pub(super) fn check_encoded(bytes: &[u8], ty: &DataType, name: &str, dropped: &[String]) -> Result<(), ValueError> {
-    check(&Datum::decode(bytes)?, ty, &Place { name, parent: None, dropped })
+fn check_encoded(bytes: &[u8], ty: &DataType, name: &str, dropped: &[String]) -> Result<(), ValueError> {
+    check(&Datum::decode(bytes)?, ty, &Place { name, parent: None, dropped, default_bytes: None })
+}
+
+/// Checks the default of a field, and those of the fields that it omits.
+pub(super) fn check_default(Field { name, ty, .. }: &Field, value: &[u8]) -> Result<(), ValueError> {
+    check(&Datum::decode(value)?, ty, &Place { name, parent: None, dropped: &[], default_bytes: Some(&Cell::new(0)) })
 }
 
 fn check(datum: &Datum<'_>, ty: &DataType, place: &Place<'_>) -> Result<(), ValueError> {
@@ -110,15 +128,25 @@ fn check_record(
     fields.iter().try_for_each(|field| {
         let checked = match record.field(&field.name) {
             Some(value) => check(value, &field.ty, &place.inside(&field.name)),
-            None => field.fallback().map(drop).ok_or_else(|| ValueError::new("the field is missing")),
+            None => check_omitted(field, place),
         };
         checked.map_err(|error| error.in_field(&field.name))
     })
 }
 
+fn check_omitted(field: &Field, place: &Place<'_>) -> Result<(), ValueError> {
+    let value = field.fallback().ok_or_else(|| ValueError::new("the field is missing"))?;
+    let Some(bytes) = place.default_bytes else { return Ok(()) };
+    bytes.set(bytes.get() + field.name.len() + value.len());
+    if bytes.get() > MAX_NESTED_DEFAULT_BYTES {
+        return Err(ValueError::new(format!("other defaults add more than {MAX_NESTED_DEFAULT_BYTES} bytes to it")));
+    }
+    check(&Datum::decode(value)?, &field.ty, place)
+}
+
 impl<'a> Place<'a> {
     fn inside(&'a self, name: &'a str) -> Self {
-        Self { name, parent: Some(self), dropped: self.dropped }
+        Self { name, parent: Some(self), ..*self }
     }
 
     fn path(&self) -> String {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::compare::{Change, compare_rows};
 use super::datum::Datum;
-use super::{DataType, Encoded, HostIndex, Table, key};
+use super::{ComputedIndex, DataType, Encoded, HostIndex, Table, key};
 use crate::interface::{ValueError, listed};
 
 /// Everything that decides the entries of an index. An upgrade keeps the entries if this stays the same.
@@ -71,6 +71,14 @@ impl IndexLayout {
             is_unique &= !(matches!(ty, DataType::Option(_)) && key[start] == 0);
         }
         Ok((key, is_unique))
+    }
+}
+
+impl ComputedIndex {
+    /// The key of the row that an entry belongs to, unless the type of the index's keys is unknown.
+    pub(crate) fn row_key<'a>(&self, entry: &'a [u8]) -> Option<&'a [u8]> {
+        let mut rest = entry.get(self.name.len() + 1..)?;
+        key::read(&mut rest, &self.key).map(|_| rest)
     }
 }
 

@@ -35,10 +35,14 @@ pub(super) fn write(datum: &Datum<'_>, ty: &DataType, out: &mut Vec<u8>) -> Resu
             let items = datum.items().filter(|items| items.len() == types.len()).ok_or_else(mismatch)?;
             items.iter().zip(types).try_for_each(|(item, ty)| write(item, ty, out))?;
         }
-        (DataType::Record(fields), _) => {
+        (DataType::Record(fields), Datum::Map(_)) => {
             for field in fields {
-                let value = datum.field(&field.name).ok_or_else(mismatch);
-                value.and_then(|value| write(value, &field.ty, out)).map_err(|error| error.in_field(&field.name))?;
+                let written = match (datum.field(&field.name), field.fallback()) {
+                    (Some(value), _) => write(value, &field.ty, out),
+                    (None, Some(fallback)) => write(&Datum::decode(fallback)?, &field.ty, out),
+                    (None, None) => Err(ValueError::new("the field is missing")),
+                };
+                written.map_err(|error| error.in_field(&field.name))?;
             }
         }
         (DataType::Variant(cases), Datum::Text(name)) => {

@@ -118,7 +118,12 @@ fn an_inconsistent_description_is_refused_with_its_mistake() {
     };
     let index = |key: Json, fields: Json| table("indexes", json!([{ "name": "i", "key": key, "fields": fields }]));
     let unit = json!({ "name": "t", "key": "unit", "row": "unit" });
+    // A list of a hundred records that omit their field.
+    let omitting = format!("12{}00", "1300".repeat(100));
+    let field = |ty, default: &str| json!({ "record": [{ "name": "a", "type": ty, "default": default }] });
+    let multiplied = (0..6).fold(field(json!("u8"), "80"), |inner, _| field(json!({ "list": inner }), &omitting));
     let cases = [
+        (table("row", multiplied), "other defaults add more than"),
         (json!({ "tables": [unit, unit] }), "two tables or indexes are named \"t\""),
         (table("computed-indexes", json!([{ "name": "t", "key": "u8" }])), "two tables or indexes"),
         (table("name", json!("a\u{1b}")), "is not a name"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::conform::check_encoded;
+use super::conform::check_default;
 use super::index::IndexLayout;
 use super::key::is_key_type;
 use super::{DataType, Description, Table};
@@ -124,8 +124,7 @@ fn check_type(ty: &DataType, depth: usize) -> Result<(), String> {
         DataType::Record(fields) => {
             check_names("fields", fields.iter().map(|field| &field.name))?;
             fields.iter().try_for_each(|field| {
-                let checked =
-                    field.fallback().map_or(Ok(()), |value| check_encoded(value, &field.ty, &field.name, &[]));
+                let checked = field.fallback().map_or(Ok(()), |value| check_default(field, value));
                 checked.map_err(|error| format!("the default of the field {}: {error}", field.name))
             })
         }

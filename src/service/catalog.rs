@@ -40,6 +40,9 @@ pub(super) struct Pending {
     pub(super) check: Option<Vec<String>>,
     /// Its new indexes.
     pub(super) indexes: Vec<Index>,
+    /// The ID of an index without keys. It lists the rows that did not fit when a call wrote them. The next piece looks
+    /// at them again, since the same call can have resolved a duplicate.
+    pub(super) suspects: u32,
 }
 
 /// How far the preparation of a table has come.
@@ -68,8 +71,12 @@ impl Catalog {
     }
 
     pub(super) fn new_index(&mut self, layout: IndexLayout) -> Index {
+        Index { id: self.new_id(), layout }
+    }
+
+    pub(super) fn new_id(&mut self) -> u32 {
         self.next_id += 1;
-        Index { id: self.next_id, layout }
+        self.next_id
     }
 
     pub(super) fn add_ready(&mut self, table: &str, indexes: Vec<Index>) {

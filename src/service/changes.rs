@@ -1,8 +1,9 @@
 //! The keys that a service reports as changed by an entry.
 //!
-//! The component's own keys and the entries of its indexes come first, as `layout` has them. If the entry wrote anything,
-//! [`ReadSet::ANY_CHANGE`] follows, and then [`DIGEST`] with a digest of all writes. This puts the digest into the hash
-//! chain, which reveals replicas that wrote different data.
+//! The component's own keys and the entries of its indexes come first, as `layout` has them. If the entry wrote anything
+//! but indexes, [`ReadSet::ANY_CHANGE`] follows, and then [`DIGEST`] with a digest of those writes. This puts the digest
+//! into the hash chain, which reveals replicas that wrote different data. An entry of an index needs none, since its key
+//! says it all, and a canary can then compare two components whose indexes differ.
 
 use smallvec::SmallVec;
 use twox_hash::XxHash3_128;
@@ -24,15 +25,13 @@ pub(super) struct Changed {
 impl Changed {
     /// Applies writes to a state, and records them.
     pub(super) fn apply(&mut self, writes: Writes, state: &mut State) -> Result<(), StoreError> {
-        if !writes.is_empty() {
-            self.digests.extend_from_slice(&writes.digest());
-        }
+        self.digests.extend(writes.digest().into_iter().flatten());
         writes.apply(state, |key| self.keys.push(key))
     }
 
     pub(super) fn into_keys(mut self) -> Vec<Key> {
         if self.digests.is_empty() {
-            return Vec::new();
+            return self.keys;
         }
         if self.digests.len() > 16 {
             // Several calls may have changed the same key.

@@ -9,7 +9,8 @@ use crate::description::Description;
 use crate::protocol::{DataItem, DataWrite, DataWritten, HostRefusal, UpgradeTarget};
 use crate::service::catalog::Progress;
 use crate::service::changes::Changed;
-use crate::service::limits::PREPARATION_TTL_MS;
+use crate::service::layout::{self, DATA};
+use crate::service::limits::{MAX_PIECE_BYTES, PREPARATION_TTL_MS};
 use crate::service::overlay::Overlay;
 use crate::service::upgrade::{Plan, Target};
 use crate::service::{Lifetime, Service, StoreError, Transaction};
@@ -20,8 +21,8 @@ enum Failure {
     Fault(Fault),
 }
 
-/// The imported rows of one table by their keys in the store, each with its position and its former value.
-type Imported = BTreeMap<Key, (usize, Option<Bytes>)>;
+/// The imported rows of one table by their keys in the store, each with its position.
+type Imported = BTreeMap<Key, usize>;
 
 impl Service {
     /// Applies a write, and returns its result with the changed keys.
@@ -51,8 +52,7 @@ impl Service {
             if let DataItem::Key { key, .. } = item
                 && let Some((table, _)) = description.table_of(key).filter(|(it, _)| !it.computed_indexes.is_empty())
             {
-                let former = transaction.get(key).map_err(|error| Failure::from(error).at(position))?;
-                tables.entry(&table.name).or_default().entry(key.clone()).or_insert((position, former)).0 = position;
+                tables.entry(&table.name).or_default().insert(key.clone(), position);
             }
             put(&description, item, &mut transaction).map_err(|error| error.at(position))?;
         }
@@ -72,9 +72,18 @@ impl Service {
         store: &mut Transaction,
     ) -> Result<(), Failure> {
         let entries = |rows: &[(Key, Bytes)]| self.component.computed_entries(&self.state, at, index, rows);
-        let former: Vec<_> =
-            rows.iter().filter_map(|(key, (_, former))| Some((key.clone(), former.clone()?))).collect();
-        entries(&former)?.map_err(refused)?.iter().flatten().try_for_each(|entry| store.delete(entry))?;
+        // The former rows can be much larger than the imported ones.
+        let (mut former, mut bytes) = (Vec::new(), 0);
+        for (count, key) in (1..).zip(rows.keys()) {
+            if let Some(value) = self.state.get(&layout::named(DATA, key))? {
+                bytes += value.len();
+                former.push((key.clone(), value));
+            }
+            if bytes >= MAX_PIECE_BYTES || count == rows.len() {
+                entries(&former)?.map_err(refused)?.iter().flatten().try_for_each(|entry| store.delete(entry))?;
+                (former, bytes) = (Vec::new(), 0);
+            }
+        }
         let mut current = Vec::new();
         for key in rows.keys() {
             current.extend(store.get(key)?.map(|value| (key.clone(), value)));
@@ -83,7 +92,7 @@ impl Service {
             Ok(all) => all,
             Err(reason) => {
                 for row in &current {
-                    entries(std::slice::from_ref(row))?.map_err(|reason| refused(reason).at(rows[&row.0].0))?;
+                    entries(std::slice::from_ref(row))?.map_err(|reason| refused(reason).at(rows[&row.0]))?;
                 }
                 return Err(refused(reason));
             }
@@ -106,7 +115,11 @@ impl Service {
         }
         let mut overlay = Overlay::new(self.state.clone());
         let mut catalog = overlay.catalog();
-        overlay.set_pending(&mut catalog, &plan.needs(&self.state, true))?;
+        let needs = plan.needs(&self.state, true);
+        if overlay.is_preparing_other(&needs, at.time_ms)? {
+            return Err(refused("another upgrade is being prepared: try again a few seconds after it has ended"));
+        }
+        overlay.set_pending(&mut catalog, &needs)?;
         let mut written = DataWritten::Done;
         for (table, pending) in &catalog.pending {
             let was_running = matches!(overlay.progress(table)?, Progress::At { .. });

@@ -49,33 +49,49 @@ impl Overlay {
             return Ok(());
         }
         let old = self.get(&layout::named(DATA, store_key))?;
-        let read_bytes = old.as_ref().map_or(0, Bytes::len) + new.map_or(0, |(value, _)| value.len());
-        self.work.read_fuel += INDEXED_BYTE_FUEL * read_bytes as u64;
-        let old = old.as_ref().and_then(|old| StoredRow::decode(key, old).ok());
-        let Some((value, now_ms)) = new else {
-            let mut all = ready.iter().chain(pending.iter().flat_map(|pending| &pending.indexes));
-            return all.try_for_each(|index| self.remove_entry(index, row, old.as_ref()));
-        };
         if !ready.is_empty() {
-            let unreadable = |error| StoreError::Refused(format!("a row of the table {table} is invalid: {error}"));
-            let new = StoredRow::decode(key, value).map_err(unreadable)?;
-            for index in ready {
-                let replaced = self.replace_entry(index, row, old.as_ref(), &new, now_ms)?;
-                replaced.map_err(|conflict| StoreError::Refused(conflict.for_caller(index)))?;
+            let read_bytes = old.as_ref().map_or(0, Bytes::len) + new.map_or(0, |(value, _)| value.len());
+            self.work.read_fuel += INDEXED_BYTE_FUEL * read_bytes as u64;
+        }
+        let old = old.as_ref().and_then(|old| StoredRow::decode(key, old).ok());
+        match new.filter(|_| !ready.is_empty()) {
+            Some((value, now_ms)) => {
+                let unreadable = |error| StoreError::Refused(format!("a row of the table {table} is invalid: {error}"));
+                let new = StoredRow::decode(key, value).map_err(unreadable)?;
+                for index in ready {
+                    let replaced = self.replace_entry(index, row, old.as_ref(), &new, now_ms)?;
+                    replaced.map_err(|conflict| StoreError::Refused(conflict.for_caller(index)))?;
+                }
             }
+            None => ready.iter().try_for_each(|index| self.remove_entry(index, row, old.as_ref()))?,
         }
-        // The old component must not fail because of the new one's description.
-        match pending.map(|pending| self.prepare_row(pending, key, old.as_ref(), value, now_ms)).transpose()? {
-            Some(Err(progress)) => self.set(layout::progress(table), Some(progress.encode())),
-            _ => Ok(()),
+        pending.map_or(Ok(()), |pending| self.update_pending(pending, row, old.as_ref(), new))
+    }
+
+    /// Updates the indexes of the next component. The current one neither pays for that, nor fails because of it.
+    fn update_pending(
+        &mut self,
+        pending: &Pending,
+        row: RowRef<'_>,
+        old: Option<&StoredRow<'_>>,
+        new: Option<(&[u8], u64)>,
+    ) -> Result<(), StoreError> {
+        let work = self.work;
+        let prepared = new.map(|(value, now_ms)| self.prepare_row(pending, row.key, old, value, now_ms)).transpose()?;
+        if prepared != Some(Ok(())) {
+            pending.indexes.iter().try_for_each(|index| self.remove_entry(index, row, old))?;
+            let suspect = layout::index_entry(pending.suspects, &[], row.key);
+            self.set(suspect, new.map(|_| layout::encode_index_value(0)))?;
         }
+        self.work = work;
+        Ok(())
     }
 
     /// Checks a row for the next component, and enters it into that one's new indexes. Returns the progress of the
     /// table if its preparation ends here.
     pub(super) fn prepare_row(
         &mut self,
-        Pending { table, check, indexes }: &Pending,
+        Pending { table, check, indexes, .. }: &Pending,
         key: &[u8],
         old: Option<&StoredRow<'_>>,
         value: &[u8],

@@ -140,6 +140,11 @@ pub(super) fn decode_failure(value: &[u8]) -> Result<TimerFailure, StoreError> {
     decode().ok_or_else(|| damaged("a timer's failure"))
 }
 
+/// Whether a key is the catalog, the progress of a table, or an entry of an index.
+pub fn is_of_indexes(key: &[u8]) -> bool {
+    [&CATALOG, PROGRESS, INDEX_ENTRY].iter().any(|prefix| key.starts_with(prefix))
+}
+
 pub(super) fn progress(table: &str) -> Key {
     [PROGRESS, table.as_bytes()].concat().into()
 }

@@ -94,3 +94,7 @@ pub const MAX_CONVERTED_ROWS: usize = 1_000;
 
 /// The preparation of an upgrade is abandoned if nobody continues it for this long.
 pub const PREPARATION_TTL_MS: u64 = 1_800_000;
+
+/// For this long after a piece, the preparation of another upgrade is refused. Otherwise two could restart each other
+/// forever.
+pub const PREPARATION_LEASE_MS: u64 = 5_000;

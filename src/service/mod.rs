@@ -70,6 +70,7 @@ pub use factory::{ServiceFactory, VERSION};
 pub use functions::{Completed, Functions, Invocation, Returned};
 pub use instance::{Service, StateUsage};
 pub use key_range::{KeyRange, Order};
+pub use layout::is_of_indexes;
 pub use snapshot::{BaseReader, read_entries};
 pub use state::State;
 pub use transaction::{CallContext, Page, Transaction};

@@ -241,8 +241,9 @@ impl Writes {
         self.entries.is_empty()
     }
 
-    /// A digest of all writes. It is equal on replicas that wrote the same data.
-    pub(super) fn digest(&self) -> [u8; 16] {
+    /// A digest of the writes, except those for indexes. It is equal on replicas that wrote the same data. `None` if
+    /// there are no others.
+    pub(super) fn digest(&self) -> Option<[u8; 16]> {
         let size = |(key, write): &(Key, Write)| {
             3 * size_of::<u64>() + key.len() + write.value.as_ref().map_or(0, |value| 1 + value.len())
         };
@@ -251,12 +252,12 @@ impl Writes {
             bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
             bytes.extend_from_slice(part);
         };
-        for (key, Write { value, .. }) in &self.entries {
+        for (key, Write { value, .. }) in self.entries.iter().filter(|(key, _)| !layout::is_of_indexes(key)) {
             put(key);
             put(value.as_ref().map_or(&[], |_| &[1]));
             put(value.as_deref().unwrap_or_default());
         }
-        XxHash3_128::oneshot(&bytes).to_be_bytes()
+        (!bytes.is_empty()).then(|| XxHash3_128::oneshot(&bytes).to_be_bytes())
     }
 
     /// Applies the writes, and passes the keys that queries can read on to `changed`, including their prefix.

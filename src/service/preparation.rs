@@ -1,5 +1,5 @@
 //! Prepares tables for an upgrade in pieces: fills their new indexes and checks their rows. Writes in between do the
-//! same for the rows that they touch (`indexes`), so a table that is done stays so.
+//! same for the rows that they touch (`indexes`), or leave them to the next piece.
 //!
 //! It also deletes, in pieces, the indexes that are no longer needed.
 
@@ -8,7 +8,9 @@ use bytes::Bytes;
 use crate::description::{IndexLayout, Table, prefix_of};
 use crate::service::catalog::{Catalog, Pending, Progress};
 use crate::service::layout::{self, DATA};
-use crate::service::limits::{MAX_PIECE_BYTES, MAX_PIECE_ENTRIES, MAX_VALUE_BYTES};
+use crate::service::limits::{
+    MAX_PIECE_BYTES, MAX_PIECE_ENTRIES, MAX_VALUE_BYTES, PREPARATION_LEASE_MS, PREPARATION_TTL_MS,
+};
 use crate::service::overlay::Overlay;
 use crate::service::{KeyRange, Order, StoreError};
 
@@ -21,7 +23,7 @@ pub(super) struct Needs<'a> {
 }
 
 impl Needs<'_> {
-    fn is_met_by(&self, Pending { table, check, indexes }: &Pending) -> bool {
+    fn is_met_by(&self, Pending { table, check, indexes, .. }: &Pending) -> bool {
         self.table == table && self.check == *check && self.indexes.iter().eq(indexes.iter().map(|it| &it.layout))
     }
 }
@@ -49,7 +51,8 @@ impl Overlay {
         for Needs { table, check, indexes } in all {
             if !catalog.pending.contains_key(&table.name) {
                 let indexes = indexes.iter().map(|layout| catalog.new_index(layout.clone())).collect();
-                let pending = Pending { table: (*table).clone(), check: check.clone(), indexes };
+                let pending =
+                    Pending { table: (*table).clone(), check: check.clone(), indexes, suspects: catalog.new_id() };
                 catalog.pending.insert(table.name.clone(), pending);
             }
         }
@@ -58,8 +61,9 @@ impl Overlay {
 
     /// Gives up the preparation of a table.
     pub(super) fn abandon(&mut self, catalog: &mut Catalog, table: &str) -> Result<(), StoreError> {
-        let indexes = catalog.pending.remove(table).into_iter().flat_map(|pending| pending.indexes);
-        catalog.garbage.extend(indexes.map(|index| index.id));
+        if let Some(Pending { indexes, suspects, .. }) = catalog.pending.remove(table) {
+            catalog.garbage.extend(indexes.iter().map(|index| index.id).chain([suspects]));
+        }
         self.set(layout::progress(table), None)
     }
 
@@ -77,18 +81,44 @@ impl Overlay {
         }
     }
 
+    /// Whether all rows of a table have been prepared.
+    pub(super) fn is_prepared(&self, table: &str) -> Result<bool, StoreError> {
+        let Some(pending) = self.catalog().pending.remove(table) else { return Ok(false) };
+        Ok(self.progress(table)? == Progress::Done && self.suspects(&pending).next().is_none())
+    }
+
+    /// Whether the preparation of other tables or indexes is under way, and was continued a moment ago.
+    pub(super) fn is_preparing_other(&self, all: &[Needs<'_>], now_ms: u64) -> Result<bool, StoreError> {
+        let Catalog { pending, pending_until_ms, .. } = self.catalog();
+        let is_recent =
+            now_ms.saturating_add(PREPARATION_TTL_MS) < pending_until_ms.saturating_add(PREPARATION_LEASE_MS);
+        if !is_recent || pending.values().all(|pending| all.iter().any(|needs| needs.is_met_by(pending))) {
+            return Ok(false);
+        }
+        let progress: Vec<_> = pending.keys().map(|table| self.progress(table)).collect::<Result<_, _>>()?;
+        Ok(progress.iter().any(|progress| matches!(progress, Progress::At { .. })))
+    }
+
     /// Prepares the next rows of a table, unless its preparation has ended. Returns its progress.
     pub(super) fn prepare_piece(&mut self, pending: &Pending, now_ms: u64) -> Result<Progress, StoreError> {
         let name = &pending.table.name;
-        let (rows, next) = match self.progress(name)? {
-            Progress::At { rows, next } => (rows, next),
+        let max_rows = (MAX_PIECE_ENTRIES / (1 + pending.indexes.len())).max(1);
+        let (piece, mut progress) = match self.progress(name)? {
+            Progress::At { rows, next } => {
+                let range = KeyRange { start: next, ..layout::all(prefix_of(name).into()) };
+                let (piece, rest) = self.piece(&range, max_rows)?;
+                let rows = rows + piece.len() as u64;
+                (piece, rest.map_or(Progress::Done, |rest| Progress::At { rows, next: rest.start }))
+            }
+            Progress::Done => (Vec::new(), Progress::Done),
             ended => return Ok(ended),
         };
-        let range = KeyRange { start: next, ..layout::all(prefix_of(name).into()) };
-        let (piece, rest) = self.piece(&range, MAX_PIECE_ENTRIES / (1 + pending.indexes.len()))?;
-        let rows = rows + piece.len() as u64;
-        let mut progress = rest.map_or(Progress::Done, |rest| Progress::At { rows, next: rest.start });
-        for (store_key, value) in &piece {
+        let suspects = self.take_suspects(pending, max_rows)?;
+        if progress == Progress::Done && self.suspects(pending).next().is_some() {
+            let end = layout::all(prefix_of(name).into()).end.expect("the prefix ends with a zero");
+            progress = Progress::At { rows: suspects.len() as u64, next: end };
+        }
+        for (store_key, value) in piece.iter().chain(&suspects) {
             // An expired row is never read again, and is deleted soon.
             if !self.has_expired(store_key, now_ms)?
                 && let Err(ended) = self.prepare_row(pending, &store_key[name.len() + 1..], None, value, now_ms)?
@@ -98,6 +128,27 @@ impl Overlay {
             }
         }
         self.set(layout::progress(name), Some(progress.encode())).map(|()| progress)
+    }
+
+    fn suspects(&self, pending: &Pending) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + use<'_> {
+        self.entries(&layout::all(layout::index_entry(pending.suspects, &[], &[])), Order::Ascending)
+    }
+
+    /// Takes the first rows off the list of suspects, and returns those that still exist.
+    fn take_suspects(&mut self, pending: &Pending, max_rows: usize) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for (entry, value) in self.suspects(pending).take(max_rows).collect::<Result<Vec<_>, _>>()? {
+            let store_key = [&prefix_of(&pending.table.name), layout::indexed_row(&entry, &value)?].concat();
+            self.delete_existing(entry, value.len())?;
+            if let Some(row) = self.get(&layout::named(DATA, &store_key))? {
+                bytes += row.len();
+                rows.push((store_key.into(), row));
+            }
+            if bytes >= MAX_PIECE_BYTES {
+                break;
+            }
+        }
+        Ok(rows)
     }
 
     /// Reads the first keys of the component in a range, and returns the rest of the range.

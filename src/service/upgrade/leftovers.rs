@@ -49,7 +49,14 @@ pub(super) fn keys(state: &State, old: Option<&Description>, new: &Description) 
         let tables = description.tables.iter().map(|table| table.name.clone());
         tables.chain(description.computed_indexes().map(|index| index.name.clone())).collect()
     };
-    find(state, DATA, old.map(names).unwrap_or_default(), &names(new), new.raw)
+    let mut former = old.map(names).unwrap_or_default();
+    if new.raw && old.is_none() {
+        // The SDK has kept this index so far.
+        for index in new.tables.iter().flat_map(|table| &table.indexes) {
+            former.extend(group(state, DATA, &index.name)?.filter(|it| it.has_empty_values).map(|it| it.name));
+        }
+    }
+    find(state, DATA, former, &names(new), new.raw)
 }
 
 /// Like [`keys`], for timers.

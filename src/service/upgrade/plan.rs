@@ -34,7 +34,7 @@ pub(in crate::service) struct Plan<'a> {
     /// The keys and the timers that are deleted before the migration.
     pub(super) cleared_keys: Vec<KeyRange>,
     pub(super) cleared_timers: Vec<KeyRange>,
-    /// The kinds of timer whose data is checked after the migration.
+    /// The kinds of timer whose data is checked, and loses dropped fields, after the migration.
     pub(super) checked_timers: Vec<&'a TimerKind>,
 }
 
@@ -167,6 +167,9 @@ impl<'a> Plan<'a> {
             }
             (None, Some(_)) => {
                 self.changes.push(format!("the rows of the table {name} are checked against its description"));
+                if table.version > 1 {
+                    self.changes.push(format!("rows of {name} with an older version are converted, while calls wait"));
+                }
                 Rows::Checked
             }
             (Some(old), stored) => self.compare_rows(old, table, stored),
@@ -216,6 +219,10 @@ impl<'a> Plan<'a> {
             None if problems.is_empty() && changes.is_empty() => return Rows::Kept,
             None => self.changes.push(format!("the table {name} changes, and has no rows")),
             Some(_) if problems.is_empty() => {
+                if rows == Rows::Kept && new.row.has_any() {
+                    changes
+                        .push(format!("the description omits types in the table {name}, so only a sample is checked"));
+                }
                 self.changes.append(&mut changes);
                 return rows;
             }
@@ -278,7 +285,8 @@ impl<'a> Plan<'a> {
             match change {
                 Change::Safe(text) => self.changes.push(format!("in timers, {text}")),
                 Change::Removed { path, .. } if self.target.drop.contains(&path) => {
-                    self.changes.push(format!("in timers, {path} is removed"));
+                    self.changes.push(format!("in timers, {path} is deleted, while calls wait"));
+                    self.checked_timers.push(new);
                 }
                 Change::Removed { path, successor } => problems.push(removal(&path, successor)),
                 Change::Unsafe(text) => problems.push(text),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::plan::{Plan, Rows, TablePlan, Target};
 use super::workspace::Workspace;
 use crate::component::{Moment, StartError};
-use crate::description::{Description, Table, TimerKind, UpgradeArgument, prefix_of};
+use crate::description::{ComputedIndex, Description, Table, TimerKind, UpgradeArgument, prefix_of};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{DataItem, HostRefusal};
 use crate::service::calls::Component;
@@ -15,7 +15,7 @@ use crate::service::limits::{MAX_CONVERTED_ROWS, MAX_PIECE_ENTRIES, MAX_VALUE_BY
 use crate::service::preparation::Needs;
 use crate::service::{KeyRange, State, authorization};
 
-/// How many rows show whether the function of a computed index has changed although its version has not.
+/// How many rows show a change that the description does not: of a computed index, or of a type `any`.
 const SAMPLE_ROWS: usize = 200;
 
 /// Returns the state for a new component. `old` is the description of the previous one.
@@ -137,9 +137,10 @@ impl Workspace<'_> {
     /// Has the new component rewrite the rows that have an older version or a dropped field.
     fn convert(&mut self, TablePlan { table, rows, dropped, .. }: &TablePlan<'_>) -> Result<(), StartError> {
         let is_needed = match rows {
+            Rows::Kept if table.row.has_any() => return self.read_sample(table),
             Rows::Kept | Rows::Cleared => false,
             Rows::Converted | Rows::Trimmed => true,
-            Rows::Checked => !dropped.is_empty() || self.read().progress(&table.name)? != Progress::Done,
+            Rows::Checked => !dropped.is_empty() || !self.read().is_prepared(&table.name)?,
         };
         let is_due = |(store_key, value): &(Bytes, Bytes)| {
             let check = |dropped| table.check_row(&store_key[table.name.len() + 1..], value, dropped).is_ok();
@@ -171,9 +172,17 @@ impl Workspace<'_> {
         Ok(())
     }
 
+    /// Has the new component read some rows whose type the description does not say.
+    fn read_sample(&self, table: &Table) -> Result<(), StartError> {
+        let (sample, _) = self.read().piece(&rows_of(table), SAMPLE_ROWS)?;
+        self.component.convert(&self.state, self.at, table, &sample)?.map(drop).map_err(|reason| {
+            StartError::Refused(format!("{reason}; give the table a higher version with a function that converts them"))
+        })
+    }
+
     fn rebuild_computed(&mut self, TablePlan { table, rebuilt, .. }: &TablePlan<'_>) -> Result<(), StartError> {
         for index in &table.computed_indexes {
-            if !rebuilt.contains(&index) && self.has_sample_entries(table, &index.name)? {
+            if !rebuilt.contains(&index) && self.agrees_on_sample(table, index)? {
                 continue;
             }
             self.clear_keys(&layout::all(prefix_of(&index.name).into()))?;
@@ -195,14 +204,29 @@ impl Workspace<'_> {
         Ok(())
     }
 
-    fn has_sample_entries(&self, table: &Table, index: &str) -> Result<bool, StartError> {
+    /// Whether the first rows have the entries that the new function gives them, and it still gives the first entries.
+    fn agrees_on_sample(&self, table: &Table, index: &ComputedIndex) -> Result<bool, StartError> {
         let overlay = self.read();
-        let (mut sample, _) = overlay.piece(&rows_of(table), SAMPLE_ROWS)?;
-        // Expired rows and their entries are not deleted at the same time.
-        sample.retain(|(key, _)| overlay.has_expired(key, self.at.time_ms) != Ok(true));
-        let entries = self.component.computed_entries(&self.state, self.at, index, &sample)?;
-        for entry in entries.map_err(StartError::Refused)?.into_iter().flatten() {
+        let first = |name: &str| {
+            let (mut sample, _) = overlay.piece(&layout::all(prefix_of(name).into()), SAMPLE_ROWS)?;
+            // Expired rows and their entries are not deleted at the same time.
+            sample.retain(|(key, _)| overlay.has_expired(key, self.at.time_ms) != Ok(true));
+            Ok::<_, StartError>(sample)
+        };
+        let entries_of = |rows: &[(Bytes, Bytes)]| {
+            let entries = self.component.computed_entries(&self.state, self.at, &index.name, rows)?;
+            Ok::<_, StartError>(entries.map_err(StartError::Refused)?.concat())
+        };
+        for entry in entries_of(&first(&table.name)?)? {
             if overlay.get(&layout::named(DATA, &entry))?.is_none() {
+                return Ok(false);
+            }
+        }
+        for (entry, _) in first(&index.name)? {
+            let Some(key) = index.row_key(&entry) else { continue };
+            let key = Bytes::from([&prefix_of(&table.name), key].concat());
+            let Some(row) = overlay.get(&layout::named(DATA, &key))? else { return Ok(false) };
+            if !entries_of(&[(key, row)])?.contains(&entry) {
                 return Ok(false);
             }
         }
@@ -248,20 +272,24 @@ impl Workspace<'_> {
         Ok(())
     }
 
-    fn check_timers(&self, kind: &TimerKind, dropped: &[String]) -> Result<(), StartError> {
+    /// Checks the data of timers, and deletes the fields that may be dropped.
+    fn check_timers(&mut self, kind: &TimerKind, dropped: &[String]) -> Result<(), StartError> {
         let mut rest = Some(layout::all(format!("{}/", kind.name).into()));
         while let Some(range) = rest {
             let timers;
             (timers, rest) = self.read().timer_items(&range, MAX_PIECE_ENTRIES)?;
             for timer in timers {
-                if let DataItem::Timer { name, data, .. } = timer
-                    && let Err(error) = kind.check_data(&data, dropped)
-                {
-                    return Err(StartError::Refused(format!(
+                let DataItem::Timer { name, at_ms, data } = timer else { continue };
+                if kind.check_data(&data, &[]).is_ok() {
+                    continue;
+                }
+                let data = kind.trim_data(&data, dropped).map_err(|error| {
+                    StartError::Refused(format!(
                         "the data of the timer {} does not fit the description: {error}; declare it as it is stored",
                         name.escape_debug()
-                    )));
-                }
+                    ))
+                })?;
+                self.change(|overlay| overlay.set_timer(&name, at_ms, &data))?;
             }
         }
         Ok(())

@@ -86,7 +86,7 @@ fn assert_indexed(replica: &mut Replica) {
     }
     let mut names: Vec<_> = rows.iter().map(|item| (replica.build.index_key)(&item["row"])).collect();
     names.sort();
-    names.retain(|_| !table.computed_indexes.is_empty());
+    names.retain(|name| !name.is_empty() && !table.computed_indexes.is_empty());
     let name = |entry: &Bytes| String::from_utf8(entry.split(|byte| *byte == 0).next().unwrap().to_vec()).unwrap();
     assert_eq!(replica.computed("by-name").iter().map(name).collect::<Vec<_>>(), names);
 }
@@ -106,9 +106,14 @@ fn assert_applied(build: &Build, drop: &[&str], said: &str, expect: fn(&mut Vec<
         assert_eq!(replica.export(), expected, "{said}");
         if let Some(description) = &build.description {
             for item in replica.items() {
-                let DataItem::Key { key, value, .. } = item else { continue };
-                let (table, key) = description.table_of(&key).unwrap();
-                assert_eq!(table.check_row(key, &value, &[]), Ok(()), "{said}");
+                let checked = match item {
+                    DataItem::Key { key, value, .. } => {
+                        let (table, key) = description.table_of(&key).unwrap();
+                        table.check_row(key, &value, &[])
+                    }
+                    DataItem::Timer { name, data, .. } => description.timer_kind(&name).unwrap().check_data(&data, &[]),
+                };
+                assert_eq!(checked, Ok(()), "{said}");
             }
             assert_indexed(&mut replica);
         }
@@ -231,6 +236,10 @@ fn consent_allows_exactly_the_loss_that_it_names() {
     for edit in [set("/timers/0", Json::Null), set("/timers/0/data", json!("u32"))] {
         assert_applied(&build(edit), &["remind"], "remind", |items| drop(items.pop()));
     }
+    let without_id = build(set("/timers/0/data", json!({ "record": [] })));
+    assert_applied(&without_id, &["remind.id"], "remind.id is deleted", |items| {
+        items.last_mut().unwrap()["data"] = json!({})
+    });
     assert_applied(&Build::of(&first()), &["orders", "stock", "remind", "orders.note"], "", |_| {});
     assert!(filled().upgrade(&build(set("FIELD/2", Json::Null)), &["orders.rank", "stock"]).is_err());
 }
@@ -253,6 +262,8 @@ fn a_changed_computed_index_keeps_no_old_entry_with_or_without_a_new_version() {
     let index_key = |row: &Json| row["name"].as_str().unwrap().to_lowercase();
     let versioned = edited(&[set("ORDERS/computed-indexes/0/version", json!(2))]);
     assert_applied(&Build { index_key, ..Build::of(&versioned) }, &[], "computed index by-name is built", |_| {});
+    assert_applied(&Build { index_key, ..Build::of(&first()) }, &[], "", |_| {});
+    let index_key = |row: &Json| row["name"].as_str().filter(|name| *name != "N0").unwrap_or_default().to_owned();
     assert_applied(&Build { index_key, ..Build::of(&first()) }, &[], "", |_| {});
 }
 
@@ -311,4 +322,35 @@ fn a_first_description_is_checked_against_the_rows() {
         assert_eq!(build.description.unwrap().tables[0].check_row(&key["orders\0".len()..], value, &[]), Ok(()));
         assert_indexed(&mut replica);
     }
+}
+
+#[test]
+fn an_index_on_a_record_takes_the_defaults_of_its_new_fields() {
+    let place =
+        json!({ "record": [{ "name": "city", "type": "string" }, { "name": "zip", "type": { "option": "u32" } }] });
+    let index = json!({ "name": "by-place", "key": place, "fields": ["place"] });
+    let build = Build::of(&edited(&[set("FIELD/5/type", place), set("ORDERS/indexes/-", index)]));
+    assert_applied(&build, &[], "by-place is built", |items| orders(items, |row| row["place"]["zip"] = Json::Null));
+}
+
+#[test]
+fn rows_whose_type_is_unknown_are_tried_on_the_new_component() {
+    let build = Build::of(&json!({ "tables": [{ "name": "notes", "key": "u8", "row": "any" }] }));
+    let mut replica = Replica::new(build.clone());
+    replica.import(&[json!({ "table": "notes", "key": 1, "row": "a" })]);
+    assert!(replica.plan(&build, &[]).changes[0].contains("only a sample is checked"));
+    let reason = replica.upgrade(&Build { reads_rows: false, ..build.clone() }, &[]).unwrap_err();
+    assert!(reason.contains("table notes") && reason.contains("higher version"), "{reason}");
+    replica.upgrade(&build, &[]).unwrap();
+}
+
+#[test]
+fn a_first_description_with_raw_keys_replaces_the_entries_that_the_sdk_has_kept() {
+    let mut replica = filled();
+    replica.upgrade(&Build::of(&Json::Null), &["description"]).unwrap();
+    let index = json!({ "name": "by-name", "key": "string", "fields": ["name"] });
+    let edits =
+        [set("ORDERS/computed-indexes/0", Json::Null), set("ORDERS/indexes/-", index), set("/raw", json!(true))];
+    replica.upgrade(&Build::of(&edited(&edits)), &[]).unwrap();
+    assert_indexed(&mut replica);
 }

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::service::Lifetime;
 use crate::service::layout;
-use crate::service::limits::{MAX_PIECE_ENTRIES, PREPARATION_TTL_MS};
+use crate::service::limits::{MAX_PIECE_ENTRIES, PREPARATION_LEASE_MS, PREPARATION_TTL_MS};
 
 const SESSION: u64 = 7;
 
@@ -217,4 +217,44 @@ fn a_call_fails_by_name_if_it_breaks_an_index_or_leaves_the_description() {
     for (result, named) in failures {
         assert!(result.as_ref().is_err_and(|reason| reason.contains(named)), "{named}: {result:?}");
     }
+}
+
+fn with_rows(count: u8) -> Replica {
+    let mut replica = Replica::new(build(0));
+    (0..count).for_each(|key| replica.put(item(key, (Some(key), 0), None)).unwrap());
+    replica
+}
+
+#[test]
+fn a_duplicate_that_is_resolved_before_the_next_piece_does_not_end_a_preparation() {
+    let mut replica = with_rows(12);
+    replica.prepare(&build(1), &[]).unwrap();
+    // All rows swap their values in pairs.
+    (0..12).for_each(|key| replica.put(item(key, (Some(key ^ 1), 0), None)).unwrap());
+    replica.prepare(&build(1), &[]).unwrap();
+    let (mut other, entries) = (with_rows(12), entry_count(&replica));
+    replica.upgrade(&build(1), &[]).unwrap();
+    assert_eq!((replica.index("a", Order::Ascending).unwrap().len(), entry_count(&replica)), (12, entries));
+
+    other.prepare(&build(1), &[]).unwrap();
+    other.put(item(0, (Some(1), 0), None)).unwrap();
+    assert!(other.upgrade(&build(1), &[]).unwrap_err().contains("the rows 1 and 0"));
+    assert!(other.prepare(&build(1), &[]).unwrap_err().contains("the rows 1 and 0"));
+}
+
+#[test]
+fn a_preparation_costs_calls_nothing_and_is_not_displaced_while_it_runs() {
+    let fuel = |replica: &mut Replica| {
+        let DataItem::Key { key, value, .. } = item(0, (Some(99), 0), None) else { panic!() };
+        replica.call(|store| store.put(key, value).map(|()| store.take_fuel())).unwrap()
+    };
+    let mut replica = with_rows(12);
+    let piece = |replica: &mut Replica, variant| replica.write(&DataWrite::Prepare(build(variant).target(&[])));
+    assert!(matches!(piece(&mut replica, 1), DataWritten::Preparing { .. }));
+    assert_eq!(fuel(&mut replica), fuel(&mut with_rows(12)));
+    assert!(
+        matches!(piece(&mut replica, 3), DataWritten::Refused { reason, .. } if reason.contains("another upgrade"))
+    );
+    replica.wait(PREPARATION_LEASE_MS);
+    assert!(matches!(piece(&mut replica, 3), DataWritten::Preparing { .. }));
 }

@@ -30,9 +30,11 @@ struct Build {
     description: Option<Arc<Description>>,
     /// Changes an older row, which it gets as untyped JSON.
     convert: fn(&mut Json),
-    /// The key of a row in any computed index.
+    /// The key of a row in any computed index. With an empty one, the row has no entry.
     index_key: fn(&Json) -> String,
     migration: Option<Migration>,
+    /// If not, it panics on every row.
+    reads_rows: bool,
 }
 
 /// One replica, with the index and the time of its last entry.
@@ -47,7 +49,7 @@ impl Build {
         let description =
             (!description.is_null()).then(|| Arc::new(Description::parse(&description.to_string()).unwrap()));
         let index_key = |row: &Json| row["name"].as_str().unwrap().to_owned();
-        Self { interface: Arc::default(), description, convert: |_| {}, index_key, migration: None }
+        Self { interface: Arc::default(), description, convert: |_| {}, index_key, migration: None, reads_rows: true }
     }
 
     fn factory(&self) -> ServiceFactory {
@@ -105,12 +107,15 @@ impl Functions for Build {
 
     fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
         let result = match invocation {
+            Invocation::Convert { .. } if !self.reads_rows => Err("trap".to_owned()),
             Invocation::Convert { table, rows } => {
                 Ok(Returned::Rows(rows.iter().map(|it| self.rewrite(table, it)).collect()))
             }
             Invocation::IndexKeys { rows, .. } => {
                 let keys = rows.iter().map(|(_, row)| (self.index_key)(&untyped(row)));
-                let keys = keys.map(|key| (key != "panic").then(|| vec![format!("{key}\0\0").into()]));
+                let keys = keys.map(|key| {
+                    (key != "panic").then(|| Vec::from_iter((!key.is_empty()).then(|| format!("{key}\0\0").into())))
+                });
                 keys.collect::<Option<_>>().map(Returned::Keys).ok_or_else(|| "trap".to_owned())
             }
             _ => self.migration.unwrap()(&mut transaction)
