@@ -5,7 +5,9 @@
 //! at most one run at a time; any changes during that run cause one more.
 //!
 //! A shared query runs on behalf of any one of its callers. If it looks at that caller, the answer goes to nobody else,
-//! and each caller gets a subscription of its own. Those are merged again when the query no longer looks.
+//! and each caller gets a subscription of its own. Those are merged again when the query no longer looks. The access
+//! list and the function's rule are checked for each client when it joins, and all join again when either can have
+//! changed.
 //!
 //! Queries that read the clock run again about once a second, all at the same entry. The replica advances the time for
 //! them (`replica::present`).
@@ -171,8 +173,9 @@ impl LiveQueries {
     pub(in crate::node::workers) fn runs(&mut self, view: &MachineView) -> Vec<LiveRun> {
         for query in std::mem::take(&mut self.joining).into_values() {
             let may_read = |client: &String| view.access().list.check_client(client, Access::Read).is_ok();
-            // Any other client retries, and then gets a typed error, which an answer cannot carry.
-            if query.caller.client.as_ref().is_none_or(may_read) {
+            let may_call = view.state().check_caller(&query.caller, &query.request).is_ok();
+            // Any other client retries, and then gets its own refusal.
+            if may_call && query.caller.client.as_ref().is_none_or(may_read) {
                 let is_shared = self.is_shared(&query.request);
                 self.subscribe(query, is_shared);
             }
