@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::feature_level::FeatureLevel;
 use crate::types::Index;
 
-pub use claims::Claims;
+pub use claims::{Claims, SharedClaims};
 pub use rules::{Callers, FunctionKind, FunctionRule, Rules};
 
 /// The prefix of a client's identity; the client's name follows.
@@ -64,9 +64,18 @@ pub fn is_client_name(name: &str) -> bool {
     }
 }
 
-/// The feature level that a cluster needs to support a client with this name, which must be valid.
+/// Whether this can be the name of a caller: a valid client name, or [`ANONYMOUS`].
+pub(crate) fn is_caller_name(name: &str) -> bool {
+    name == ANONYMOUS || is_client_name(name)
+}
+
+/// The feature level that a cluster needs to support a caller with this name, which must be valid.
 pub(crate) fn level_of_client(name: &str) -> FeatureLevel {
-    if name.contains(ISSUER_SEPARATOR) { FeatureLevel::TOKEN_SUBJECTS } else { FeatureLevel::FIRST }
+    match name {
+        ANONYMOUS => FeatureLevel::DESCRIPTIONS,
+        _ if name.contains(ISSUER_SEPARATOR) => FeatureLevel::TOKEN_SUBJECTS,
+        _ => FeatureLevel::FIRST,
+    }
 }
 
 /// Returns the client's name in access lists, or `None` for nodes and administrators, which have unrestricted access. A
@@ -119,9 +128,10 @@ impl FromStr for Access {
 /// The access of clients to a cluster. It does not apply to nodes and administrators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessList {
-    /// The access of clients that are not named: none, read or write.
+    /// The access of clients that are not named: none, read or write. It does not apply to anonymous callers.
     pub default: Option<Access>,
-    /// The access of named clients, by the name in their certificate or as `ISSUER#SUBJECT`.
+    /// The access of named clients, by the name in their certificate or as `ISSUER#SUBJECT`. The name [`ANONYMOUS`]
+    /// can have read or write access.
     pub named: BTreeMap<String, Access>,
 }
 
@@ -154,8 +164,9 @@ impl AccessList {
         if self.default == Some(Access::Admin) {
             return Err(AccessListError::AllAreAdmins);
         }
-        match self.named.keys().find(|name| !is_client_name(name) || level_of_client(name) > level) {
+        match self.named.keys().find(|name| !is_caller_name(name) || level_of_client(name) > level) {
             Some(name) => Err(AccessListError::Name(name.chars().take(Self::MAX_NAME_LEN).collect())),
+            None if self.of(ANONYMOUS) == Some(Access::Admin) => Err(AccessListError::AllAreAdmins),
             None => Ok(()),
         }
     }
@@ -169,7 +180,7 @@ impl AccessList {
     /// The access of a client.
     #[must_use]
     pub fn of(&self, client: &str) -> Option<Access> {
-        self.named.get(client).copied().or(self.default)
+        self.named.get(client).copied().or(self.default.filter(|_| client != ANONYMOUS))
     }
 
     /// Checks whether a client has this access.
@@ -183,7 +194,7 @@ impl AccessList {
         Err(AccessDenied { client: client.to_owned(), needed })
     }
 
-    /// Whether all clients have this access.
+    /// Whether all clients have this access. That says nothing about anonymous callers.
     #[must_use]
     pub fn lets_all(&self, needed: Access) -> bool {
         self.named.is_empty() && self.default >= Some(needed)
@@ -209,15 +220,32 @@ pub struct AccessControl {
 
 /// A client lacks the access for its request. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error(
-    "this needs {needed} access to the cluster, which client '{client}' does not have; \
-     an admin can give it by `zraft access PEER --grant {}={needed}`", shell_word(.client)
-)]
 pub struct AccessDenied {
     /// The client, by its name in access lists.
     pub client: String,
     /// The access that the request needs.
     pub needed: Access,
+}
+
+impl fmt::Display for AccessDenied {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { client, needed } = self;
+        write!(f, "this needs {needed} access to the cluster, which ")?;
+        match (client.as_str(), needed) {
+            (ANONYMOUS, Access::Admin) => f.write_str("anonymous callers never have"),
+            (ANONYMOUS, _) => {
+                write!(
+                    f,
+                    "anonymous callers do not have; an admin can give it by `zraft access PEER --anonymous {needed}`"
+                )
+            }
+            _ => write!(
+                f,
+                "client '{client}' does not have; an admin can give it by `zraft access PEER --grant {}={needed}`",
+                shell_word(client)
+            ),
+        }
+    }
 }
 
 /// Quotes a client's name for a shell. Administrators copy it from error messages, and a subject is untrusted input.
@@ -242,7 +270,7 @@ pub enum AccessListError {
         name = .0.escape_debug(), max = AccessList::MAX_NAME_LEN
     )]
     Name(String),
-    /// The default access is admin.
+    /// The default access, or that of anonymous callers, is admin.
     #[error("the default access is none, read or write: admins are named")]
     AllAreAdmins,
 }

@@ -49,7 +49,7 @@ pub use status::{
 pub use timers::{TimerAction, TimerFailure, TimerInfo, TimerPage};
 pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeCluster, UpgradeRefusal, UpgradeStatus};
 
-use crate::access::{AccessControl, AccessList};
+use crate::access::{AccessControl, AccessList, Claims};
 use crate::codec;
 use crate::settings::{ExtendedSettings, Setting, Settings};
 use crate::types::{ClusterId, Digest, Index, PeerId};
@@ -242,7 +242,7 @@ pub enum Request {
         timeout_ms: u64,
     },
     /// A request that a node forwards for one of its HTTP clients. It has that client's rights and quota. Only nodes
-    /// may send it. Nodes of earlier versions answer [`RequestError::Invalid`].
+    /// may send it, and administrators, to act as a client. Nodes of earlier versions answer [`RequestError::Invalid`].
     OnBehalfOf {
         /// The client's identity, as in a certificate. It must not be a node's.
         identity: String,
@@ -294,6 +294,17 @@ pub enum Request {
         function: String,
         /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
+    },
+    /// Like [`Self::OnBehalfOf`], for a client whose token has claims. Nodes of earlier versions answer
+    /// [`RequestError::Invalid`].
+    WithClaims {
+        /// The client's identity. It must be a client's, and not that of anonymous callers.
+        identity: String,
+        /// The claims that calls of a service get, at most [`Claims::MAX_BYTES`].
+        claims: Claims,
+        /// The request, as in `OnBehalfOf`.
+        #[serde(deserialize_with = "codec::nested_once")]
+        request: Box<Request>,
     },
 }
 

@@ -1,6 +1,7 @@
 //! The claims of a token that reach a service.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -22,5 +23,30 @@ impl Claims {
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.0.iter().flat_map(|(name, values)| values.iter().chain([name])).map(|text| text.len() + 1).sum()
+    }
+}
+
+/// The claims of a caller on their way through a node. Cheap to clone, and free for callers that have none.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SharedClaims(Option<Arc<Claims>>);
+
+impl SharedClaims {
+    /// The claims, unless there are none.
+    #[must_use]
+    pub fn get(&self) -> Option<&Claims> {
+        self.0.as_deref()
+    }
+
+    /// A copy of the claims.
+    #[must_use]
+    pub fn to_claims(&self) -> Claims {
+        self.get().cloned().unwrap_or_default()
+    }
+}
+
+impl From<Claims> for SharedClaims {
+    fn from(claims: Claims) -> Self {
+        Self((!claims.0.is_empty()).then(|| Arc::new(claims)))
     }
 }

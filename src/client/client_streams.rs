@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::client::drain::DrainState;
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
+use crate::client::principal::Principal;
 use crate::protocol::RequestError;
 use crate::transport::Connection;
 
@@ -19,7 +20,7 @@ const MAX_CLIENTS: usize = 24_000;
 /// Roughly how many idle streams are kept for reuse. Beyond that, the older half is closed.
 const MAX_IDLE: usize = 512;
 
-/// The streams of one connection, by the identity of the client.
+/// The streams of one connection, by the identity and the claims of the client.
 #[derive(Default)]
 pub(super) struct ClientStreams {
     streams: Mutex<Streams>,
@@ -27,7 +28,7 @@ pub(super) struct ClientStreams {
 
 #[derive(Default)]
 struct Streams {
-    by_client: BTreeMap<Arc<str>, ClientStream>,
+    by_client: BTreeMap<Arc<Principal>, ClientStream>,
     /// The number of streams at which the idle ones are next counted, which requires a full scan.
     count_idle_at: usize,
 }
@@ -44,7 +45,7 @@ impl ClientStreams {
     /// Returns the stream of a client, and opens it if there is none.
     pub(super) async fn of(
         &self,
-        client: &Arc<str>,
+        client: &Arc<Principal>,
         (connection, drain): (&Connection, &DrainState),
         deadline: Instant,
     ) -> Result<Opening, ReplyError> {
@@ -55,7 +56,7 @@ impl ClientStreams {
     }
 
     /// Returns the slot of a client's stream, or `None` if all slots are in use.
-    fn reserve(&self, client: &Arc<str>) -> Option<Opening> {
+    fn reserve(&self, client: &Arc<Principal>) -> Option<Opening> {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         let used_at = Instant::now();
         if let Some(known) = streams.by_client.get_mut(client)
@@ -94,8 +95,8 @@ impl Streams {
 mod tests {
     use super::*;
 
-    fn client(number: usize) -> Arc<str> {
-        format!("zraft://client/{number:05}").into()
+    fn client(number: usize) -> Arc<Principal> {
+        Arc::new(Principal { identity: format!("zraft://client/{number:05}"), claims: Default::default() })
     }
 
     #[test]

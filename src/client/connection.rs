@@ -9,10 +9,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::access::Claims;
 use crate::client::CallError;
 use crate::client::drain::DrainState;
 use crate::client::local::LocalNode;
 use crate::client::node_connection::{NodeConnection, StreamHandle};
+use crate::client::principal::Principal;
 use crate::codec;
 use crate::protocol::Request;
 use crate::transport::{ConnectError, Credentials, Endpoint, FrameError, Protocol, Role, TransportError};
@@ -22,8 +24,8 @@ use crate::types::NodeAddr;
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientInner>,
-    /// The client on whose behalf this node sends requests.
-    on_behalf_of: Option<Arc<str>>,
+    /// The client on whose behalf this one sends requests.
+    on_behalf_of: Option<Arc<Principal>>,
     /// The node in this process, which serves that client without a connection.
     local: Option<Arc<dyn LocalNode>>,
 }
@@ -65,10 +67,30 @@ impl Client {
     }
 
     /// Returns a client that sends requests on behalf of another one, with that client's rights, over the same
-    /// connections. Only nodes may do so, to forward the requests of their HTTP clients. Others are refused.
+    /// connections. Nodes do so to forward the requests of their HTTP clients, and administrators may act as any client.
+    /// Others are refused.
     #[must_use]
     pub fn on_behalf_of(&self, client: &Role) -> Self {
-        Self { inner: Arc::clone(&self.inner), on_behalf_of: Some(client.to_string().into()), local: None }
+        self.acting_as(client, Claims::default())
+    }
+
+    /// Returns a client that acts as the user with this name in access lists, as if that user had sent a token with
+    /// these claims. It shares this client's connections, and needs an admin certificate.
+    #[must_use]
+    pub fn as_user(&self, name: &str, claims: Claims) -> Self {
+        self.acting_as(&Role::Client(name.to_owned()), claims)
+    }
+
+    /// Returns a client that acts as a caller with neither a certificate nor a token. It shares this client's
+    /// connections, and needs an admin certificate.
+    #[must_use]
+    pub fn as_anonymous(&self) -> Self {
+        self.on_behalf_of(&Role::anonymous())
+    }
+
+    pub(crate) fn acting_as(&self, client: &Role, claims: Claims) -> Self {
+        let principal = Principal { identity: client.to_string(), claims };
+        Self { inner: Arc::clone(&self.inner), on_behalf_of: Some(Arc::new(principal)), local: None }
     }
 
     /// Sends the requests for the node in this process directly to it.
@@ -128,7 +150,7 @@ impl Client {
     /// Encodes a request that begins a stream.
     pub(super) fn encode(&self, request: &Request) -> Vec<u8> {
         let Some(client) = &self.on_behalf_of else { return codec::encode(request) };
-        codec::encode(&Request::OnBehalfOf { identity: client.to_string(), request: Box::new(request.clone()) })
+        codec::encode(&client.wrap(request.clone()))
     }
 
     /// Returns the connection to a node, once there is one. A request with a timeout shorter than

@@ -23,6 +23,7 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
 use crate::client::drain::{DrainState, silence_timeout};
 use crate::client::multiplexed::state::{PendingRequest, SendStamp, StreamState};
+use crate::client::principal::Principal;
 use crate::codec::{self, DecodeError};
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionEvent,
@@ -146,13 +147,13 @@ impl MultiplexedStream {
     pub(super) async fn open(
         connection: &Connection,
         drain: DrainState,
-        client: Option<&str>,
+        client: Option<&Principal>,
     ) -> Result<Self, FrameError> {
         let (send, recv) = connection.open_bi().await?;
         let mut writer = FrameWriter::new(send, MAX_FRAME_BYTES);
         let request = match client {
             None => Request::Numbered,
-            Some(client) => Request::OnBehalfOf { identity: client.to_owned(), request: Box::new(Request::Numbered) },
+            Some(client) => client.wrap(Request::Numbered),
         };
         writer.write(&codec::encode(&request)).await?;
         let writer = MultiplexedWriter::over(writer, MAX_FRAME_BYTES);

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use crate::client::client_streams::{ClientStreams, Opening};
 use crate::client::drain::DrainState;
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
+use crate::client::principal::Principal;
 use crate::transport::{Connection, FrameError};
 use crate::types::NodeAddr;
 
@@ -45,7 +46,7 @@ impl NodeConnection {
     /// Returns the multiplexed stream for a forwarded client, or the connection's own.
     pub(super) async fn stream(
         self: Arc<Self>,
-        client: Option<&Arc<str>>,
+        client: Option<&Arc<Principal>>,
         deadline: Instant,
     ) -> Result<StreamHandle, ReplyError> {
         let of_client = match client {

@@ -173,6 +173,14 @@ impl Machine {
             Command::ChangeTimer { by, name, action } => {
                 (self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped()), None)
             }
+            Command::WithClaims { claims, write } => {
+                let position = commands.len();
+                let decided = self.decide(entry, Some(*write), ruling, commands)?;
+                if let Some(caller) = commands.get_mut(position).and_then(|command| command.caller.as_mut()) {
+                    caller.claims = claims;
+                }
+                decided
+            }
             Command::RaiseLevel { level } => return Err(unsupported(format_args!("entry {}", entry.index), level)),
         })
     }
@@ -187,6 +195,7 @@ impl Machine {
     ) -> (Step, Option<SessionCursor>) {
         let kind = self.kind();
         let max_unacknowledged = self.genesis.settings.max_unacknowledged;
+        let may_be_anonymous = self.sessions.has_anonymous();
         let admitted = self.sessions.admit(session, seq, acked_up_to, max_unacknowledged);
         let Some(Admitted { admission, cursor, terms }) = admitted else {
             return (Step::Refuse(SessionRefusal::Expired), None);
@@ -194,7 +203,7 @@ impl Machine {
         // Most lists allow all clients to write. Avoid loading the session's identity then: the cache miss would be a
         // significant part of the host's cost per write.
         let check_access = || match &self.access.list {
-            list if list.lets_all(Access::Write) => Ok(()),
+            list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
         };
         let step = match admission {
@@ -348,7 +357,7 @@ impl Machine {
             }
             Step::RunOnce { identity, id, data, fault } => {
                 let reply = fault.map_or_else(next_reply, |fault| Err(CommandError::Fault(fault)));
-                if !is_outdated(&reply, self.level) {
+                if !leaves_id_unused(&reply, self.level) {
                     self.request_ids.remember((&identity, &id), (entry.index, entry.time_ms), &data, &reply);
                 }
                 Outcome::Written(reply)
@@ -479,14 +488,15 @@ fn decide_write(
     Step::Run
 }
 
-/// Whether a call was refused because it was encoded for another version of the service. Its request ID stays unused,
-/// so that the client can encode the call again and retry.
-fn is_outdated(reply: &CommandReply, level: FeatureLevel) -> bool {
+/// Whether a call was refused in a way that its client can fix and retry with the same request ID: it was encoded for
+/// another version of the service, or it needs another token.
+fn leaves_id_unused(reply: &CommandReply, level: FeatureLevel) -> bool {
     let Err(CommandError::Refused(reason)) = reply else { return false };
     match HostRefusal::decode(reason) {
         Some(HostRefusal::InterfaceChanged) => level >= FeatureLevel::SERVICES,
         Some(HostRefusal::NoSuchFunction { .. }) => level >= FeatureLevel::FORMER_SIGNATURES,
-        _ => false,
+        Some(refusal) => refusal.is_about_caller() && level >= FeatureLevel::DESCRIPTIONS,
+        None => false,
     }
 }
 

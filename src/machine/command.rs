@@ -3,9 +3,10 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::access::AccessList;
+use crate::access::{AccessList, Claims, SharedClaims};
 use crate::codec::{self, DecodeError};
 use crate::component::Fault;
 use crate::feature_level::FeatureLevel;
@@ -100,6 +101,15 @@ pub enum Command {
         /// What to do with it.
         action: TimerAction,
     },
+    /// A write by a client whose token has claims that the service uses. They affect only the call: access, sessions
+    /// and request IDs go by the client's name.
+    WithClaims {
+        /// The claims.
+        claims: Claims,
+        /// A `WriteBy`, `WriteOnce` or `SessionWrite`.
+        #[serde(deserialize_with = "write_of_client")]
+        write: Box<Command>,
+    },
 }
 
 impl Command {
@@ -109,10 +119,26 @@ impl Command {
         codec::encode(self).into()
     }
 
+    /// Adds the caller's claims to a client's write, if there are any.
+    #[must_use]
+    pub fn with_claims(self, claims: &SharedClaims) -> Self {
+        match claims.get() {
+            Some(claims) => Self::WithClaims { claims: claims.clone(), write: Box::new(self) },
+            None => self,
+        }
+    }
+
+    /// The command without the claims of its caller.
+    #[must_use]
+    pub fn without_claims(self) -> Self {
+        if let Self::WithClaims { write, .. } = self { *write } else { self }
+    }
+
     /// The session of a session write.
     pub(super) fn writer(&self) -> Option<SessionId> {
         match self {
             Self::SessionWrite { session, .. } => Some(*session),
+            Self::WithClaims { write, .. } => write.writer(),
             _ => None,
         }
     }
@@ -123,6 +149,15 @@ impl Command {
     /// [`DecodeError`] if this version of the program does not know the command.
     pub fn decode(data: &Bytes) -> Result<Self, DecodeError> {
         codec::decode_shared(data)
+    }
+}
+
+/// Decodes the command in [`Command::WithClaims`].
+fn write_of_client<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<Command>, D::Error> {
+    let command: Box<Command> = codec::nested_once(deserializer)?;
+    match *command {
+        Command::WriteBy { .. } | Command::WriteOnce { .. } | Command::SessionWrite { .. } => Ok(command),
+        _ => Err(D::Error::custom("only the write of a client can have claims")),
     }
 }
 

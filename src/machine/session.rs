@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::access::{ANONYMOUS, client_of};
 use crate::protocol::{CommandReply, SessionRefusal, SessionSecret};
 use crate::types::{Digest, Index, SessionId};
 use crate::util::id_map::IdMap;
@@ -27,6 +28,10 @@ pub struct SessionTerms {
 }
 
 impl SessionTerms {
+    fn is_anonymous(&self) -> bool {
+        client_of(&self.identity) == Some(ANONYMOUS)
+    }
+
     /// Whether the session belongs to this client.
     #[must_use]
     pub fn is_owner(&self, identity: &str, secret: SessionSecret) -> bool {
@@ -43,6 +48,9 @@ pub(super) struct Sessions {
     /// The number of open sessions of each identity that has any.
     #[serde(skip)]
     count_by_identity: BTreeMap<String, u64>,
+    /// The number of open sessions of anonymous callers.
+    #[serde(skip)]
+    anonymous_count: usize,
 }
 
 /// One open session.
@@ -227,9 +235,15 @@ impl Sessions {
         self.count_by_identity.get(identity).copied().unwrap_or(0)
     }
 
+    /// Whether an open session belongs to anonymous callers.
+    pub(super) fn has_anonymous(&self) -> bool {
+        self.anonymous_count > 0
+    }
+
     /// Computes the counts, which are not encoded, after decoding.
     pub(super) fn with_counts(mut self) -> Self {
         self.count_by_identity.clear();
+        self.anonymous_count = self.iter().filter(|(_, terms)| terms.is_anonymous()).count();
         for (_, session) in self.open.iter() {
             *self.count_by_identity.entry(session.terms.identity.clone()).or_default() += 1;
         }
@@ -255,6 +269,7 @@ impl Sessions {
 
     pub(super) fn open(&mut self, id: SessionId, terms: SessionTerms) {
         *self.count_by_identity.entry(terms.identity.clone()).or_default() += 1;
+        self.anonymous_count += usize::from(terms.is_anonymous());
         let session = Session { terms: Box::new(terms), next: 1, acked_up_to: 0, replies: Replies::default() };
         let before = self.open.insert(id, session);
         assert!(before.is_none(), "each index opens one session at most");
@@ -262,6 +277,7 @@ impl Sessions {
 
     pub(super) fn end(&mut self, id: SessionId) {
         let Some(session) = self.open.remove(id) else { return };
+        self.anonymous_count -= usize::from(session.terms.is_anonymous());
         match self.count_by_identity.get_mut(&session.terms.identity) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(self.count_by_identity.remove(&session.terms.identity)),

@@ -102,6 +102,11 @@ impl<'a> HostRefusal<'a> {
         matches!(self, Self::Unauthenticated | Self::Forbidden { .. })
     }
 
+    /// Whether a live query ends with this refusal, because no change of the data can lift it.
+    pub(crate) fn ends_live_query(self) -> bool {
+        self.is_about_caller() || matches!(self, Self::NoSuchFunction { .. })
+    }
+
     /// The inverse of [`encode`](Self::encode), for nodes, entries and snapshots of every version. Returns `None` for
     /// any other refusal.
     ///

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::access::SharedClaims;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Outcome;
 use crate::protocol::{CommandError, RequestError};
@@ -28,18 +29,37 @@ impl Replica {
 
     /// Queues a command with a request ID, like [`write`](Self::write).
     pub fn write_once(&mut self, ticket: Ticket, data: Bytes, deadline_ms: u64) {
-        if self.raft.is_leader()
-            && let Err(refusal) = self.check_level(FeatureLevel::REQUEST_IDS)
-        {
-            // A new cluster does not yet know which level its members support.
-            let error = if self.is_held_back_from(FeatureLevel::REQUEST_IDS) {
-                RequestError::Invalid { reason: format!("writes with request IDs are not possible yet: {refusal}") }
-            } else {
-                RequestError::Overloaded
-            };
-            return self.refuse(ticket, error);
+        match self.require_level(FeatureLevel::REQUEST_IDS, "writes with request IDs") {
+            Ok(()) => self.write(ticket, data, deadline_ms),
+            Err(error) => self.refuse(ticket, error),
         }
-        self.write(ticket, data, deadline_ms);
+    }
+
+    /// Queues a command that has claims or an anonymous caller, like [`write`](Self::write).
+    pub fn write_with_caller(&mut self, ticket: Ticket, data: Bytes, deadline_ms: u64) {
+        match self.require_callers() {
+            Ok(()) => self.write(ticket, data, deadline_ms),
+            Err(error) => self.refuse(ticket, error),
+        }
+    }
+
+    /// Checks that the log may contain claims and anonymous callers. Older versions cannot read the former, and would
+    /// give the latter the default access.
+    pub(super) fn require_callers(&self) -> Result<(), RequestError> {
+        self.require_level(FeatureLevel::DESCRIPTIONS, "calls with claims and anonymous calls")
+    }
+
+    /// Checks the feature level for `what`. Only a leader can tell, and other peers refuse writes anyway.
+    fn require_level(&self, needs: FeatureLevel, what: &str) -> Result<(), RequestError> {
+        match self.check_level(needs) {
+            Err(_) if !self.raft.is_leader() => Ok(()),
+            Err(refusal) if self.is_held_back_from(needs) => {
+                Err(RequestError::Invalid { reason: format!("{what} are not possible yet: {refusal}") })
+            }
+            // A new cluster does not yet know which level its members support.
+            Err(_) => Err(RequestError::Overloaded),
+            Ok(()) => Ok(()),
+        }
     }
 
     /// Queues a command that requires a feature level, like [`write`](Self::write). If the cluster lacks it, the answer
@@ -72,13 +92,32 @@ impl Replica {
 
     /// Queues a read for a client without a session. See [`Query::client`] for `client`.
     pub fn query(&mut self, ticket: Ticket, client: Option<String>, wanted: Wanted, deadline_ms: u64) {
+        self.query_with_claims(ticket, (client, SharedClaims::default()), wanted, deadline_ms);
+    }
+
+    /// Like [`query`](Self::query), with the claims of the client's token.
+    pub fn query_with_claims(
+        &mut self,
+        ticket: Ticket,
+        (client, claims): (Option<String>, SharedClaims),
+        wanted: Wanted,
+        deadline_ms: u64,
+    ) {
         if self.quarantine().is_some() {
             self.refuse(ticket, RequestError::Quarantined);
         } else if self.reads.len() >= Self::MAX_WAITING {
             self.refuse(ticket, RequestError::Overloaded);
         } else {
             let requester = Requester::Client(ticket);
-            self.reads.add(Query { requester, client, session: None, wanted, deadline_ms, time: QueryTime::Recent });
+            self.reads.add(Query {
+                requester,
+                client,
+                claims,
+                session: None,
+                wanted,
+                deadline_ms,
+                time: QueryTime::Recent,
+            });
         }
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::access::AccessControl;
+use crate::access::{self, ANONYMOUS, AccessControl, SharedClaims};
 use crate::machine::{BackendAnswer, Command, Key, Outcome, SessionTerms};
 use crate::protocol::{
     CommandReply, MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, RequestError,
@@ -20,6 +20,18 @@ const NO_DEADLINE_MS: u64 = u64::MAX;
 impl Replica {
     /// Opens or resumes a session on a new stream. `identity` is the identity in the client's certificate.
     pub fn attach(&mut self, stream: SessionStreamId, identity: &str, start: SessionStart, now: Now) {
+        self.attach_with_claims(stream, (identity, SharedClaims::default()), start, now);
+    }
+
+    /// Like [`attach`](Self::attach), with the claims of the client's token. They belong to the stream, not to the
+    /// session, which its client can resume with another token.
+    pub fn attach_with_claims(
+        &mut self,
+        stream: SessionStreamId,
+        (identity, claims): (&str, SharedClaims),
+        start: SessionStart,
+        now: Now,
+    ) {
         self.clock.now_ms = now.monotonic_ms;
         if !self.raft.is_leader() {
             self.wake();
@@ -30,6 +42,11 @@ impl Replica {
         if !self.streams.has_room() {
             return self.streams.refuse(stream, RequestError::Overloaded);
         }
+        if (claims.get().is_some() || access::client_of(identity) == Some(ANONYMOUS))
+            && let Err(error) = self.require_callers()
+        {
+            return self.streams.refuse(stream, error);
+        }
         match start {
             SessionStart::Open { timeout_ms, secret } => {
                 let allowed = MIN_SESSION_TIMEOUT_MS..=MAX_SESSION_TIMEOUT_MS;
@@ -39,15 +56,19 @@ impl Replica {
                     return self.streams.refuse(stream, RequestError::Invalid { reason });
                 }
                 let terms = SessionTerms { identity: identity.to_owned(), secret: secret.digest(), timeout_ms };
-                self.streams.opening(stream);
+                self.streams.opening(stream, claims);
                 self.propose(stream, Waiter::Opening(stream), &Command::OpenSession(terms));
             }
             SessionStart::Resume { session, secret } => {
-                self.streams.resuming(stream, Resuming { identity: identity.to_owned(), session, secret, epoch: None });
+                self.streams.resuming(
+                    stream,
+                    claims,
+                    Resuming { identity: identity.to_owned(), session, secret, epoch: None },
+                );
             }
             SessionStart::ResumeInEpoch { session, secret, epoch } => {
                 let resuming = Resuming { identity: identity.to_owned(), session, secret, epoch: Some(epoch) };
-                self.streams.resuming(stream, resuming);
+                self.streams.resuming(stream, claims, resuming);
             }
         }
     }
@@ -65,6 +86,7 @@ impl Replica {
                     return self.end_stream(stream, RequestError::TooMuch);
                 }
                 let command = Command::SessionWrite { session, seq, acked_up_to, is_ephemeral, data };
+                let command = command.with_claims(&self.streams.claims_of(stream));
                 self.propose(stream, Waiter::Session(stream, seq), &command);
             }
             SessionRequest::Query { id, request, watch } => self.session_query(stream, id, request, watch),
@@ -109,6 +131,7 @@ impl Replica {
             self.reads.add(Query {
                 requester,
                 client,
+                claims: self.streams.claims_of(stream),
                 session,
                 wanted,
                 deadline_ms: NO_DEADLINE_MS,

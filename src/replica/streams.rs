@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::access::{self, Access, AccessDenied, AccessList};
+use crate::access::{self, Access, AccessDenied, AccessList, SharedClaims};
 use crate::machine::SessionTerms;
 use crate::protocol::{MAX_TRIGGERS, RequestError, SessionEnd, SessionEvent, SessionSecret};
 use crate::raft::{Raft, ReadId, ReadReady};
@@ -61,6 +61,8 @@ struct StreamRecord {
     pings: usize,
     /// Bytes of the keys that its triggers watch.
     watched_bytes: usize,
+    /// The claims of its client's token.
+    claims: SharedClaims,
 }
 
 enum StreamState {
@@ -132,13 +134,13 @@ impl SessionStreams {
     }
 
     /// Adds a stream whose client opens a session.
-    pub(super) fn opening(&mut self, stream: SessionStreamId) {
-        self.streams.insert(stream, StreamRecord::new(StreamState::Opening));
+    pub(super) fn opening(&mut self, stream: SessionStreamId, claims: SharedClaims) {
+        self.streams.insert(stream, StreamRecord::new(StreamState::Opening, claims));
     }
 
     /// Adds a stream whose client resumes a session.
-    pub(super) fn resuming(&mut self, stream: SessionStreamId, resuming: Resuming) {
-        self.streams.insert(stream, StreamRecord::new(StreamState::Resuming(Box::new(resuming))));
+    pub(super) fn resuming(&mut self, stream: SessionStreamId, claims: SharedClaims, resuming: Resuming) {
+        self.streams.insert(stream, StreamRecord::new(StreamState::Resuming(Box::new(resuming)), claims));
         self.checks.add(Check { stream, ping: None });
     }
 
@@ -306,6 +308,11 @@ impl SessionStreams {
         access::client_of(&open.terms.identity)
     }
 
+    /// The claims of a stream's client.
+    pub(super) fn claims_of(&self, stream: SessionStreamId) -> SharedClaims {
+        self.streams.get(stream).map(|stream| stream.claims.clone()).unwrap_or_default()
+    }
+
     /// The streams of clients that may not read according to this list.
     pub(super) fn denied(&self, access: &AccessList) -> Vec<(SessionStreamId, AccessDenied)> {
         let of =
@@ -413,8 +420,8 @@ impl OpenSession {
 }
 
 impl StreamRecord {
-    fn new(state: StreamState) -> Self {
-        Self { state, heard_at_ms: 0, writes: 0, queries: 0, pings: 0, watched_bytes: 0 }
+    fn new(state: StreamState, claims: SharedClaims) -> Self {
+        Self { state, heard_at_ms: 0, writes: 0, queries: 0, pings: 0, watched_bytes: 0, claims }
     }
 
     /// The session that it serves; `None` before it is attached.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::access::{Access, AccessList};
+use crate::access::{Access, AccessList, SharedClaims};
 use crate::codec;
 use crate::machine::{BackendAnswer, BackendReply, Caller, Fault, Machine, MachineView, ReadSet, Run, ViewAnswer};
 use crate::protocol::{BackendFault, RequestError, SessionEvent, TimerPage, TriggerId};
@@ -53,6 +53,8 @@ pub struct Query {
     pub requester: Requester,
     /// The client's name in the access list; `None` if it has unrestricted access.
     pub client: Option<String>,
+    /// The claims of the client's token.
+    pub claims: SharedClaims,
     /// The client's session, if it uses one.
     pub session: Option<SessionId>,
     /// What to read.
@@ -137,7 +139,8 @@ impl Query {
                 &Caller {
                     session: self.session.map(|session| session.0),
                     client: self.client.clone(),
-                    ..Caller::default()
+                    claims: self.claims.to_claims(),
+                    is_host: false,
                 },
                 request,
             ),

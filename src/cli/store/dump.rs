@@ -114,6 +114,7 @@ fn command_as_text(command: &Command) -> String {
             let changes = changes.iter().map(ToString::to_string).collect::<Vec<_>>();
             format!("settings by {}: {}", by.as_deref().unwrap_or("an admin"), changes.join(" "))
         }
+        Command::WithClaims { claims, write } => format!("{} with claims {}", command_as_text(write), json!(claims)),
         Command::WriteOnce { identity, id, data } => {
             format!("write of {identity} with request ID '{}' {}", id.escape_debug(), data_as_text(data))
         }
@@ -122,6 +123,10 @@ fn command_as_text(command: &Command) -> String {
 
 fn command_as_json(command: &Command, json: &mut Value) {
     let (kind, session) = match command {
+        Command::WithClaims { claims, write } => {
+            json["claims"] = json!(claims);
+            return command_as_json(write, json);
+        }
         Command::Write { data } => {
             json["data"] = bytes_as_json(data);
             ("write", None)

@@ -65,7 +65,8 @@ impl Live {
     ///
     /// # Errors
     /// [`ServiceError`]. No error ends the query. After [`ServiceError::Returned`] and [`ServiceError::Refused`] the
-    /// next call waits for another answer, and after any other error it subscribes again.
+    /// next call waits for another answer. After any other error it subscribes again, and also if the function is
+    /// [not for this caller](ServiceError::refusal).
     pub async fn next(&mut self) -> Result<LiveAnswer, ServiceError> {
         let Answer { index, reply, call, .. } = self.next_answer().await?;
         Ok(LiveAnswer { index, result: call.read(&reply.map_err(ServiceError::refused)?)? })

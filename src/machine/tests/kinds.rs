@@ -4,7 +4,10 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::access::{ANONYMOUS, CLIENT_PREFIX, Claims};
+use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, Type, Value};
+use crate::protocol::CommandError;
 use crate::protocol::{BackendFault, SessionEnd, UpgradeRefusal};
 use crate::raft::Upgrade;
 use crate::service::{Completed, Functions, Invocation, Lifetime, Returned, ServiceFactory, Transaction};
@@ -125,9 +128,11 @@ impl Functions for Porter {
     }
 
     fn run(&self, _: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
-        let (key, Caller { session, client, .. }) = (Key::from_static(b"calls"), transaction.context().caller.clone());
+        let (key, Caller { session, client, claims, .. }) =
+            (Key::from_static(b"calls"), transaction.context().caller.clone());
         let count = transaction.get(&key).unwrap().map_or(0, |count| count[0]);
         let mut text = format!("{count}: {client:?}");
+        text.extend(claims.values("role").iter().map(|role| format!(" as {role}")));
         if !transaction.is_read_only() {
             transaction.put(key, vec![count + 1].into()).unwrap();
         }
@@ -328,4 +333,80 @@ fn the_end_of_a_session_that_a_verdict_skips_leaves_it_open_for_the_backend() {
     assert_eq!(applied[0].outcome, orphaned);
     apply(&mut machine, &[upgrade(3, "clerk", "clerk")]);
     assert!(answer(&mut machine).ends_with(b"1 ended at 3"), "the next backend ends it");
+}
+
+fn with_role(role: &str, command: Command) -> Command {
+    command.with_claims(&Claims([("role".to_owned(), vec![role.to_owned()])].into()).into())
+}
+
+/// The reply to a write, or why there is none.
+fn reply(outcome: Outcome) -> String {
+    let (Outcome::Written(reply) | Outcome::WrittenBefore { reply, .. } | Outcome::Answered { reply, .. }) = outcome
+    else {
+        panic!("{outcome:?}")
+    };
+    reply.map_or_else(|error| format!("{error:?}"), |reply| text(&reply))
+}
+
+#[test]
+fn claims_reach_their_own_call_and_no_other() {
+    let once = || Command::WriteOnce { identity: "ann".to_owned(), id: "1".to_owned(), data: call() };
+    let by_ann = || Command::WriteBy { client: "ann".to_owned(), data: call() };
+    let in_session =
+        Command::SessionWrite { session: SessionId(1), seq: 1, acked_up_to: 0, is_ephemeral: false, data: call() };
+    let commands = [
+        with_role("a", by_ann()),
+        by_ann(),
+        with_role("b", in_session),
+        with_role("c", once()),
+        with_role("d", once()),
+    ];
+    let mut machine = start("porter");
+    apply(&mut machine, &[open(1, "ann")]);
+    let entries: Vec<_> = (2..).zip(&commands).map(|(index, command)| entry(index, command)).collect();
+    let replies: Vec<_> = apply(&mut machine, &entries).into_iter().map(reply).collect();
+    let expected = ["0: ann as a", "1: ann", "2: ann as b in 1, open true", "3: ann as c", "3: ann as c"];
+    assert_eq!(replies, expected.map(|reply| reply.replace("ann", "Some(\"ann\")")));
+
+    for wrapped in [Command::AdvanceTime, Command::Write { data: call() }, with_role("a", by_ann())] {
+        assert!(Command::decode(&with_role("a", wrapped).encode()).is_err());
+    }
+}
+
+#[test]
+fn anonymous_callers_have_only_the_access_that_the_list_gives_them_by_name() {
+    let set = |index, expected, access: Option<Access>| {
+        let named = access.map(|access| (ANONYMOUS.to_owned(), access)).into_iter().collect();
+        let list = AccessList { named, ..AccessList::default() };
+        entry(index, &Command::SetAccess { by: None, expected: Index(expected), list })
+    };
+    let identity = format!("{CLIENT_PREFIX}{ANONYMOUS}");
+    let entries = [
+        set(1, 0, Some(Access::Write)),
+        entry(2, &Command::RaiseLevel { level: FeatureLevel::DESCRIPTIONS }),
+        open(3, &identity),
+        set(4, 0, Some(Access::Admin)),
+        set(5, 0, Some(Access::Write)),
+        open(6, &identity),
+        // This list lets all clients write.
+        set(7, 5, None),
+        send(8, 6, Bytes::new()),
+    ];
+    let outcomes = apply(&mut start("clerk"), &entries);
+    assert!(
+        matches!(
+            outcomes[..],
+            [
+                Outcome::AccessNotSet(_),
+                _,
+                Outcome::Denied(_),
+                Outcome::AccessNotSet(_),
+                Outcome::AccessSet(_),
+                Outcome::Opened(_),
+                Outcome::AccessSet(_),
+                Outcome::Answered { reply: Err(CommandError::Denied(_)), .. }
+            ]
+        ),
+        "{outcomes:?}"
+    );
 }

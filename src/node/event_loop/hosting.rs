@@ -91,6 +91,7 @@ impl EventLoop {
             peer.replica.doubt_configuration(self.leader_wait_ticks(), true);
         }
         self.peers.insert(incarnation, peer);
+        self.publish_admission(incarnation);
         self.quiescence.add(incarnation);
         self.touched.insert(incarnation);
     }
@@ -217,6 +218,7 @@ impl EventLoop {
 
     /// Releases a peer's name. If the peer was meant to replace one that is still here, that one gets the name back.
     fn release_name(&mut self, name: &str, incarnation: Incarnation) {
+        self.admission_versions.remove(&incarnation);
         if self.by_name.get(name) != Some(&incarnation) {
             return;
         }
@@ -224,5 +226,6 @@ impl EventLoop {
         if let Some((other, _)) = self.peers.iter().find(|(_, peer)| peer.record.peer.name() == name) {
             self.by_name.insert(name.to_owned(), *other);
         }
+        self.republish_admission(name);
     }
 }

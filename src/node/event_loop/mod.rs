@@ -21,6 +21,7 @@
 //! `busy_poll`, `liveness`, `reservations` and `wakes` are self-contained data structures that the loop uses.
 
 pub(super) mod abandoned_queries;
+mod admissions;
 mod backup;
 pub(super) mod busy_poll;
 pub(super) mod canary;
@@ -106,6 +107,7 @@ impl EventLoop {
             }
             for incarnation in std::mem::take(&mut self.touched) {
                 while self.carry_out_effects(incarnation) {}
+                self.publish_admission(incarnation);
                 // Changes and transfers are rare, and checking for them costs as much as handling some messages, so
                 // only check on ticks.
                 if is_tick {
@@ -205,16 +207,16 @@ impl EventLoop {
     fn handle(&mut self, event: Event) -> Option<Ended> {
         match event {
             // From clients.
-            Event::Write { peer, client, command, has_id, timeout_ms, trace, reply } => {
+            Event::Write { peer, client, command, has_id, needs_callers, timeout_ms, trace, reply } => {
                 let needed = client.map(|client| (client, Access::Write));
                 let kind = if has_id { RequestKind::WriteOnce } else { RequestKind::Write };
-                self.write(&peer, ClientWrite { kind, needed, command, trace }, timeout_ms, reply);
+                self.write(&peer, ClientWrite { kind, needed, needs_callers, command, trace }, timeout_ms, reply);
             }
-            Event::Query { peer, client, request, timeout_ms, reply } => {
-                self.query(&peer, client, RequestKind::Query, Wanted::Answer(request), timeout_ms, reply);
+            Event::Query { peer, client, claims, request, timeout_ms, reply } => {
+                self.query_component(&peer, (client, claims), RequestKind::Query, request, timeout_ms, reply);
             }
-            Event::FirstLive { peer, client, request, timeout_ms, reply } => {
-                self.query(&peer, client, RequestKind::Live, Wanted::Answer(request), timeout_ms, reply);
+            Event::FirstLive { peer, client, claims, request, timeout_ms, reply } => {
+                self.query_component(&peer, (client, claims), RequestKind::Live, request, timeout_ms, reply);
             }
             Event::Component { peer, client, reply } => {
                 drop(reply.send(self.component_of(&peer, client.as_deref())));
@@ -242,17 +244,24 @@ impl EventLoop {
                 self.read_from_leader(&peer, client, RequestKind::Query, wanted, timeout_ms, reply);
             }
             Event::AdminWrite { peer, kind, command, timeout_ms, reply } => {
-                let write = ClientWrite { kind: RequestKind::AdminWrite(kind), needed: None, command, trace: None };
+                let write = ClientWrite {
+                    kind: RequestKind::AdminWrite(kind),
+                    needed: None,
+                    needs_callers: false,
+                    command,
+                    trace: None,
+                };
                 self.write(&peer, write, timeout_ms, reply);
             }
             Event::SetAccess { peer, set, timeout_ms, reply } => self.set_access(&peer, set, timeout_ms, reply),
             Event::Requests(events) => return events.into_iter().find_map(|event| self.handle(event)),
-            Event::AttachSession { stream, peer, identity, start, sender } => {
-                self.attach_session(stream, &peer, &identity, start, sender);
+            Event::AttachSession { stream, peer, identity, claims, start, sender } => {
+                self.attach_session(stream, &peer, (&identity, claims), start, sender);
             }
             Event::SessionRequest { stream, request, trace } => self.session_request(stream, request, trace),
             Event::EndSessionStream { stream, error } => self.end_session_stream(stream, error),
             Event::DetachSession { stream } => self.detach_session(stream),
+            Event::Admissions { reply } => drop(reply.send(self.admissions.clone())),
             Event::Status { reply } => drop(reply.send(self.status())),
             Event::Report { reply } => drop(reply.send(self.report())),
             Event::Metrics { reply } => drop(reply.send(self.metrics())),

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::access::Access;
+use crate::access::{Access, SharedClaims};
 use crate::codec;
 use crate::machine::Command;
 use crate::node::event_loop::state::{EventLoop, RequestKind, WaitingClient};
@@ -26,6 +26,8 @@ pub(super) struct ClientWrite {
     pub(super) kind: RequestKind,
     /// The client and the access that it must have, or `None` for an administrator.
     pub(super) needed: Option<(String, Access)>,
+    /// Whether it has claims, or its caller is anonymous.
+    pub(super) needs_callers: bool,
     /// Encoded as a log entry's data.
     pub(super) command: Bytes,
     pub(super) trace: Option<Box<RequestTrace>>,
@@ -34,7 +36,7 @@ pub(super) struct ClientWrite {
 impl EventLoop {
     /// Passes a write to its replica, unless the client lacks access or the cluster's disks are full.
     pub(super) fn write(&mut self, name: &str, write: ClientWrite, timeout_ms: u64, reply: ReplyTo) {
-        let ClientWrite { kind, needed, command, trace } = write;
+        let ClientWrite { kind, needed, needs_callers, command, trace } = write;
         let denied = needed.and_then(|(client, access)| self.access_error(name, &client, access));
         let disk_full = || self.nodes_blocking_writes(name).map(|nodes| RequestError::DiskFull { nodes });
         if let Some(error) = denied.or_else(disk_full) {
@@ -44,6 +46,8 @@ impl EventLoop {
         let deadline_ms = self.now().monotonic_ms + timeout_ms;
         if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
             match kind {
+                // That level includes request IDs.
+                _ if needs_callers => peer.replica.write_with_caller(ticket, command, deadline_ms),
                 RequestKind::WriteOnce => peer.replica.write_once(ticket, command, deadline_ms),
                 RequestKind::AdminWrite(change) => {
                     peer.replica.write_at_level(ticket, command, change.level(), deadline_ms)
@@ -62,7 +66,7 @@ impl EventLoop {
         let needed = by.clone().map(|client| (client, Access::Admin));
         let kind = RequestKind::SetAccess(list.level());
         let command = Command::SetAccess { by, expected, list }.encode();
-        self.write(name, ClientWrite { kind, needed, command, trace: None }, timeout_ms, reply);
+        self.write(name, ClientWrite { kind, needed, needs_callers: false, command, trace: None }, timeout_ms, reply);
     }
 
     pub(super) fn query(
@@ -77,6 +81,22 @@ impl EventLoop {
         let deadline_ms = self.now().monotonic_ms + timeout_ms;
         if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
             peer.replica.query(ticket, client, wanted, deadline_ms);
+        }
+    }
+
+    /// Passes a query for the component to its replica.
+    pub(super) fn query_component(
+        &mut self,
+        name: &str,
+        caller: (Option<String>, SharedClaims),
+        kind: RequestKind,
+        request: Bytes,
+        timeout_ms: u64,
+        reply: ReplyTo,
+    ) {
+        let deadline_ms = self.now().monotonic_ms + timeout_ms;
+        if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
+            peer.replica.query_with_claims(ticket, caller, Wanted::Answer(request), deadline_ms);
         }
     }
 

@@ -3,7 +3,7 @@
 //! The leader's replica holds the state of a session stream (`replica::streams`). This file only does the routing.
 
 use crate::access;
-use crate::access::Access;
+use crate::access::{Access, SharedClaims};
 use crate::node::event_loop::state::{EventLoop, ServedSession};
 use crate::node::messages::session_events::SessionSender;
 use crate::node::telemetry::latencies::{Counted, OpenRequests};
@@ -18,7 +18,7 @@ impl EventLoop {
         &mut self,
         stream: SessionStreamId,
         name: &str,
-        identity: &str,
+        (identity, claims): (&str, SharedClaims),
         start: SessionStart,
         sender: SessionSender,
     ) {
@@ -37,7 +37,7 @@ impl EventLoop {
         self.session_streams.insert(stream, ServedSession { peer: incarnation, sender, open });
         let now = self.now_of(incarnation);
         if let Some(peer) = self.running_peer(incarnation) {
-            peer.replica.attach(stream, identity, start, now);
+            peer.replica.attach_with_claims(stream, (identity, claims), start, now);
         }
     }
 

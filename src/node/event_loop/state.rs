@@ -13,6 +13,7 @@ use crate::node::config::Isolation;
 use crate::node::coordinator::Coordinator;
 use crate::node::event_loop::liveness::Quiescence;
 use crate::node::event_loop::reservations::Reservations;
+use crate::node::messages::admissions::Admissions;
 use crate::node::messages::drain::ConnectionDrain;
 use crate::node::messages::event::{AdminChange, Event};
 use crate::node::messages::replies::ReplyTo;
@@ -39,7 +40,7 @@ use crate::raft;
 use crate::raft::Write;
 use crate::replica::{Now, SessionStreamId, Ticket};
 use crate::store::Store;
-use crate::types::{Incarnation, NodeAddr};
+use crate::types::{Digest, Incarnation, Index, NodeAddr};
 use crate::util::id_map::IdHasher;
 
 /// The node's other parts and settings, which the event loop uses.
@@ -78,6 +79,9 @@ pub(in crate::node) struct EventLoop {
     pub(super) peers: BTreeMap<Incarnation, HostedPeer>,
     /// Index of the peers by name.
     pub(super) by_name: BTreeMap<String, Incarnation>,
+    pub(super) admissions: Admissions,
+    /// What each peer's admission was derived from: its component, and the entry that set its access list.
+    pub(super) admission_versions: BTreeMap<Incarnation, (Digest, Index)>,
     /// Names and components of peers that are prepared but not yet started.
     pub(super) reservations: Reservations,
     /// Peers that are being created.
@@ -202,6 +206,8 @@ impl EventLoop {
             parts,
             peers: BTreeMap::new(),
             by_name: BTreeMap::new(),
+            admissions: Admissions::default(),
+            admission_versions: BTreeMap::new(),
             reservations: Reservations::default(),
             starting: Vec::new(),
             waiting_clients: HashMap::default(),

@@ -1,6 +1,7 @@
 //! The identity of an HTTP client.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
@@ -12,20 +13,24 @@ use crate::transport::Role;
 
 /// The sender of a request: the owner of the connection's client certificate, if it has one. Plain HTTP has none.
 #[derive(Clone, Debug, Default)]
-pub(in crate::node) struct Caller(Option<Arc<Role>>);
+pub(in crate::node) struct Caller {
+    identity: Option<Arc<Role>>,
+    /// The address at the other end of the connection.
+    pub(super) address: Option<IpAddr>,
+}
 
 impl Caller {
-    pub(super) fn new(identity: Option<Role>) -> Self {
-        Self(identity.map(Arc::new))
+    pub(super) fn new(identity: Option<Role>, address: Option<IpAddr>) -> Self {
+        Self { identity: identity.map(Arc::new), address }
     }
 
     pub(in crate::node) fn identity(&self) -> Option<&Role> {
-        self.0.as_deref()
+        self.identity.as_deref()
     }
 
     /// Returns a shared handle to the identity.
     pub(super) fn shared_identity(&self) -> Option<Arc<Role>> {
-        self.0.clone()
+        self.identity.clone()
     }
 
     /// Returns the identity, or fails if the caller has no certificate.
@@ -34,7 +39,7 @@ impl Caller {
             let detail = "this needs a client certificate: connect over HTTPS with one from `zraft cert client`";
             Problem::new(StatusCode::UNAUTHORIZED, detail)
         };
-        self.0.as_deref().ok_or_else(unknown)
+        self.identity.as_deref().ok_or_else(unknown)
     }
 
     /// Returns the identity, or fails if the caller is not an administrator.

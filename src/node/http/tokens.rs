@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -41,6 +42,8 @@ enum Source {
 #[derive(Clone, Debug)]
 pub(super) struct ValidToken {
     pub(super) role: Arc<Role>,
+    /// All its claims. Each cluster gets only those that its service uses.
+    pub(super) payload: Arc<Value>,
     /// The first second, since the Unix epoch, in which the token is rejected: the one after its expiry plus the
     /// leeway.
     ends_s: u64,
@@ -114,13 +117,19 @@ impl Shared {
         if let Some(cached) = self.cache().get(&digest).filter(|cached| now_s < cached.ends_s && keys.has(cached.key)) {
             return Ok(cached.clone());
         }
-        let Verified { owner, key } = keys.verify(token)?;
+        let Verified { owner, key, payload } = keys.verify(token)?;
         drop(keys);
         let ends_s = owner.expires_s.saturating_add(LEEWAY_S + 1);
         if now_s >= ends_s {
             return Err(TokenError::Expired);
         }
-        let valid = ValidToken { role: Arc::new(Role::Client(owner.client)), ends_s, key, keys: self.keys.subscribe() };
+        let valid = ValidToken {
+            role: Arc::new(Role::Client(owner.client)),
+            payload: Arc::new(payload),
+            ends_s,
+            key,
+            keys: self.keys.subscribe(),
+        };
         let mut cache = self.cache();
         if cache.len() >= MAX_CACHED_TOKENS {
             // This is rare, and tokens that are still in use are cached again on their next request.

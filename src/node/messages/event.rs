@@ -8,9 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::access::AccessList;
+use crate::access::{AccessList, SharedClaims};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Command};
+use crate::node::messages::admissions::Admissions;
 use crate::node::messages::plan::{
     BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, UpgradePlan,
 };
@@ -49,14 +50,30 @@ pub(in crate::node) enum Event {
         command: Bytes,
         /// Whether it has a request ID.
         has_id: bool,
+        /// Whether it has claims, or its caller is anonymous.
+        needs_callers: bool,
         timeout_ms: u64,
         trace: Option<Box<RequestTrace>>,
         reply: ReplyTo,
     },
     /// A client's query.
-    Query { peer: String, client: Option<String>, request: Bytes, timeout_ms: u64, reply: ReplyTo },
+    Query {
+        peer: String,
+        client: Option<String>,
+        claims: SharedClaims,
+        request: Bytes,
+        timeout_ms: u64,
+        reply: ReplyTo,
+    },
     /// Starts a live query. The reply is the first result, with its index.
-    FirstLive { peer: String, client: Option<String>, request: Bytes, timeout_ms: u64, reply: ReplyTo },
+    FirstLive {
+        peer: String,
+        client: Option<String>,
+        claims: SharedClaims,
+        request: Bytes,
+        timeout_ms: u64,
+        reply: ReplyTo,
+    },
     /// Returns the component that a peer's machine runs. If `client` is set, it must have read access.
     Component { peer: String, client: Option<String>, reply: oneshot::Sender<Result<Digest, RequestError>> },
     /// Returns the meter of a peer, which records its component's calls.
@@ -95,6 +112,7 @@ pub(in crate::node) enum Event {
         stream: SessionStreamId,
         peer: String,
         identity: String,
+        claims: SharedClaims,
         start: SessionStart,
         sender: SessionSender,
     },
@@ -104,6 +122,8 @@ pub(in crate::node) enum Event {
     EndSessionStream { stream: SessionStreamId, error: RequestError },
     /// A session stream has ended.
     DetachSession { stream: SessionStreamId },
+    /// Returns the table in which the event loop publishes how its peers admit HTTP callers.
+    Admissions { reply: oneshot::Sender<Admissions> },
     /// Returns what `zraft status` shows.
     Status { reply: oneshot::Sender<NodeStatus> },
     /// Returns the warnings that `zraft status` shows.
@@ -197,7 +217,7 @@ pub(in crate::node) enum Event {
 impl Event {
     /// Builds the event for a client's write, with the client's request ID if it has one.
     pub(in crate::node) fn write(
-        identity: &Role,
+        (identity, claims): (&Role, &SharedClaims),
         id: Option<String>,
         (peer, data, timeout_ms): (String, Bytes, u64),
         reply: ReplyTo,
@@ -206,21 +226,23 @@ impl Event {
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         let has_id = id.is_some();
         let command = match (id, client.clone()) {
-            (Some(id), _) => Command::WriteOnce { identity: identity.to_string(), id, data }.encode(),
-            (None, Some(client)) => Command::WriteBy { client, data }.encode(),
-            (None, None) => Command::Write { data }.encode(),
+            (Some(id), _) => Command::WriteOnce { identity: identity.to_string(), id, data },
+            (None, Some(client)) => Command::WriteBy { client, data },
+            (None, None) => Command::Write { data },
         };
-        Self::Write { peer, client, command, has_id, timeout_ms, trace, reply }
+        let command = command.with_claims(claims).encode();
+        let needs_callers = claims.get().is_some() || identity.is_anonymous();
+        Self::Write { peer, client, command, has_id, needs_callers, timeout_ms, trace, reply }
     }
 
     /// Builds the event for a client's query.
     pub(in crate::node) fn query(
-        identity: &Role,
+        (identity, claims): (&Role, &SharedClaims),
         (peer, request, timeout_ms): (String, Bytes, u64),
         reply: ReplyTo,
     ) -> Self {
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
-        Self::Query { peer, client, request, timeout_ms, reply }
+        Self::Query { peer, client, claims: claims.clone(), request, timeout_ms, reply }
     }
 }
 

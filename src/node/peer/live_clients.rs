@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::access::ANONYMOUS;
 use crate::node::timing::ELECTION_TICKS;
 use crate::protocol::HostRefusal;
 use crate::types::Index;
@@ -14,6 +15,9 @@ pub(in crate::node) const MAX_LIVE_QUERIES: usize = 65_536;
 
 /// Maximum number of live queries per client and peer. All administrators count as one client.
 pub(in crate::node) const MAX_LIVE_QUERIES_OF_CLIENT: usize = 1024;
+
+/// The same for all anonymous callers together. It is half of a client's quota of requests, which live queries use too.
+const MAX_ANONYMOUS_LIVE_QUERIES: usize = 8_192;
 
 /// Clients without live queries are removed whenever the number of clients reaches a multiple of this.
 const PRUNE_INTERVAL: usize = 256;
@@ -51,9 +55,11 @@ impl LiveClients {
             let advice = format!("a peer answers {MAX_LIVE_QUERIES} at a time: try another peer");
             return Err(HostRefusal::TooManyLiveQueries { advice: &advice }.encode());
         }
+        let max =
+            if client.as_deref() == Some(ANONYMOUS) { MAX_ANONYMOUS_LIVE_QUERIES } else { MAX_LIVE_QUERIES_OF_CLIENT };
         let count = self.counts.entry(client).or_default();
-        if Arc::strong_count(count) > MAX_LIVE_QUERIES_OF_CLIENT {
-            let advice = format!("a client may have {MAX_LIVE_QUERIES_OF_CLIENT} at a peer: end one of them first");
+        if Arc::strong_count(count) > max {
+            let advice = format!("a client may have {max} at a peer: end one of them first");
             return Err(HostRefusal::TooManyLiveQueries { advice: &advice }.encode());
         }
         Ok(LiveQueryPermit { _of_client: Arc::clone(count), _of_all: Arc::clone(&self.all) })

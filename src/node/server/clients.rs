@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::access::{Claims, SharedClaims};
 use crate::codec;
 use crate::node::messages::replies::over_budget;
 use crate::node::server::Listener;
@@ -73,11 +74,16 @@ impl Listener {
             Ok(request) => request,
             Err(error) => return refuse(writer, invalid(error.to_string())).await,
         };
-        let Request::OnBehalfOf { identity: client, request } = request else {
-            drop(frame);
-            return self.serve_request((identity, quota), slots, request, (reader, writer)).await;
+        let (client, claims, request) = match request {
+            Request::OnBehalfOf { identity, request } => (identity, Claims::default(), request),
+            Request::WithClaims { identity, claims, request } => (identity, claims, request),
+            request => {
+                drop(frame);
+                let claims = SharedClaims::default();
+                return self.serve_request((identity, quota), claims, slots, request, (reader, writer)).await;
+            }
         };
-        let client = match client_behind(identity, &client) {
+        let client = match client_behind(identity, &client, &claims) {
             Ok(client) => client,
             Err(error) => return refuse(writer, error).await,
         };
@@ -91,20 +97,21 @@ impl Listener {
         drop(frame);
         if *request == Request::Numbered {
             drop(charge);
-            return self.serve_multiplexed((&client, &quota), slots, true, (reader, writer)).await;
+            return self.serve_multiplexed((&client, &quota), claims.into(), slots, true, (reader, writer)).await;
         }
-        self.serve_request((&client, &quota), slots, *request, (reader, writer)).await
+        self.serve_request((&client, &quota), claims.into(), slots, *request, (reader, writer)).await
     }
 
     async fn serve_request(
         &self,
         (identity, quota): (&Role, &Arc<Quota>),
+        claims: SharedClaims,
         slots: &StreamSlots,
         request: Request,
         (mut reader, mut writer): (FrameReader, FrameWriter),
     ) -> Result<(), FrameError> {
         if request == Request::Numbered {
-            return self.serve_multiplexed((identity, quota), slots, false, (reader, writer)).await;
+            return self.serve_multiplexed((identity, quota), claims, slots, false, (reader, writer)).await;
         }
         let drain_guard = self.drain.request();
         let Some(_permit) = quota.permit() else {
@@ -119,7 +126,7 @@ impl Listener {
                 let Ok(_slot) = slots.live.try_acquire() else {
                     return refuse(writer, too_many_live_queries()).await;
                 };
-                let live = LiveRequest { peer, request, timeout_ms };
+                let live = LiveRequest { peer, claims, request, timeout_ms };
                 return self.serve_live((identity, quota), live, drain_guard, &mut writer).await;
             }
             request => {
@@ -145,36 +152,48 @@ impl Listener {
         Ok(())
     }
 
-    /// Serves a multiplexed stream, which charges each request separately. If `is_passed_on` is set, a node has opened
-    /// the stream for this client and expects a confirmation.
+    /// Serves a multiplexed stream, which charges each request separately. If `is_passed_on` is set, a node or an
+    /// administrator has opened the stream for this client and expects a confirmation.
     async fn serve_multiplexed(
         &self,
         client: (&Role, &Arc<Quota>),
+        claims: SharedClaims,
         slots: &StreamSlots,
         is_passed_on: bool,
         (reader, mut writer): (FrameReader, FrameWriter),
     ) -> Result<(), FrameError> {
-        let Ok(_slot) = slots.multiplexed.try_acquire() else {
+        let slots = if is_passed_on { &slots.passed_on } else { &slots.multiplexed };
+        let Ok(_slot) = slots.try_acquire() else {
             let reason = "the connection has too many multiplexed streams: end one of them first";
             return refuse(writer, invalid(reason.to_owned())).await;
         };
         if is_passed_on {
             writer.write(&[]).await?;
         }
-        Box::pin(MultiplexedServer::new(self, client, writer).serve(reader)).await
+        Box::pin(MultiplexedServer::new(self, client, claims, writer).serve(reader)).await
     }
 }
 
-/// Returns the client on whose behalf a node forwards a request. The node has already verified the client's certificate
-/// or token.
-fn client_behind(sender: &Role, client: &str) -> Result<Role, RequestError> {
-    if !sender.is_node() {
-        return Err(RequestError::PermissionDenied { identity: sender.to_string() });
+/// Returns the client on whose behalf a request is sent: by a node, which has verified the client's certificate or
+/// token, or by an administrator, who may do more than any client.
+fn client_behind(sender: &Role, client: &str, claims: &Claims) -> Result<Role, RequestError> {
+    let denied = || RequestError::PermissionDenied { identity: sender.to_string() };
+    if let Role::Client(_) = sender {
+        return Err(denied());
     }
-    match Role::of_caller(client) {
-        Ok(client) if !client.is_node() => Ok(client),
-        Ok(node) => Err(invalid(format!("a request is passed on for clients only, and {node} is a node"))),
-        Err(error) => Err(invalid(error.to_string())),
+    let client = Role::of_caller(client).map_err(|error| invalid(error.to_string()))?;
+    let is_user = matches!(client, Role::Client(_)) && !client.is_anonymous();
+    match client {
+        Role::Node(_) => Err(invalid(format!("a request is passed on for clients only, and {client} is a node"))),
+        // The log would name the wrong administrator.
+        Role::Admin(_) if sender.is_admin() => Err(invalid("an administrator can act only as a client".to_owned())),
+        _ if !is_user && !claims.0.is_empty() => Err(invalid(format!("only users have claims, and {client} is none"))),
+        _ if claims.size_bytes() > Claims::MAX_BYTES => Err(invalid(format!(
+            "the claims have {} bytes, and at most {} are allowed",
+            claims.size_bytes(),
+            Claims::MAX_BYTES
+        ))),
+        _ => Ok(client),
     }
 }
 
@@ -189,7 +208,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_pass_requests_on_and_only_for_clients() {
+    fn requests_are_passed_on_only_for_clients() {
+        let client_behind = |sender, client: &str| client_behind(sender, client, &Claims::default());
         let [node, ann] = ["zraft://node/h:1", "zraft://client/ann"].map(|uri| Role::from_uri(uri).unwrap());
         assert_eq!(client_behind(&node, "zraft://client/ann"), Ok(ann.clone()));
         assert_eq!(client_behind(&node, "zraft://admin/eve").map(|eve| eve.is_admin()), Ok(true));
@@ -199,5 +219,21 @@ mod tests {
         for nobody in ["zraft://node/h:2", "ann", "", "zraft://admin/auth0#eve", "zraft://client/auth0#\n"] {
             assert!(matches!(client_behind(&node, nobody), Err(RequestError::Invalid { .. })), "{nobody}");
         }
+    }
+
+    #[test]
+    fn only_nodes_and_administrators_speak_for_others_and_only_users_have_claims() {
+        let (node, admin) = (Role::Node("127.0.0.1:7400".parse().unwrap()), Role::Admin("root".to_owned()));
+        let (ann, anonymous) = (Role::Client("login#ann".to_owned()), Role::anonymous());
+        let claims = |bytes: usize| Claims([("r".to_owned(), vec!["x".repeat(bytes - 3)])].into());
+        let (none, most, more) = (Claims::default(), claims(Claims::MAX_BYTES), claims(Claims::MAX_BYTES + 1));
+        let is_allowed = |sender, client: &Role, claims| client_behind(sender, &client.to_string(), claims).is_ok();
+        for sender in [&node, &admin] {
+            assert!(is_allowed(sender, &ann, &most) && is_allowed(sender, &anonymous, &none));
+            assert!(!is_allowed(sender, &ann, &more) && !is_allowed(sender, &anonymous, &most));
+            assert!(!is_allowed(sender, &node, &none) && !is_allowed(sender, &admin, &most));
+        }
+        assert!(is_allowed(&node, &admin, &none) && !is_allowed(&admin, &admin, &none));
+        assert!(!is_allowed(&ann, &ann, &most) && !is_allowed(&ann, &anonymous, &none));
     }
 }

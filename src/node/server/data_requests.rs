@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::access::SharedClaims;
 use crate::node::messages::event::Event;
 use crate::node::messages::replies::ReplyTo;
 use crate::node::server::limits::{check_request_id, check_size, invalid};
@@ -42,11 +43,11 @@ impl DataRequest {
         self.data.len()
     }
 
-    pub(super) fn into_event(self, identity: &Role, reply_to: ReplyTo) -> Event {
+    pub(super) fn into_event(self, caller: (&Role, &SharedClaims), reply_to: ReplyTo) -> Event {
         let request = (self.peer, self.data, self.timeout_ms);
         match self.kind {
-            Kind::Write { id } => Event::write(identity, id, request, reply_to),
-            Kind::Query => Event::query(identity, request, reply_to),
+            Kind::Write { id } => Event::write(caller, id, request, reply_to),
+            Kind::Query => Event::query(caller, request, reply_to),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use crate::access::SharedClaims;
 use crate::client::local::SharedJson;
 use crate::codec;
 use crate::machine::Caller;
@@ -16,7 +17,7 @@ use crate::node::messages::event::{Event, LiveUpdate};
 use crate::node::server::Listener;
 use crate::node::server::limits::{check_size, encode_reply, invalid};
 use crate::node::server::quota::Quota;
-use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
+use crate::protocol::{HostRefusal, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::transport::{FrameError, FrameWriter, Role};
 
 /// Maximum number of answers queued for a live query. A client that resumes reading needs only the newest one.
@@ -25,6 +26,7 @@ const MAX_WAITING_ANSWERS: usize = 1;
 /// A client's request for a live query.
 pub(super) struct LiveRequest {
     pub(super) peer: String,
+    pub(super) claims: SharedClaims,
     pub(super) request: Bytes,
     pub(super) timeout_ms: u64,
 }
@@ -50,7 +52,9 @@ impl LiveAnswers {
             () = self.drain.closing() => return unshared(Reply::Failed(RequestError::Stopping)),
         };
         match (update.is_refusal(), update) {
-            (true, LiveUpdate { reply: Err(reason), .. }) => unshared(Reply::Failed(invalid(reason))),
+            (is_refusal, LiveUpdate { reply: Err(reason), .. }) if is_refusal || is_final(&reason) => {
+                unshared(Reply::Failed(invalid(reason)))
+            }
             (_, LiveUpdate { index, reply, json }) => Some((Reply::Live { index, reply }, json)),
         }
     }
@@ -93,26 +97,38 @@ impl Listener {
     pub(super) async fn begin_live(
         &self,
         identity: &Role,
-        LiveRequest { peer, request, timeout_ms }: LiveRequest,
+        LiveRequest { peer, claims, request, timeout_ms }: LiveRequest,
     ) -> Result<LiveAnswers, RequestError> {
         check_size(&request)?;
         let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
         let (name, client, data) = (peer.clone(), identity.client(), request.clone());
-        let answer =
-            self.ask(|reply| Event::FirstLive { peer: name, client, request: data, timeout_ms, reply: reply.into() });
+        let answer = self.ask(|reply| Event::FirstLive {
+            peer: name,
+            client,
+            claims: claims.clone(),
+            request: data,
+            timeout_ms,
+            reply: reply.into(),
+        });
         let first = answer.await?;
         let known = match &first {
+            Reply::Live { reply: Err(reason), .. } if is_final(reason) => return Err(invalid(reason.clone())),
             Reply::Live { index, reply } => LiveUpdate::new(*index, reply.clone()),
             Reply::Failed(error) => return Err(error.clone()),
             _ => return Err(invalid("the answer does not belong to the query; this is a bug in zraft".to_owned())),
         };
         let (sender, updates) = mpsc::channel(MAX_WAITING_ANSWERS);
         let client = identity.client();
-        let caller = Caller { client: client.clone(), ..Caller::default() };
+        let caller = Caller { client: client.clone(), claims: claims.to_claims(), ..Caller::default() };
         let watch = Event::WatchLive { peer, caller, client, request, known, updates: sender };
         self.events.send(watch).await.map_err(|_| RequestError::Stopping)?;
         Ok(LiveAnswers { first: Some(first), updates, drain: self.drain.clone() })
     }
+}
+
+/// Whether a live query ends if a run is refused for this reason.
+fn is_final(reason: &str) -> bool {
+    HostRefusal::decode(reason).is_some_and(HostRefusal::ends_live_query)
 }
 
 /// Sends an answer. It counts against the client's quota until it is written.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
+use crate::access::SharedClaims;
 use crate::client::CallError;
 use crate::client::local::{BoxFuture, LocalAnswers, LocalNode, SharedJson};
 use crate::node::messages::event::Event;
@@ -27,6 +28,7 @@ pub(in crate::node) struct LocalCaller {
     listener: Arc<Listener>,
     address: NodeAddr,
     identity: Arc<Role>,
+    claims: SharedClaims,
     quota: Arc<Quota>,
 }
 
@@ -38,9 +40,14 @@ struct LocalLive {
 }
 
 impl LocalCaller {
-    pub(in crate::node) fn new(listener: Arc<Listener>, address: NodeAddr, identity: Arc<Role>) -> Self {
+    pub(in crate::node) fn new(
+        listener: Arc<Listener>,
+        address: NodeAddr,
+        identity: Arc<Role>,
+        claims: SharedClaims,
+    ) -> Self {
         let quota = listener.quotas.of(&identity);
-        Self { listener, address, identity, quota }
+        Self { listener, address, identity, claims, quota }
     }
 
     async fn answer(&self, request: Request) -> Result<Reply, RequestError> {
@@ -52,7 +59,7 @@ impl LocalCaller {
         let request = DataRequest::check(request)?;
         let held = self.admit(request.data_bytes())?;
         let (reply_to, reply) = oneshot::channel();
-        let event = request.into_event(&self.identity, ReplyTo::local(reply_to, held));
+        let event = request.into_event((&self.identity, &self.claims), ReplyTo::local(reply_to, held));
         self.listener.events.send(event).await.map_err(|_| RequestError::Stopping)?;
         // An event loop that drops a write might have proposed it.
         let reply = reply.await.map_err(|_| if is_query { RequestError::Stopping } else { RequestError::Unknown })?;
@@ -93,8 +100,8 @@ impl LocalCaller {
             (_, None) => sender.end(RequestError::Overloaded),
             // If the event loop has stopped, dropping the event ends the stream with that reason.
             _ => {
-                let identity = self.identity.to_string();
-                drop(events.send(Event::AttachSession { stream, peer, identity, start, sender }).await);
+                let (identity, claims) = (self.identity.to_string(), self.claims.clone());
+                drop(events.send(Event::AttachSession { stream, peer, identity, claims, start, sender }).await);
             }
         }
         loop {
@@ -141,7 +148,7 @@ impl LocalNode for LocalCaller {
         request: Bytes,
         timeout_ms: u64,
     ) -> BoxFuture<'_, Result<Box<dyn LocalAnswers>, RequestError>> {
-        let beginning = self.begin_live(LiveRequest { peer, request, timeout_ms });
+        let beginning = self.begin_live(LiveRequest { peer, claims: self.claims.clone(), request, timeout_ms });
         Box::pin(async { Ok(Box::new(beginning.await?) as Box<dyn LocalAnswers>) })
     }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use crate::access::SharedClaims;
 use crate::codec;
 use crate::node::messages::drain::DrainGuard;
 use crate::node::messages::event::Event;
@@ -36,6 +37,7 @@ const MAX_QUEUED_BYTES: usize = 1 << 20;
 pub(super) struct MultiplexedServer<'a> {
     listener: &'a Listener,
     identity: &'a Role,
+    claims: SharedClaims,
     writer: MultiplexedWriter,
     /// Where the event loop puts replies and session events. Limited by the open requests, and for each session by
     /// [`SessionSender`].
@@ -57,11 +59,17 @@ pub(super) struct MultiplexedServer<'a> {
 }
 
 impl<'a> MultiplexedServer<'a> {
-    pub(super) fn new(listener: &'a Listener, (identity, quota): (&'a Role, &Arc<Quota>), writer: FrameWriter) -> Self {
+    pub(super) fn new(
+        listener: &'a Listener,
+        (identity, quota): (&'a Role, &Arc<Quota>),
+        claims: SharedClaims,
+        writer: FrameWriter,
+    ) -> Self {
         let (sender, outgoing) = mpsc::unbounded_channel();
         Self {
             listener,
             identity,
+            claims,
             writer: MultiplexedWriter::over(writer, MAX_FRAME_BYTES),
             reply_queue: Arc::new(ReplyQueue { sender, budget: quota.bytes().clone() }),
             outgoing,
@@ -178,7 +186,8 @@ impl<'a> MultiplexedServer<'a> {
             return Err(RequestError::Overloaded);
         }
         self.open_requests += 1;
-        Ok(request.into_event(self.identity, ReplyTo::multiplexed(pending, Arc::clone(&self.reply_queue))))
+        Ok(request
+            .into_event((self.identity, &self.claims), ReplyTo::multiplexed(pending, Arc::clone(&self.reply_queue))))
     }
 
     fn attach_session(&mut self, number: u64, peer: String, start: SessionStart) -> Option<Event> {
@@ -190,7 +199,14 @@ impl<'a> MultiplexedServer<'a> {
             sender.end(RequestError::Overloaded);
             return None;
         }
-        Some(Event::AttachSession { stream, peer, identity: self.identity.to_string(), start, sender })
+        Some(Event::AttachSession {
+            stream,
+            peer,
+            identity: self.identity.to_string(),
+            claims: self.claims.clone(),
+            start,
+            sender,
+        })
     }
 
     fn forget_session(&mut self, number: u64) {

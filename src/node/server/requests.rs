@@ -122,9 +122,11 @@ impl Listener {
                 self.signatures(identity, peer, function, timeout_ms).await
             }
             Request::Interface { peer } => self.interface(identity, peer).await,
-            Request::Numbered | Request::Backup { .. } | Request::Live { .. } | Request::OnBehalfOf { .. } => {
-                Err(invalid("a stream must begin with this request".to_owned()))
-            }
+            Request::Numbered
+            | Request::Backup { .. }
+            | Request::Live { .. }
+            | Request::OnBehalfOf { .. }
+            | Request::WithClaims { .. } => Err(invalid("a stream must begin with this request".to_owned())),
         }
     }
 

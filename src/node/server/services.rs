@@ -1,13 +1,16 @@
-//! Serves the requests for the interface of a service, and for the signatures of its functions.
+//! Serves the requests for the interface of a service, the signatures of its functions, and the claims that it uses.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::interface::MAX_FUNCTION_NAME_BYTES;
+use crate::node::messages::admissions::Admissions;
 use crate::node::messages::event::Event;
 use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::transport::Role;
+use crate::types::Digest;
 
 /// How long a request for the interface waits for the peer to catch up, in milliseconds.
 const INTERFACE_BARRIER_TIMEOUT_MS: u64 = 1_000;
@@ -26,6 +29,17 @@ impl Listener {
         }
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         self.ask(|reply| Event::Signatures { peer, client, function, timeout_ms, reply: reply.into() }).await
+    }
+
+    /// The table in which the event loop publishes how its peers admit callers.
+    pub(in crate::node) async fn admissions(&self) -> Result<Admissions, RequestError> {
+        self.ask(|reply| Event::Admissions { reply }).await
+    }
+
+    /// The claims that a component uses.
+    pub(in crate::node) async fn claim_names(&self, component: Digest) -> Result<BTreeSet<String>, RequestError> {
+        let interface = self.coordinator.interface(component).await.map_err(unreadable)?;
+        Ok(interface.and_then(|interface| Some(interface.rules.as_ref()?.claims.clone())).unwrap_or_default())
     }
 
     /// The functions of a peer's service.
@@ -47,8 +61,12 @@ impl Listener {
                  use `zraft write` and `zraft query`, or the same calls of a client"
                     .to_owned(),
             )),
-            // Another peer might have the component.
-            Err(error) => Err(RequestError::PeerStopped { reason: format!("its component cannot be read: {error}") }),
+            Err(error) => Err(unreadable(error)),
         }
     }
+}
+
+/// The error for a component that this node cannot read. Another peer might have it.
+fn unreadable(error: String) -> RequestError {
+    RequestError::PeerStopped { reason: format!("its component cannot be read: {error}") }
 }

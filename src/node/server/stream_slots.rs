@@ -24,6 +24,8 @@ const MAX_STREAMS_OF_NODE: usize = MAX_MULTIPLEXED_OF_NODE + MAX_LIVE + 8_192;
 /// The free slots for long-lived streams. The task of each open stream holds a clone of the `Arc`.
 pub(super) struct StreamSlots {
     pub(super) multiplexed: Semaphore,
+    /// For multiplexed streams on behalf of others. An administrator reaches QUIC's limit on streams first.
+    pub(super) passed_on: Semaphore,
     pub(super) live: Semaphore,
 }
 
@@ -36,8 +38,11 @@ pub(super) struct StreamLimit {
 
 impl StreamLimit {
     pub(super) fn of(identity: &Role) -> Self {
-        let multiplexed = if identity.is_node() { MAX_MULTIPLEXED_OF_NODE } else { MAX_MULTIPLEXED_STREAMS };
-        let slots = StreamSlots { multiplexed: Semaphore::new(multiplexed), live: Semaphore::new(MAX_LIVE) };
+        let slots = StreamSlots {
+            multiplexed: Semaphore::new(MAX_MULTIPLEXED_STREAMS),
+            passed_on: Semaphore::new(MAX_MULTIPLEXED_OF_NODE),
+            live: Semaphore::new(MAX_LIVE),
+        };
         Self { slots: Arc::new(slots), allowed: identity.is_node().then_some(0) }
     }
 

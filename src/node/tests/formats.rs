@@ -170,7 +170,7 @@ fn entries() -> Vec<Entry> {
     (0..).zip(payloads).map(entry).collect()
 }
 
-fn commands() -> [Command; 13] {
+fn commands() -> [Command; 14] {
     let (session, terms) = (SessionId(2), SessionTerms { identity: name("i"), secret: DIGEST, timeout_ms: 5_000 });
     [
         Command::Write { data: text("d") },
@@ -186,7 +186,15 @@ fn commands() -> [Command; 13] {
         Command::ChangeSettings { by: Some(name("c")), changes: changes() },
         Command::ChangeTimer { by: Some(name("c")), name: name("t"), action: TimerAction::Run },
         Command::ChangeTimer { by: None, name: name("t"), action: TimerAction::Drop },
+        Command::WithClaims {
+            claims: claims(),
+            write: Box::new(Command::WriteBy { client: name("c"), data: text("d") }),
+        },
     ]
+}
+
+fn claims() -> crate::access::Claims {
+    crate::access::Claims([(name("r"), vec![name("a"), name("b")])].into())
 }
 
 /// The host part of a snapshot, with a session, a reply that its client has not acknowledged, and an access list.
@@ -457,6 +465,7 @@ fn requests() -> Vec<Request> {
         Request::ChangeTimer { peer: peer_name(), name: name("t"), action: TimerAction::Drop, timeout_ms },
         session(SessionStart::ResumeInEpoch { session: SessionId(2), secret, epoch: 3 }),
         Request::Signatures { peer: peer_name(), function: name("f"), timeout_ms },
+        Request::WithClaims { identity: name("i"), claims: claims(), request: Box::new(Request::Numbered) },
     ]
 }
 

@@ -362,9 +362,10 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
         Ok(Command::ChangeSettings { changes, .. }) => (Outcome::SettingsChanged(changes), vec![]),
         Ok(Command::ChangeTimer { .. }) => (Outcome::NoSuchTimer, vec![]),
         Ok(Command::AdvanceTime) => (Outcome::Nothing, vec![Key::from_static(b"due")]),
-        Ok(Command::Write { .. } | Command::WriteBy { .. } | Command::WriteOnce { .. }) | Err(_) => {
-            (Outcome::Written(Ok(data.clone())), vec![data.clone()])
-        }
+        Ok(
+            Command::Write { .. } | Command::WriteBy { .. } | Command::WriteOnce { .. } | Command::WithClaims { .. },
+        )
+        | Err(_) => (Outcome::Written(Ok(data.clone())), vec![data.clone()]),
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use x509_parser::extensions::GeneralName;
 
-use crate::access::{ADMIN_PREFIX, CLIENT_PREFIX, NODE_PREFIX, is_name};
+use crate::access::{ADMIN_PREFIX, ANONYMOUS, CLIENT_PREFIX, NODE_PREFIX, is_name};
 use crate::types::NodeAddr;
 
 /// An identity and its permissions. A certificate contains it as the URI that [`Role`] displays.
@@ -35,11 +35,11 @@ impl Role {
         admin.or_else(|| named(CLIENT_PREFIX).map(Self::Client)).ok_or_else(malformed)
     }
 
-    /// Parses the URI of a caller that a node has authenticated with a certificate or a token.
+    /// Parses the URI of a caller that a node has authenticated with a certificate or a token, or that is anonymous.
     #[cfg(feature = "server")]
     pub(crate) fn of_caller(uri: &str) -> Result<Self, IdentityError> {
         match uri.strip_prefix(CLIENT_PREFIX) {
-            Some(name) if crate::access::is_client_name(name) => Ok(Self::Client(name.to_owned())),
+            Some(name) if crate::access::is_caller_name(name) => Ok(Self::Client(name.to_owned())),
             _ => Self::from_uri(uri),
         }
     }
@@ -59,6 +59,18 @@ impl Role {
             (Some(_), Some(_)) => Err(IdentityError::Several),
             (Some(uri), None) => Self::from_uri(uri),
         }
+    }
+
+    /// The role of all callers that have neither a certificate nor a token.
+    #[must_use]
+    pub fn anonymous() -> Self {
+        Self::Client(ANONYMOUS.to_owned())
+    }
+
+    /// Whether this is the role of anonymous callers.
+    #[must_use]
+    pub fn is_anonymous(&self) -> bool {
+        matches!(self, Self::Client(name) if name == ANONYMOUS)
     }
 
     /// Whether this is a node.

@@ -9,15 +9,13 @@ use serde_json::{Value, json};
 
 use super::{LEEWAY_S, RemoteKeys, TokenError, TokenOwner, TokenRules};
 use crate::access::{ISSUER_SEPARATOR, is_name, is_subject};
+use crate::transport::token::claims::{SCOPE_CLAIMS, find_claim};
 
 /// The name of the issuer that [`TokenRules`] describe. Only its tokens can name the same clients as certificates do.
 pub(crate) const DEFAULT_ISSUER: &str = "default";
 
 /// The claim that names the client, unless another one is chosen.
 pub(crate) const DEFAULT_CLIENT_CLAIM: &str = "sub";
-
-/// Claims that list their values in one string, with spaces between them (RFC 8693, section 4.2).
-const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 
 /// An issuer of tokens. A claim is given by its name or, if that begins with `/`, by a JSON Pointer (RFC 6901).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +86,7 @@ impl Issuer {
     /// Checks the other claims of a token that has passed the [validation](Self::validation), and returns its owner.
     pub(super) fn owner(&self, claims: &Value) -> Result<TokenOwner, TokenError> {
         let missing = |claim: &str| TokenError::Claim(claim.to_owned());
-        let subject = claim(claims, &self.client_claim).as_str().ok_or_else(|| missing(&self.client_claim))?;
+        let subject = find_claim(claims, &self.client_claim).as_str().ok_or_else(|| missing(&self.client_claim))?;
         // The standard allows fractions.
         let expires_s = claims["exp"].as_f64().ok_or_else(|| missing("exp"))? as u64;
         if !is_subject(subject) {
@@ -134,14 +132,9 @@ impl fmt::Display for Issuer {
     }
 }
 
-/// The value of a claim; null if it is missing.
-fn claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
-    if name.starts_with('/') { claims.pointer(name).unwrap_or(&Value::Null) } else { &claims[name] }
-}
-
 /// Whether a claim has a value, or lists it.
 fn has_value(claims: &Value, name: &str, wanted: &Value) -> bool {
-    match claim(claims, name) {
+    match find_claim(claims, name) {
         Value::String(scopes) if SCOPE_CLAIMS.contains(&name) => scopes.split(' ').any(|scope| wanted == scope),
         claim => values(claim).contains(wanted),
     }

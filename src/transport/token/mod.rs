@@ -6,6 +6,7 @@
 //!
 //! `issuer` holds the rules for one issuer's tokens, `keys` parses its keys, and `fetch` downloads them.
 
+mod claims;
 mod fetch;
 mod issuer;
 mod keys;
@@ -67,6 +68,8 @@ pub struct TokenOwner {
 pub(crate) struct Verified {
     pub(crate) owner: TokenOwner,
     pub(crate) key: KeyRef,
+    /// All its claims.
+    pub(crate) payload: Value,
 }
 
 /// Identifies the key that signed a token.
@@ -236,7 +239,7 @@ impl TokenKeys {
             match jsonwebtoken::decode::<Value>(token, &key.key, &validation) {
                 Ok(TokenData { claims, .. }) => {
                     let key = KeyRef { issuer: at, fingerprint: key.fingerprint };
-                    return Ok(Verified { owner: issuer.owner(&claims)?, key });
+                    return Ok(Verified { owner: issuer.owner(&claims)?, key, payload: claims });
                 }
                 Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
                 Err(error) => return Err(refusal(error.into_kind())),

@@ -133,6 +133,7 @@ impl Model {
                 let (reply, changed) = self.run(None, &data);
                 (Outcome::Written(reply), changed)
             }
+            Command::WithClaims { write, .. } => self.execute(index, *write),
             Command::WriteBy { client, data } => match self.check(&client, Access::Write) {
                 Ok(()) => self.execute(index, Command::Write { data }),
                 Err(denied) => (Outcome::Written(Err(CommandError::Denied(denied))), vec![]),

@@ -94,6 +94,7 @@ impl SessionPromises {
                 assert_eq!(is_denied, self.readers.0.contains(client), "{client} at {index}: {outcome:?}");
                 assert!(!is_denied || changed.is_empty(), "a write that is denied at {index} changes something");
             }
+            Command::WithClaims { .. } => unreachable!("no simulated client has claims"),
             Command::WriteOnce { .. } => {
                 let is_denied = matches!(outcome, Outcome::Written(Err(CommandError::Denied(_))));
                 let has_run = !is_denied && !matches!(outcome, Outcome::WrittenBefore { .. });

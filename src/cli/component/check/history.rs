@@ -56,7 +56,7 @@ impl History {
     pub(super) fn describe(&self, index: Index) -> String {
         let entry = usize::try_from(index.0).ok().and_then(|index| self.entries.get(index.checked_sub(1)?));
         let command = entry.and_then(|entry| match &entry.payload {
-            Payload::Data(data) => Command::decode(data).ok(),
+            Payload::Data(data) => Command::decode(data).ok().map(Command::without_claims),
             _ => None,
         });
         let what = match command {
@@ -71,7 +71,8 @@ impl History {
                 | Command::SetAccess { .. }
                 | Command::RaiseLevel { .. }
                 | Command::ChangeSettings { .. }
-                | Command::ChangeTimer { .. },
+                | Command::ChangeTimer { .. }
+                | Command::WithClaims { .. },
             )
             | None => "nothing".to_owned(),
         };

@@ -45,7 +45,7 @@ pub(super) struct Follower {
 enum Ended {
     /// The peer has failed. `is_lost` is set if its node might be down.
     Failed { is_lost: bool, reason: String },
-    /// An upgrade has changed the function.
+    /// An upgrade has changed or removed the function.
     InterfaceChanged,
     /// Other peers would refuse too.
     Refused(ServiceError),
@@ -224,6 +224,16 @@ impl Follower {
 /// Maps a peer's refusal to its effect on the query.
 fn refused(peer: &PeerId, error: RequestError, has_others: bool) -> Ended {
     match error {
+        RequestError::Invalid { ref reason }
+            if let Some(refusal) = HostRefusal::decode(reason).filter(|refusal| refusal.ends_live_query()) =>
+        {
+            // For a function that was removed, the new interface yields the error.
+            if refusal.is_about_caller() {
+                Ended::Refused(ServiceError::Refused(reason.clone()))
+            } else {
+                Ended::InterfaceChanged
+            }
+        }
         RequestError::NoSuchPeer { .. } if has_others => Ended::Failed { is_lost: false, reason: error.to_string() },
         RequestError::NotLeader { .. }
         | RequestError::NoLeader

@@ -4,6 +4,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
+use crate::access::{ANONYMOUS, AccessDenied};
 use crate::client::{ServiceError, SessionError, SessionFailure};
 use crate::node::http::problem::Problem;
 use crate::node::http::problem_type::ProblemType;
@@ -29,6 +30,13 @@ impl ApiError {
     /// The client has too many open requests, or the cluster is busy.
     pub(super) fn too_much(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, detail)
+    }
+
+    /// The request has neither a token nor a certificate, and the cluster does not admit it, or does not exist.
+    pub(super) fn no_credentials() -> Self {
+        let detail = "this needs a token or a client certificate: send `Authorization: Bearer TOKEN` with one that \
+                      `zraft token NAME` has made, or connect by HTTPS with a certificate of `zraft cert client NAME`";
+        Self::new(StatusCode::UNAUTHORIZED, detail)
     }
 
     /// The request has a token, and the node does not accept it.
@@ -94,13 +102,11 @@ fn status_of(refusal: HostRefusal<'_>) -> Option<(StatusCode, ProblemType)> {
         HostRefusal::RequestIdReused => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
         HostRefusal::QueryWrites => (StatusCode::BAD_REQUEST, ProblemType::QueryWrites),
         HostRefusal::StateFull { .. } => (StatusCode::INSUFFICIENT_STORAGE, ProblemType::QuotaExceeded),
-        HostRefusal::Unauthenticated
-        | HostRefusal::Forbidden { .. }
-        | HostRefusal::NotEphemeral
-        | HostRefusal::Duplicate { .. }
-        | HostRefusal::NoSuchFunction { .. }
-        | HostRefusal::NotACall { .. }
-        | HostRefusal::TooManyLiveQueries { .. } => {
+        HostRefusal::Unauthenticated => (StatusCode::UNAUTHORIZED, ProblemType::Unauthenticated),
+        HostRefusal::Forbidden { .. } => (StatusCode::FORBIDDEN, ProblemType::FunctionForbidden),
+        HostRefusal::NotEphemeral => (StatusCode::FORBIDDEN, ProblemType::NotEphemeral),
+        HostRefusal::Duplicate { .. } => (StatusCode::CONFLICT, ProblemType::Duplicate),
+        HostRefusal::NoSuchFunction { .. } | HostRefusal::NotACall { .. } | HostRefusal::TooManyLiveQueries { .. } => {
             return None;
         }
     })
@@ -109,6 +115,15 @@ fn status_of(refusal: HostRefusal<'_>) -> Option<(StatusCode, ProblemType)> {
 impl From<Problem> for ApiError {
     fn from(problem: Problem) -> Self {
         Self { problem, may_be_applied: false }
+    }
+}
+
+impl From<AccessDenied> for ApiError {
+    fn from(denied: AccessDenied) -> Self {
+        if denied.client == ANONYMOUS {
+            return Self::no_credentials();
+        }
+        Problem::from(RequestError::AccessDenied(denied)).into()
     }
 }
 
@@ -166,6 +181,7 @@ impl From<RequestError> for ApiError {
                 Self::too_much(reason).with_type(ProblemType::TooManyStreams)
             }
             RequestError::Unknown => Self::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).and_may_be_applied(),
+            RequestError::AccessDenied(denied) => denied.into(),
             error => Problem::from(error).into(),
         }
     }
@@ -177,6 +193,7 @@ impl From<SessionFailure> for ApiError {
         match failure {
             SessionFailure::Refused(reason) => Self::refused_call(reason),
             SessionFailure::Skipped { .. } => Self::function_failed(detail),
+            SessionFailure::Denied(denied) if denied.client == ANONYMOUS => denied.into(),
             SessionFailure::Denied(_) => Self::new(StatusCode::FORBIDDEN, detail).with_type(ProblemType::AccessDenied),
             SessionFailure::TooLarge { .. } => Self::new(StatusCode::PAYLOAD_TOO_LARGE, detail),
             SessionFailure::Failed(error) => error.into(),
@@ -224,7 +241,16 @@ mod tests {
         let full = HostRefusal::StateFull { quota_bytes: 1, advice: "raise the limit" }.encode();
         let too_many = RequestError::Invalid { reason: HostRefusal::TooManyLiveQueries { advice: "end one" }.encode() };
         let disk_full = RequestError::DiskFull { nodes: Vec::new() };
+        let by_rule = |refusal: HostRefusal<'_>| ApiError::from(ServiceError::Refused(refusal.encode()));
+        let denied = |client: &str| AccessDenied { client: client.to_owned(), needed: crate::access::Access::Write };
         for (error, status, kind, applied) in [
+            (by_rule(HostRefusal::Unauthenticated), 401, "unauthenticated", "no"),
+            (by_rule(HostRefusal::Forbidden { callers: "administrators" }), 403, "function-forbidden", "no"),
+            (by_rule(HostRefusal::NotEphemeral), 403, "not-ephemeral", "no"),
+            (by_rule(HostRefusal::Duplicate { index: "users.email" }), 409, "duplicate", "no"),
+            (RequestError::AccessDenied(denied("ann")).into(), 403, "access-denied", "no"),
+            (RequestError::AccessDenied(denied(ANONYMOUS)).into(), 401, "unauthenticated", "no"),
+            (SessionFailure::Denied(denied(ANONYMOUS)).into(), 401, "unauthenticated", "no"),
             (ApiError::from(SessionError::Unknown("lost".to_owned())), 504, "timeout", "maybe"),
             (refused("no such key").into(), 422, "function-error", "no"),
             (ServiceError::from(refused("trap")).into(), 500, "function-failed", "no"),

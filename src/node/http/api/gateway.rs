@@ -6,21 +6,25 @@
 //! second, because it might have been deleted and its name reused.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use serde_json::Value;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
-use crate::access::level_of_client;
+use crate::access::{SharedClaims, level_of_client};
 use crate::client::{Client, LightSession, Live, Service, ServiceError, SessionOptions};
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
 use crate::node::http::api::error::ApiError;
+use crate::node::http::api::identity::Identity;
 use crate::node::http::api::limits::Limits;
+use crate::node::http::api::visitors::Visitors;
 use crate::node::http::state::HttpState;
+use crate::node::messages::admissions::{Admission, Admissions};
 use crate::node::server::local::LocalCaller;
 use crate::protocol::{PeerStatus, RequestError};
 use crate::transport::Role;
@@ -50,7 +54,13 @@ pub(super) struct Gateway(Arc<Shared>);
 struct Shared {
     http: HttpState,
     cache: Mutex<Cache>,
+    /// Fetched by the first request after the node has started.
+    admissions: OnceCell<Admissions>,
+    visitors: Visitors,
 }
+
+/// A caller with the claims that it has in one cluster. Tokens of one client share a route only if these are equal.
+pub(super) type RouteKey = (Arc<Role>, SharedClaims);
 
 #[derive(Default)]
 struct Cache {
@@ -71,7 +81,7 @@ struct Cluster {
     checked_at: Instant,
     is_being_checked: bool,
     interface: SharedInterface,
-    routes: BTreeMap<Arc<Role>, (u64, Arc<Route>)>,
+    routes: BTreeMap<RouteKey, (u64, Arc<Route>)>,
 }
 
 /// The functions of a cluster's service as last fetched, so that thousands of callers share one copy of them.
@@ -96,28 +106,52 @@ pub(super) struct Route {
     service: OnceCell<Service>,
     interface: SharedInterface,
     pub(super) limits: Limits,
+    pub(super) claims: SharedClaims,
 }
 
 impl Gateway {
     pub(super) fn new(http: HttpState) -> Self {
-        Self(Arc::new(Shared { http, cache: Mutex::default() }))
+        Self(Arc::new(Shared {
+            http,
+            cache: Mutex::default(),
+            admissions: OnceCell::new(),
+            visitors: Visitors::default(),
+        }))
     }
 
     pub(super) fn http(&self) -> &HttpState {
         &self.0.http
     }
 
+    /// Returns how the cluster of the peer with this name admits callers.
+    pub(super) async fn admission(&self, name: &str) -> Result<watch::Receiver<Arc<Admission>>, ApiError> {
+        let listener = &self.0.http.parts()?.listener;
+        let admissions = self.0.admissions.get_or_try_init(|| Box::pin(listener.admissions())).await?;
+        admissions.of(name).ok_or_else(|| self.no_such_peer(name))
+    }
+
+    /// Admits a request without credentials. The refusal is the same whether or not the cluster exists.
+    pub(super) async fn admit_anonymous(&self, name: &str, address: Option<IpAddr>) -> Result<Identity, ApiError> {
+        if !self.admission(name).await.is_ok_and(|admission| admission.borrow().admits_anonymous) {
+            return Err(ApiError::no_credentials());
+        }
+        Ok(Identity::anonymous(self.0.visitors.admit(address)?))
+    }
+
     /// Returns a caller's route to the cluster whose peer on this node has this name.
-    pub(super) async fn route(&self, name: &str, role: &Arc<Role>) -> Result<Arc<Route>, ApiError> {
-        if let Some(route) = self.cached_route(name, role)? {
+    pub(super) async fn route(&self, name: &str, key: &RouteKey) -> Result<Arc<Route>, ApiError> {
+        if let Some(route) = self.cached_route(name, key)? {
             return Ok(route);
         }
         self.check(name).await?;
         if let Some(cluster) = self.cache().clusters.get(name) {
-            cluster.check_level(role)?;
+            cluster.check_level(&key.0)?;
         }
-        let missing = || RequestError::NoSuchPeer { name: name.to_owned(), node: self.0.http.node().clone() }.into();
-        self.cached_route(name, role)?.ok_or_else(missing)
+        self.cached_route(name, key)?.ok_or_else(|| self.no_such_peer(name))
+    }
+
+    fn no_such_peer(&self, name: &str) -> ApiError {
+        RequestError::NoSuchPeer { name: name.to_owned(), node: self.0.http.node().clone() }.into()
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -126,7 +160,7 @@ impl Gateway {
     }
 
     /// Returns `None` if the cluster must be looked up first.
-    fn cached_route(&self, name: &str, role: &Arc<Role>) -> Result<Option<Arc<Route>>, ApiError> {
+    fn cached_route(&self, name: &str, key @ (role, claims): &RouteKey) -> Result<Option<Arc<Route>>, ApiError> {
         let mut cache = self.cache();
         let Some(cluster) = cache.clusters.get_mut(name) else { return Ok(None) };
         let age = cluster.checked_at.elapsed();
@@ -138,13 +172,18 @@ impl Gateway {
             // If this fails, requests eventually wait for a lookup and get its error.
             tokio::spawn(async move { drop(this.check(&name).await) });
         }
-        if let Some(route) = cache.find(name, role) {
+        if let Some(route) = cache.find(name, key) {
             return Ok(Some(route));
         }
         let http = &self.0.http;
-        let local = LocalCaller::new(Arc::clone(&http.parts()?.listener), http.node().clone(), Arc::clone(role));
-        let client = self.client(&mut cache)?.on_behalf_of(role).with_local(Arc::new(local));
-        Ok(cache.add(name, role, client))
+        let local = LocalCaller::new(
+            Arc::clone(&http.parts()?.listener),
+            http.node().clone(),
+            Arc::clone(role),
+            claims.clone(),
+        );
+        let client = self.client(&mut cache)?.acting_as(role, claims.to_claims()).with_local(Arc::new(local));
+        Ok(cache.add(name, key, client))
     }
 
     /// Refreshes the cached metadata of a cluster.
@@ -225,15 +264,15 @@ impl Cache {
         }
     }
 
-    fn find(&mut self, name: &str, role: &Arc<Role>) -> Option<Arc<Route>> {
+    fn find(&mut self, name: &str, key: &RouteKey) -> Option<Arc<Route>> {
         self.uses += 1;
-        let (used, route) = self.clusters.get_mut(name)?.routes.get_mut(role)?;
+        let (used, route) = self.clusters.get_mut(name)?.routes.get_mut(key)?;
         *used = self.uses;
         Some(Arc::clone(route))
     }
 
     /// Adds a route for a caller. The caller's limits are shared by all its routes.
-    fn add(&mut self, name: &str, role: &Arc<Role>, client: Client) -> Option<Arc<Route>> {
+    fn add(&mut self, name: &str, key @ (role, claims): &RouteKey, client: Client) -> Option<Arc<Route>> {
         if self.clusters.values().map(|cluster| cluster.routes.len()).sum::<usize>() >= MAX_ROUTES {
             self.evict_oldest();
         }
@@ -242,9 +281,9 @@ impl Cache {
             self.limits.retain(|_, limits| !limits.are_unused());
         }
         let cluster = self.clusters.get_mut(name)?;
-        let limits = self.limits.entry(Arc::clone(role)).or_default().clone();
-        let route = Arc::new(Route::new(client, cluster, limits));
-        cluster.routes.insert(Arc::clone(role), (self.uses, Arc::clone(&route)));
+        let limits = self.limits.entry(Arc::clone(role)).or_insert_with(|| Limits::of(role)).clone();
+        let route = Arc::new(Route::new(client, cluster, limits, claims.clone()));
+        cluster.routes.insert(key.clone(), (self.uses, Arc::clone(&route)));
         Some(route)
     }
 
@@ -268,10 +307,10 @@ impl SharedInterface {
 }
 
 impl Route {
-    fn new(client: Client, cluster: &Cluster, limits: Limits) -> Self {
+    fn new(client: Client, cluster: &Cluster, limits: Limits, claims: SharedClaims) -> Self {
         let (peers, interface) = (cluster.metadata.peers.clone(), cluster.interface.clone());
         let session = session(&client, &peers);
-        Self { client, peers, session, service: OnceCell::new(), interface, limits }
+        Self { client, peers, session, service: OnceCell::new(), interface, limits, claims }
     }
 
     /// The service that the cluster runs. Each caller's first request asks for its functions, which checks the caller's
@@ -332,7 +371,7 @@ mod tests {
         let mut cache = Cache::default();
         let metadata = Metadata { cluster: ClusterId(1), component: Digest::of(b""), peers };
         cache.update("seats", Some((metadata, FeatureLevel::NEWEST)), Instant::now());
-        let role = |number: usize| Arc::new(Role::Client(number.to_string()));
+        let role = |number: usize| (Arc::new(Role::Client(number.to_string())), SharedClaims::default());
         let mut route = |number| {
             let role = role(number);
             cache.find("seats", &role).or_else(|| cache.add("seats", &role, client.clone())).unwrap()

@@ -1,4 +1,5 @@
-//! Authenticates a request by its bearer token or by the connection's client certificate.
+//! Authenticates a request by its bearer token or by the connection's client certificate. A request with
+//! neither is anonymous. A token that is not accepted never makes it so.
 //!
 //! Browsers cannot add headers to WebSockets and event sources. So a token is also accepted as the WebSocket
 //! subprotocol `bearer.TOKEN`, or in the URL of a GET as `access_token` (RFC 6750, section 2.3). No parameter of a
@@ -8,9 +9,11 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
+use serde_json::Value;
 
 use crate::node::http::api::arguments::{ACCESS_TOKEN, query_value};
 use crate::node::http::api::error::ApiError;
+use crate::node::http::api::visitors::Visit;
 use crate::node::http::caller::Caller;
 use crate::node::http::state::HttpState;
 use crate::node::http::tokens::{Refusal, ValidToken};
@@ -19,30 +22,43 @@ use crate::transport::Role;
 /// The prefix of the subprotocol that carries a WebSocket's token.
 const TOKEN_PROTOCOL: &str = "bearer.";
 
-const UNKNOWN: &str = "this needs a token or a client certificate: send `Authorization: Bearer TOKEN` with one that \
-                       `zraft token NAME` has made, or connect by HTTPS with a certificate of `zraft cert client NAME`";
-
-/// The authenticated sender of a request.
+/// The sender of a request.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) role: Arc<Role>,
-    /// `None` if the client used a certificate.
+    /// `None` if the client used a certificate, or is anonymous.
     token: Option<ValidToken>,
+    /// Counts an anonymous request against its address, for as long as the request or its stream lasts.
+    _visit: Option<Arc<Visit>>,
 }
 
 impl Identity {
-    /// Authenticates a request. Waits only if a token's key must be fetched from its issuer.
-    pub(super) async fn of(http: &HttpState, parts: &Parts) -> Result<Self, ApiError> {
+    /// Authenticates a request. Waits only if a token's key must be fetched from its issuer. Returns `None` if the
+    /// request has no credentials.
+    pub(super) async fn of(http: &HttpState, parts: &Parts) -> Result<Option<Self>, ApiError> {
         if let Some(token) = token(parts)? {
-            return Self::of_token(http, &token).await;
+            return Self::of_token(http, &token).await.map(Some);
         }
         let caller = parts.extensions.get::<Caller>().and_then(Caller::shared_identity);
-        let role = caller.ok_or_else(|| unauthorized(UNKNOWN))?;
+        let Some(role) = caller else {
+            // Only a GET may have its token there, and the sender did not mean to be anonymous.
+            let has_token = parts.uri.query().is_some_and(|query| query_value(query, ACCESS_TOKEN).is_some());
+            return if has_token { Err(ApiError::no_credentials()) } else { Ok(None) };
+        };
         if role.is_node() {
             let detail = "a node's certificate is for other nodes: use a client's, made by `zraft cert client NAME`";
             return Err(ApiError::new(StatusCode::FORBIDDEN, detail));
         }
-        Ok(Self { role, token: None })
+        Ok(Some(Self { role, token: None, _visit: None }))
+    }
+
+    pub(super) fn anonymous(visit: Option<Visit>) -> Self {
+        Self { role: Arc::new(Role::anonymous()), token: None, _visit: visit.map(Arc::new) }
+    }
+
+    /// All claims of its token, if it has one.
+    pub(super) fn payload(&self) -> Option<&Value> {
+        self.token.as_ref().map(|token| &*token.payload)
     }
 
     /// Authenticates the same client with a new token. Waits only if the token's key must be fetched from its issuer.
@@ -69,7 +85,7 @@ impl Identity {
 
     async fn of_token(http: &HttpState, token: &str) -> Result<Self, ApiError> {
         match http.tokens().check(token).await {
-            Ok(token) => Ok(Self { role: Arc::clone(&token.role), token: Some(token) }),
+            Ok(token) => Ok(Self { role: Arc::clone(&token.role), token: Some(token), _visit: None }),
             // The token might be valid, so the client should keep it and retry.
             Err(refusal @ Refusal::KeysUnavailable(_)) => {
                 Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, refusal.to_string()))
@@ -79,16 +95,12 @@ impl Identity {
     }
 }
 
-fn unauthorized(detail: &str) -> ApiError {
-    ApiError::new(StatusCode::UNAUTHORIZED, detail)
-}
-
 /// The token of a request, if it has one.
 fn token(parts: &Parts) -> Result<Option<String>, ApiError> {
     if let Some(value) = parts.headers.get(header::AUTHORIZATION) {
         let (scheme, token) = value.to_str().ok().and_then(|value| value.split_once(' ')).unwrap_or_default();
         if !scheme.eq_ignore_ascii_case("bearer") {
-            return Err(unauthorized("the header Authorization must be `Bearer TOKEN`"));
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, "the header Authorization must be `Bearer TOKEN`"));
         }
         return Ok(Some(token.trim().to_owned()));
     }

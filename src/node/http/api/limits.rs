@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::node::http::api::error::ApiError;
 use crate::node::http::problem_type::ProblemType;
-use crate::transport::{Charge, MemoryBudget};
+use crate::transport::{Charge, MemoryBudget, Role};
 
 /// Maximum number of requests in progress.
 const MAX_REQUESTS: usize = 1_024;
@@ -19,6 +19,14 @@ const MAX_BYTES: usize = 128 << 20;
 
 /// Maximum number of live queries and WebSockets.
 const MAX_STREAMS: usize = 256;
+
+/// [`MAX_REQUESTS`] for all anonymous callers together. With their streams and their live queries, that fills the quota
+/// that one client has in the cluster.
+const MAX_ANONYMOUS_REQUESTS: usize = 4_096;
+
+/// [`MAX_STREAMS`] for all anonymous callers together. By default, that leaves three quarters of a node's streams to
+/// users.
+const MAX_ANONYMOUS_STREAMS: usize = 4_096;
 
 /// The limits of one caller. Cheap to clone.
 #[derive(Clone)]
@@ -41,15 +49,20 @@ pub(super) struct StreamPermit {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self {
-            requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
-            bytes: MemoryBudget::new(MAX_BYTES),
-            streams: Arc::new(Semaphore::new(MAX_STREAMS)),
-        }
+        Self::new(MAX_REQUESTS, MAX_STREAMS)
     }
 }
 
 impl Limits {
+    pub(super) fn of(role: &Role) -> Self {
+        if role.is_anonymous() { Self::new(MAX_ANONYMOUS_REQUESTS, MAX_ANONYMOUS_STREAMS) } else { Self::default() }
+    }
+
+    fn new(requests: usize, streams: usize) -> Self {
+        let (requests, streams) = (Arc::new(Semaphore::new(requests)), Arc::new(Semaphore::new(streams)));
+        Self { requests, bytes: MemoryBudget::new(MAX_BYTES), streams }
+    }
+
     /// Whether nothing counts against these limits, and there is no other clone of them.
     pub(super) fn are_unused(&self) -> bool {
         // Each permit has a clone of its semaphore.

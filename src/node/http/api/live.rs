@@ -20,8 +20,10 @@ use serde_json::Value;
 use crate::client::{Live, ServiceError};
 use crate::node::http::api::arguments::{ACCESS_TOKEN, query_value};
 use crate::node::http::api::body::charged;
+use crate::node::http::api::claims::StreamClaims;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::headers::LAST_EVENT_ID;
+use crate::node::http::api::identity::Identity;
 use crate::node::http::api::limits::{Limits, StreamPermit};
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::listener::connections::OpenStream;
@@ -49,7 +51,9 @@ type Answer = Result<(Index, Arc<str>), ServiceError>;
 struct Answers {
     live: Live,
     limits: Limits,
-    /// Completes when the token becomes invalid or the connection should close.
+    identity: Identity,
+    claims: StreamClaims,
+    /// Completes when the token becomes invalid, the claims are outdated, or the connection should close.
     ending: Pin<Box<dyn Future<Output = ()> + Send>>,
     _stream: OpenStream,
     _permit: StreamPermit,
@@ -73,13 +77,16 @@ pub(super) async fn events(
     let limits = target.route.limits.clone();
     let first = answer_event(first, Some(RETRY_MS), &limits)?;
     let (ended, expired) = (stream.ending(), target.identity.expiry());
+    let (identity, claims) = (target.identity.clone(), target.stream_claims());
     let ending = Box::pin(async move {
         tokio::select! {
             () = ended => {}
             _ = expired => {}
+            () = claims.outdated(|| identity.clone()) => {}
         }
     });
-    let answers = Answers { live, limits, ending, _stream: stream, _permit: permit };
+    let (identity, claims) = (target.identity.clone(), target.stream_claims());
+    let answers = Answers { live, limits, identity, claims, ending, _stream: stream, _permit: permit };
     let later = stream::unfold(Some(answers), |answers| async { next(answers?).await });
     Ok(respond(stream::iter([first]).chain(later)))
 }
@@ -118,11 +125,12 @@ fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
 }
 
 /// Whether a live query survives this error: the function itself failed, and might succeed with other data. A function
-/// that writes is the caller's mistake, and ends the query.
+/// that writes or is for other callers ends the query.
 pub(super) fn is_recoverable(error: &ServiceError) -> bool {
     match error {
         ServiceError::Returned(_) => true,
-        ServiceError::Refused(reason) => HostRefusal::decode(reason) != Some(HostRefusal::QueryWrites),
+        ServiceError::Refused(reason) => !HostRefusal::decode(reason)
+            .is_some_and(|refusal| refusal == HostRefusal::QueryWrites || refusal.ends_live_query()),
         _ => false,
     }
 }
@@ -134,6 +142,11 @@ async fn next(mut answers: Answers) -> Option<(Bytes, Option<Answers>)> {
         () = tokio::time::sleep(KEEP_ALIVE) => return Some((Bytes::from_static(b":\n\n"), Some(answers))),
         () = &mut answers.ending => return None,
     };
+    if let Err(error) = &answer
+        && answers.claims.explain(error, &answers.identity).await
+    {
+        return None;
+    }
     let continues = answer.as_ref().err().is_none_or(is_recoverable);
     Some(match answer_event(answer, None, &answers.limits) {
         Ok(event) => (event, continues.then_some(answers)),

@@ -4,10 +4,11 @@
 //! the leader or to any peer that can answer. So the same access lists, quotas and retries apply.
 //!
 //! - `identity`: authentication by certificate or token
+//! - `claims`: the claims of a token that a cluster gets
 //! - `gateway`: the cached route of each caller to each cluster
 //! - `request`, `headers`: what all handlers read from a request, and how they respond
 //! - `accept`: whether a query is answered once or with an event stream
-//! - `limits`: per-caller limits
+//! - `limits`, `visitors`: per-caller limits, and per-address limits for anonymous callers
 //! - `calls`, `live`, `socket`: the handlers
 //! - `error`: problem documents, which say whether the command might have been applied
 
@@ -15,6 +16,7 @@ mod accept;
 mod arguments;
 mod body;
 mod calls;
+mod claims;
 mod error;
 mod gateway;
 mod headers;
@@ -23,6 +25,7 @@ mod limits;
 mod live;
 mod request;
 mod socket;
+mod visitors;
 
 use std::time::Duration;
 

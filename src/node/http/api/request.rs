@@ -13,17 +13,20 @@ use serde_json::Value;
 use crate::client::SessionOptions;
 use crate::node::http::api::accept;
 use crate::node::http::api::body::AnswerBody;
+use crate::node::http::api::claims::{StreamClaims, kept_claims};
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::{Gateway, Route};
 use crate::node::http::api::headers::{IDEMPOTENCY_KEY, INDEX, TIMEOUT};
 use crate::node::http::api::identity::Identity;
 use crate::node::http::api::limits::RequestPermit;
+use crate::node::http::caller::Caller;
 use crate::node::http::listener::connections::{Connection, OpenStream};
 use crate::protocol::MAX_REQUEST_ID_BYTES;
 use crate::types::Index;
 
-/// An authenticated request to a cluster. It is validated before the body is read.
+/// An admitted request to a cluster. It is validated before the body is read.
 pub(super) struct ClusterRequest {
+    gateway: Gateway,
     pub(super) identity: Identity,
     pub(super) route: Arc<Route>,
     /// Empty on routes without a function.
@@ -38,18 +41,27 @@ impl FromRequestParts<Gateway> for ClusterRequest {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, gateway: &Gateway) -> Result<Self, ApiError> {
-        let identity = Identity::of(gateway.http(), parts).await?;
+        let path = RawPathParams::from_request_parts(parts, gateway).await;
+        let param = |name: &str| path.iter().flatten().find(|(found, _)| *found == name).map_or("", |(_, value)| value);
+        let cluster = param("cluster");
+        let identity = match Identity::of(gateway.http(), parts).await? {
+            Some(identity) => identity,
+            None => {
+                gateway
+                    .admit_anonymous(cluster, parts.extensions.get::<Caller>().and_then(|caller| caller.address))
+                    .await?
+            }
+        };
         let timeout = timeout(&parts.headers)?;
         let connection = parts.extensions.get::<Connection>();
         connection.map_or(Ok(()), Connection::check_room)?;
         // Reserve it before waiting for the cluster. Otherwise a burst of such requests would occupy the slots of
         // calls.
         let stream = connection.filter(|_| is_long_lived(parts)).map(Connection::open_stream).transpose()?;
-        let path = RawPathParams::from_request_parts(parts, gateway).await;
-        let path = path.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-        let param = |name: &str| path.iter().find(|(found, _)| *found == name).map_or("", |(_, value)| value);
-        let route = gateway.route(param("cluster"), &identity.role).await?;
-        Ok(Self { route, function: param("function").to_owned(), identity, stream, timeout })
+        path.as_ref().map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+        let claims = kept_claims(gateway, cluster, &identity).await?;
+        let route = gateway.route(cluster, &(Arc::clone(&identity.role), claims)).await?;
+        Ok(Self { gateway: gateway.clone(), route, function: param("function").to_owned(), identity, stream, timeout })
     }
 }
 
@@ -58,6 +70,11 @@ impl ClusterRequest {
     pub(super) fn take_stream(&mut self) -> Result<OpenStream, ApiError> {
         let missing = || ApiError::new(StatusCode::BAD_REQUEST, "a live query or a session must be requested with GET");
         self.stream.take().ok_or_else(missing)
+    }
+
+    /// Returns what a long-lived response needs to notice that its claims are outdated.
+    pub(super) fn stream_claims(&self) -> StreamClaims {
+        StreamClaims { gateway: self.gateway.clone(), route: Arc::clone(&self.route) }
     }
 
     /// Awaits `work` within the caller's timeout. `may_write` is whether a command might still be applied after a

@@ -252,16 +252,19 @@ async fn serve_connection(
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+    let address = stream.peer_addr().ok().map(|address| address.ip());
     let mut stream = TimeoutStream::new(Counted { stream, connection: connection.clone() });
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
     let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.clone());
     let serving = async {
-        let Some(tls) = tls else { return serve_requests(stream, Caller::default(), connection, routes, mode).await };
+        let Some(tls) = tls else {
+            return serve_requests(stream, Caller::new(None, address), connection, routes, mode).await;
+        };
         // Boxed, since this task would otherwise hold several copies of the TLS state.
         let handshake = Box::pin(async { TlsAcceptor::from(tls).accept(stream).await.map(Box::new) });
         match timeout(FIRST_REQUEST_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => {
-                let caller = Caller::new(identity_of(stream.get_ref().1));
+                let caller = Caller::new(identity_of(stream.get_ref().1), address);
                 serve_requests(stream, caller, connection, routes, mode).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake for HTTP failed"),

@@ -26,7 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
-use axum::extract::State;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
 use axum::http::StatusCode;
@@ -35,7 +34,7 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_tungstenite::tungstenite;
 
 use crate::node::http::api::error::ApiError;
-use crate::node::http::api::gateway::{Gateway, Route};
+use crate::node::http::api::gateway::Route;
 use crate::node::http::api::request::ClusterRequest;
 use crate::node::http::listener::connections::{Connection, OpenStream};
 use protocol::{End, MAX_MESSAGE_BYTES, Version};
@@ -58,7 +57,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(12);
 const LINGER: Duration = Duration::from_secs(1);
 
 pub(super) async fn open(
-    State(gateway): State<Gateway>,
     mut target: ClusterRequest,
     Extension(connection): Extension<Connection>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
@@ -70,7 +68,7 @@ pub(super) async fn open(
     let stream = target.take_stream()?;
     let upgrade = upgrade.protocols(PROTOCOLS).read_buffer_size(READ_BUFFER_BYTES);
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
-    let identity = RenewableIdentity::new(gateway.http().clone(), target.identity);
+    let identity = RenewableIdentity::new(target.stream_claims(), target.identity);
     Ok(upgrade.on_upgrade(|socket| async move {
         serve(socket, target.route, identity, &connection, stream).await;
         drop(permit);

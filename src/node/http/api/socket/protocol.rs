@@ -32,6 +32,8 @@ pub(super) enum End {
     Gap(String),
     /// This node cannot reach the cluster.
     Unreachable,
+    /// A new token or an upgrade has changed the claims that calls must carry.
+    OtherClaims,
     /// The node closes the socket with this code and reason.
     ByNode(u16, String),
 }
@@ -55,6 +57,9 @@ impl End {
             }
             Self::Gap(reason) => (close_code::PROTOCOL, format!("the session ends: {reason}")),
             Self::Unreachable => (close_code::AGAIN, "this node cannot reach the cluster: try another".to_owned()),
+            Self::OtherClaims => {
+                (close_code::RESTART, "the claims have changed: reconnect with the latest token".to_owned())
+            }
             Self::ByNode(code, reason) => (*code, reason.clone()),
         };
         Some(CloseFrame { code, reason: reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into() })

@@ -24,6 +24,9 @@ use crate::transport::Charge;
 /// Maximum number of live queries on one socket.
 const MAX_LIVE: usize = 256;
 
+/// The same for an anonymous socket. All anonymous callers share one limit at each peer.
+const MAX_ANONYMOUS_LIVE: usize = 16;
+
 type Task = Pin<Box<dyn Future<Output = Done> + Send>>;
 
 /// The requests in progress on one socket.
@@ -33,12 +36,29 @@ pub(super) struct Work {
     version: Version,
     /// Started by the first request that needs a session. Queries need none.
     calls: Option<Calls>,
-    /// Queries, live queries and renewals.
+    /// Queries, live queries, renewals, and the wait for outdated claims.
     tasks: FuturesUnordered<Task>,
     /// The number of requests in `calls`, plus the tasks that have a single answer.
     open: usize,
     /// The live queries in `tasks`, by their IDs.
     live: BTreeMap<String, LiveQuery>,
+    claims: ClaimsState,
+}
+
+/// Whether new requests may run with the route's claims.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ClaimsState {
+    Current,
+    /// A new token is being checked, and might lack some of them.
+    InDoubt,
+    /// The socket ends once its open requests are answered.
+    Outdated,
+}
+
+/// A live query that has started.
+struct Following {
+    live: Live,
+    identity: RenewableIdentity,
 }
 
 struct LiveQuery {
@@ -52,11 +72,18 @@ enum Done {
     Answered {
         answer: String,
     },
+    /// A renewal has succeeded or failed.
+    Renewed {
+        answer: String,
+        has_other_claims: bool,
+    },
+    /// An upgrade has changed the claims that calls must carry.
+    ClaimsOutdated,
     /// A live query has a new answer, and continues.
     Live {
         id: String,
         answer: String,
-        live: Box<Live>,
+        live: Box<Following>,
         cancelled: oneshot::Receiver<()>,
     },
     /// The live query was cancelled, or has failed.
@@ -68,12 +95,18 @@ enum Done {
 
 impl Work {
     pub(super) fn new(route: Arc<Route>, identity: RenewableIdentity, version: Version) -> Self {
-        Self { route, identity, version, calls: None, tasks: FuturesUnordered::new(), open: 0, live: BTreeMap::new() }
+        let (tasks, watched) = (FuturesUnordered::<Task>::new(), identity.clone());
+        tasks.push(Box::pin(async move {
+            watched.claims_outdated().await;
+            Done::ClaimsOutdated
+        }));
+        let (live, claims) = (BTreeMap::new(), ClaimsState::Current);
+        Self { route, identity, version, calls: None, tasks, open: 0, live, claims }
     }
 
     /// Whether the client may send more.
     pub(super) fn has_room(&self) -> bool {
-        self.open < MAX_OPEN
+        self.open < MAX_OPEN && self.claims == ClaimsState::Current
     }
 
     /// Starts the request in a message. Returns the answer if it is available immediately.
@@ -117,13 +150,15 @@ impl Work {
         if self.live.contains_key(id) {
             return Err(ApiError::new(StatusCode::BAD_REQUEST, "another live query on this socket has this id"));
         }
-        if self.live.len() >= MAX_LIVE {
-            return Err(ApiError::too_much(format!("a socket has at most {MAX_LIVE} live queries")));
+        let max = if self.identity.is_anonymous() { MAX_ANONYMOUS_LIVE } else { MAX_LIVE };
+        if self.live.len() >= max {
+            return Err(ApiError::too_much(format!("a socket has at most {max} live queries")));
         }
         let (cancel, mut cancelled) = oneshot::channel();
         self.live
             .insert(id.to_owned(), LiveQuery { cancel: Some(cancel), _arguments: self.route.limits.bytes(bytes)? });
         let (id, route, version) = (id.to_owned(), Arc::clone(&self.route), self.version);
+        let identity = self.identity.clone();
         self.tasks.push(Box::pin(async move {
             let beginning = async {
                 match version {
@@ -137,7 +172,7 @@ impl Work {
                 Ok(()) = &mut cancelled => return Done::live_cancelled(id),
             };
             match begun {
-                Ok(live) => next_live(id, Box::new(live), cancelled).await,
+                Ok(live) => next_live(id, Box::new(Following { live, identity }), cancelled).await,
                 Err(error) => Done::live_failed(id, error),
             }
         }));
@@ -146,53 +181,78 @@ impl Work {
 
     fn begin_query(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
         let route = Arc::clone(&self.route);
-        self.answer_once(id, bytes, async move { Ok(route.service().await?.query(&function, &arguments).await?) })
+        let answering =
+            self.answer_once(id, bytes, async move { Ok(route.service().await?.query(&function, &arguments).await?) })?;
+        self.tasks.push(Box::pin(async { Done::Answered { answer: answering.await } }));
+        Ok(())
     }
 
     fn begin_renewal(&mut self, id: &str, token: String) -> Result<(), ApiError> {
-        let identity = self.identity.clone();
-        self.answer_once(id, token.len(), async move { identity.renew(&token).await.map(|()| Value::Null) })
+        let (identity, renewed) = (self.identity.clone(), self.identity.clone());
+        let answering =
+            self.answer_once(id, token.len(), async move { identity.renew(&token).await.map(|()| Value::Null) })?;
+        if self.route.claims.get().is_some() {
+            self.claims = ClaimsState::InDoubt;
+        }
+        self.tasks.push(Box::pin(async move {
+            Done::Renewed { answer: answering.await, has_other_claims: renewed.has_other_claims().await }
+        }));
+        Ok(())
     }
 
-    /// Starts a request that has a single answer, and charges `bytes` for it.
-    fn answer_once(
+    /// Counts a request that has a single answer, and charges `bytes` for it. The future yields the answer.
+    fn answer_once<W: Future<Output = Result<Value, ApiError>>>(
         &mut self,
         id: &str,
         bytes: usize,
-        work: impl Future<Output = Result<Value, ApiError>> + Send + 'static,
-    ) -> Result<(), ApiError> {
+        work: W,
+    ) -> Result<impl Future<Output = String> + use<W>, ApiError> {
         let (id, permit) = (id.to_owned(), self.route.limits.request(bytes)?);
         self.open += 1;
-        self.tasks.push(Box::pin(async move {
+        Ok(async move {
             let answer = match work.await {
                 Ok(result) => messages::result(&id, None, &result),
                 Err(error) => messages::error(&id, &error),
             };
             drop(permit);
-            Done::Answered { answer }
-        }));
-        Ok(())
+            answer
+        })
     }
 
     /// Waits for the next message for the client, or for the reason to end the socket. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<String, End> {
-        let done = tokio::select! {
-            Some(done) = self.tasks.next() => done,
-            Some(output) = OptionFuture::from(self.calls.as_mut().map(Calls::next)) => match output {
-                Output::Answer(answer) => Done::Answered { answer },
-                Output::Notice(notice) => return Ok(notice),
-                Output::End(end) => return Err(end),
-            },
-            else => std::future::pending().await,
-        };
-        self.message(done)
+        while self.claims != ClaimsState::Outdated || self.open > 0 {
+            let done = tokio::select! {
+                Some(done) = self.tasks.next() => done,
+                Some(output) = OptionFuture::from(self.calls.as_mut().map(Calls::next)) => match output {
+                    Output::Answer(answer) => Done::Answered { answer },
+                    Output::Notice(notice) => return Ok(notice),
+                    Output::End(end) => return Err(end),
+                },
+                else => std::future::pending().await,
+            };
+            if let Some(message) = self.message(done) {
+                return message;
+            }
+        }
+        Err(End::OtherClaims)
     }
 
-    fn message(&mut self, done: Done) -> Result<String, End> {
-        match done {
+    fn message(&mut self, done: Done) -> Option<Result<String, End>> {
+        Some(match done {
             Done::Answered { answer } => {
                 self.open -= 1;
                 Ok(answer)
+            }
+            Done::Renewed { answer, has_other_claims } => {
+                self.open -= 1;
+                let is_outdated = has_other_claims || self.claims == ClaimsState::Outdated;
+                self.claims = if is_outdated { ClaimsState::Outdated } else { ClaimsState::Current };
+                Ok(answer)
+            }
+            Done::ClaimsOutdated => {
+                self.claims = ClaimsState::Outdated;
+                return None;
             }
             Done::Live { id, answer, live, cancelled } => {
                 self.tasks.push(Box::pin(next_live(id, live, cancelled)));
@@ -207,7 +267,7 @@ impl Work {
                     Some(error) => Ok(messages::ended(&id, &error)),
                 }
             }
-        }
+        })
     }
 
     /// Closes the session after the client is done, which deletes its ephemeral data.
@@ -229,14 +289,15 @@ impl Done {
     }
 }
 
-async fn next_live(id: String, mut live: Box<Live>, mut cancelled: oneshot::Receiver<()>) -> Done {
+async fn next_live(id: String, mut live: Box<Following>, mut cancelled: oneshot::Receiver<()>) -> Done {
     let next = tokio::select! {
-        next = live.next_json() => next,
+        next = live.live.next_json() => next,
         Ok(()) = &mut cancelled => return Done::live_cancelled(id),
     };
     let answer = match next {
         Ok((index, json)) => messages::result(&id, Some(index), &json),
         Err(error) if is_recoverable(&error) => messages::error(&id, &error.into()),
+        Err(error) if live.identity.outdated_claims_explain(&error).await => return Done::ClaimsOutdated,
         Err(error) => return Done::live_failed(id, error),
     };
     Done::Live { id, answer, live, cancelled }

@@ -103,7 +103,15 @@ fn end(host: &mut MachineHost, task: SnapshotTask) {
 fn free(host: &mut MachineHost) -> Value {
     let wanted = Wanted::Answer(Seats::default().call("free", &[text("a")]));
     let requester = Requester::Client(Ticket(1));
-    let query = Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent };
+    let query = Query {
+        requester,
+        client: None,
+        claims: Default::default(),
+        session: None,
+        wanted,
+        deadline_ms: 0,
+        time: QueryTime::Recent,
+    };
     host.run(MachineJob::Replica(Job::Query(Index::ZERO, vec![query])));
     let Some(event) = host.take_read_tasks().remove(0).run().event else { panic!() };
     Seats::default().result("free", &answer_of(&event).1).unwrap()

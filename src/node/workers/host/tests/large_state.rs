@@ -21,7 +21,15 @@ pub(super) fn query_at(index: u64) -> MachineJob {
     let wanted = Wanted::Answer(Bytes::from_static(b"x"));
     MachineJob::Replica(Job::Query(
         Index(index),
-        vec![Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent }],
+        vec![Query {
+            requester,
+            client: None,
+            claims: Default::default(),
+            session: None,
+            wanted,
+            deadline_ms: 0,
+            time: QueryTime::Recent,
+        }],
     ))
 }
 
@@ -63,6 +71,7 @@ fn the_access_list_is_read_before_there_is_a_query_machine() {
     let query = Query {
         requester,
         client: None,
+        claims: Default::default(),
         session: None,
         wanted: Wanted::Access,
         deadline_ms: 0,

@@ -63,6 +63,7 @@ fn queries_of_sessions_run_on_the_other_thread_and_outlive_one_that_kills_the_ma
     let query = |word: &'static str| Query {
         requester,
         client: None,
+        claims: Default::default(),
         session: None,
         wanted: Wanted::Answer(word.into()),
         deadline_ms: 0,

@@ -35,7 +35,15 @@ impl TestPeer {
 fn query(number: u64) -> Query {
     let requester = Requester::Client(Ticket(number));
     let wanted = Wanted::Answer(Bytes::from_static(b"a"));
-    Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent }
+    Query {
+        requester,
+        client: None,
+        claims: Default::default(),
+        session: None,
+        wanted,
+        deadline_ms: 0,
+        time: QueryTime::Recent,
+    }
 }
 
 fn missing(events: &[MachineEvent]) -> &MissingComponent {

@@ -213,6 +213,7 @@ fn ask(host: &mut MachineHost, words: &[&'static str]) -> Vec<Result<(), Request
     let query = |(number, word): (u64, &&'static str)| Query {
         requester: Requester::Client(Ticket(number)),
         client: None,
+        claims: Default::default(),
         session: None,
         wanted: Wanted::Answer(Bytes::from_static(word.as_bytes())),
         deadline_ms: 0,
@@ -339,6 +340,7 @@ fn queries_and_snapshots_for_another_entry_are_declined() {
     let query = Query {
         requester,
         client: None,
+        claims: Default::default(),
         session: None,
         wanted: Wanted::Answer(Bytes::new()),
         deadline_ms: 0,

@@ -129,5 +129,13 @@ pub(super) fn note(index: u64, word: &str) -> Entry {
 
 pub(super) fn query(word: &str) -> Query {
     let (requester, wanted) = (Requester::Client(Ticket(1)), Wanted::Answer(request(word)));
-    Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent }
+    Query {
+        requester,
+        client: None,
+        claims: Default::default(),
+        session: None,
+        wanted,
+        deadline_ms: 0,
+        time: QueryTime::Recent,
+    }
 }

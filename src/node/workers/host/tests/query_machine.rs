@@ -10,7 +10,15 @@ fn query_machine_at(host: &mut MachineHost) -> (Index, HashChain) {
 fn ask_at(host: &mut MachineHost, index: u64, word: &'static str) -> Result<(), RequestError> {
     let requester = Requester::Client(Ticket(1));
     let wanted = Wanted::Answer(Bytes::from_static(word.as_bytes()));
-    let query = Query { requester, client: None, session: None, wanted, deadline_ms: 0, time: QueryTime::Recent };
+    let query = Query {
+        requester,
+        client: None,
+        claims: Default::default(),
+        session: None,
+        wanted,
+        deadline_ms: 0,
+        time: QueryTime::Recent,
+    };
     let mut events = host.run_with_queries(MachineJob::Replica(Job::Query(Index(index), vec![query])));
     let Some(MachineEvent::Answered(mut answers)) = events.pop() else { panic!("{events:?}") };
     let answer = answers.remove(0);

@@ -10,6 +10,7 @@ fn queries(at: u64, words: &[(u64, &'static str)]) -> MachineJob {
     let query = |&(stream, word): &(u64, &'static str)| Query {
         requester: Requester::Session { stream: SessionStreamId(stream), id: TriggerId(stream), watch: false },
         client: None,
+        claims: Default::default(),
         session: None,
         wanted: Wanted::Answer(word.into()),
         deadline_ms: 0,

@@ -64,6 +64,7 @@ fn query() -> Query {
     Query {
         requester: Requester::Client(Ticket(1)),
         client: None,
+        claims: Default::default(),
         session: None,
         wanted,
         deadline_ms: 0,

@@ -1,0 +1,46 @@
+//! What the HTTP listener must know about a cluster before it forwards a request: whether the cluster admits anonymous
+//! callers, and which component names the claims to keep.
+//!
+//! The event loop publishes each change as its peer applies it. So the listener needs no round trip, and requests
+//! without credentials cost the event loop nothing unless a cluster admits them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tokio::sync::{OnceCell, watch};
+
+use crate::types::Digest;
+
+/// One [`Admission`] for each peer of this node, by the peer's name. Cheap to clone.
+#[derive(Clone, Default)]
+pub(in crate::node) struct Admissions(Arc<RwLock<BTreeMap<String, watch::Sender<Arc<Admission>>>>>);
+
+/// How a cluster admits callers, as of the last entry that this node's peer has applied.
+pub(in crate::node) struct Admission {
+    pub(in crate::node) component: Digest,
+    pub(in crate::node) admits_anonymous: bool,
+    /// The claims that the component uses. The listener fills this in.
+    pub(in crate::node) claim_names: OnceCell<BTreeSet<String>>,
+}
+
+impl Admissions {
+    pub(in crate::node) fn publish(&self, peer: &str, component: Digest, admits_anonymous: bool) {
+        let admission = Arc::new(Admission { component, admits_anonymous, claim_names: OnceCell::new() });
+        let mut by_peer = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let sender =
+            by_peer.entry(peer.to_owned()).or_insert_with(|| watch::Sender::new(Arc::clone(&admission))).clone();
+        // Waking thousands of streams must not block readers.
+        drop(by_peer);
+        sender.send_replace(admission);
+    }
+
+    pub(in crate::node) fn remove(&self, peer: &str) {
+        let removed = self.0.write().unwrap_or_else(PoisonError::into_inner).remove(peer);
+        drop(removed);
+    }
+
+    /// The admission of a peer, which the receiver follows until the peer is removed.
+    pub(in crate::node) fn of(&self, peer: &str) -> Option<watch::Receiver<Arc<Admission>>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).get(peer).map(watch::Sender::subscribe)
+    }
+}
