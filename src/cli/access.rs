@@ -7,7 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::access::{Access, AccessControl, AccessList, AccessListError, AccessParseError, is_client_name, is_name};
+use crate::access::{
+    ANONYMOUS, Access, AccessControl, AccessList, AccessListError, AccessParseError, is_client_name, is_name,
+};
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
@@ -30,6 +32,10 @@ pub(super) struct AccessCommand {
     /// Access of clients that are not on the list: none, read or write.
     #[arg(long, value_name = "ACCESS")]
     default: Option<DefaultAccess>,
+    /// Access of HTTP requests that have neither a token nor a certificate: none, read or write. The default access
+    /// does not apply to them.
+    #[arg(long, value_name = "ACCESS")]
+    anonymous: Option<DefaultAccess>,
     /// Timeout in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = DEFAULT_TIMEOUT_MS)]
     timeout_ms: u64,
@@ -41,9 +47,16 @@ pub(super) struct AccessCommand {
 #[derive(Clone, Debug)]
 pub(super) struct Grant(pub(super) String, pub(super) Access);
 
-/// The access of clients that are not on the list.
+/// The access of clients that are not on the list, or of anonymous callers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DefaultAccess(pub(super) Option<Access>);
+
+impl DefaultAccess {
+    pub(super) fn give_to_anonymous(self, list: &mut AccessList) {
+        list.named.remove(ANONYMOUS);
+        list.named.extend(self.0.map(|access| (ANONYMOUS.to_owned(), access)));
+    }
+}
 
 impl FromStr for Grant {
     type Err = String;
@@ -86,7 +99,8 @@ impl AccessCommand {
         block_on(async {
             let client = self.identity.client()?;
             let mut access = client.access(&self.peer, timeout).await?;
-            let is_change = !self.grant.is_empty() || !self.revoke.is_empty() || self.default.is_some();
+            let is_change =
+                !self.grant.is_empty() || !self.revoke.is_empty() || self.default.or(self.anonymous).is_some();
             if is_change {
                 self.change(&mut access.list)?;
                 access.list.check().map_err(|error| Failure::usage(error.to_string()))?;
@@ -105,12 +119,13 @@ impl AccessCommand {
         }
         list.named.extend(self.grant.iter().map(|Grant(name, access)| (name.clone(), *access)));
         list.default = self.default.map_or(list.default, |DefaultAccess(default)| default);
+        self.anonymous.inspect(|access| access.give_to_anonymous(list));
         Ok(())
     }
 }
 
-/// The initial access list of a cluster that should end up with `wanted`. Qualified names need a feature level that a
-/// new cluster has not reached yet. Until they are added, only the listed clients with plain names have access.
+/// The initial access list of a cluster that should end up with `wanted`. Qualified names and anonymous callers need a
+/// feature level that a new cluster has not reached yet. Until they are added, only the listed clients with plain names have access.
 pub(super) fn first_list(wanted: &AccessList) -> AccessList {
     let mut list = wanted.clone();
     list.named.retain(|name, _| is_name(name));
@@ -129,15 +144,21 @@ pub(super) async fn complete_list(client: &Client, peer: &PeerId, wanted: &Acces
     let set = async { client.set_access(peer, wanted, client.access(peer, timeout).await?.set_at, timeout).await };
     set.await.map(drop).map_err(|error| {
         Failure::failed(format!(
-            "the cluster was created, but its access list may lack the clients ISSUER#SUBJECT and have the default `none`; \
-             complete it with `zraft access {peer}`: {error}"
+            "the cluster was created, but its access list may lack anonymous callers and the clients ISSUER#SUBJECT, \
+             and have the default `none`; complete it with `zraft access {peer}`: {error}"
         ))
     })
 }
 
+/// The clients that a list names, without anonymous callers.
+fn named(list: &AccessList) -> impl Iterator<Item = (&String, &Access)> {
+    list.named.iter().filter(|(name, _)| *name != ANONYMOUS)
+}
+
 fn as_text(AccessControl { list, set_at }: &AccessControl) -> String {
-    let mut lines: Vec<_> = list.named.iter().map(|(name, access)| format!("{name} {access}")).collect();
+    let mut lines: Vec<_> = named(list).map(|(name, access)| format!("{name} {access}")).collect();
     lines.push(format!("all other clients {}", DefaultAccess(list.default)));
+    lines.extend(list.of(ANONYMOUS).map(|access| format!("anonymous callers {access}")));
     lines.push(match set_at.0 {
         0 => "never set".to_owned(),
         set_at => format!("set at index {set_at}"),
@@ -146,10 +167,11 @@ fn as_text(AccessControl { list, set_at }: &AccessControl) -> String {
 }
 
 fn as_json(AccessControl { list, set_at }: &AccessControl) -> Value {
-    let named = list.named.iter().map(|(name, access)| (name.clone(), json!(access.to_string())));
+    let named = named(list).map(|(name, access)| (name.clone(), json!(access.to_string())));
     json!({
         "named": named.collect::<serde_json::Map<_, _>>(),
         "default": DefaultAccess(list.default).to_string(),
+        "anonymous": DefaultAccess(list.of(ANONYMOUS)).to_string(),
         "set_at": set_at.0,
     })
 }

@@ -30,7 +30,7 @@ pub(super) struct Create {
     backend: Option<PathBuf>,
     /// Restore a backup with its state, sessions, access list, settings and component; `-` reads standard input. Flags
     /// for settings override those of the backup. A snapshot from a node's archive also needs --service or --backend.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "grant", "default_access"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "grant", "default_access", "anonymous"])]
     from: Option<PathBuf>,
     /// Configuration string for a backend.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
@@ -42,6 +42,9 @@ pub(super) struct Create {
     /// Access of all other clients: none, read or write.
     #[arg(long, value_name = "ACCESS", default_value_t = DefaultAccess(AccessList::default().default))]
     default_access: DefaultAccess,
+    /// Access of HTTP requests that have neither a token nor a certificate: none, read or write.
+    #[arg(long, value_name = "ACCESS", default_value_t = DefaultAccess(None))]
+    anonymous: DefaultAccess,
     #[command(flatten)]
     identity: Identity,
     #[command(flatten)]
@@ -67,7 +70,8 @@ impl Create {
         let mut settings = ClusterSettings::default();
         changes.into_iter().for_each(|setting| settings.set(setting));
         let named = self.grant.into_iter().map(|Grant(name, access)| (name, access)).collect();
-        let list = AccessList { default: self.default_access.0, named };
+        let mut list = AccessList { default: self.default_access.0, named };
+        self.anonymous.give_to_anonymous(&mut list);
         list.check().map_err(|error| Failure::usage(error.to_string()))?;
         let access = first_list(&list);
         block_on(async {

@@ -240,7 +240,10 @@ fn a_cluster_that_is_created_closed_is_never_open() {
     });
     created.unwrap();
     let listed = list(&nodes, &peers[0].to_string());
-    assert_eq!(listed, serde_json::json!({ "named": { "alice": "write" }, "default": "none", "set_at": 2 }));
+    assert_eq!(
+        listed,
+        serde_json::json!({ "named": { "alice": "write" }, "default": "none", "anonymous": "none", "set_at": 2 })
+    );
     nodes.run_err(5, &["kv", "get", "--as", "alice", &peers[0].to_string(), "a"]);
 }
 
