@@ -5,12 +5,13 @@ use std::ffi::OsString;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::connect::Cluster;
+use crate::cli::connect::{ActingAs, Cluster};
 use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
 use crate::client::{LiveAnswer, Service};
+use crate::interface::Type;
 
 #[derive(Debug, Args)]
 pub(super) struct Call {
@@ -18,21 +19,23 @@ pub(super) struct Call {
     cluster: Cluster,
     /// The function's name.
     function: String,
-    /// The function's arguments, each as JSON; `-` reads one from standard input. An argument that is not valid JSON is
-    /// passed as a string.
+    /// The function's arguments, each as JSON; `-` reads one from standard input. A string needs no quotes.
     #[arg(value_name = "ARGUMENT", allow_hyphen_values = true)]
     arguments: Vec<OsString>,
     /// Run the call exactly once: a retry with the same ID prints the original result. By default, the cluster
     /// remembers IDs for ten minutes.
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
+    #[command(flatten)]
+    caller: ActingAs,
 }
 
 impl Call {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let arguments = parse(self.arguments)?;
+        let arguments = read(self.arguments)?;
         block_on(async {
-            let service = Service::new(self.cluster.session()?).await?;
+            let service = Service::new(self.cluster.session_as(&self.caller)?).await?;
+            let arguments = parse(&service, &self.function, arguments)?;
             let called = service.call(&self.function, &arguments, self.request_id.as_deref()).await?;
             output.result(&called.result, &json!({ "index": called.index.0, "result": called.result }));
             Ok(())
@@ -72,14 +75,31 @@ pub(super) async fn live(service: &Service, function: &str, arguments: &Value, o
     }
 }
 
-/// Converts command-line arguments to a JSON array. They are checked against the function's types later.
-pub(super) fn parse(arguments: Vec<OsString>) -> Result<Value, Failure> {
-    let parsed = arguments.into_iter().map(|argument| {
-        let text = String::from_utf8(bytes_of(argument)?)
-            .map_err(|_| Failure::usage("an argument is not UTF-8: pass bytes as a base64 string"))?;
-        parse_one(text).map_err(Failure::usage)
-    });
+/// Reads the text of each argument.
+pub(super) fn read(arguments: Vec<OsString>) -> Result<Vec<String>, Failure> {
+    let not_text = |_| Failure::usage("an argument is not UTF-8: pass bytes as a base64 string");
+    arguments.into_iter().map(|argument| String::from_utf8(bytes_of(argument)?).map_err(not_text)).collect()
+}
+
+/// Converts the arguments of a function to a JSON array. The call checks them against the function's types.
+pub(super) fn parse(service: &Service, function: &str, arguments: Vec<String>) -> Result<Value, Failure> {
+    let interface = service.interface();
+    let mut types = interface.find(function).into_iter().flat_map(|function| &function.params).map(|(_, ty)| ty);
+    let parsed = arguments.into_iter().map(|text| parse_as(text, types.next()).map_err(Failure::usage));
     parsed.collect::<Result<_, _>>().map(Value::Array)
+}
+
+/// Parses an argument. That of a string parameter is taken literally, unless it is a string in JSON, or an option's
+/// `null`.
+fn parse_as(text: String, ty: Option<&Type>) -> Result<Value, String> {
+    let Some(ty) = ty.filter(|ty| matches!(ty.without_option(), Type::String | Type::Char)) else {
+        return parse_one(text);
+    };
+    Ok(match serde_json::from_str(&text) {
+        Ok(quoted @ Value::String(_)) => quoted,
+        Ok(Value::Null) if matches!(ty, Type::Option(_)) => Value::Null,
+        _ => Value::String(text),
+    })
 }
 
 pub(super) fn parse_one(text: String) -> Result<Value, String> {
@@ -96,6 +116,19 @@ pub(super) fn parse_one(text: String) -> Result<Value, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_argument_for_a_string_is_text_whatever_it_looks_like() {
+        let optional = Type::Option(Box::new(Type::String));
+        let parsed = |text: &str, ty: &Type| parse_as(text.to_owned(), Some(ty)).unwrap();
+        for text in ["12345", "1e3", "true", "null", "[draft] a title", "{}", "\"Yes\", she said"] {
+            assert_eq!(parsed(text, &Type::String), json!(text));
+        }
+        assert_eq!(parsed("\"123\"", &Type::String), json!("123"));
+        assert_eq!([parsed("7", &optional), parsed("null", &optional)], [json!("7"), Value::Null]);
+        assert_eq!(parsed("7", &Type::U8), json!(7));
+        assert_eq!(parsed("[1, 2]", &Type::List(Box::new(Type::U8))), json!([1, 2]));
+    }
 
     #[test]
     fn arguments_are_strings_unless_they_are_json() {

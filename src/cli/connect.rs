@@ -4,8 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use serde_json::Value;
 
+use crate::access::{AccessListError, Claims, is_client_name};
 use crate::cli::output::Failure;
+use crate::cli::token::claim;
 use crate::client::{Client, LightSession, SessionOptions};
 use crate::node::path_parser;
 use crate::transport::{Credentials, TlsError, TlsFiles};
@@ -45,6 +48,37 @@ impl Identity {
     }
 }
 
+/// The caller that an administrator acts as, if any.
+#[derive(Debug, Default, Args)]
+pub(super) struct ActingAs {
+    /// Act as this user: the name in a certificate, or ISSUER#SUBJECT. Needs an admin certificate, and no token.
+    #[arg(long, value_name = "NAME", value_parser = user)]
+    user: Option<String>,
+    /// A claim of that user. VALUE is parsed as JSON, or else taken as a string. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = claim, requires = "user")]
+    claim: Vec<(String, Value)>,
+    /// Act as a caller with neither a token nor a certificate. Needs an admin certificate.
+    #[arg(long, conflicts_with_all = ["user", "claim"])]
+    anonymous: bool,
+}
+
+impl ActingAs {
+    /// Returns the client that acts as that caller.
+    pub(super) fn client(&self, client: Client) -> Client {
+        let mut claims = Claims::default();
+        self.claim.iter().for_each(|(name, value)| claims.add(name, value));
+        match &self.user {
+            Some(user) => client.as_user(user, claims),
+            None if self.anonymous => client.as_anonymous(),
+            None => client,
+        }
+    }
+}
+
+fn user(name: &str) -> Result<String, AccessListError> {
+    if is_client_name(name) { Ok(name.to_owned()) } else { Err(AccessListError::Name(name.to_owned())) }
+}
+
 /// A cluster to write to and to read from.
 #[derive(Debug, Args)]
 pub(super) struct Cluster {
@@ -60,12 +94,17 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Creates a light session with the cluster. Must be called within a runtime.
     pub(super) fn session(&self) -> Result<LightSession, Failure> {
+        self.session_as(&ActingAs::default())
+    }
+
+    /// Like [`session`](Self::session), for the caller that an administrator acts as.
+    pub(super) fn session_as(&self, caller: &ActingAs) -> Result<LightSession, Failure> {
         let default = SessionOptions::default();
         let request_timeout = Duration::from_millis(self.timeout_ms);
         // A user who sets a longer timeout expects a single attempt to take longer too.
         let attempt_timeout = default.attempt_timeout.max(request_timeout / ATTEMPTS);
         let options = SessionOptions { request_timeout, attempt_timeout, ..default };
-        Ok(LightSession::with_options(self.identity.client()?, self.peers.0.clone(), options))
+        Ok(LightSession::with_options(caller.client(self.identity.client()?), self.peers.0.clone(), options))
     }
 }
 

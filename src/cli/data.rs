@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::call;
-use crate::cli::connect::Cluster;
+use crate::cli::connect::{ActingAs, Cluster};
 use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
@@ -49,7 +49,7 @@ pub(super) struct Query {
     /// The name of a service's function, or a query in the backend's format; `-` reads standard input.
     #[arg(value_name = "QUERY", allow_hyphen_values = true)]
     data: OsString,
-    /// The function's arguments, each as JSON. An argument that is not valid JSON is passed as a string.
+    /// The function's arguments, each as JSON. A string needs no quotes.
     #[arg(value_name = "ARGUMENT", allow_hyphen_values = true)]
     arguments: Vec<OsString>,
     /// Print only the bytes of the reply, without a trailing newline.
@@ -58,6 +58,8 @@ pub(super) struct Query {
     /// Keep printing the result of a service's function whenever it changes, until Ctrl-C.
     #[arg(long, conflicts_with = "raw")]
     live: bool,
+    #[command(flatten)]
+    caller: ActingAs,
 }
 
 impl Query {
@@ -67,7 +69,7 @@ impl Query {
         }
         let data = bytes_of(self.data)?;
         block_on(async {
-            let session = self.cluster.session()?;
+            let session = self.cluster.session_as(&self.caller)?;
             let refusal = match session.query(data.clone()).await {
                 Ok(reply) => return output.reply(&reply, json!({}), self.raw),
                 Err(refusal @ SessionError::Refused(_)) => refusal,
@@ -83,9 +85,10 @@ impl Query {
 
     fn ask_service(self, output: Output) -> Result<(), Failure> {
         let function = self.data.into_string().map_err(|_| Failure::usage("the function's name is not UTF-8"))?;
-        let arguments = call::parse(self.arguments)?;
+        let arguments = call::read(self.arguments)?;
         block_on(async {
-            let service = Service::new(self.cluster.session()?).await?;
+            let service = Service::new(self.cluster.session_as(&self.caller)?).await?;
+            let arguments = call::parse(&service, &function, arguments)?;
             if self.live {
                 return call::live(&service, &function, &arguments, output).await;
             }

@@ -10,7 +10,7 @@ use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::cli::connect::{Identity, Peers};
+use crate::cli::connect::{ActingAs, Identity, Peers};
 use crate::cli::kv::{absent, entry_as_json, entry_as_line};
 use crate::cli::output::{Failure, Output, bytes_as_json};
 use crate::cli::runtime::block_on;
@@ -35,6 +35,8 @@ pub(super) struct Session {
     keep: bool,
     #[command(flatten)]
     identity: Identity,
+    #[command(flatten)]
+    caller: ActingAs,
 }
 
 impl Session {
@@ -46,7 +48,7 @@ impl Session {
                 peers => peers.to_vec(),
             };
             let timeout = Duration::from_millis(self.timeout_ms);
-            let (session, notices) = client::Session::connect(client, peers, timeout).await?;
+            let (session, notices) = client::Session::connect(self.caller.client(client), peers, timeout).await?;
             let id = session.id();
             let text = format!("session {id} is open; type `help` for a list of commands");
             output.result(text, &json!({ "session": id.0 }));

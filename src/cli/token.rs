@@ -57,7 +57,8 @@ impl Token {
     }
 }
 
-fn claim(text: &str) -> Result<(String, Value), String> {
+/// Parses NAME=VALUE.
+pub(super) fn claim(text: &str) -> Result<(String, Value), String> {
     let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
     let (name, value) = parts.ok_or("expected NAME=VALUE, for example role=editor")?;
     Ok((name.to_owned(), serde_json::from_str(value).unwrap_or_else(|_| json!(value))))
