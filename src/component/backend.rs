@@ -80,6 +80,19 @@ pub trait Backend: Send {
     /// [`Fault`] when the call did not return.
     fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault>;
 
+    /// Like [`query`](Self::query), for the client with this name, or for an administrator.
+    ///
+    /// # Errors
+    /// [`Fault`] when the call did not return.
+    fn query_as(&mut self, at: Moment, _client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        self.query(at, request)
+    }
+
+    /// Whether its commands need their [caller](BackendCommand::caller).
+    fn reads_caller(&self) -> bool {
+        false
+    }
+
     /// Ends a session: removes its ephemeral data and returns the changed keys.
     ///
     /// # Errors

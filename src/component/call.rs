@@ -80,8 +80,8 @@ pub struct BackendCommand {
     pub at: Moment,
     /// Set for an ephemeral command: the data that it writes is removed with this session.
     pub session: Option<u64>,
-    /// The sender. Set for services only: the lookup would be a large part of the host's overhead for a backend's
-    /// command.
+    /// The sender. Set only for services and for backends that read it: the lookup would be a large part of the host's
+    /// overhead for a backend's command.
     pub caller: Option<Box<Caller>>,
     /// The client's data.
     pub data: Bytes,

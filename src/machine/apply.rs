@@ -133,12 +133,12 @@ impl Machine {
         let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
         Ok(match command {
             Command::Write { data } => {
-                let caller = caller(self.kind(), None, || None);
+                let caller = caller(self.instance.reads_caller(), None, || None);
                 (decide_write(at, caller, data, skipped(), commands), None)
             }
             Command::WriteBy { client, data } => match self.access.list.check_client(&client, Access::Write) {
                 Ok(()) => {
-                    let caller = caller(self.kind(), None, || Some(&client));
+                    let caller = caller(self.instance.reads_caller(), None, || Some(&client));
                     (decide_write(at, caller, data, skipped(), commands), None)
                 }
                 Err(denied) => (Step::Deny(denied), None),
@@ -193,7 +193,7 @@ impl Machine {
         skipped: Option<BackendFault>,
         commands: &mut PerEntry<BackendCommand>,
     ) -> (Step, Option<SessionCursor>) {
-        let kind = self.kind();
+        let reads_caller = self.instance.reads_caller();
         let max_unacknowledged = self.genesis.settings.max_unacknowledged;
         let may_be_anonymous = self.sessions.has_anonymous();
         let admitted = self.sessions.admit(session, seq, acked_up_to, max_unacknowledged);
@@ -212,7 +212,7 @@ impl Machine {
                 (Ok(()), _) if is_ephemeral && !self.extended.ephemeral_calls => Step::RefuseEphemeral { session, seq },
                 (Ok(()), Some(fault)) => Step::SkipInSession { session, seq, fault },
                 (Ok(()), None) => {
-                    let caller = caller(kind, Some(session), || access::client_of(&terms.identity));
+                    let caller = caller(reads_caller, Some(session), || access::client_of(&terms.identity));
                     let session_id = is_ephemeral.then_some(session.0);
                     commands.push(BackendCommand { at, session: session_id, caller, data });
                     Step::RunInSession { session, seq }
@@ -246,7 +246,7 @@ impl Machine {
             return Step::Deny(denied);
         }
         if fault.is_none() {
-            let caller = caller(self.kind(), None, || access::client_of(&identity));
+            let caller = caller(self.instance.reads_caller(), None, || access::client_of(&identity));
             commands.push(BackendCommand { at, session: None, caller, data: data.clone() });
         }
         Step::RunOnce { identity, id, data, fault }
@@ -505,14 +505,18 @@ fn refused(refusal: HostRefusal<'_>) -> CommandReply {
     Err(CommandError::Refused(refusal.encode()))
 }
 
-/// The sender of a command to a service. For a backend, the client is not looked up.
-fn caller<'a>(kind: Kind, session: Option<SessionId>, client: impl FnOnce() -> Option<&'a str>) -> Option<Box<Caller>> {
+/// The sender of a command. The client is looked up only if the component can read it.
+fn caller<'a>(
+    is_read: bool,
+    session: Option<SessionId>,
+    client: impl FnOnce() -> Option<&'a str>,
+) -> Option<Box<Caller>> {
     let caller = || Caller {
         session: session.map(|session| session.0),
         client: client().map(str::to_owned),
         ..Caller::default()
     };
-    (kind == Kind::Service).then(|| Box::new(caller()))
+    is_read.then(|| Box::new(caller()))
 }
 
 /// Decodes the command of an entry, if it has one. A replica that cannot read a committed entry must stop: if it

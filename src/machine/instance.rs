@@ -150,8 +150,20 @@ impl Instance {
         either!(self, it => it.apply(commands))
     }
 
-    pub(super) fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
-        either!(self, it => it.query(at, request))
+    pub(super) fn query(&mut self, at: Moment, client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        match self {
+            Self::Backend(backend) => backend.query_as(at, client, request),
+            // The queries of clients run on views.
+            Self::Service(service) => service.query(at, request),
+        }
+    }
+
+    /// Whether commands need their caller.
+    pub(super) fn reads_caller(&self) -> bool {
+        match self {
+            Self::Backend(backend) => backend.reads_caller(),
+            Self::Service(_) => true,
+        }
     }
 
     pub(super) fn expire_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault> {

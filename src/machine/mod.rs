@@ -215,8 +215,16 @@ impl Machine {
     /// # Errors
     /// [`Fault`]: the machine is dead and must be restored.
     pub fn query(&mut self, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        self.query_as(None, request)
+    }
+
+    /// Like [`query`](Self::query), for a backend's client with this name, or for an administrator.
+    ///
+    /// # Errors
+    /// [`Fault`]: the machine is dead and must be restored.
+    pub fn query_as(&mut self, client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
         let at = self.moment();
-        let mut answer = self.instance.query(at, request)?;
+        let mut answer = self.instance.query(at, client, request)?;
         self.escape_refusal(&mut answer.reply);
         Ok(answer)
     }

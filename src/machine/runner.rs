@@ -347,18 +347,20 @@ impl Runner {
         Ok(outcome)
     }
 
-    /// Answers a query from the current state. If the backend faults, the machine is rebuilt.
+    /// Answers a query of a client, or of an administrator, from the current state. If the backend faults, the machine
+    /// is rebuilt.
     ///
     /// # Errors
     /// [`RunError::Query`] if this node lacks the resources for the query; the machine is unchanged. After any other
     /// error the machine is lost.
     pub fn query<P: Rebuild>(
         &mut self,
+        client: Option<&str>,
         request: &[u8],
         source: &mut P,
     ) -> Result<Option<Result<BackendAnswer, BackendFault>>, RunError<P::Error>> {
         let Some(machine) = self.machine.as_mut() else { return Ok(None) };
-        let answer = machine.query(request);
+        let answer = machine.query_as(client, request);
         if answer.is_err() {
             self.rebuild(source)?;
         }

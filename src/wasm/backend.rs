@@ -6,6 +6,7 @@ use wasmtime::Engine;
 use wasmtime::component::types::{ComponentInstance, ComponentItem};
 use wasmtime::component::{Component, ResourceAny};
 
+use super::caller;
 use super::checks::{TypeCheck, check_parts, check_type, export_names};
 use super::contract::BackendPre;
 use super::contract::exports::zraft::backend::machine;
@@ -44,6 +45,7 @@ pub struct WasmBackend {
     pre: BackendPre<HostState>,
     watchdog: Watchdog,
     one_by_one: bool,
+    reads_caller: bool,
     timers: Option<TimerExports>,
 }
 
@@ -61,12 +63,13 @@ impl WasmBackend {
             return Err(ComponentError::UnknownImports(refused));
         }
         let one_by_one = imports.iter().any(|import| import.varies_by_entry);
+        let reads_caller = imports.iter().any(|import| import.varies_by_entry && caller::is_provided(&import.name));
         let wrong_type = |error| ComponentError::WrongType(format!("{error:#}"));
         let pre = linker.instantiate_pre(&component).map_err(wrong_type)?;
         check_exports(engine, &component)?;
         let pre = BackendPre::new(pre).map_err(wrong_type)?;
         let timers = TimerExports::of(&component)?;
-        Ok(Self { digest, pre, watchdog, one_by_one, timers })
+        Ok(Self { digest, pre, watchdog, one_by_one, reads_caller, timers })
     }
 
     /// The digest of the component's bytes, which identifies the backend.
@@ -75,8 +78,9 @@ impl WasmBackend {
         self.digest
     }
 
-    /// Whether each call receives only one command, because the component imports clocks or random numbers. Their
-    /// values change with each entry, so they would reveal how commands are batched, which differs between replicas.
+    /// Whether each call receives only one command, because the component imports clocks, random numbers or its
+    /// caller. These change with each entry, so they would reveal how commands are batched, which differs between
+    /// replicas.
     #[must_use]
     pub fn is_one_by_one(&self) -> bool {
         self.one_by_one
@@ -88,6 +92,7 @@ impl WasmBackend {
     pub fn factory(&self, cluster: ClusterId, budgets: Budgets) -> WasmFactory {
         WasmFactory::new(self.pre.clone(), self.watchdog.clone(), self.one_by_one, cluster, budgets)
             .with_timers(self.timers)
+            .with_callers(self.reads_caller)
     }
 }
 

@@ -9,7 +9,7 @@ use super::limits::InstanceLimits;
 use super::output::{self, InstanceId, LogLevel, Origin, OutputLine};
 use super::watchdog::WatchedInstance;
 use crate::feature_level::FeatureLevel;
-use crate::machine::Moment;
+use crate::machine::{Caller, Moment};
 use crate::service::Transaction;
 use crate::types::{ClusterId, Digest};
 
@@ -48,6 +48,8 @@ pub(super) struct HostState {
     pub(super) timers: Timers,
     /// The transaction of a service's call. `None` for a backend.
     pub(super) transaction: Option<Transaction>,
+    /// The caller that a backend sees.
+    pub(super) caller: Caller,
     /// Whether WASI calls cost fuel. They do in services, and in backends from [`FeatureLevel::WASI_FUEL`] on. A
     /// backend learns the level only after it has started or been restored, so until then they are free.
     pub(super) charges_for_wasi: bool,
@@ -116,6 +118,7 @@ impl HostState {
             limits,
             timers: Timers::default(),
             transaction: None,
+            caller: Caller::host(),
             charges_for_wasi: false,
             has_called_host: false,
             has_handles: false,

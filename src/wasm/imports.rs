@@ -4,6 +4,7 @@ use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, Linker};
 
+use super::caller;
 use super::error::ComponentError;
 use super::host_state::HostState;
 use super::service::host;
@@ -20,7 +21,7 @@ pub struct Import {
     pub name: String,
     /// What zraft provides for it.
     pub given: ImportSupport,
-    /// Whether its results change with each entry, as clocks and random numbers do. A backend that imports such an
+    /// Whether its results change with each entry, as clocks, random numbers and the caller do. A backend that imports such an
     /// interface receives one command per call.
     pub varies_by_entry: bool,
 }
@@ -69,7 +70,8 @@ pub(super) fn link(
         // Components that use files also import the clock types. Types alone reveal nothing.
         let has_functions = items.iter().any(|(_, ty)| matches!(ty, ComponentItem::ComponentFunc(_)));
         // Each call of a service has its own instance, so it cannot observe batching.
-        let varies_by_entry = world == World::Backend && has_functions && wasi::varies_by_entry(name);
+        let varies_by_entry =
+            world == World::Backend && has_functions && (wasi::varies_by_entry(name) || caller::is_provided(name));
         imports.push(Import { name: name.to_owned(), given, varies_by_entry });
     }
     imports.sort_unstable_by(|a, b| a.name.cmp(&b.name));
@@ -93,6 +95,15 @@ fn link_import(
             let mut instance = linker.instance(name)?;
             for (item, ty) in items {
                 if !matches!(ty, ComponentItem::Type(_)) && !host::define(&mut instance, name, item)? {
+                    missing.push(item.clone());
+                }
+            }
+            ImportSupport::All
+        }
+        (name, _) if world == World::Backend && caller::is_provided(name) => {
+            let mut instance = linker.instance(name)?;
+            for (item, ty) in items {
+                if !matches!(ty, ComponentItem::Type(_)) && !caller::define(&mut instance, item)? {
                     missing.push(item.clone());
                 }
             }

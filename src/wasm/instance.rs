@@ -16,8 +16,8 @@ use super::timers::{TimerExports, Timers};
 use super::watchdog::Watchdog;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Fault, Key, MemoryUse, Moment,
-    Origin, StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, MemoryUse,
+    Moment, Origin, StartError, StateReader,
 };
 use crate::settings::Budgets;
 use crate::types::ClusterId;
@@ -66,6 +66,7 @@ pub struct WasmFactory {
     pre: BackendPre<HostState>,
     watchdog: Watchdog,
     one_by_one: bool,
+    reads_caller: bool,
     cluster: ClusterId,
     budgets: Budgets,
     meter: Option<Arc<Meter>>,
@@ -80,12 +81,17 @@ impl WasmFactory {
         cluster: ClusterId,
         budgets: Budgets,
     ) -> Self {
-        Self { pre, watchdog, one_by_one, cluster, budgets, meter: None, timers: None }
+        Self { pre, watchdog, one_by_one, reads_caller: false, cluster, budgets, meter: None, timers: None }
     }
 
     /// Enables timers, if the component exports them.
     pub(super) fn with_timers(self, timers: Option<TimerExports>) -> Self {
         Self { timers, ..self }
+    }
+
+    /// Sets whether the component imports its caller.
+    pub(super) fn with_callers(self, reads_caller: bool) -> Self {
+        Self { reads_caller, ..self }
     }
 
     /// Records the calls of all instances in `meter`.
@@ -111,6 +117,7 @@ impl WasmFactory {
                     budget,
                     restored_bytes: None,
                     one_by_one: self.one_by_one,
+                    reads_caller: self.reads_caller,
                     fuel_given: self.budgets.chunk_fuel,
                     meter: self.meter.clone(),
                     is_dead: false,
@@ -183,9 +190,10 @@ pub(super) struct Instance {
     budget: Budget,
     /// The memory that the instance had when its state was restored.
     restored_bytes: Option<u64>,
-    /// Whether the guest can observe the current entry through clocks or random numbers. If so, batches hold one
-    /// command.
+    /// Whether the guest can observe the current entry through clocks, random numbers or its caller. If so, batches
+    /// hold one command.
     one_by_one: bool,
+    reads_caller: bool,
     /// The fuel that the last call was given.
     fuel_given: u64,
     meter: Option<Arc<Meter>>,
@@ -264,6 +272,17 @@ impl Instance {
         }
     }
 
+    /// Runs a command or a query for a caller. In all other calls the component sees the host, whatever ran before.
+    fn with_caller<R>(&mut self, caller: impl FnOnce() -> Caller, run: impl FnOnce(&mut Self) -> R) -> R {
+        if !self.reads_caller {
+            return run(self);
+        }
+        self.store.data_mut().caller = caller();
+        let result = run(self);
+        self.store.data_mut().caller = Caller::host();
+        result
+    }
+
     /// Kills the instance because it returned values that violate the contract.
     fn fail_broken_contract(&mut self, message: String) -> Fault {
         self.is_dead = true;
@@ -285,7 +304,8 @@ impl Instance {
             store.data_mut().set_last_entry(last.at);
             machine.call_apply(store, &commands)
         };
-        let returned = self.call("apply", first.at, fuel, batch.len(), call)?;
+        let caller = || first.caller.as_deref().cloned().unwrap_or_default();
+        let returned = self.with_caller(caller, |this| this.call("apply", first.at, fuel, batch.len(), call))?;
         if returned.len() != batch.len() {
             let message = format!("it returned {} outcomes for {} commands", returned.len(), batch.len());
             return Err(self.fail_broken_contract(message));
@@ -335,9 +355,20 @@ impl Backend for Instance {
         Ok(outcomes)
     }
 
+    fn reads_caller(&self) -> bool {
+        self.reads_caller
+    }
+
     fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        self.query_as(at, None, request)
+    }
+
+    fn query_as(&mut self, at: Moment, client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        let caller = || Caller { client: client.map(str::to_owned), ..Caller::default() };
         let fuel = self.budgets.query_fuel;
-        let answer = self.call("query", at, fuel, 1, |machine, store| machine.call_query(store, request))?;
+        let answer = self.with_caller(caller, |this| {
+            this.call("query", at, fuel, 1, |machine, store| machine.call_query(store, request))
+        })?;
         Ok(BackendAnswer { reply: answer.reply.map(Bytes::from), watched: to_keys(answer.watched) })
     }
 

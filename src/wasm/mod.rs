@@ -16,6 +16,7 @@
 
 mod backend;
 mod call;
+mod caller;
 mod checks;
 mod compiler;
 mod component;

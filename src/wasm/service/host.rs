@@ -257,7 +257,7 @@ impl From<WitOrder> for Order {
 #[derive(Clone, Copy, ComponentType, Lower)]
 #[component(enum)]
 #[repr(u8)]
-enum WitCallerKind {
+pub(in crate::wasm) enum WitCallerKind {
     #[component(name = "anonymous")]
     Anonymous,
     #[component(name = "user")]

@@ -1,5 +1,6 @@
 //! Runs the components in `guests/dist` and `tests/components` through the interfaces that replicas use.
 
+mod caller;
 mod conformance;
 mod contract;
 mod core_module;

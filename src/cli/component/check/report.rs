@@ -181,7 +181,7 @@ impl RunSummary {
             lines.push(format!("note: it refused {refused} of {commands} commands, so this check has tested little"));
         }
         if self.is_one_by_one {
-            lines.push("note: it imports clocks or randomness, so it gets one command per call".to_owned());
+            lines.push("note: it imports clocks, randomness or its caller, so it gets one command per call".to_owned());
         }
         if self.is_broken_off {
             lines.push("note: the check ended early, because too many calls failed".to_owned());

@@ -201,7 +201,7 @@ fn answer(runner: &mut Runner, query: &Query, source: &mut RebuildSource) -> Res
     let result = match runner.machine().map(|machine| query.for_backend(machine)) {
         None => Err(RequestError::Overloaded),
         Some(Err(result)) => result,
-        Some(Ok(request)) => match runner.query(request, source) {
+        Some(Ok(request)) => match runner.query(query.client.as_deref(), request, source) {
             Ok(Some(Ok(answer))) => Ok(answer),
             Ok(Some(Err(fault))) => Err(RequestError::BackendFault { message: fault.to_string() }),
             Ok(None) => Err(RequestError::Overloaded),

@@ -134,7 +134,7 @@ impl QueryMachine {
         let index = self.runner.as_ref().map_or(Index::ZERO, Runner::applied);
         let result = match self.runner.as_mut().and_then(Runner::machine_mut) {
             Some(machine) => match query.for_backend(machine) {
-                Ok(request) => machine.query(request).map_err(|fault| self.died(fault)),
+                Ok(request) => machine.query_as(query.client.as_deref(), request).map_err(|fault| self.died(fault)),
                 Err(result) => result,
             },
             None => Err(RequestError::Overloaded),
