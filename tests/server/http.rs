@@ -210,7 +210,7 @@ fn clients_that_send_or_read_nothing_are_disconnected_and_delay_nobody() {
 }
 
 /// Creates an HTTPS client that presents the certificate `name`, if one is given.
-fn tls(nodes: &Nodes, certs: &std::path::Path, name: Option<&str>) -> StreamOwned<ClientConnection, TcpStream> {
+pub fn tls(nodes: &Nodes, certs: &std::path::Path, name: Option<&str>) -> StreamOwned<ClientConnection, TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(nodes.certs().join("ca.pem")).unwrap()).unwrap();
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))

@@ -13,7 +13,7 @@
 mod bank;
 #[path = "../../../guests/bank/src/api.rs"]
 mod bank_api;
-mod component;
+pub mod component;
 mod counter;
 mod ephemeral;
 pub mod expiry;
