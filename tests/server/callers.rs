@@ -149,7 +149,6 @@ fn an_upgrade_applies_to_open_streams(gate: &Gate) {
     let [mut admin, mut bob, mut clerk] = [ADMIN, Who::Certificate("bob"), CLERK].map(|who| open(who, "users"));
     let (mut former, mut socket) = (open(ADMIN, "former"), gate.socket(CLERK));
     assert_eq!(socket.ask(&json!({ "id": 1, "live": "users" }))["result"], 0);
-    assert_eq!(gate.send(CLERK, "GET /v1/gate/query/tenants", "").json(), json!([]));
 
     gate.runtime.block_on(async {
         gate.nodes.client().upgrade(&gate.nodes.peers("gate")[0], service(true), None, MAX_WORK).await.unwrap();

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::access::{AccessList, SharedClaims};
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Caller, Command};
+use crate::machine::{Caller, Command, MachineView};
 use crate::node::messages::admissions::Admissions;
 use crate::node::messages::plan::{
     BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, UpgradePlan,
@@ -76,6 +76,8 @@ pub(in crate::node) enum Event {
     },
     /// Returns the component that a peer's machine runs. If `client` is set, it must have read access.
     Component { peer: String, client: Option<String>, reply: oneshot::Sender<Result<Digest, RequestError>> },
+    /// Returns a view of a peer's service, or `None` for a backend. Drops the sender if the peer has no machine.
+    View { peer: String, reply: oneshot::Sender<Option<MachineView>> },
     /// Returns the meter of a peer, which records its component's calls.
     Meter { peer: String, reply: oneshot::Sender<Result<Arc<Meter>, RequestError>> },
     /// Sends a client the result of a query whenever it changes. `known` is the result that the client already has.
@@ -251,6 +253,7 @@ impl Event {
 pub(in crate::node) enum AdminChange {
     Settings,
     Timer,
+    Data,
 }
 
 impl AdminChange {
@@ -259,6 +262,7 @@ impl AdminChange {
         match self {
             Self::Settings => FeatureLevel::SETTINGS,
             Self::Timer => FeatureLevel::TIMER_RETRIES,
+            Self::Data => FeatureLevel::DESCRIPTIONS,
         }
     }
 }

@@ -363,7 +363,11 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
         Ok(Command::ChangeTimer { .. }) => (Outcome::NoSuchTimer, vec![]),
         Ok(Command::AdvanceTime) => (Outcome::Nothing, vec![Key::from_static(b"due")]),
         Ok(
-            Command::Write { .. } | Command::WriteBy { .. } | Command::WriteOnce { .. } | Command::WithClaims { .. },
+            Command::Write { .. }
+            | Command::WriteBy { .. }
+            | Command::WriteOnce { .. }
+            | Command::WithClaims { .. }
+            | Command::WriteData { .. },
         )
         | Err(_) => (Outcome::Written(Ok(data.clone())), vec![data.clone()]),
     }

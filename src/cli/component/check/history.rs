@@ -72,6 +72,7 @@ impl History {
                 | Command::RaiseLevel { .. }
                 | Command::ChangeSettings { .. }
                 | Command::ChangeTimer { .. }
+                | Command::WriteData { .. }
                 | Command::WithClaims { .. },
             )
             | None => "nothing".to_owned(),
