@@ -122,9 +122,11 @@ fn claims_are_bounded_and_cannot_be_forged(gate: &Gate) {
 
     gate.runtime.block_on(async {
         let forged = gate.client(Who::Certificate("bob")).as_user("bob", claims(Some("clerk")));
-        let session = gate.session(forged);
-        for refused in [session.query("").await.map(drop), session.interface().await.map(drop)] {
-            assert!(matches!(refused, Err(SessionError::Failed(RequestError::PermissionDenied { .. }))), "{refused:?}");
+        // A query uses the multiplexed stream, and the request for the interface a stream of its own.
+        let query = gate.session(forged.clone()).query("").await.map(drop).map_err(ServiceError::from);
+        for refused in [query, Service::new(gate.session(forged)).await.map(drop)] {
+            let Err(ServiceError::Session(SessionError::Failed(error))) = refused else { panic!("{refused:?}") };
+            assert!(matches!(error, RequestError::PermissionDenied { .. }), "{error}");
         }
     });
 }
