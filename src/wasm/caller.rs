@@ -9,7 +9,7 @@ use super::wasi::charge;
 use super::world::is_of_contract;
 
 /// Fuel for a call. Changing it requires a new feature level.
-const CALL_FUEL: u64 = 400;
+const CALLER_FUEL: u64 = 400;
 
 /// Whether an import is a compatible version of the interface.
 pub(super) fn is_provided(interface: &str) -> bool {
@@ -20,11 +20,11 @@ pub(super) fn is_provided(interface: &str) -> bool {
 pub(super) fn define(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {
     match function {
         "caller" => linker.func_wrap(function, |mut context: StoreContextMut<'_, HostState>, (): ()| {
-            charge(&mut context, CALL_FUEL)?;
+            charge(&mut context, CALLER_FUEL)?;
             Ok((WitCallerKind::from(context.data().caller.kind()),))
         })?,
         "user" => linker.func_wrap(function, |mut context: StoreContextMut<'_, HostState>, (): ()| {
-            charge(&mut context, CALL_FUEL)?;
+            charge(&mut context, CALLER_FUEL)?;
             Ok((context.data().caller.user().map(str::to_owned),))
         })?,
         _ => return Ok(false),
