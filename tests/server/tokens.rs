@@ -9,6 +9,7 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 
 use crate::api::{Api, Socket};
+use crate::chaos::work::journal;
 use crate::harness::{Nodes, until, until_some};
 use crate::http::{Answer, connect};
 
@@ -68,20 +69,24 @@ fn a_subject_keeps_its_own_name_in_access_lists_request_ids_and_services() {
 
 #[test]
 fn qualified_names_wait_for_their_feature_level() {
-    let mut api = Api::with_seats(1, &format!("feature_level = 5\n{LOGIN}"));
-    let (peer, token) = (api.nodes.peers("seats")[0].to_string(), of_login(&api.nodes, "ann"));
-    let free = |nodes: &Nodes, token: &str| send(nodes, 0, token, ("GET /v1/seats/query/free?event=a", ""), "");
-    assert_eq!(free(&api.nodes, &api.token("ann")).status, 200);
-    let early = free(&api.nodes, &token);
+    let mut api = Api::start(1, &format!("feature_level = 5\n{LOGIN}"));
+    // A service with a description needs that level itself.
+    let file = api.nodes.folder().join("journal.wasm");
+    std::fs::write(&file, journal::components().unwrap().0).unwrap();
+    api.nodes.create("journal", file.to_str().unwrap(), &[]);
+    let (peer, token) = (api.nodes.peers("journal")[0].to_string(), of_login(&api.nodes, "ann"));
+    let read = |nodes: &Nodes, token: &str| send(nodes, 0, token, ("GET /v1/journal/query/read?journal=0", ""), "");
+    assert_eq!(read(&api.nodes, &api.token("ann")).status, 200);
+    let early = read(&api.nodes, &token);
     assert!(early.status == 503 && early.body.contains("needs feature level 6"), "{}", early.body);
     let grant = ["access", &peer, "--default", "none", "--grant", "login#ann=read"];
     assert!(api.nodes.run_err(1, &grant).contains("needs feature level 6"));
 
     api.nodes.kill(0);
     api.nodes.start_node_with(0, &format!("http_addr = \"{}\"\n{LOGIN}", api.nodes.address(0)));
-    until("the subject is served", || free(&api.nodes, &token).status == 200);
+    until("the subject is served", || read(&api.nodes, &token).status == 200);
     api.nodes.run_ok(&grant);
-    assert_eq!(free(&api.nodes, &token).status, 200);
+    assert_eq!(read(&api.nodes, &token).status, 200);
 }
 
 #[test]
