@@ -134,12 +134,12 @@ impl Machine {
         let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
         Ok(match command {
             Command::Write { data } => {
-                let caller = caller(self.kind(), None, || None);
+                let caller = caller(self.instance.reads_caller(), None, || None);
                 (decide_write(at, caller, data, skipped(), commands), None)
             }
             Command::WriteBy { client, data } => match self.access.list.check_client(&client, Access::Write) {
                 Ok(()) => {
-                    let caller = caller(self.kind(), None, || Some(&client));
+                    let caller = caller(self.instance.reads_caller(), None, || Some(&client));
                     (decide_write(at, caller, data, skipped(), commands), None)
                 }
                 Err(denied) => (Step::Deny(denied), None),
@@ -177,6 +177,14 @@ impl Machine {
             Command::WriteData { by, write } => {
                 (self.decide_as_admin(by.as_deref(), Step::WriteData(write), skipped()), None)
             }
+            Command::WithClaims { claims, write } => {
+                let position = commands.len();
+                let decided = self.decide(entry, Some(*write), ruling, commands)?;
+                if let Some(caller) = commands.get_mut(position).and_then(|command| command.caller.as_mut()) {
+                    caller.claims = claims;
+                }
+                decided
+            }
             Command::RaiseLevel { level } => return Err(unsupported(format_args!("entry {}", entry.index), level)),
         })
     }
@@ -189,8 +197,9 @@ impl Machine {
         skipped: Option<BackendFault>,
         commands: &mut PerEntry<BackendCommand>,
     ) -> (Step, Option<SessionCursor>) {
-        let kind = self.kind();
+        let reads_caller = self.instance.reads_caller();
         let max_unacknowledged = self.genesis.settings.max_unacknowledged;
+        let may_be_anonymous = self.sessions.has_anonymous();
         let admitted = self.sessions.admit(session, seq, acked_up_to, max_unacknowledged);
         let Some(Admitted { admission, cursor, terms }) = admitted else {
             return (Step::Refuse(SessionRefusal::Expired), None);
@@ -198,7 +207,7 @@ impl Machine {
         // Most lists allow all clients to write. Avoid loading the session's identity then: the cache miss would be a
         // significant part of the host's cost per write.
         let check_access = || match &self.access.list {
-            list if list.lets_all(Access::Write) => Ok(()),
+            list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
         };
         let step = match admission {
@@ -207,7 +216,7 @@ impl Machine {
                 (Ok(()), _) if is_ephemeral && !self.extended.ephemeral_calls => Step::RefuseEphemeral { session, seq },
                 (Ok(()), Some(fault)) => Step::SkipInSession { session, seq, fault },
                 (Ok(()), None) => {
-                    let caller = caller(kind, Some(session), || access::client_of(&terms.identity));
+                    let caller = caller(reads_caller, Some(session), || access::client_of(&terms.identity));
                     let session_id = is_ephemeral.then_some(session.0);
                     commands.push(BackendCommand { at, session: session_id, caller, data });
                     Step::RunInSession { session, seq }
@@ -241,7 +250,7 @@ impl Machine {
             return Step::Deny(denied);
         }
         if fault.is_none() {
-            let caller = caller(self.kind(), None, || access::client_of(&identity));
+            let caller = caller(self.instance.reads_caller(), None, || access::client_of(&identity));
             commands.push(BackendCommand { at, session: None, caller, data: data.clone() });
         }
         Step::RunOnce { identity, id, data, fault }
@@ -352,7 +361,7 @@ impl Machine {
             }
             Step::RunOnce { identity, id, data, fault } => {
                 let reply = fault.map_or_else(next_reply, |fault| Err(CommandError::Fault(fault)));
-                if !is_outdated(&reply, self.level) {
+                if !leaves_id_unused(&reply, self.level) {
                     self.request_ids.remember((&identity, &id), (entry.index, entry.time_ms), &data, &reply);
                 }
                 Outcome::Written(reply)
@@ -487,14 +496,15 @@ fn decide_write(
     Step::Run
 }
 
-/// Whether a call was refused because it was encoded for another version of the service. Its request ID stays unused,
-/// so that the client can encode the call again and retry.
-fn is_outdated(reply: &CommandReply, level: FeatureLevel) -> bool {
+/// Whether a call was refused in a way that its client can fix and retry with the same request ID: it was encoded for
+/// another version of the service, or it needs another token.
+fn leaves_id_unused(reply: &CommandReply, level: FeatureLevel) -> bool {
     let Err(CommandError::Refused(reason)) = reply else { return false };
     match HostRefusal::decode(reason) {
         Some(HostRefusal::InterfaceChanged) => level >= FeatureLevel::SERVICES,
         Some(HostRefusal::NoSuchFunction { .. }) => level >= FeatureLevel::FORMER_SIGNATURES,
-        _ => false,
+        Some(refusal) => refusal.is_about_caller() && level >= FeatureLevel::DESCRIPTIONS,
+        None => false,
     }
 }
 
@@ -503,14 +513,18 @@ fn refused(refusal: HostRefusal<'_>) -> CommandReply {
     Err(CommandError::Refused(refusal.encode()))
 }
 
-/// The sender of a command to a service. For a backend, the client is not looked up.
-fn caller<'a>(kind: Kind, session: Option<SessionId>, client: impl FnOnce() -> Option<&'a str>) -> Option<Box<Caller>> {
+/// The sender of a command. The client is looked up only if the component can read it.
+fn caller<'a>(
+    is_read: bool,
+    session: Option<SessionId>,
+    client: impl FnOnce() -> Option<&'a str>,
+) -> Option<Box<Caller>> {
     let caller = || Caller {
         session: session.map(|session| session.0),
         client: client().map(str::to_owned),
         ..Caller::default()
     };
-    (kind == Kind::Service).then(|| Box::new(caller()))
+    is_read.then(|| Box::new(caller()))
 }
 
 /// Decodes the command of an entry, if it has one. A replica that cannot read a committed entry must stop: if it

@@ -127,7 +127,8 @@ impl Listener {
             | Request::Backup { .. }
             | Request::ReadData { .. }
             | Request::Live { .. }
-            | Request::OnBehalfOf { .. } => Err(invalid("a stream must begin with this request".to_owned())),
+            | Request::OnBehalfOf { .. }
+            | Request::WithClaims { .. } => Err(invalid("a stream must begin with this request".to_owned())),
         }
     }
 
