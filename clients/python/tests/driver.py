@@ -62,10 +62,10 @@ class Scenario:
                 raise ValueError(f"the command {kind!r} cannot be run")
         return None
 
-    def _get_token(self) -> str:
+    def _get_token(self) -> str | None:
         if self._token is None:
             raise ConnectionError("the identity provider does not answer")
-        return self._token
+        return None if self._token == "anonymous" else self._token
 
 
 def pythonic(option: tuple[str, Any]) -> tuple[str, Any]:

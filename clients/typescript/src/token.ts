@@ -1,8 +1,8 @@
 import { ZraftError } from "./error.js";
 import { parsed } from "./json.js";
 
-/** A bearer token, or a function that returns a valid one. */
-export type Token = string | (() => string | Promise<string>);
+/** A bearer token, or a function that returns a valid one. The function returns `undefined` for anonymous calls. */
+export type Token = string | (() => string | undefined | Promise<string | undefined>);
 
 /** Returns the current token. Throws a {@link ZraftError}, without revealing it, if it is not valid in a header. */
 export async function tokenOf(token: Token | undefined): Promise<string | undefined> {

@@ -52,7 +52,10 @@ class Scenario {
 
   /** @param {string[]} nodes */
   constructor(nodes) {
-    const token = () => this.#settings.token ?? Promise.reject(new Error("the identity provider does not answer"));
+    const token = () => {
+      if (this.#settings.token === null) return Promise.reject(new Error("the identity provider does not answer"));
+      return this.#settings.token === "anonymous" ? undefined : this.#settings.token;
+    };
     this.#zraft = new Zraft({ nodes, token, timeoutMs: 60_000, WebSocket, limits: this.#settings });
   }
 

@@ -10,8 +10,8 @@ from typing import TypeAlias
 
 from zraft_client.errors import InvalidRequestError
 
-Token: TypeAlias = str | Callable[[], str] | None
-"""A bearer token, or a function that returns the current token and is called for each request."""
+Token: TypeAlias = str | Callable[[], str | None] | None
+"""A bearer token, or a function that returns the current token and is called for each request. None is anonymous."""
 
 
 def token_of(token: Token) -> str | None:
