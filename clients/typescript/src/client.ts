@@ -23,7 +23,7 @@ const REQUEST_ID = /^[!-~]([ -~]{0,126}[!-~])?$/;
 export interface ZraftOptions {
   /** The URLs of the nodes, nearest first, such as `http://127.0.0.1:7400`. */
   nodes: readonly string[];
-  /** The bearer token, or a function that returns a valid one. */
+  /** The bearer token, or a function that returns a valid one. Without a token, calls are anonymous. */
   token?: Token | undefined;
   /** The timeout of a request, including all retries. The default is 10 s. */
   timeoutMs?: number | undefined;
@@ -62,6 +62,14 @@ export interface LiveOptions {
    * the query.
    */
   onError?: ((error: ZraftError) => void) | undefined;
+}
+
+/** The methods of {@link Zraft} for one cluster. */
+export interface Cluster {
+  readonly kind: "cluster";
+  call<T = unknown>(name: string, args?: object, options?: CallOptions): Promise<T>;
+  query<T = unknown>(name: string, args?: object, options?: QueryOptions): Promise<T>;
+  live<T = unknown>(name: string, args?: object, options?: LiveOptions): AsyncGenerator<T, void>;
 }
 
 /**
@@ -143,6 +151,16 @@ export class Zraft {
     const dialer = new Dialer(this.#nodes, cluster, { token, limits, WebSocket });
     dialer.allow(options.timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
     return new Session(dialer, await dialer.open(options.signal), limits, options);
+  }
+
+  /** Returns a view of this client that is bound to one cluster, as generated clients expect. */
+  cluster(cluster: string): Cluster {
+    return {
+      kind: "cluster",
+      call: (name, args, options) => this.call(cluster, name, args, options),
+      query: (name, args, options) => this.query(cluster, name, args, options),
+      live: (name, args, options) => this.live(cluster, name, args, options),
+    };
   }
 
   #request(spec: Parameters<typeof request>[1], { timeoutMs, signal }: QueryOptions): Promise<unknown> {

@@ -3,12 +3,32 @@
  *
  * - `client`: {@link Zraft}, with calls, queries and live queries over HTTP
  * - `session`: {@link Session}, over a WebSocket
+ * - `service`, `codecs`: the run-time part of generated clients
  * - `calls`, `socket`, `dialer`: a session's sequence numbers, its current socket, and reconnection
  * - `requests`, `nodes`: retries, node selection and backoff
  *
  * @module
  */
 
-export { type CallOptions, type LiveOptions, type QueryOptions, Zraft, type ZraftOptions } from "./client.js";
+export {
+  type CallOptions,
+  type Cluster,
+  type LiveOptions,
+  type QueryOptions,
+  Zraft,
+  type ZraftOptions,
+} from "./client.js";
+export * as codecs from "./codecs.js";
 export { type Applied, ZraftError } from "./error.js";
+export {
+  type CommandOptionsOf,
+  type EphemeralCommandOptionsOf,
+  type ErrorOf,
+  FunctionError,
+  type LiveOptionsOf,
+  type QueryOptionsOf,
+  Service,
+  type Signatures,
+  type Target,
+} from "./service.js";
 export type { Session, SessionCallOptions, SessionEvent, SessionOptions, SessionState } from "./session.js";

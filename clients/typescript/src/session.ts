@@ -1,4 +1,5 @@
 import { Calls, type Pending } from "./calls.js";
+import type { LiveOptions } from "./client.js";
 import type { Dialer } from "./dialer.js";
 import { amended, describe, toError, ZraftError } from "./error.js";
 import { byteLength, MAX_ARGUMENTS_BYTES, toJson, tooLarge } from "./json.js";
@@ -65,6 +66,8 @@ interface LiveQuery extends Pending {
  * ephemeral data. If the connection is lost, the session resumes on any node.
  */
 export class Session {
+  /** Tells it from a `Cluster`. */
+  readonly kind = "session";
   readonly #dialer: Dialer;
   readonly #limits: Limits;
   readonly #options: SessionOptions;
@@ -123,7 +126,7 @@ export class Session {
   async *live<T = unknown>(
     name: string,
     args: object = [],
-    { signal, onError }: { signal?: AbortSignal; onError?: (error: ZraftError) => void } = {},
+    { signal, onError }: LiveOptions = {},
   ): AsyncGenerator<T, void> {
     signal?.throwIfAborted();
     const mailbox = new Mailbox();

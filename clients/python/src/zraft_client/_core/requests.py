@@ -111,7 +111,7 @@ class Core:
         paths = decode(answer)["paths"]
         operation = paths.get(where.replace(path(cluster), "/v1/{cluster}", 1), {}).get("get")
         if operation is None:
-            raise ZraftError(f"the service has no such function: {where.rpartition('/')[2]}", status=404)
+            raise ZraftError(f"the service has no such query: {where.rpartition('/')[2]}", status=404)
         parameters = operation["parameters"]
         return [parameter["name"] for parameter in parameters if parameter.get("in") == "query"]
 
