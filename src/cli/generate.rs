@@ -10,7 +10,7 @@ use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::client::{LightSession, Service};
-use crate::interface::{Interface, openapi, python, typescript};
+use crate::interface::{Interface, native_python, native_typescript, openapi, python, typescript};
 use crate::wasm::interface_of;
 
 #[derive(Debug, Args)]
@@ -22,6 +22,10 @@ pub(super) struct Generate {
     /// File to write. [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Generate a client with one method for each function, typed errors, and the language's own names and types.
+    /// Recommended for new programs. Without it, values keep their JSON form.
+    #[arg(long)]
+    native: bool,
     #[command(flatten)]
     identity: Identity,
 }
@@ -37,8 +41,10 @@ enum Language {
 }
 
 impl Language {
-    fn describe(self, interface: &Interface) -> String {
+    fn describe(self, interface: &Interface, is_native: bool) -> String {
         match self {
+            Self::Typescript if is_native => native_typescript(interface),
+            Self::Python if is_native => native_python(interface),
             Self::Typescript => typescript(interface),
             Self::Python => python(interface),
             Self::Openapi => format!("{:#}\n", openapi(interface)),
@@ -48,8 +54,11 @@ impl Language {
 
 impl Generate {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+        if self.native && matches!(self.language, Language::Openapi) {
+            return Err(Failure::usage("--native is only for typescript and python"));
+        }
         let interface = self.interface()?;
-        let text = self.language.describe(&interface);
+        let text = self.language.describe(&interface, self.native);
         let Some(file) = self.output else {
             return output.bytes(text.as_bytes(), &json!({ "text": text }));
         };
@@ -107,8 +116,8 @@ mod tests {
     fn every_language_has_the_functions_and_comments_of_a_component() {
         let component = Path::new(env!("CARGO_MANIFEST_DIR")).join("guests/dist/seats.wasm");
         let interface = interface_of_file(&component).unwrap();
-        for language in Language::value_variants() {
-            let text = language.describe(&interface);
+        for (language, is_native) in Language::value_variants().iter().flat_map(|it| [(it, false), (it, true)]) {
+            let text = language.describe(&interface, is_native);
             for part in ["set-capacity", "until-ms", "Holds seats of an event for 30 seconds."] {
                 assert!(text.contains(part), "{language:?}: {part}");
             }

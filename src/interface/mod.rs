@@ -30,8 +30,10 @@ use serde::{Deserialize, Serialize};
 use crate::access::Rules;
 
 pub use call::{Call, MAX_FUNCTION_NAME_BYTES};
+#[cfg(feature = "server")]
+pub(crate) use describe::escape::is_misleading;
 #[cfg(feature = "client")]
-pub use describe::{openapi, openapi_of_cluster, python, typescript};
+pub use describe::{native_python, native_typescript, openapi, openapi_of_cluster, python, typescript};
 pub use encoding::{MAX_VALUES, encode_arguments};
 pub use error::ValueError;
 #[cfg(feature = "client")]

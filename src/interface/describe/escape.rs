@@ -12,7 +12,36 @@ pub(super) fn comment_lines(text: &str) -> Vec<String> {
     text.trim().lines().map(|line| line.trim_end().to_owned()).collect()
 }
 
+/// Formats a documentation comment for TypeScript.
+pub(super) fn doc(text: &str, indent: &str) -> String {
+    let lines: Vec<_> = comment_lines(text).iter().map(|line| line.replace("*/", "*\\/")).collect();
+    match &lines[..] {
+        [] => String::new(),
+        [line] => format!("{indent}/** {line} */\n"),
+        lines => {
+            let lines: String =
+                lines.iter().map(|line| format!("{indent} * {line}").trim_end().to_owned() + "\n").collect();
+            format!("{indent}/**\n{lines}{indent} */\n")
+        }
+    }
+}
+
+/// Formats a docstring for Python.
+pub(super) fn docstring(text: &str, indent: &str) -> String {
+    let escape = |line: &String| line.replace('\\', r"\\").replace('"', "\\\"");
+    let lines: Vec<_> = comment_lines(text).iter().map(escape).collect();
+    match &lines[..] {
+        [] => String::new(),
+        [line] => format!("{indent}\"\"\"{line}\"\"\"\n"),
+        lines => {
+            let rest: String =
+                lines[1..].iter().map(|line| format!("{indent}{line}").trim_end().to_owned() + "\n").collect();
+            format!("{indent}\"\"\"{}\n{rest}{indent}\"\"\"\n", lines[0])
+        }
+    }
+}
+
 /// Whether a character ends a line in some languages only, or changes the order in which a line is shown.
-pub(super) fn is_misleading(c: char) -> bool {
+pub(crate) fn is_misleading(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }

@@ -5,12 +5,14 @@
 //! valid identifier.
 //!
 //! - `openapi`: an OpenAPI document, with the JSON schemas from `schema`
-//! - `typescript` and `python`: types, and a client with a method for each function
+//! - `native`: clients for TypeScript and Python that convert values to the language's own types and names
+//! - `typescript` and `python`: clients that leave values in their JSON form
 //! - `names`: identifiers in other languages, and the types that need one
 //! - `escape`: string literals and comments
 
-mod escape;
+pub(super) mod escape;
 mod names;
+mod native;
 mod openapi;
 mod python;
 mod schema;
@@ -18,11 +20,13 @@ mod schema;
 mod tests;
 mod typescript;
 
+pub use native::{native_python, native_typescript};
 pub use openapi::{openapi, openapi_of_cluster};
 pub use python::python;
 pub use typescript::typescript;
 
 use super::{Function, Interface, Type};
+use crate::access::{Callers, FunctionRule};
 
 /// A function's return type, split into its value and its error.
 struct Answer<'a> {
@@ -48,9 +52,24 @@ impl Function {
 }
 
 impl Interface {
+    /// The functions that clients can call: all except those for the host.
+    pub(crate) fn callable(&self) -> impl Iterator<Item = (&String, &Function)> {
+        self.functions.iter().filter(|(name, _)| self.rule(name).is_none_or(|rule| rule.callers != Callers::Host))
+    }
+
+    /// The rule of a function. `None` if the service has no description.
+    pub(crate) fn rule(&self, function: &str) -> Option<&FunctionRule> {
+        self.rules.as_ref()?.functions.get(function)
+    }
+
     /// The package name without its namespace and version: `seats` for `demo:seats@1.0.0`.
     fn short_name(&self) -> &str {
         let name = self.package.split_once(':').map_or(self.package.as_str(), |(_, name)| name);
         name.split_once('@').map_or(name, |(name, _)| name)
     }
+}
+
+/// Describes a function's kind and callers in a sentence.
+fn rule_as_text(FunctionRule { kind, callers, ephemeral }: &FunctionRule) -> String {
+    format!("A {kind} for {callers}.{}", if *ephemeral { " It takes ephemeral calls in a session." } else { "" })
 }

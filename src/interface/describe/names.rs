@@ -38,18 +38,29 @@ fn valid(name: String) -> String {
 /// The names of one scope.
 pub(super) struct Names {
     taken: BTreeSet<String>,
-    reserved: &'static [&'static str],
+    reserved: Vec<&'static str>,
+    /// Precedes a reserved name. If it is empty, an underscore follows the name instead.
+    prefix: String,
 }
 
 impl Names {
     /// Creates a scope that avoids the `reserved` names.
-    pub(super) fn new(reserved: &'static [&'static str]) -> Self {
-        Self { taken: BTreeSet::new(), reserved }
+    pub(super) fn new(reserved: &[&'static str]) -> Self {
+        Self::with_prefix(reserved, String::new())
+    }
+
+    /// Creates a scope that puts `prefix` before the `reserved` names.
+    pub(super) fn with_prefix(reserved: &[&'static str], prefix: String) -> Self {
+        Self { taken: BTreeSet::new(), reserved: reserved.to_vec(), prefix }
     }
 
     /// Allocates a unique name, `wanted` if possible.
     pub(super) fn take(&mut self, wanted: String) -> String {
-        let wanted = if self.reserved.contains(&wanted.as_str()) { wanted + "_" } else { wanted };
+        let wanted = match self.reserved.contains(&wanted.as_str()) {
+            false => wanted,
+            true if self.prefix.is_empty() => wanted + "_",
+            true => format!("{}{wanted}", self.prefix),
+        };
         let numbered = (2..).map(|number| format!("{wanted}{number}"));
         let mut candidates = std::iter::once(wanted.clone()).chain(numbered);
         let name = candidates.find(|name| !self.taken.contains(name)).unwrap_or_default();
@@ -69,7 +80,7 @@ impl<'a> NamedTypes<'a> {
     /// Names the types of an interface for which `name_of` has a name.
     pub(super) fn new(interface: &'a Interface, names: &mut Names, name_of: impl Fn(&Type) -> Option<&str>) -> Self {
         let mut named = Self { names: BTreeMap::new(), in_order: Vec::new() };
-        for function in interface.functions.values() {
+        for (_, function) in interface.callable() {
             // Callers never see the outer `result`, only its value or error.
             let answer = function.answer();
             let params = function.params.iter().map(|(_, ty)| ty);

@@ -4,7 +4,8 @@ use serde_json::{Map, Value as Json, json};
 
 use super::escape::comment_lines;
 use super::names::{NamedTypes, Names, camel_case, own_name};
-use super::schema;
+use super::{rule_as_text, schema};
+use crate::access::{Callers, FunctionKind, FunctionRule};
 use crate::interface::{Function, Interface, QueryStyle, Type};
 
 const DESCRIPTION: &str = "Any node that has a peer of the cluster answers. Integers of 64 bits are strings in answers \
@@ -26,11 +27,15 @@ const PROBLEM: &str = "application/problem+json";
 /// The errors that every route can return.
 const PROBLEMS: [(&str, &str, &str); 12] = [
     ("400", "BadRequest", "The arguments are not those of the function, or a header is wrong."),
-    ("401", "Unauthorized", "There is no valid token or client certificate."),
-    ("403", "Forbidden", "The access list of the cluster does not allow it."),
+    ("401", "Unauthorized", "The token is invalid, or the call needs a token or a client certificate."),
+    ("403", "Forbidden", "The function is for other callers, or the access list of the cluster does not allow it."),
     ("404", "NotFound", "The node has no such cluster, or the service no such function."),
     ("408", "BodyTimeout", "The body did not arrive in time."),
-    ("409", "Conflict", "The function has changed, or the idempotency key was used for another call."),
+    (
+        "409",
+        "Conflict",
+        "A unique index has the key already, the function has changed, or the idempotency key was reused.",
+    ),
     ("413", "TooLarge", "The arguments are too large."),
     ("429", "TooManyRequests", "The client has too much open at a time. Try again later."),
     ("500", "Failed", "The function has failed, and nothing was written."),
@@ -100,10 +105,12 @@ fn document(interface: &Interface, cluster: Json) -> Json {
     })
 }
 
-/// Returns a version string that changes whenever the type of a function does.
+/// Returns a version string that changes whenever the type or the rule of a function does.
 fn version(interface: &Interface) -> String {
-    let digest = |(name, function): (&String, &Function)| format!("{name} {:016x}\n", function.digest());
-    let digests: String = interface.functions.iter().map(digest).collect();
+    let digest = |(name, function): (&String, &Function)| {
+        format!("{name} {:016x}{}\n", function.digest(), interface.rule(name).map(rule_as_text).unwrap_or_default())
+    };
+    let digests: String = interface.callable().map(digest).collect();
     format!("{:016x}", twox_hash::XxHash3_64::oneshot(digests.as_bytes()))
 }
 
@@ -147,20 +154,26 @@ fn paths(interface: &Interface, types: &NamedTypes<'_>) -> Json {
     let mut ids = Names::new(&[]);
     let mut paths = Map::new();
     let cluster = json!([{ "$ref": "#/components/parameters/Cluster" }]);
-    for (name, function) in &interface.functions {
+    for (name, function) in interface.callable() {
+        let rule = interface.rule(name);
         let mut operation = |prefix: &str, tag: &str| Operation {
             id: ids.take(camel_case(&format!("{prefix}-{name}"))),
             tag: tag.to_owned(),
             function,
+            rule,
             types,
         };
-        let call = operation("call", "call").call();
-        let get = operation("query", "query").get_query();
-        let post = operation("query-by-post", "query").post_query();
-        let name = path_segment(name);
-        paths.insert(format!("/v1/{{cluster}}/call/{name}"), json!({ "parameters": cluster, "post": call }));
-        let queries = json!({ "parameters": cluster, "get": get, "post": post });
-        paths.insert(format!("/v1/{{cluster}}/query/{name}"), queries);
+        let (kind, segment) = (rule.map(|rule| rule.kind), path_segment(name));
+        if kind != Some(FunctionKind::Query) {
+            let call = operation("call", "call").call();
+            paths.insert(format!("/v1/{{cluster}}/call/{segment}"), json!({ "parameters": cluster, "post": call }));
+        }
+        if kind != Some(FunctionKind::Command) {
+            let get = operation("query", "query").get_query();
+            let post = operation("query-by-post", "query").post_query();
+            let queries = json!({ "parameters": cluster, "get": get, "post": post });
+            paths.insert(format!("/v1/{{cluster}}/query/{segment}"), queries);
+        }
     }
     Json::Object(paths)
 }
@@ -170,6 +183,7 @@ struct Operation<'a> {
     id: String,
     tag: String,
     function: &'a Function,
+    rule: Option<&'a FunctionRule>,
     types: &'a NamedTypes<'a>,
 }
 
@@ -274,8 +288,16 @@ impl Operation<'_> {
             responses.insert("422".to_owned(), json!({ "description": description, "content": content }));
         }
         let mut operation = json!({ "operationId": self.id, "tags": [self.tag], "responses": responses });
-        if let Some(docs) = &self.function.docs {
-            operation["description"] = comment_lines(docs).join("\n").into();
+        let docs: Vec<_> = self.function.docs.iter().cloned().chain(self.rule.map(rule_as_text)).collect();
+        if !docs.is_empty() {
+            operation["description"] = comment_lines(&docs.join("\n\n")).join("\n").into();
+        }
+        if let Some(FunctionRule { callers, .. }) = self.rule {
+            operation["x-zraft-callers"] = json!(callers);
+            if *callers == Callers::Anybody {
+                // The empty requirement makes credentials optional. With an empty list, clients would never send them.
+                operation["security"] = json!([{}, { "token": [] }, { "certificate": [] }]);
+            }
         }
         operation
     }

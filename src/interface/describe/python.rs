@@ -1,7 +1,9 @@
-//! Generates types and typed clients for Python 3.10 and later. The clients wrap the generic ones in the package
-//! `zraft-client` (`clients/python`).
+//! Generates clients for Python 3.10 and later whose values have their JSON form. They wrap the generic ones in the
+//! package `zraft-client` (`clients/python`).
+//!
+//! Programs depend on the names and types in this output, and run it with any version of the package.
 
-use super::escape::{comment_lines, quoted};
+use super::escape::{docstring, quoted};
 use super::names::{NamedTypes, Names, own_name, pascal_case, snake_case};
 use crate::interface::{Function, Interface, Type};
 
@@ -112,7 +114,7 @@ pub fn python(interface: &Interface) -> String {
             let purpose = docstring(invocation.purpose, "    ");
             out += &format!("\n\nclass {class}:\n{purpose}\n{new}        self._cluster = cluster\n");
             let mut methods = Names::new(&RESERVED_NAMES);
-            for (name, function) in &interface.functions {
+            for (name, function) in interface.callable() {
                 let method = methods.take(snake_case(name));
                 out += &function_method(name, &method, function, invocation, prefix, &types);
             }
@@ -254,21 +256,7 @@ fn within_option(ty: &Type, types: &NamedTypes<'_>) -> String {
     }
 }
 
-fn literal<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
+pub(super) fn literal<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
     let names: Vec<_> = names.map(|name| quoted(name)).collect();
     (!names.is_empty()).then(|| format!("Literal[{}]", names.join(", ")))
-}
-
-fn docstring(text: &str, indent: &str) -> String {
-    let escape = |line: &String| line.replace('\\', r"\\").replace('"', "\\\"");
-    let lines: Vec<_> = comment_lines(text).iter().map(escape).collect();
-    match &lines[..] {
-        [] => String::new(),
-        [line] => format!("{indent}\"\"\"{line}\"\"\"\n"),
-        lines => {
-            let rest: String =
-                lines[1..].iter().map(|line| format!("{indent}{line}").trim_end().to_owned() + "\n").collect();
-            format!("{indent}\"\"\"{}\n{rest}{indent}\"\"\"\n", lines[0])
-        }
-    }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::escape::is_misleading;
 use super::names::{Names, camel_case, pascal_case, snake_case};
 use super::*;
+use crate::access::{FunctionKind, Rules};
 
 fn named(items: &[(&str, Type)]) -> Vec<(String, Type)> {
     items.iter().map(|(name, ty)| ((*name).to_owned(), ty.clone())).collect()
@@ -93,6 +94,29 @@ fn shop() -> Interface {
     )
 }
 
+/// The shop with a description, a function for the host, and names that the languages have a meaning for.
+fn described_shop() -> Interface {
+    let mut shop = shop();
+    let fields =
+        named(&[("bytes", list(Type::U8)), ("to-string", option(Type::S64)), ("a-1", Type::U8), ("a1", Type::U8)]);
+    let error = Type::Record { name: Some("error".to_owned()), fields };
+    let result = Type::Result { ok: boxed(error.clone()), err: boxed(error.clone()) };
+    shop.functions.insert("live".to_owned(), function("", &[("options", error)], Some(result)));
+    let secret = Type::Enum { name: Some("secret".to_owned()), cases: texts(&["sweep"]) };
+    shop.functions.insert("sweep".to_owned(), function("", &[("what", secret)], None));
+    let rule = |name: &String| {
+        let (kind, callers) = match name.as_str() {
+            "list" | "lines-1" | "live" => (FunctionKind::Query, Callers::Anybody),
+            "class" => (FunctionKind::Command, Callers::Claim { name: "role".to_owned(), values: texts(&["clerk"]) }),
+            "sweep" => (FunctionKind::Command, Callers::Host),
+            _ => (FunctionKind::Command, Callers::Users),
+        };
+        (name.clone(), FunctionRule { kind, callers, ephemeral: name == "lease" })
+    };
+    shop.rules = Some(Rules { functions: shop.functions.keys().map(rule).collect(), ..Rules::default() });
+    shop
+}
+
 #[track_caller]
 fn assert_golden(name: &str, text: &str) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/interface/describe/tests").join(name);
@@ -118,6 +142,36 @@ fn a_service_is_described_in_python() {
 #[test]
 fn a_service_is_described_in_openapi() {
     assert_golden("shop.json", &format!("{:#}\n", openapi(&shop())));
+}
+
+/// The checks of the client packages type-check and run these files.
+#[test]
+fn native_clients_follow_the_description() {
+    assert_golden("native_shop.ts", &native_typescript(&described_shop()));
+    assert_golden("native_shop.py", &native_python(&described_shop()));
+}
+
+#[test]
+fn functions_for_the_host_are_left_out_with_their_types() {
+    let shop = described_shop();
+    let document = openapi(&shop).to_string();
+    for text in [typescript(&shop), python(&shop), native_typescript(&shop), native_python(&shop), document] {
+        assert!(!text.contains("sweep"), "{text}");
+    }
+}
+
+#[test]
+fn a_document_lists_functions_by_kind_with_their_callers() {
+    let document = openapi(&described_shop());
+    let path = |path: &str| &document["paths"][format!("/v1/{{cluster}}/{path}")];
+    assert!(path("query/buy").is_null() && path("call/list").is_null());
+    for method in ["get", "post"] {
+        assert_eq!(path("query/list")[method]["security"][0], serde_json::json!({}));
+    }
+    let class = &path("call/class")["post"];
+    assert!(class["security"].is_null());
+    assert_eq!(class["description"], "Reserved.\n\nA command for users whose claim role is clerk.");
+    assert_eq!(class["x-zraft-callers"]["claim"]["values"][0], "clerk");
 }
 
 #[test]
@@ -180,14 +234,26 @@ fn names_follow_each_language_and_are_unique() {
 fn no_text_can_end_its_comment_or_string() {
     let harmful = "*/ evil(); /* \"\"\" \\\"\"\" \n'''\r\u{2028}evil()\u{202e}`${evil()}`\\";
     let ty = Type::Record { name: Some(harmful.to_owned()), fields: named(&[(harmful, Type::Bool)]) };
-    let all = interface(harmful, vec![(harmful, function(harmful, &[(harmful, ty)], None))]);
-    let (typescript, python) = (typescript(&all), python(&all));
-    assert_golden("harmful.ts", &typescript);
-    assert_golden("harmful.py", &python);
+    let mut all = interface(harmful, vec![(harmful, function(harmful, &[(harmful, ty)], None))]);
+    assert_golden("harmful.ts", &typescript(&all));
+    assert_golden("harmful.py", &python(&all));
+    assert_harmless(&typescript(&all), &python(&all));
+
+    let cases = Type::Variant { name: None, cases: vec![(harmful.to_owned(), None)] };
+    let names = Type::Enum { name: None, cases: texts(&[harmful]) };
+    all.functions.get_mut(harmful).unwrap().result = Some(Type::Result { ok: boxed(cases), err: boxed(names) });
+    let callers = Callers::Claim { name: harmful.to_owned(), values: texts(&[harmful]) };
+    let rule = FunctionRule { kind: FunctionKind::Query, callers, ephemeral: false };
+    all.rules = Some(Rules { functions: [(harmful.to_owned(), rule)].into(), ..Rules::default() });
+    assert_harmless(&native_typescript(&all), &native_python(&all));
+}
+
+#[track_caller]
+fn assert_harmless(typescript: &str, python: &str) {
     assert!(!typescript.contains(is_misleading_in_line) && !python.contains(is_misleading_in_line));
-    let typescript = code(&typescript, &[("/*", "*/", false), ("//", "\n", false), ("\"", "\"", true)]);
+    let typescript = code(typescript, &[("/*", "*/", false), ("//", "\n", false), ("\"", "\"", true)]);
     assert!(typescript.contains("class EvilEvilEvilClient") && !typescript.contains("evil()"), "{typescript}");
-    let python = code(&python, &[("\"\"\"", "\"\"\"", true), ("#", "\n", false), ("\"", "\"", true)]);
+    let python = code(python, &[("\"\"\"", "\"\"\"", true), ("#", "\n", false), ("\"", "\"", true)]);
     assert!(python.contains("class EvilEvilEvilClient") && !python.contains("evil()"), "{python}");
 }
 

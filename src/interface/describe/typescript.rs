@@ -1,6 +1,8 @@
-//! Generates types and a typed client for TypeScript. The client wraps the generic one in the package `zraft`.
+//! Generates a TypeScript client whose values have their JSON form. It wraps the generic one in the package `zraft`.
+//!
+//! Programs depend on the names and types in this output, and run it with any version of the package.
 
-use super::escape::{comment_lines, quoted};
+use super::escape::{doc, quoted};
 use super::names::{NamedTypes, Names, camel_case, own_name, pascal_case};
 use crate::interface::{Function, Interface, Type};
 
@@ -33,7 +35,7 @@ const RESERVED_TYPES: [&str; 13] = [
     "Number",
 ];
 const RESERVED_METHODS: [&str; 2] = ["constructor", "then"];
-const RESERVED_PARAMS: [&str; 50] = [
+pub(super) const RESERVED_PARAMS: [&str; 50] = [
     "arguments",
     "as",
     "async",
@@ -121,7 +123,7 @@ pub fn typescript(interface: &Interface) -> String {
             doc(purpose, "")
         );
         let mut names = Names::new(&RESERVED_METHODS);
-        for (name, function) in &interface.functions {
+        for (name, function) in interface.callable() {
             out += &function_method(name, &names.take(camel_case(name)), function, method, returned, &types);
         }
         out += "}\n";
@@ -210,7 +212,7 @@ fn within_option(ty: &Type, types: &NamedTypes<'_>) -> String {
     }
 }
 
-fn union(members: impl Iterator<Item = String>) -> String {
+pub(super) fn union(members: impl Iterator<Item = String>) -> String {
     let members: Vec<_> = members.collect();
     if members.is_empty() { "never".to_owned() } else { members.join(" | ") }
 }
@@ -228,17 +230,4 @@ fn key(name: &str) -> String {
     let is_plain =
         name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(|c| c.is_ascii_alphanumeric());
     if is_plain { name.to_owned() } else { quoted(name) }
-}
-
-fn doc(text: &str, indent: &str) -> String {
-    let lines: Vec<_> = comment_lines(text).iter().map(|line| line.replace("*/", "*\\/")).collect();
-    match &lines[..] {
-        [] => String::new(),
-        [line] => format!("{indent}/** {line} */\n"),
-        lines => {
-            let lines: String =
-                lines.iter().map(|line| format!("{indent} * {line}").trim_end().to_owned() + "\n").collect();
-            format!("{indent}/**\n{lines}{indent} */\n")
-        }
-    }
 }
