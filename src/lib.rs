@@ -46,6 +46,8 @@ pub mod store;
 #[doc(hidden)]
 pub mod cli;
 #[cfg(feature = "server")]
+mod comparison;
+#[cfg(feature = "server")]
 pub mod node;
 #[cfg(feature = "server")]
 #[doc(hidden)]

@@ -38,6 +38,7 @@ pub struct CanaryReport {
 }
 
 /// A command that had a different result on the canary. Both results are human-readable, and long ones are truncated.
+/// For a service, each is `FUNCTION ARGUMENTS -> ANSWER`, with JSON values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CanaryDifference {
     /// The command's index in the log.
@@ -55,7 +56,7 @@ pub enum CanaryEnd {
     Done,
     /// The new backend does not accept the state. An upgrade would fail in the same way.
     NotUpgraded(UpgradeRefusal),
-    /// The new backend failed on an entry.
+    /// The new component panicked or exceeded a limit on an entry.
     Died {
         /// The index of that entry.
         on: Index,

@@ -89,3 +89,30 @@ fn a_canary_whose_client_goes_away_lets_the_next_one_run() {
     first.join().unwrap();
     until("the next canary runs", || fails_with("no command came"));
 }
+
+#[test]
+fn a_canary_of_a_service_shows_json_across_signatures_and_ends_at_a_new_panic() {
+    const HALVES: &str = include_str!("../components/halves.wat");
+    let nodes = Nodes::start(1);
+    let write = |name: &str, source: &str| write_component(&nodes, name, &wat::parse_str(source).unwrap());
+    nodes.create("halves", &write("first.wasm", HALVES), &[]);
+    let peer = nodes.peers("halves").remove(0).to_string();
+    let canary = |from: &str, to: &str| {
+        let file = write("second.wasm", &HALVES.replace("u8", "u32").replace(from, to));
+        std::thread::scope(|scope| {
+            let canary =
+                scope.spawn(|| nodes.zraft(&["upgrade", &peer, "--service", &file, "--canary", "--commands", "2"]));
+            while !canary.is_finished() {
+                nodes.run_ok(&["call", &peer, "half", "8"]);
+            }
+            let output = canary.join().unwrap();
+            (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        })
+    };
+    let (is_good, text) = canary("", "");
+    assert!(is_good, "{text}");
+    let (is_good, text) = canary("shr_u", "shl");
+    assert!(!is_good && text.contains("current: half [8] -> 4\n  new:     half [8] -> 16"), "{text}");
+    let (is_good, text) = canary(";; checks", "unreachable");
+    assert!(!is_good && text.contains("half [8] -> trap: ") && text.contains("failed at entry"), "{text}");
+}

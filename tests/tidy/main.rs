@@ -12,7 +12,7 @@ fn root() -> &'static Path {
 }
 
 /// The modules of `src` and `src/util`, and the layer of each. A module depends on lower layers only.
-const MODULES: [(&str, u32); 26] = [
+const MODULES: [(&str, u32); 27] = [
     ("types", 0),
     ("histogram", 0),
     ("log_rate_limit", 0),
@@ -30,6 +30,7 @@ const MODULES: [(&str, u32); 26] = [
     ("service", 4),
     ("machine", 5),
     ("replica", 6),
+    ("comparison", 6),
     ("permission", 7),
     ("store", 8),
     ("wasm", 8),

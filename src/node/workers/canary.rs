@@ -1,6 +1,8 @@
 //! Runs canaries. A canary is a machine with a different component. It starts from the state of a peer's main machine,
 //! applies each entry that the main machine applies, and compares the outcomes.
 //!
+//! If both components are services, calls and answers go through JSON ([`Comparison`]), so their types may differ.
+//!
 //! A canary has its own thread, at low priority. The peer's worker passes entries on without ever blocking, so a
 //! canary that falls too far behind ends.
 
@@ -12,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::comparison::{Answers, Comparison, reply_of};
 use crate::machine::{Applied, Budget, Fault, Key, Machine, Outcome, ReplayTarget, Ruling, Rulings, Run, RunError};
 use crate::node::workers::cpu_time::lower_priority;
 use crate::node::workers::rebuild::{RebuildError, RebuildSource};
@@ -139,8 +142,8 @@ impl Canary {
 
     /// Compares entries until a limit is reached or the canary must end.
     fn compare_all(&mut self) -> CanaryEnd {
-        let mut machine = match self.start_machine() {
-            Ok(machine) => machine,
+        let (mut machine, comparison) = match self.start_machine() {
+            Ok(started) => started,
             Err(end) => return end,
         };
         let deadline = Instant::now() + self.order.max_time;
@@ -155,7 +158,7 @@ impl Canary {
             match self.batches.recv_timeout(time_left.min(CANCEL_CHECK_INTERVAL)) {
                 Ok(batch) => {
                     self.shared.behind_bytes.fetch_sub(batch.size_bytes, Ordering::Relaxed);
-                    if let Err(end) = self.compare(&mut machine, batch) {
+                    if let Err(end) = self.compare(&mut machine, comparison.as_ref(), batch) {
                         return end;
                     }
                 }
@@ -169,8 +172,9 @@ impl Canary {
         CanaryEnd::Done
     }
 
-    /// Builds a machine with the peer's state, and upgrades it to the canary's component.
-    fn start_machine(&mut self) -> Result<Machine, CanaryEnd> {
+    /// Builds a machine with the peer's state, and upgrades it to the canary's component. Also returns their
+    /// comparison if both components are services.
+    fn start_machine(&mut self) -> Result<(Machine, Option<Comparison>), CanaryEnd> {
         let result = self.target.replay(&mut self.source).map_err(|error: RunError<RebuildError>| error.to_string());
         let machine = result.map_err(CanaryEnd::Interrupted)?;
         let mut machine = machine.ok_or_else(|| {
@@ -179,9 +183,14 @@ impl Canary {
         })?;
         let (from, to) = (machine.component(), self.order.component);
         let upgrade = Upgrade { from, to, migration: self.order.migration.clone() };
+        let interface = |machine: &Machine| machine.service().map(|service| Arc::clone(service.interface()));
+        let old = interface(&machine);
         match machine.try_upgrade(&upgrade, &mut self.source) {
             Ok(Outcome::NotUpgraded(refusal)) => Err(CanaryEnd::NotUpgraded(refusal)),
-            Ok(_) => Ok(machine),
+            Ok(_) => {
+                let comparison = old.zip(interface(&machine)).map(|(old, new)| Comparison { old, new });
+                Ok((machine, comparison))
+            }
             Err(Fault::Guest { kind, message }) => {
                 Err(CanaryEnd::NotUpgraded(UpgradeRefusal::Fault(BackendFault { kind, message })))
             }
@@ -190,7 +199,12 @@ impl Canary {
     }
 
     /// Applies entries and compares their outcomes. They run one by one, so that a fault identifies its entry.
-    fn compare(&mut self, machine: &mut Machine, batch: AppliedBatch) -> Result<(), CanaryEnd> {
+    fn compare(
+        &mut self,
+        machine: &mut Machine,
+        comparison: Option<&Comparison>,
+        batch: AppliedBatch,
+    ) -> Result<(), CanaryEnd> {
         // Like a leader, the canary uses the configured budgets.
         let rulings = Rulings { budget: Budget::Configured, rulings: batch.rulings };
         for (entry, present) in batch.entries.iter().zip(&batch.applied) {
@@ -198,6 +212,8 @@ impl Canary {
                 let reason = format!("entry {} moves the cluster itself to another backend", entry.index);
                 return Err(CanaryEnd::Interrupted(reason));
             }
+            let translated = comparison.and_then(|comparison| comparison.translate_entry(entry));
+            let (entry, call) = translated.as_ref().map_or((entry, None), |(entry, call)| (entry, Some(call)));
             let applied = machine.apply(std::slice::from_ref(entry), &rulings, &mut self.source);
             let applied = applied.map_err(|fault| match fault {
                 Fault::Guest { kind, message } => {
@@ -205,7 +221,9 @@ impl Canary {
                 }
                 Fault::Host(message) => CanaryEnd::Interrupted(message),
             })?;
-            applied.iter().for_each(|canary| compare_outcomes(&mut self.report, present, canary));
+            for canary in &applied {
+                compare_outcomes(&mut self.report, comparison.zip(call), present, canary)?;
+            }
             if self.report.commands >= self.order.max_commands {
                 return Ok(());
             }
@@ -214,16 +232,49 @@ impl Canary {
     }
 }
 
-/// Counts an entry, and reports it if its outcomes differ.
-fn compare_outcomes(report: &mut CanaryReport, present: &Applied, canary: &Applied) {
+/// Counts an entry, and reports it if its outcomes differ. `call` is set if the entry calls a function of a service.
+/// A new failure of a function ends the canary, as that of a backend does.
+fn compare_outcomes(
+    report: &mut CanaryReport,
+    call: Option<(&Comparison, &Bytes)>,
+    present: &Applied,
+    canary: &Applied,
+) -> Result<(), CanaryEnd> {
     report.commands += u64::from(reaches_backend(&present.outcome) || reaches_backend(&canary.outcome));
-    if (&present.outcome, &present.changed) == (&canary.outcome, &canary.changed) {
-        return;
+    // A retry gets a stored reply, which either version might have encoded.
+    if call.is_some() && is_retry(present) {
+        return Ok(());
+    }
+    let index = present.position.index;
+    let answers = call.and_then(|(comparison, data)| {
+        comparison.answers(data, reply_of(&present.outcome)?, reply_of(&canary.outcome)?)
+    });
+    let are_equal = answers.as_ref().map_or(present.outcome == canary.outcome, |answers| answers.are_equal);
+    if are_equal && present.changed == canary.changed {
+        return Ok(());
     }
     report.differing += 1;
+    let failure = answers.as_ref().and_then(|answers| answers.new_failure.clone());
+    if failure.is_some() {
+        report.differences.truncate(MAX_CANARY_DIFFERENCES - 1);
+    }
     if report.differences.len() < MAX_CANARY_DIFFERENCES {
-        let index = present.position.index;
-        report.differences.push(CanaryDifference { index, present: describe(present), canary: describe(canary) });
+        let (present, canary) = match answers {
+            Some(Answers { call, old, new, are_equal: true, .. }) => {
+                (with_changes(format!("{call} -> {old}"), present), with_changes(format!("{call} -> {new}"), canary))
+            }
+            Some(Answers { call, old, new, .. }) => (format!("{call} -> {old}"), format!("{call} -> {new}")),
+            None => (describe(present), describe(canary)),
+        };
+        report.differences.push(CanaryDifference { index, present, canary });
+    }
+    failure.map_or(Ok(()), |fault| Err(CanaryEnd::Died { on: index, fault }))
+}
+
+fn is_retry(applied: &Applied) -> bool {
+    match applied.outcome {
+        Outcome::Answered { index, .. } | Outcome::WrittenBefore { index, .. } => index != applied.position.index,
+        _ => false,
     }
 }
 
@@ -245,6 +296,10 @@ fn describe(applied: &Applied) -> String {
         Outcome::Ended { session, .. } => format!("session {session} ended"),
         other => shorten(&format!("{other:?}")),
     };
+    with_changes(outcome, applied)
+}
+
+fn with_changes(outcome: String, applied: &Applied) -> String {
     if applied.changed.is_empty() {
         return outcome;
     }
@@ -275,6 +330,7 @@ fn shorten(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::interface::{Call, Function, Interface, Type, Value, encode_arguments};
     use crate::types::{HashChain, LogPosition, Term};
 
     fn written(reply: CommandReply, changed: &[&'static str]) -> Applied {
@@ -302,13 +358,33 @@ mod tests {
     fn all_differences_are_counted_and_the_first_ones_described() {
         let mut report = CanaryReport::without_commands(Index(0), CanaryEnd::Done);
         let (present, other) = (written(Ok("a".into()), &[]), written(Ok("a".into()), &["k"]));
-        compare_outcomes(&mut report, &present, &present);
+        compare_outcomes(&mut report, None, &present, &present).unwrap();
         assert_eq!((report.commands, report.differing), (1, 0));
         let count = MAX_CANARY_DIFFERENCES as u64 + 5;
-        (0..count).for_each(|_| compare_outcomes(&mut report, &present, &other));
+        (0..count).for_each(|_| compare_outcomes(&mut report, None, &present, &other).unwrap());
         assert_eq!((report.commands, report.differing), (count + 1, count));
         assert_eq!(report.differences.len(), MAX_CANARY_DIFFERENCES);
         assert_eq!(report.differences[0].canary, "\"a\", changed \"k\"", "other changed keys are a difference too");
+    }
+
+    #[test]
+    fn a_service_is_compared_as_json_and_its_new_panic_is_always_listed() {
+        let function = |result| Function { result: Some(result), ..Function::default() };
+        let service = |result| Interface { functions: [("f".into(), function(result))].into(), ..Interface::default() };
+        let comparison = Comparison { old: service(Type::U8).into(), new: service(Type::S64).into() };
+        let digest = function(Type::U8).digest();
+        let call = Call { window: 1, function: "f".to_owned(), digest, arguments: Bytes::new() }.encode();
+        let returned = |value: Value| written(Ok(encode_arguments(&[value])), &[]);
+        let mut report = CanaryReport::without_commands(Index(0), CanaryEnd::Done);
+        let mut compare =
+            |canary| compare_outcomes(&mut report, Some((&comparison, &call)), &returned(Value::U8(1)), &canary);
+        compare(returned(Value::S64(1))).unwrap();
+        (0..MAX_CANARY_DIFFERENCES).for_each(|_| compare(returned(Value::S64(-1))).unwrap());
+        let end = compare(written(Err(CommandError::Refused("trap: no row".to_owned())), &[]));
+        assert!(matches!(end, Err(CanaryEnd::Died { .. })), "{end:?}");
+        assert_eq!((report.differing, report.differences.len()), (21, MAX_CANARY_DIFFERENCES));
+        assert_eq!([&report.differences[0].present, &report.differences[0].canary], ["f [] -> 1", "f [] -> -1"]);
+        assert_eq!(report.differences.last().unwrap().canary, "f [] -> trap: no row");
     }
 
     #[test]
