@@ -136,6 +136,14 @@ impl Machine {
         })
     }
 
+    /// Raises the feature level without an entry, for a machine that has no replicas.
+    #[must_use]
+    pub fn with_level(mut self, level: FeatureLevel) -> Self {
+        self.level = level;
+        self.instance.set_level(level);
+        self
+    }
+
     /// Restores a machine from a snapshot. `factory` must have the snapshot's budgets. `chunks` returns the component's
     /// part, and `None` at its end.
     ///

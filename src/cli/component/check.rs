@@ -62,7 +62,7 @@ pub(in crate::cli) struct Check {
     #[arg(long, value_name = "FILE")]
     samples: Option<PathBuf>,
     /// An earlier component: a file, or the name of a bundled one. Checks that the new component takes over its state,
-    /// as in `zraft upgrade`.
+    /// as in `zraft upgrade`. Fails if a call panics only after the upgrade, and prints the answers that differ.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     /// The argument for the migration, as with `zraft upgrade`.
@@ -165,22 +165,24 @@ impl Plan {
         }
     }
 
-    /// The history for this component.
-    fn history(&self, component: &WasmComponent) -> Result<History, Failure> {
-        let calls = match component {
-            WasmComponent::Backend(_) => None,
-            WasmComponent::Service(service) => Some(Calls(Arc::clone(service.interface()))),
-        };
+    /// The history for a component. It leaves out the samples that fit only `other`, its counterpart in an upgrade.
+    fn history(&self, component: &WasmComponent, other: Option<&WasmComponent>) -> Result<History, Failure> {
+        let (calls, other) = (calls_of(component), other.and_then(calls_of));
         let mut rng = ChaCha12Rng::seed_from_u64(self.seed);
         let random_steps = |rng: &mut ChaCha12Rng| match &calls {
             Some(calls) => calls.random_steps(self.steps, rng),
             None => samples::random_steps(self.steps, rng),
         };
         let Some(samples) = &self.samples else {
-            return Ok(History { calls: calls.clone(), ..History::of(random_steps(&mut rng)) });
+            return Ok(History::of(random_steps(&mut rng), calls));
         };
-        let encode = |step: &Step| calls.as_ref().map_or_else(|| Ok(step.clone()), |calls| calls.encode(step.clone()));
-        let samples: Vec<Step> = samples.iter().map(encode).collect::<Result<_, _>>().map_err(Failure::usage)?;
+        let fits_other = |step: &Step| other.as_ref().is_some_and(|other| other.encode(step.clone()).is_ok());
+        let encode = |step: &Step| match calls.as_ref().map(|calls| calls.encode(step.clone())) {
+            None => Some(Ok(step.clone())),
+            Some(Err(_)) if fits_other(step) => None,
+            encoded => encoded,
+        };
+        let samples: Vec<Step> = samples.iter().filter_map(encode).collect::<Result<_, _>>().map_err(Failure::usage)?;
         let mut steps = samples.clone();
         steps.extend(samples::draw(&samples, self.steps, &mut rng));
         // Queries are needed to test that they change nothing.
@@ -189,7 +191,14 @@ impl Plan {
             let mut queries = random.into_iter().filter(|step| matches!(step, Step::Query(_)));
             steps = steps.into_iter().flat_map(|step| [Some(step), queries.next()]).flatten().collect();
         }
-        Ok(History { calls: calls.clone(), ..History::of(steps) })
+        Ok(History::of(steps, calls))
+    }
+}
+
+fn calls_of(component: &WasmComponent) -> Option<Calls> {
+    match component {
+        WasmComponent::Backend(_) => None,
+        WasmComponent::Service(service) => Some(Calls(Arc::clone(service.interface()))),
     }
 }
 
@@ -226,12 +235,12 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
         budgets.check_linear_memory().map_err(|error| Failure::usage(error.to_string()))?;
     }
     report.is_service = matches!(compiled, WasmComponent::Service(_));
-    let history = plan.history(&compiled)?;
     // Compile it before anything runs, so that an invalid file is reported immediately.
     let earlier = match &plan.earlier {
         Some(earlier) => Some((earlier, compile_earlier(&wasm, &earlier.component)?)),
         None => None,
     };
+    let history = plan.history(&compiled, earlier.as_ref().map(|(_, compiled)| compiled))?;
     let (config, settings) = (plan.config.clone(), plan.settings);
     let genesis = Genesis { cluster: ClusterId(1), component: digest, config, settings };
     let meter = Arc::new(Meter::default());
@@ -252,7 +261,7 @@ fn check(component: &Bytes, plan: Plan, compiled: &Path, compiler: Compiler) -> 
     if let (Some((earlier, earlier_compiled)), true) = (earlier, report.run.is_some()) {
         let factory = factory.clone();
         let successor = Successor { context: &context, factory, migration: earlier.migration.clone() };
-        let history = plan.history(&earlier_compiled)?;
+        let history = plan.history(&earlier_compiled, Some(&compiled))?;
         match check_upgrades(&earlier_compiled, history, successor, seed, &mut report.findings) {
             Ok(summary) => report.upgrades = Some(summary),
             Err(abort) => note_abort(abort, &mut report)?,

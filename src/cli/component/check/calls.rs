@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::Rng;
+use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha12Rng;
 use serde_json::Value as Json;
 
 use super::samples::{RANDOM_SESSIONS, Step, random_bytes, split};
+use crate::access::{Callers, FunctionKind};
 use crate::interface::{Call, Function, Interface, Type, Value, encode_arguments};
 
 /// Maximum length of a random list, and of a random string in characters.
@@ -17,24 +19,35 @@ const MAX_RANDOM_ITEMS: usize = 4;
 #[derive(Clone, Debug)]
 pub(super) struct Calls(pub(super) Arc<Interface>);
 
+/// The kinds of step that call a function.
+#[derive(Clone, Copy)]
+enum CallKind {
+    Write,
+    Ephemeral,
+    Query,
+}
+
 impl Calls {
     /// Encodes the call that a step spells out as text, such as `hold ["rustconf", 2]`.
     pub(super) fn encode(&self, step: Step) -> Result<Step, String> {
         Ok(match step {
-            Step::Write(text) => Step::Write(self.call(&text)?),
-            Step::Ephemeral(session, text) => Step::Ephemeral(session, self.call(&text)?),
-            Step::Query(text) => Step::Query(self.call(&text)?),
+            Step::Write(text) => Step::Write(self.call(&text, CallKind::Write)?),
+            Step::Ephemeral(session, text) => Step::Ephemeral(session, self.call(&text, CallKind::Ephemeral)?),
+            Step::Query(text) => Step::Query(self.call(&text, CallKind::Query)?),
             other => other,
         })
     }
 
-    fn call(&self, text: &[u8]) -> Result<Bytes, String> {
+    fn call(&self, text: &[u8], kind: CallKind) -> Result<Bytes, String> {
         let text = str::from_utf8(text).map_err(|_| "a call must be UTF-8 text".to_owned())?;
         let (name, arguments) = split(text);
         let function = self.0.find(name).ok_or_else(|| {
-            let known: Vec<_> = self.0.functions.keys().map(String::as_str).collect();
+            let known: Vec<_> = self.0.callable().map(|(name, _)| name.as_str()).collect();
             format!("there is no function '{name}'; there are {}", known.join(", "))
         })?;
+        if let Some(obstacle) = self.obstacle(name, kind) {
+            return Err(format!("'{name}' {obstacle}"));
+        }
         let arguments = if arguments.is_empty() { "[]" } else { arguments };
         let json: Json = serde_json::from_str(arguments)
             .map_err(|error| format!("the arguments of '{name}' are not valid JSON, such as [\"a\", 2]: {error}"))?;
@@ -42,36 +55,43 @@ impl Calls {
         Ok(encode(name, function, &values))
     }
 
-    /// Describes a message for people. Returns `None` if it is not a call.
-    pub(super) fn describe(&self, message: &Bytes) -> Option<String> {
-        let call = Call::decode(message).ok()?;
-        let function = self.0.find(&call.function)?;
-        let values = function.decode_arguments(&call.arguments).ok()?;
-        let json = |((_, ty), value): (&(String, Type), &Value)| ty.to_json(value).ok();
-        let arguments: Vec<Json> = function.params.iter().zip(&values).map(json).collect::<Option<_>>()?;
-        Some(format!("{} {}", call.function, Json::Array(arguments)))
+    /// Why the service's description rules out a step with this function.
+    fn obstacle(&self, name: &str, kind: CallKind) -> Option<&'static str> {
+        let rule = self.0.rule(name)?;
+        match kind {
+            _ if rule.callers == Callers::Host => Some("is only for the service itself"),
+            CallKind::Query if rule.kind == FunctionKind::Command => Some("is a command: use the step write"),
+            CallKind::Ephemeral if !rule.ephemeral => Some("takes no ephemeral calls: use the step write"),
+            _ => None,
+        }
     }
 
     /// Creates `count` steps that call functions with random arguments.
     pub(super) fn random_steps(&self, count: usize, rng: &mut ChaCha12Rng) -> Vec<Step> {
         let random_step = |_| {
             let session = format!("session {}", rng.random_range(0..RANDOM_SESSIONS));
-            match rng.random_range(0..20) {
-                0 => Step::End(session),
-                1..4 => Step::Ephemeral(session, self.random_call(rng)),
-                4..9 => Step::Query(self.random_call(rng)),
-                9 => Step::Wait(rng.random_range(0..100_000)),
-                _ => Step::Write(self.random_call(rng)),
-            }
+            let step = match rng.random_range(0..20) {
+                0 => Some(Step::End(session)),
+                1..4 => self.random_call(CallKind::Ephemeral, rng).map(|call| Step::Ephemeral(session, call)),
+                4..9 => self.random_call(CallKind::Query, rng).map(Step::Query),
+                9 => Some(Step::Wait(rng.random_range(0..100_000))),
+                _ => None,
+            };
+            step.or_else(|| self.random_call(CallKind::Write, rng).map(Step::Write)).unwrap_or(Step::Wait(0))
         };
         (0..count).map(random_step).collect()
     }
 
-    fn random_call(&self, rng: &mut ChaCha12Rng) -> Bytes {
-        let position = rng.random_range(0..self.0.functions.len());
-        let (name, function) = self.0.functions.iter().nth(position).expect("a service has functions");
+    /// Returns `None` if no function suits this kind of step.
+    fn random_call(&self, kind: CallKind, rng: &mut ChaCha12Rng) -> Option<Bytes> {
+        // A query can run as a write, but that would test little.
+        let is_query = |name: &str| self.0.rule(name).is_some_and(|rule| rule.kind == FunctionKind::Query);
+        let suits =
+            |name: &str| self.obstacle(name, kind).is_none() && (matches!(kind, CallKind::Query) || !is_query(name));
+        let functions: Vec<_> = self.0.functions.iter().filter(|(name, _)| suits(name)).collect();
+        let (name, function) = functions.choose(rng)?;
         let values: Vec<_> = function.params.iter().map(|(_, ty)| random_value(ty, rng)).collect();
-        encode(name, function, &values)
+        Some(encode(name, function, &values))
     }
 }
 
@@ -129,7 +149,13 @@ fn random_char(rng: &mut ChaCha12Rng) -> char {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::{FunctionRule, Rules};
+    use crate::comparison::JsonCall;
     use rand::SeedableRng;
+
+    fn describe(message: &Bytes) -> Option<String> {
+        JsonCall::decode(&calls().0, message).map(|call| call.to_string())
+    }
 
     fn calls() -> Calls {
         let params = vec![
@@ -154,7 +180,7 @@ mod tests {
     fn samples_are_functions_with_their_arguments_as_json() {
         let text = r#"hold ["rustconf",[1,2],{"at":[0.5,"x"]}]"#;
         let Ok(Step::Query(message)) = calls().encode(Step::Query(Bytes::from(text))) else { panic!("not encoded") };
-        assert_eq!(calls().describe(&message).as_deref(), Some(text));
+        assert_eq!(describe(&message).as_deref(), Some(text));
         assert_eq!(calls().encode(Step::Wait(7)), Ok(Step::Wait(7)));
         for (text, expected) in [
             ("free", "there is no function 'free'; there are hold"),
@@ -167,6 +193,35 @@ mod tests {
     }
 
     #[test]
+    fn steps_follow_the_rules_of_a_description() {
+        let rule = |kind, callers, ephemeral| FunctionRule { kind, callers, ephemeral };
+        let rules = [
+            ("buy".to_owned(), rule(FunctionKind::Command, Callers::Admins, false)),
+            ("here".to_owned(), rule(FunctionKind::Command, Callers::Users, true)),
+            ("list".to_owned(), rule(FunctionKind::Query, Callers::Anybody, false)),
+            ("sweep".to_owned(), rule(FunctionKind::Command, Callers::Host, false)),
+        ];
+        let functions = rules.iter().map(|(name, _)| (name.clone(), Function::default())).collect();
+        let rules = Some(Rules { functions: rules.into(), ..Rules::default() });
+        let calls = Calls(Arc::new(Interface { functions, rules, ..Interface::default() }));
+        let steps = calls.random_steps(200, &mut ChaCha12Rng::seed_from_u64(1));
+        let called = steps.iter().filter_map(|step| match step {
+            Step::Write(call) => Some(("write", call)),
+            Step::Ephemeral(_, call) => Some(("ephemeral", call)),
+            Step::Query(call) => Some(("query", call)),
+            _ => None,
+        });
+        let called: std::collections::BTreeSet<_> =
+            called.map(|(step, call)| format!("{step} {}", Call::decode(call).unwrap().function)).collect();
+        assert_eq!(Vec::from_iter(called), ["ephemeral here", "query list", "write buy", "write here"]);
+        for step in
+            [Step::Query("buy".into()), Step::Ephemeral("s".to_owned(), "buy".into()), Step::Write("sweep".into())]
+        {
+            assert!(calls.encode(step.clone()).is_err(), "{step:?}");
+        }
+    }
+
+    #[test]
     fn random_arguments_have_the_types_of_the_parameters() {
         let steps = calls().random_steps(200, &mut ChaCha12Rng::seed_from_u64(1));
         let messages = steps.iter().filter_map(|step| match step {
@@ -174,7 +229,7 @@ mod tests {
             _ => None,
         });
         assert!(messages.clone().count() > 100);
-        messages.for_each(|message| assert!(calls().describe(message).is_some(), "{message:?}"));
+        messages.for_each(|message| assert!(describe(message).is_some(), "{message:?}"));
         assert_eq!(steps, calls().random_steps(200, &mut ChaCha12Rng::seed_from_u64(1)));
     }
 }

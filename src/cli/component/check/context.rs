@@ -6,9 +6,11 @@ use rand_chacha::ChaCha12Rng;
 
 use super::history::{History, order_hint, shorten, unordered_sum};
 use super::promises::{CheckAbort, Finding, Promise};
+use crate::comparison::reply_of;
+use crate::feature_level::FeatureLevel;
 use crate::machine::{
     Applied, BackendAnswer, BackendReply, ComponentSource, Factory, Fault, Genesis, HostPart, Machine, NoOtherBackends,
-    Outcome, Rebuild, Ruling, Rulings, Run, RunError, Runner, StartError,
+    Rebuild, Ruling, Rulings, Run, RunError, Runner, StartError,
 };
 use crate::protocol::{BackendFault, CommandError, CommandReply};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
@@ -31,8 +33,12 @@ pub(super) struct CheckContext<'a> {
 impl CheckContext<'_> {
     /// Starts a machine, before the first entry.
     pub(super) fn start(&self) -> Result<Machine, CheckAbort> {
-        let started = Machine::start(self.genesis.clone(), self.factory);
-        started.map_err(|error| CheckAbort::of_start("starting", Promise::Contract, error))
+        self.new_machine().map_err(|error| CheckAbort::of_start("starting", Promise::Contract, error))
+    }
+
+    /// An entry that raises the level would shift the indexes, which samples use as IDs.
+    fn new_machine(&self) -> Result<Machine, StartError> {
+        Ok(Machine::start(self.genesis.clone(), self.factory)?.with_level(FeatureLevel::NEWEST))
     }
 
     /// Writes a snapshot of the component's state, in chunks of at most `max_chunk_bytes`. Returns all bytes.
@@ -55,9 +61,7 @@ impl CheckContext<'_> {
         bytes: &[u8],
         rng: &mut ChaCha12Rng,
     ) -> Result<Machine, CheckAbort> {
-        let position = machine.applied();
-        let entry = position.index.0.checked_sub(1).and_then(|before| self.history.entries.get(before as usize));
-        let time_ms = entry.map_or(0, |entry| entry.time_ms);
+        let (position, time_ms) = (machine.applied(), machine.time_ms());
         let mut head =
             machine.snapshot_head(SnapshotMeta { position, time_ms, configuration: Configuration::default() });
         // Encode and decode the header, as if it had been on disk.
@@ -147,7 +151,8 @@ impl CheckContext<'_> {
                     })?
                 }
             };
-            reference.refused += usize::from(is_refused(&applied));
+            reference.refused +=
+                usize::from(reply(&applied).is_some_and(|reply| self.history.is_refused(entry, reply)));
             if let (Some(_), Some(Err(CommandError::Refused(reason)))) = (&self.history.calls, reply(&applied)) {
                 reference.findings.extend(Finding::of_failed_call(&self.history.describe(entry.index), reason));
             }
@@ -173,7 +178,7 @@ pub(super) struct ReferenceRun {
     pub(super) rulings: Rulings,
     /// The results of the entries, up to where the run ended early.
     pub(super) applied_entries: Vec<AppliedEntry>,
-    /// The number of refused commands.
+    /// The number of commands that were refused or returned an error.
     pub(super) refused: usize,
     /// The final state, if it could be written.
     pub(super) state: Option<Vec<u8>>,
@@ -266,7 +271,7 @@ impl Rebuild for Replay<'_> {
     type Error = StartError;
 
     fn begin(&mut self) -> Result<Machine, StartError> {
-        Machine::start(self.0.genesis.clone(), self.0.factory)
+        self.0.new_machine()
     }
 
     fn entries(&mut self, from: Index, to: Index) -> Result<Option<Vec<Entry>>, StartError> {
@@ -287,14 +292,7 @@ fn abort_of(error: RunError<StartError>) -> CheckAbort {
 }
 
 fn reply(applied: &Applied) -> Option<&CommandReply> {
-    match &applied.outcome {
-        Outcome::Written(reply) | Outcome::Answered { reply, .. } => Some(reply),
-        _ => None,
-    }
-}
-
-fn is_refused(applied: &Applied) -> bool {
-    matches!(reply(applied), Some(Err(CommandError::Refused(_))))
+    reply_of(&applied.outcome)
 }
 
 fn outcome_as_text(applied: &Applied) -> String {

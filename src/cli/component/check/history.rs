@@ -6,7 +6,10 @@ use bytes::Bytes;
 
 use super::calls::Calls;
 use super::samples::Step;
+use crate::access::ADMIN_PREFIX;
+use crate::comparison::{JsonAnswer, JsonCall, call_of};
 use crate::machine::{Command, SessionTerms};
+use crate::protocol::{CommandError, CommandReply};
 use crate::raft::{Entry, Payload};
 use crate::types::{Digest, Index, SessionId, Term};
 
@@ -35,16 +38,30 @@ pub(super) struct History {
 
 impl History {
     /// Creates a history from steps. Omits the end of a session that is not open, because it has no effect.
-    pub(super) fn of(steps: impl IntoIterator<Item = Step>) -> Self {
-        let mut writer = Writer { history: Self::default(), time_ms: START_MS, open: BTreeMap::new() };
+    pub(super) fn of(steps: impl IntoIterator<Item = Step>, calls: Option<Calls>) -> Self {
+        let mut writer =
+            Writer { history: Self { calls, ..Self::default() }, time_ms: START_MS, open: BTreeMap::new() };
         steps.into_iter().for_each(|step| writer.add(step));
         writer.history
     }
 
     /// Describes the data of a command or a query for people.
     pub(super) fn message(&self, data: &Bytes) -> String {
-        let call = self.calls.as_ref().and_then(|calls| calls.describe(data));
-        call.map_or_else(|| shorten(data), |call| shorten(call.as_bytes()))
+        self.call(data).map_or_else(|| shorten(data), |call| call.to_string())
+    }
+
+    /// Whether an entry's command was refused, or its function has returned an error.
+    pub(super) fn is_refused(&self, entry: &Entry, reply: &CommandReply) -> bool {
+        let is_error = || {
+            let Payload::Data(data) = &entry.payload else { return None };
+            let call = self.call(call_of(&mut Command::decode(data).ok()?)?)?;
+            Some(matches!(JsonAnswer::of(call.function, reply), JsonAnswer::Error(_)))
+        };
+        matches!(reply, Err(CommandError::Refused(_))) || is_error() == Some(true)
+    }
+
+    fn call(&self, data: &Bytes) -> Option<JsonCall<'_>> {
+        JsonCall::decode(&self.calls.as_ref()?.0, data)
     }
 
     /// Describes the state after this many entries for people, by the command that led to it.
@@ -119,7 +136,10 @@ impl Writer {
     /// Returns the session with this name, and opens it if necessary.
     fn open(&mut self, name: String) -> &mut (SessionId, u64) {
         if !self.open.contains_key(&name) {
-            let terms = SessionTerms { identity: "check".to_owned(), secret: Digest::of(b"check"), timeout_ms: 10_000 };
+            // Only an administrator may call all functions of a description.
+            let is_described = self.history.calls.as_ref().is_some_and(|calls| calls.0.rules.is_some());
+            let identity = format!("{}check", if is_described { ADMIN_PREFIX } else { "" });
+            let terms = SessionTerms { identity, secret: Digest::of(b"check"), timeout_ms: 10_000 };
             self.append(&Command::OpenSession(terms));
         }
         self.open.entry(name).or_insert((SessionId(self.history.entries.len() as u64), 0))

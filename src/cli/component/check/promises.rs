@@ -1,5 +1,6 @@
 //! The rules that a component must follow, and findings of broken rules.
 
+use crate::comparison::failure_of;
 use crate::machine::{Fault, GuestFault, SnapshotError, StartError};
 use crate::protocol::BackendFault;
 
@@ -52,7 +53,7 @@ impl Promise {
             Self::Snapshots => "equal states give equal snapshots, whatever the chunk size",
             Self::Restore => "it restores its own snapshots, and continues with the same results",
             Self::Rollback => "results, fuel and memory are the same in rolled back and in fresh instances",
-            Self::Upgrade => "it takes over the state of the earlier component",
+            Self::Upgrade => "it takes over the state of the earlier component, and fails on no call that worked",
         }
     }
 
@@ -78,12 +79,10 @@ impl Finding {
         Self { promise, message: message.into() }
     }
 
-    /// The finding for a service call that was aborted. The caller gets a refusal that starts with the kind of failure,
-    /// and the cluster keeps running, but the author did not intend it. Returns `None` for other refusals.
+    /// The finding for a service call that was aborted. The caller gets a refusal and the cluster keeps running, but
+    /// the author did not intend it. Returns `None` for other refusals.
     pub(super) fn of_failed_call(what: &str, reason: &str) -> Option<Self> {
-        let kinds = [GuestFault::Trap, GuestFault::OutOfFuel, GuestFault::OutOfMemory, GuestFault::BrokenContract];
-        let kind = kinds.into_iter().find(|kind| reason.starts_with(&format!("{kind}: ")))?;
-        Some(Self::new(Promise::broken_by(kind), format!("{what}: {reason}")))
+        failure_of(reason).map(|fault| Self::died(what, &fault))
     }
 
     /// A call that killed the instance.

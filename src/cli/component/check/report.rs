@@ -129,13 +129,11 @@ impl Report {
                 fresh + rolled_back
             ));
         }
-        if let Some(UpgradeSummary { queries, differences }) = &self.upgrades
+        if let Some(UpgradeSummary { calls, differences }) = &self.upgrades
             && !differences.is_empty()
         {
             let count = differences.len();
-            lines.push(format!(
-                "note: {count} of {queries} queries have another answer after an upgrade. Is that meant?"
-            ));
+            lines.push(format!("note: {count} of {calls} calls have another answer after an upgrade. Is that meant?"));
             lines.extend(differences.iter().take(MAX_FINDINGS).map(|difference| format!("  - {difference}")));
         }
         if let Some(run) = &self.run {

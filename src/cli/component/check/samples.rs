@@ -19,6 +19,9 @@ The file of samples has one step per line. Empty lines and lines that begin with
 DATA is the rest of the line: plain text, or bytes as hex:00ff or base64:AP8=. Each step except query and wait becomes a
 log entry, with indexes from 1. For a service, DATA is a function with its arguments as JSON: hold [\"rustconf\", 2]
 
+If a service has a description, calls must follow it, and their caller is an administrator. With --from, a sample needs
+to fit only one of the two components.
+
 Without samples, commands and queries are random bytes. A backend with typed messages refuses almost all of them, so
 such a check only shows that it survives invalid input. The functions of a service get random arguments of their types.";
 

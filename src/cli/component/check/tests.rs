@@ -186,3 +186,40 @@ fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
     assert!(report.as_text(Path::new("seats")).contains("\nkept       rollback "));
     assert!(report_of(COUNTER, "", None).rules().all(|rule| rule != Promise::Rollback));
 }
+
+#[test]
+fn a_returned_error_counts_as_a_refusal() {
+    const SEATS: &[u8] = include_bytes!("../../../../guests/dist/seats.wasm");
+    let run = report_of(SEATS, "", Some("write hold [\"concert\", 1000]")).run.unwrap();
+    assert_eq!(run.refused, run.commands);
+}
+
+#[test]
+fn an_upgrade_of_a_service_is_compared_across_signatures_and_fails_on_a_new_panic() {
+    let halves = |changes: &[(&str, &str)]| {
+        let source = include_str!("../../../../tests/components/halves.wat").to_owned();
+        let source = changes.iter().fold(source, |source, (from, to)| source.replace(from, to));
+        &*wat::parse_str(source).unwrap().leak()
+    };
+    let check = |change, samples| {
+        let report = report_of_upgrade(halves(&[("u8", "u32"), change]), Some(halves(&[])), "", Some(samples));
+        let findings = report.findings.iter().filter(|found| found.promise == Promise::Upgrade);
+        (findings.map(|found| found.message.clone()).collect::<Vec<_>>(), report.upgrades.unwrap().differences)
+    };
+    // The last sample fits only the new version.
+    assert_eq!(check(("", ""), "write half [8]\nquery half [4]\nquery half [1000]"), (vec![], vec![]));
+    let (findings, differences) = check(("shr_u", "shl"), "write half [8]\nquery half [4]");
+    assert!(findings.is_empty(), "{findings:?}");
+    assert_eq!(differences[0], "after an upgrade at the start, query half [4]: 8, and 2 before");
+    assert_eq!(differences[1], "after an upgrade at the start, entry 1 (write half [8]): 16, and 4 before");
+
+    let panics = (";; checks", "(if (i32.gt_u (local.get $number) (i32.const 7)) (then unreachable))");
+    for (samples, expected) in [
+        ("query half [8]", "query half [8]: trap: "),
+        ("write half [8]\nquery half [4]", "(write half [8]): trap: "),
+        ("query half [1000]", "query half [1000]: trap: "),
+    ] {
+        let (findings, _) = check(panics, samples);
+        assert!(findings.len() == 1 && findings[0].contains(expected), "{samples}: {findings:?}");
+    }
+}
