@@ -1,8 +1,9 @@
 // The page's beginning: finds the nodes, follows the board, and offers what one can do with it.
 
+import { type Session, Zraft, ZraftError } from "zraft";
+
 import { BoardClient, type Color, type Note } from "./api.js";
 import { HEIGHT, NoteView, WIDTH } from "./note.js";
-import { type Session, Zraft, ZraftError } from "./zraft/index.js";
 
 const CLUSTER = "board";
 
@@ -61,9 +62,9 @@ function showNotes(notes: Note[], client: BoardClient): void {
     let view = views.get(id);
     if (view === undefined) {
       view = new NoteView(note, {
-        move: (x, y) => attempt(client.call.move(note.id, x, y)),
-        write: (text) => attempt(client.call.write(note.id, text)),
-        delete: () => attempt(client.call.delete(note.id)),
+        move: (x, y) => attempt(client.move(note.id, x, y)),
+        write: (text) => attempt(client.write(note.id, text)),
+        delete: () => attempt(client.delete(note.id)),
       });
       views.set(id, view);
       find("#notes").append(view.element);
@@ -111,14 +112,15 @@ async function follow(zraft: Zraft, client: BoardClient): Promise<void> {
       session = await zraft.session(CLUSTER, {
         onEvent: ({ type }) => say(type === "resumed" ? "" : "The cluster cannot be reached. Changes wait."),
       });
-      await session.call("here");
+      const inSession = new BoardClient(session);
+      await inSession.here();
       say("");
       const show = async <T>(answers: AsyncIterable<T>, answered: (answer: T) => void) => {
         for await (const answer of answers) answered(answer);
       };
       await Promise.all([
-        show(session.live<Note[]>("notes"), (notes) => showNotes(notes, client)),
-        show(session.live<string[]>("people"), showPeople),
+        show(inSession.live.notes(), (notes) => showNotes(notes, client)),
+        show(inSession.live.people(), showPeople),
       ]);
     } catch (error) {
       session?.close();
@@ -134,11 +136,11 @@ if (token === null) {
   say("Open the whole address that `zraft dev` has printed: it lets you in.");
 } else {
   const zraft = new Zraft({ nodes, token, timeoutMs: TIMEOUT_MS });
-  const client = new BoardClient(zraft, CLUSTER);
+  const client = new BoardClient(zraft.cluster(CLUSTER));
   for (const button of document.querySelectorAll<HTMLElement>(".add")) {
     button.addEventListener("click", () => {
       const [x, y] = freePlace();
-      const adding = client.call.add("", button.dataset["color"] as Color, x, y);
+      const adding = client.add("", button.dataset["color"] as Color, x, y);
       const write = (id: Note["id"]) => {
         added = String(id);
         focusAdded();
@@ -146,13 +148,13 @@ if (token === null) {
       attempt(adding.then(write));
     });
   }
-  find("#undo").addEventListener("click", () => attempt(client.call.undo()));
+  find("#undo").addEventListener("click", () => attempt(client.undo()));
   document.addEventListener("keydown", (event) => {
     const isUndo = event.key === "z" && (event.ctrlKey || event.metaKey) && !event.shiftKey;
     // In a text, the browser takes back typing.
     if (!isUndo || event.target instanceof HTMLTextAreaElement) return;
     event.preventDefault();
-    attempt(client.call.undo());
+    attempt(client.undo());
   });
   // The browser then asks whether to leave.
   addEventListener("beforeunload", (event) => {
