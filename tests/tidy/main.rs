@@ -27,6 +27,7 @@ const MODULES: [(&str, u32); 27] = [
     ("id_map", 2),
     ("raft", 3),
     ("component", 3),
+    ("description", 3),
     ("service", 4),
     ("machine", 5),
     ("replica", 6),
