@@ -102,6 +102,7 @@ pub(crate) fn call_of(command: &mut Command) -> Option<&mut Bytes> {
         | Command::RaiseLevel { .. }
         | Command::AdvanceTime
         | Command::ChangeSettings { .. }
-        | Command::ChangeTimer { .. } => None,
+        | Command::ChangeTimer { .. }
+        | Command::WriteData { .. } => None,
     }
 }

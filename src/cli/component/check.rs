@@ -34,6 +34,7 @@ use crate::cli::compile;
 use crate::cli::component_file::read_component;
 use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
+use crate::description::UpgradeArgument;
 use crate::machine::Genesis;
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::settings::{Budgets, Settings};
@@ -68,6 +69,10 @@ pub(in crate::cli) struct Check {
     /// The argument for the migration, as with `zraft upgrade`.
     #[arg(long, value_name = "DATA", requires = "from", allow_hyphen_values = true)]
     migrate: Option<OsString>,
+    /// Let the upgrade delete a table, a kind of timer or a field (`table.field`), as with `zraft upgrade`. Can be
+    /// repeated.
+    #[arg(long, value_name = "NAME", requires = "from")]
+    drop: Vec<String>,
     /// Number of random steps: drawn from the samples, after all of them have run in order, or random bytes without
     /// samples.
     #[arg(long, value_name = "N", default_value_t = 1000)]
@@ -118,6 +123,7 @@ impl Check {
         settings.check().map_err(|error| Failure::usage(error.to_string()))?;
         let samples = self.samples.as_ref().map(|path| read_samples(path)).transpose()?;
         let migration = self.migrate.clone().map(bytes_of).transpose()?.map(Bytes::from);
+        let migration = UpgradeArgument { drop: self.drop.clone(), migration }.encode();
         let earlier = self.from.as_ref().map(|path| read_component(path)).transpose()?;
         let earlier = earlier.map(|component| Earlier { component, migration });
         let config = Bytes::from(self.config.clone());
@@ -138,6 +144,7 @@ fn read_samples(path: &Path) -> Result<Vec<Step>, Failure> {
 /// A component whose state the checked one has to take over.
 struct Earlier {
     component: Bytes,
+    /// An encoded [`UpgradeArgument`].
     migration: Option<Bytes>,
 }
 
