@@ -54,3 +54,25 @@ fn wrong_arguments_and_broken_promises_have_different_exit_codes() {
         assert!(complaint.contains(expected), "{complaint}");
     }
 }
+
+#[test]
+fn a_described_service_is_checked_by_its_rules_and_inspected_whole() {
+    let output = check(&["guests/dist/shop.wasm", "--steps", "100"]);
+    assert!(output.status.success(), "{output:?}");
+    let mut inspect = Command::new(env!("CARGO_BIN_EXE_zraft"));
+    inspect.current_dir(ROOT).args(["component", "inspect", "guests/dist/shop.wasm"]);
+    let text = printed(&inspect.output().unwrap());
+    assert!(text.contains("table    orders") && text.contains("-> u64  // query for administrators"), "{text}");
+    let json: Value = serde_json::from_str(&printed(&inspect.arg("--json").output().unwrap())).unwrap();
+    assert_eq!(json["description"]["timers"][0]["name"], "reservation");
+}
+
+#[test]
+fn an_upgrade_that_the_host_refuses_fails_with_the_reason_until_it_has_consent() {
+    let upgrade = ["tests/components/seats-plain.wasm", "--from", "seats", "--steps", "20"];
+    let refused = check(&upgrade);
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    assert!(printed(&refused).contains("--drop"), "{refused:?}");
+    let allowed = check(&[&upgrade[..], &["--drop", "description"]].concat());
+    assert!(allowed.status.success(), "{allowed:?}");
+}

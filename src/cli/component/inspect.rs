@@ -1,11 +1,11 @@
-//! `zraft component inspect`: shows a component's imports, exports and resource usage.
+//! `zraft component inspect`: shows a component's imports, exports and resource usage, and a service's description.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::signatures;
+use super::{declarations, signatures};
 use crate::cli::component_file::read_component;
 use crate::cli::output::{Failure, Output};
 use crate::cli::units::size;
@@ -74,6 +74,10 @@ fn as_text(inspection: &Inspection, memory_budget_bytes: u64) -> String {
         });
         lines.push(format!("service  {}", interface.package));
         lines.extend(signatures::lines(interface).iter().map(|line| format!("  {line}")));
+        match &inspection.description {
+            Some(description) => lines.extend(declarations::lines(description)),
+            None => lines.push("It has no description of its tables and callers.".to_owned()),
+        }
     }
     if failure(inspection).is_none() {
         lines.push("It fits the contract, and an instance starts.".to_owned());
@@ -147,6 +151,7 @@ fn as_json(inspection: &Inspection, memory_budget_bytes: u64) -> Value {
         "digest": inspection.digest.to_string(),
         "component": inspection.compiled.as_ref().map(compiled_as_json),
         "interface": inspection.interface.as_deref(),
+        "description": inspection.description.as_deref(),
         "rollback_obstacle": inspection.rollback_obstacle,
         "first_calls": inspection.first_calls.as_ref().map(|calls| first_calls_as_json(calls, memory_budget_bytes)),
         "refused": failure(inspection),

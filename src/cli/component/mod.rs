@@ -2,6 +2,7 @@
 
 mod build;
 mod check;
+mod declarations;
 mod inspect;
 mod language;
 mod new;

@@ -2,9 +2,11 @@
 
 use std::fmt::Write;
 
+use crate::access::FunctionRule;
+use crate::cli::printable::in_line;
 use crate::interface::{Function, Interface, Type};
 
-/// Formats the named types and the functions, one per line.
+/// Formats the named types and the functions, one per line. A comment after a function has its rule.
 pub(super) fn lines(interface: &Interface) -> Vec<String> {
     let mut definitions = Vec::new();
     for function in interface.functions.values() {
@@ -13,7 +15,11 @@ pub(super) fn lines(interface: &Interface) -> Vec<String> {
     }
     let functions = interface.functions.iter().flat_map(|(name, function)| {
         let docs = function.docs.iter().flat_map(|docs| docs.lines()).map(|line| format!("/// {line}"));
-        docs.chain([signature(name, function)]).collect::<Vec<_>>()
+        let rule = interface.rule(name).map(|FunctionRule { kind, callers, ephemeral }| {
+            let text = format!("  // {}{kind} for {callers}", if *ephemeral { "ephemeral " } else { "" });
+            in_line(text.as_bytes())
+        });
+        docs.chain([signature(name, function) + &rule.unwrap_or_default()]).collect::<Vec<_>>()
     });
     definitions.into_iter().chain(functions).collect()
 }
