@@ -1,5 +1,6 @@
 //! `zraft generate`: exports a service's functions and types for other languages and tools.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,7 +12,10 @@ use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::client::{LightSession, Service};
 use crate::interface::{Interface, native_python, native_typescript, openapi, python, typescript};
-use crate::wasm::interface_of;
+use crate::settings::Budgets;
+use crate::wasm::{Inspection, interface_of};
+
+const DESCRIPTION_EXPORT: &[u8] = b"zraft:service/description";
 
 #[derive(Debug, Args)]
 pub(super) struct Generate {
@@ -70,7 +74,7 @@ impl Generate {
 
     fn interface(&self) -> Result<Arc<Interface>, Failure> {
         match peers(&self.target)? {
-            None => interface_of_file(&self.target).map(Arc::new),
+            None => interface_of_file(&self.target),
             Some(Peers(peers)) => block_on(async {
                 let session = LightSession::new(self.identity.client()?, peers);
                 Ok(Service::new(session).await?.interface())
@@ -91,10 +95,20 @@ fn peers(target: &Path) -> Result<Option<Peers>, Failure> {
     })
 }
 
-fn interface_of_file(file: &Path) -> Result<Interface, Failure> {
+fn interface_of_file(file: &Path) -> Result<Arc<Interface>, Failure> {
     let bytes =
         std::fs::read(file).map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
-    interface_of(&bytes).map_err(|error| Failure::usage(format!("{} is not a service: {error}", file.display())))
+    let invalid = |error: &dyn Display| Failure::usage(format!("{} is not a service: {error}", file.display()));
+    let types = interface_of(&bytes).map_err(|error| invalid(&error))?;
+    // The rules are in the description, which takes compiling and running the component. Exports are named in plain
+    // text, so most components without one skip that.
+    if !bytes.windows(DESCRIPTION_EXPORT.len()).any(|window| window == DESCRIPTION_EXPORT) {
+        return Ok(Arc::new(types));
+    }
+    match Inspection::of(&bytes, b"", Budgets::default()).map_err(|error| Failure::failed(error.to_string()))? {
+        Inspection { refusal: Some(refusal), .. } => Err(invalid(&refusal)),
+        Inspection { interface, .. } => Ok(interface.unwrap_or_else(|| Arc::new(types))),
+    }
 }
 
 #[cfg(test)]
@@ -116,6 +130,7 @@ mod tests {
     fn every_language_has_the_functions_and_comments_of_a_component() {
         let component = Path::new(env!("CARGO_MANIFEST_DIR")).join("guests/dist/seats.wasm");
         let interface = interface_of_file(&component).unwrap();
+        assert!(interface.rule("here").unwrap().ephemeral);
         for (language, is_native) in Language::value_variants().iter().flat_map(|it| [(it, false), (it, true)]) {
             let text = language.describe(&interface, is_native);
             for part in ["set-capacity", "until-ms", "Holds seats of an event for 30 seconds."] {

@@ -29,14 +29,11 @@ export class BoardClient<T extends zraft.Target = zraft.Target> {
   readonly #service: zraft.Service;
   /** Yields the answer to a query, now and whenever it changes. */
   readonly live: BoardLiveQueries<T>;
-  /** Calls functions as queries, which cannot write. */
-  readonly query: BoardQueries<T>;
 
   /** `target` is a session, or the result of `Zraft.cluster`. */
   constructor(target: T) {
     this.#service = new zraft.Service(target, $signatures);
     this.live = new BoardLiveQueries(target);
-    this.query = new BoardQueries(target);
   }
 
   /** Whether `error` was returned by a function of this service, or by the given one. */
@@ -47,23 +44,29 @@ export class BoardClient<T extends zraft.Target = zraft.Target> {
   /**
    * Adds a note, and returns its ID.
    *
+   * A command for users.
+   *
    * @throws the function's error, for which `BoardClient.isError` is true
    */
-  add(text: string, color: Color, x: number, y: number, options?: zraft.EphemeralCommandOptionsOf<T>): Promise<bigint> {
+  add(text: string, color: Color, x: number, y: number, options?: zraft.CommandOptionsOf<T>): Promise<bigint> {
     return this.#service.call("add", [text, color, x, y], options);
   }
 
   /**
    * Deletes a note.
    *
+   * A command for users.
+   *
    * @throws the function's error, for which `BoardClient.isError` is true
    */
-  delete(id: bigint, options?: zraft.EphemeralCommandOptionsOf<T>): Promise<void> {
+  delete(id: bigint, options?: zraft.CommandOptionsOf<T>): Promise<void> {
     return this.#service.call("delete", [id], options);
   }
 
   /**
    * Says that the caller is at the board, until the session ends.
+   *
+   * A command for users. It takes ephemeral calls in a session.
    *
    * @throws the function's error, for which `BoardClient.isError` is true
    */
@@ -74,37 +77,51 @@ export class BoardClient<T extends zraft.Target = zraft.Target> {
   /**
    * Moves a note.
    *
+   * A command for users.
+   *
    * @throws the function's error, for which `BoardClient.isError` is true
    */
-  move(id: bigint, x: number, y: number, options?: zraft.EphemeralCommandOptionsOf<T>): Promise<void> {
+  move(id: bigint, x: number, y: number, options?: zraft.CommandOptionsOf<T>): Promise<void> {
     return this.#service.call("move", [id, x, y], options);
   }
 
-  /** All notes, in the order in which they were added. */
-  notes(options?: zraft.EphemeralCommandOptionsOf<T>): Promise<Array<Note>> {
-    return this.#service.call("notes", [], options);
+  /**
+   * All notes, in the order in which they were added.
+   *
+   * A query for users.
+   */
+  notes(options?: zraft.QueryOptionsOf<T>): Promise<Array<Note>> {
+    return this.#service.query("notes", [], options);
   }
 
-  /** Who is at the board: a name for each session. */
-  people(options?: zraft.EphemeralCommandOptionsOf<T>): Promise<Array<string>> {
-    return this.#service.call("people", [], options);
+  /**
+   * Who is at the board: a name for each session.
+   *
+   * A query for users.
+   */
+  people(options?: zraft.QueryOptionsOf<T>): Promise<Array<string>> {
+    return this.#service.query("people", [], options);
   }
 
   /**
    * Takes back the caller's last change of a note that nobody has changed since. It knows 50 changes, for a day.
    *
+   * A command for users.
+   *
    * @throws the function's error, for which `BoardClient.isError` is true
    */
-  undo(options?: zraft.EphemeralCommandOptionsOf<T>): Promise<void> {
+  undo(options?: zraft.CommandOptionsOf<T>): Promise<void> {
     return this.#service.call("undo", [], options);
   }
 
   /**
    * Replaces the text of a note.
    *
+   * A command for users.
+   *
    * @throws the function's error, for which `BoardClient.isError` is true
    */
-  write(id: bigint, text: string, options?: zraft.EphemeralCommandOptionsOf<T>): Promise<void> {
+  write(id: bigint, text: string, options?: zraft.CommandOptionsOf<T>): Promise<void> {
     return this.#service.call("write", [id, text], options);
   }
 }
@@ -118,140 +135,21 @@ export class BoardLiveQueries<T extends zraft.Target = zraft.Target> {
   }
 
   /**
-   * Adds a note, and returns its ID.
+   * All notes, in the order in which they were added.
    *
-   * @throws the function's error, for which `BoardClient.isError` is true
+   * A query for users.
    */
-  add(text: string, color: Color, x: number, y: number, options?: zraft.LiveOptionsOf<T>): AsyncIterable<bigint> {
-    return this.#service.live("add", [text, color, x, y], options);
-  }
-
-  /**
-   * Deletes a note.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  delete(id: bigint, options?: zraft.LiveOptionsOf<T>): AsyncIterable<void> {
-    return this.#service.live("delete", [id], options);
-  }
-
-  /**
-   * Says that the caller is at the board, until the session ends.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  here(options?: zraft.LiveOptionsOf<T>): AsyncIterable<void> {
-    return this.#service.live("here", [], options);
-  }
-
-  /**
-   * Moves a note.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  move(id: bigint, x: number, y: number, options?: zraft.LiveOptionsOf<T>): AsyncIterable<void> {
-    return this.#service.live("move", [id, x, y], options);
-  }
-
-  /** All notes, in the order in which they were added. */
   notes(options?: zraft.LiveOptionsOf<T>): AsyncIterable<Array<Note>> {
     return this.#service.live("notes", [], options);
   }
 
-  /** Who is at the board: a name for each session. */
+  /**
+   * Who is at the board: a name for each session.
+   *
+   * A query for users.
+   */
   people(options?: zraft.LiveOptionsOf<T>): AsyncIterable<Array<string>> {
     return this.#service.live("people", [], options);
-  }
-
-  /**
-   * Takes back the caller's last change of a note that nobody has changed since. It knows 50 changes, for a day.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  undo(options?: zraft.LiveOptionsOf<T>): AsyncIterable<void> {
-    return this.#service.live("undo", [], options);
-  }
-
-  /**
-   * Replaces the text of a note.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  write(id: bigint, text: string, options?: zraft.LiveOptionsOf<T>): AsyncIterable<void> {
-    return this.#service.live("write", [id, text], options);
-  }
-}
-
-/** Calls functions as queries, which cannot write. */
-export class BoardQueries<T extends zraft.Target = zraft.Target> {
-  readonly #service: zraft.Service;
-
-  constructor(target: T) {
-    this.#service = new zraft.Service(target, $signatures);
-  }
-
-  /**
-   * Adds a note, and returns its ID.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  add(text: string, color: Color, x: number, y: number, options?: zraft.QueryOptionsOf<T>): Promise<bigint> {
-    return this.#service.query("add", [text, color, x, y], options);
-  }
-
-  /**
-   * Deletes a note.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  delete(id: bigint, options?: zraft.QueryOptionsOf<T>): Promise<void> {
-    return this.#service.query("delete", [id], options);
-  }
-
-  /**
-   * Says that the caller is at the board, until the session ends.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  here(options?: zraft.QueryOptionsOf<T>): Promise<void> {
-    return this.#service.query("here", [], options);
-  }
-
-  /**
-   * Moves a note.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  move(id: bigint, x: number, y: number, options?: zraft.QueryOptionsOf<T>): Promise<void> {
-    return this.#service.query("move", [id, x, y], options);
-  }
-
-  /** All notes, in the order in which they were added. */
-  notes(options?: zraft.QueryOptionsOf<T>): Promise<Array<Note>> {
-    return this.#service.query("notes", [], options);
-  }
-
-  /** Who is at the board: a name for each session. */
-  people(options?: zraft.QueryOptionsOf<T>): Promise<Array<string>> {
-    return this.#service.query("people", [], options);
-  }
-
-  /**
-   * Takes back the caller's last change of a note that nobody has changed since. It knows 50 changes, for a day.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  undo(options?: zraft.QueryOptionsOf<T>): Promise<void> {
-    return this.#service.query("undo", [], options);
-  }
-
-  /**
-   * Replaces the text of a note.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  write(id: bigint, text: string, options?: zraft.QueryOptionsOf<T>): Promise<void> {
-    return this.#service.query("write", [id, text], options);
   }
 }
 
