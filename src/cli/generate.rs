@@ -1,5 +1,6 @@
 //! `zraft generate`: exports a service's functions and types for other languages and tools.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,8 +11,11 @@ use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::client::{LightSession, Service};
-use crate::interface::{Interface, openapi, python, typescript};
-use crate::wasm::interface_of;
+use crate::interface::{Interface, native_python, native_typescript, openapi, python, typescript};
+use crate::settings::Budgets;
+use crate::wasm::{Inspection, interface_of};
+
+const DESCRIPTION_EXPORT: &[u8] = b"zraft:service/description";
 
 #[derive(Debug, Args)]
 pub(super) struct Generate {
@@ -22,6 +26,10 @@ pub(super) struct Generate {
     /// File to write. [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Generate a client with one method for each function, typed errors, and the language's own names and types.
+    /// Recommended for new programs. Without it, values keep their JSON form.
+    #[arg(long)]
+    native: bool,
     #[command(flatten)]
     identity: Identity,
 }
@@ -37,8 +45,10 @@ enum Language {
 }
 
 impl Language {
-    fn describe(self, interface: &Interface) -> String {
+    fn describe(self, interface: &Interface, is_native: bool) -> String {
         match self {
+            Self::Typescript if is_native => native_typescript(interface),
+            Self::Python if is_native => native_python(interface),
             Self::Typescript => typescript(interface),
             Self::Python => python(interface),
             Self::Openapi => format!("{:#}\n", openapi(interface)),
@@ -48,8 +58,11 @@ impl Language {
 
 impl Generate {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+        if self.native && matches!(self.language, Language::Openapi) {
+            return Err(Failure::usage("--native is only for typescript and python"));
+        }
         let interface = self.interface()?;
-        let text = self.language.describe(&interface);
+        let text = self.language.describe(&interface, self.native);
         let Some(file) = self.output else {
             return output.bytes(text.as_bytes(), &json!({ "text": text }));
         };
@@ -61,7 +74,7 @@ impl Generate {
 
     fn interface(&self) -> Result<Arc<Interface>, Failure> {
         match peers(&self.target)? {
-            None => interface_of_file(&self.target).map(Arc::new),
+            None => interface_of_file(&self.target),
             Some(Peers(peers)) => block_on(async {
                 let session = LightSession::new(self.identity.client()?, peers);
                 Ok(Service::new(session).await?.interface())
@@ -82,10 +95,20 @@ fn peers(target: &Path) -> Result<Option<Peers>, Failure> {
     })
 }
 
-fn interface_of_file(file: &Path) -> Result<Interface, Failure> {
+fn interface_of_file(file: &Path) -> Result<Arc<Interface>, Failure> {
     let bytes =
         std::fs::read(file).map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
-    interface_of(&bytes).map_err(|error| Failure::usage(format!("{} is not a service: {error}", file.display())))
+    let invalid = |error: &dyn Display| Failure::usage(format!("{} is not a service: {error}", file.display()));
+    let types = interface_of(&bytes).map_err(|error| invalid(&error))?;
+    // The rules are in the description, which takes compiling and running the component. Exports are named in plain
+    // text, so most components without one skip that.
+    if !bytes.windows(DESCRIPTION_EXPORT.len()).any(|window| window == DESCRIPTION_EXPORT) {
+        return Ok(Arc::new(types));
+    }
+    match Inspection::of(&bytes, b"", Budgets::default()).map_err(|error| Failure::failed(error.to_string()))? {
+        Inspection { refusal: Some(refusal), .. } => Err(invalid(&refusal)),
+        Inspection { interface, .. } => Ok(interface.unwrap_or_else(|| Arc::new(types))),
+    }
 }
 
 #[cfg(test)]
@@ -107,8 +130,9 @@ mod tests {
     fn every_language_has_the_functions_and_comments_of_a_component() {
         let component = Path::new(env!("CARGO_MANIFEST_DIR")).join("guests/dist/seats.wasm");
         let interface = interface_of_file(&component).unwrap();
-        for language in Language::value_variants() {
-            let text = language.describe(&interface);
+        assert!(interface.rule("here").unwrap().ephemeral);
+        for (language, is_native) in Language::value_variants().iter().flat_map(|it| [(it, false), (it, true)]) {
+            let text = language.describe(&interface, is_native);
             for part in ["set-capacity", "until-ms", "Holds seats of an event for 30 seconds."] {
                 assert!(text.contains(part), "{language:?}: {part}");
             }

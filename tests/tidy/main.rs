@@ -31,6 +31,7 @@ const MODULES: [(&str, u32); 27] = [
     ("service", 4),
     ("machine", 5),
     ("replica", 6),
+    ("comparison", 6),
     ("permission", 7),
     ("store", 8),
     ("wasm", 8),
