@@ -10,6 +10,8 @@
 mod canary;
 mod error;
 mod fault;
+mod functions;
+mod logs;
 mod membership;
 mod multiplexed;
 mod peer_failure;
@@ -27,6 +29,8 @@ use serde::{Deserialize, Serialize};
 pub use canary::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES, MAX_CANARY_MS, RunCanary};
 pub use error::RequestError;
 pub use fault::{BackendFault, CommandError, CommandReply, GuestFault};
+pub use functions::FunctionUsage;
+pub use logs::{LogCaller, LogCursor, LogLevel, LogPage, LogRecord, LogScope};
 pub use membership::{ChangeMembers, ChangeRefusal, Membership};
 pub use multiplexed::{MAX_MULTIPLEXED_REQUESTS, MAX_MULTIPLEXED_STREAMS, MultiplexedRequest};
 #[allow(deprecated, reason = "these are the names of released versions")]
@@ -295,6 +299,19 @@ pub enum Request {
         /// Time after which the node answers with an error, in milliseconds, at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
+    /// Asks for the records in one log of a peer's component. Every peer answers, also without a leader. Nodes of
+    /// earlier versions answer [`RequestError::Invalid`].
+    Logs {
+        /// The peer's name on the node.
+        peer: String,
+        /// Which of its logs to read.
+        scope: LogScope,
+        /// The cursor of the previous page. Without one, the page has all records that the peer keeps.
+        after: Option<LogCursor>,
+        /// How long to wait if there is no record after the cursor, in milliseconds, at most
+        /// [`MAX_REQUEST_TIMEOUT_MS`].
+        wait_ms: u64,
+    },
 }
 
 /// The current or a former signature of a service's function.
@@ -395,6 +412,8 @@ pub enum Reply {
         /// Whether the timer existed. If not, nothing was changed.
         existed: bool,
     },
+    /// The answer to [`Request::Logs`].
+    Logs(LogPage),
 }
 
 impl Reply {

@@ -22,6 +22,20 @@ pub enum GuestFault {
     BrokenContract,
 }
 
+impl GuestFault {
+    /// Its name in metrics and in JSON.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Trap => "panic",
+            Self::OutOfFuel => "fuel",
+            Self::OutOfMemory => "memory",
+            Self::StackOverflow => "stack",
+            Self::BrokenContract => "contract",
+        }
+    }
+}
+
 impl fmt::Display for GuestFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

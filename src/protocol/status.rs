@@ -1,12 +1,12 @@
 //! The state of a node and of its peers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::feature_level::FeatureLevel;
-use crate::protocol::UpgradeStatus;
+use crate::protocol::{FunctionUsage, UpgradeStatus};
 use crate::types::{ClusterId, Digest, HashChain, Incarnation, Index, NodeAddr, PeerId, RoleName, Term};
 
 /// The state of a node.
@@ -128,6 +128,12 @@ pub struct NodeReport {
     pub rollback: bool,
     /// Why it does not.
     pub no_rollback_reason: Option<String>,
+    /// The functions of each service that have been called, by the peer's name, and in the order of their names.
+    pub functions: BTreeMap<String, Vec<FunctionUsage>>,
+    /// How many functions were left out, because the node has too many. It lists those that fail, and the busiest.
+    pub omitted_functions: u64,
+    /// The functions that have crashed in the last few minutes, by the peer's name.
+    pub failing: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The size of a service's state, as of the last entry that a peer has applied.

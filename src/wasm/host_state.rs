@@ -1,15 +1,19 @@
 //! The host's data for an instance: its limits, and what the guest can see of the current call.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::limits::InstanceLimits;
-use super::output::{self, InstanceId, LogLevel, Origin, OutputLine};
+use super::meter::Meter;
+use super::output::panic::{GO_MESSAGES, Panic};
+use super::output::{CallOutput, InstanceId, LogLevel, Source};
 use super::watchdog::WatchedInstance;
 use crate::feature_level::FeatureLevel;
-use crate::machine::Moment;
+use crate::machine::{GuestFault, Moment};
+use crate::protocol::LogScope;
 use crate::service::Transaction;
 use crate::types::{ClusterId, Digest};
 
@@ -19,11 +23,11 @@ const MAX_LINE_BYTES: usize = 1024;
 /// Maximum number of lines that one call can log. Later lines are dropped.
 const MAX_LINES_PER_CALL: usize = 100;
 
+/// Takes the place of the last line that a call can log.
+const DROPPED_LINES: &str = "more lines of this call are dropped";
+
 /// How many trailing lines of standard error are added to a fault. They hold a panic's location and message.
 const MAX_STDERR_TAIL_LINES: usize = 4;
-
-/// The prefixes of Go's panic and fatal error messages. A long stack trace follows them.
-const GO_MESSAGES: [&str; 2] = ["panic: ", "fatal error: "];
 
 /// The initial value of the monotonic clock. Go's runtime fails if it is zero.
 const MONOTONIC_START_NS: u64 = 1_000_000_000;
@@ -48,6 +52,8 @@ pub(super) struct HostState {
     pub(super) timers: Timers,
     /// The transaction of a service's call. `None` for a backend.
     pub(super) transaction: Option<Transaction>,
+    /// The meter of a backend's peer, which keeps its output.
+    pub(super) meter: Option<Arc<Meter>>,
     /// Whether WASI calls cost fuel. They do in services, and in backends from [`FeatureLevel::WASI_FUEL`] on. A
     /// backend learns the level only after it has started or been restored, so until then they are free.
     pub(super) charges_for_wasi: bool,
@@ -70,7 +76,7 @@ pub(super) struct HostState {
     call: Call,
     stdout: LineBuffer,
     stderr: LineBuffer,
-    /// Assigned when the output of this instance is first observed.
+    /// Assigned when the output of this instance is first published.
     id: Option<InstanceId>,
 }
 
@@ -84,14 +90,40 @@ struct Call {
     started_ns: u64,
     monotonic_ns: u64,
     random: Option<ChaCha12Rng>,
+    fuel: u64,
+    /// Counts blank and dropped lines too.
     logged_lines: usize,
+    /// They are published when the call ends, because a failure replaces those that describe it.
+    lines: Vec<(Source, String)>,
     stderr_tail: Vec<String>,
+    /// The last panic on standard error, and the position in `lines` where it begins.
+    panic: Option<(Panic, usize)>,
 }
 
 impl Call {
     fn new(name: &'static str, at: Moment, started_ns: u64) -> Self {
-        let (logged_lines, stderr_tail) = (0, Vec::new());
-        Self { name, at, last: at, started_ns, monotonic_ns: started_ns, random: None, logged_lines, stderr_tail }
+        Self {
+            name,
+            at,
+            last: at,
+            started_ns,
+            monotonic_ns: started_ns,
+            random: None,
+            fuel: 0,
+            logged_lines: 0,
+            lines: Vec::new(),
+            stderr_tail: Vec::new(),
+            panic: None,
+        }
+    }
+
+    /// Looks for a panic in a line of standard error, before that line is logged.
+    fn find_panic(&mut self, line: &str) {
+        match (Panic::begin(line), &mut self.panic) {
+            (Some(panic), _) => self.panic = Some((panic, self.lines.len())),
+            (None, Some((panic, _))) if !line.is_empty() => panic.extend(line),
+            (None, _) => {}
+        }
     }
 
     /// Keeps the last lines of standard error, or the first lines of a Go panic.
@@ -116,6 +148,7 @@ impl HostState {
             limits,
             timers: Timers::default(),
             transaction: None,
+            meter: None,
             charges_for_wasi: false,
             has_called_host: false,
             has_handles: false,
@@ -168,19 +201,94 @@ impl HostState {
         self.call = Call::new(name, at, if self.follows_entries { start_ns(at, is_read) } else { MONOTONIC_START_NS });
     }
 
-    /// Ends a call, and logs its unfinished lines.
+    /// Records the fuel that the current call was given.
+    pub(super) fn set_fuel_budget(&mut self, fuel: u64) {
+        self.call.fuel = fuel;
+    }
+
+    /// The name of the current call, and the fuel that it was given.
+    pub(super) fn fuel_budget(&self) -> (&'static str, u64) {
+        (self.call.name, self.call.fuel)
+    }
+
+    /// Ends a call, and publishes a backend's output. That of a service waits to be [taken](Self::take_output).
     pub(super) fn end(&mut self) {
+        self.finish_lines();
         self.watched.end();
-        for line in [self.stdout.finish(), self.stderr.finish()].into_iter().flatten() {
-            self.log_line(None, &line);
+        if self.transaction.is_none()
+            && let Some(output) = self.take_output()
+        {
+            self.publish(output);
         }
+    }
+
+    fn finish_lines(&mut self) {
+        for (source, line) in [(Source::Stdout, self.stdout.finish()), (Source::Stderr, self.stderr.finish())] {
+            if let Some(line) = line {
+                self.log_line(source, &line);
+            }
+        }
+    }
+
+    /// Removes and returns the output of the call that has ended, if it has any.
+    pub(super) fn take_output(&mut self) -> Option<CallOutput> {
+        (!self.call.lines.is_empty()).then(|| CallOutput {
+            cluster: self.cluster,
+            instance: *self.id.get_or_insert_with(InstanceId::unique),
+            call: self.call.name,
+            call_key: self.random_salt.clone(),
+            first: self.call.at,
+            last: self.call.last,
+            caller: None,
+            lines: std::mem::take(&mut self.call.lines),
+        })
+    }
+
+    fn publish(&self, output: CallOutput) {
+        let CallOutput { instance, call, first, last, .. } = output;
+        output.notify_observer(call);
+        let (scope, meter) = (output.scope(), self.meter.as_deref());
+        // The commands of a batch that has failed run again, one by one.
+        let runs_again = output.failure().is_some() && first.index != last.index;
+        let is_first_run = |meter: &Meter| !runs_again && meter.is_first_run(instance, first.index, last.index);
+        if scope == LogScope::Local || meter.is_none_or(is_first_run) {
+            output.log(call, meter.map(|meter| meter.log(scope)));
+        }
+    }
+
+    /// Removes the lines of a panic from the call's output, and returns its message.
+    pub(super) fn take_panic(&mut self) -> Option<String> {
+        let (panic, position) = self.call.panic.take()?;
+        self.remove_stderr_from(position);
+        Some(panic.message)
+    }
+
+    /// Removes the last `count` lines of standard error from the call's output.
+    pub(super) fn remove_stderr_tail(&mut self, count: usize) {
+        let of_stderr = self.call.lines.iter().enumerate().filter(|(_, (source, _))| *source == Source::Stderr);
+        if let Some((position, _)) = of_stderr.rev().take(count).last() {
+            self.remove_stderr_from(position);
+        }
+    }
+
+    fn remove_stderr_from(&mut self, position: usize) {
+        let later = self.call.lines.split_off(position);
+        self.call.lines.extend(later.into_iter().filter(|(source, _)| *source != Source::Stderr));
+    }
+
+    /// Ends a call that has failed.
+    pub(super) fn fail(&mut self, fault: GuestFault, cause: String) {
+        self.finish_lines();
+        self.call.lines.push((Source::Failure(fault), cause));
+        self.end();
     }
 
     /// Removes and returns the last lines that the call has written to standard error.
     pub(super) fn take_stderr_tail(&mut self) -> Vec<String> {
         let unfinished = self.stderr.finish();
         if let Some(line) = &unfinished {
-            self.log_line(None, line);
+            self.call.find_panic(line);
+            self.log_line(Source::Stderr, line);
         }
         let mut tail = std::mem::take(&mut self.call.stderr_tail);
         tail.extend(unfinished);
@@ -201,60 +309,36 @@ impl HostState {
             let buffer = if is_stderr { &mut self.stderr } else { &mut self.stdout };
             let Some(line) = buffer.feed(part) else { continue };
             let line = line.trim_end();
-            self.log_line(None, line);
             if is_stderr && !line.is_empty() {
+                self.call.find_panic(line);
                 self.call.keep(line);
             }
+            self.log_line(if is_stderr { Source::Stderr } else { Source::Stdout }, line);
         }
     }
 
     /// Logs a message of the contract's function `log`, line by line.
     pub(super) fn log(&mut self, level: LogLevel, message: &str) {
         for line in message.lines().take(MAX_LINES_PER_CALL.saturating_sub(self.call.logged_lines)) {
-            self.log_line(Some(level), &line[..line.floor_char_boundary(MAX_LINE_BYTES)]);
+            self.log_line(Source::Log(level), &line[..line.floor_char_boundary(MAX_LINE_BYTES)]);
         }
     }
 
-    /// `level` is `None` for a line that was printed.
-    fn log_line(&mut self, level: Option<LogLevel>, line: &str) {
+    fn log_line(&mut self, source: Source, line: &str) {
         self.call.logged_lines += 1;
-        let line = match self.call.logged_lines {
-            0..MAX_LINES_PER_CALL => line,
-            MAX_LINES_PER_CALL => "more lines of this call are dropped",
+        let (source, line) = match self.call.logged_lines {
+            0..MAX_LINES_PER_CALL if !line.is_empty() => (source, line),
+            // Not as standard error, which a panic would remove.
+            MAX_LINES_PER_CALL if source == Source::Stderr => (Source::Stdout, DROPPED_LINES),
+            MAX_LINES_PER_CALL => (source, DROPPED_LINES),
             _ => return,
         };
-        let origin = match level {
-            None => Origin::Printed,
-            Some(_) if self.call.name == "query" => Origin::Query,
-            Some(_) => Origin::Command,
-        };
-        output::log(self.cluster, origin, self.call.at.index, level.unwrap_or(LogLevel::Info), line);
-        self.notify_observer(line, level, false);
+        self.call.lines.push((source, line.to_owned()));
     }
 
     /// Records that the current call applies a batch of commands that ends with this entry.
     pub(super) fn set_last_entry(&mut self, last: Moment) {
         self.call.last = last;
-    }
-
-    /// Reports the failure of the current call to the observer of output.
-    pub(super) fn report_failure(&mut self, reason: &str) {
-        self.notify_observer(reason, None, true);
-    }
-
-    fn notify_observer(&mut self, text: &str, level: Option<LogLevel>, is_failure: bool) {
-        let Some(observer) = output::observer() else { return };
-        observer(&OutputLine {
-            cluster: self.cluster,
-            instance: *self.id.get_or_insert_with(InstanceId::unique),
-            call: self.call.name,
-            call_key: &self.random_salt,
-            first: self.call.at,
-            last: self.call.last,
-            level,
-            is_failure,
-            text,
-        });
     }
 
     pub(super) fn time_ms(&self) -> u64 {

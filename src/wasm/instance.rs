@@ -99,6 +99,7 @@ impl WasmFactory {
         let limits = InstanceLimits::new(memory_bytes(&self.budgets, budget));
         let mut store = Store::new(self.pre.engine(), HostState::new(self.cluster, limits, self.watchdog.watch()));
         store.limiter(|guest| &mut guest.limits);
+        store.data_mut().meter.clone_from(&self.meter);
         store.set_max_component_handles(MAX_HANDLES);
         prepare(&mut store, "start", at, self.budgets.chunk_fuel, MAX_RETURN_BYTES);
         match self.instantiate(&mut store) {

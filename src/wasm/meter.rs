@@ -1,16 +1,36 @@
-//! Records the resources that calls use, so that authors can choose budgets and operators can find expensive clusters.
+//! Records what a peer's calls use, so that authors can choose budgets and operators can find expensive clusters. Also
+//! keeps the statistics of a service's functions (`functions`), and what calls have logged (`log`).
 
+mod functions;
+mod log;
+
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Records the peak usage of each resource, the total fuel of all calls, and the calls and crashes of a service.
+use super::output::InstanceId;
+use crate::protocol::LogScope;
+pub(super) use functions::Ending;
+pub(crate) use functions::FunctionMeter;
+use functions::FunctionMeters;
+pub(crate) use log::CallLog;
+
+/// Records the calls of all instances of a peer's component.
 #[derive(Debug, Default)]
 pub struct Meter {
-    peak: Mutex<Usage>,
+    /// The fields of [`Usage`], in their order.
+    peak: [AtomicU64; 4],
     total_fuel: AtomicU64,
     service_crashes: AtomicU64,
     fresh_calls: AtomicU64,
     rolled_back_calls: AtomicU64,
+    functions: FunctionMeters,
+    replicated_log: CallLog,
+    local_log: CallLog,
+    /// The latest entry that has run, and who ran it. Queries do not take this lock.
+    latest_entry: Mutex<Option<(u64, InstanceId)>>,
+    /// The entries up to this one were in the log before the node started.
+    restored_through: AtomicU64,
 }
 
 /// The peak usage of a call, in the units of [`Budgets`](crate::settings::Budgets).
@@ -65,7 +85,9 @@ impl Usage {
 impl Meter {
     /// Returns the peak usage, and resets it.
     pub fn take(&self) -> Usage {
-        std::mem::take(&mut self.peak.lock().unwrap_or_else(PoisonError::into_inner))
+        let [apply_fuel, query_fuel, chunk_fuel, memory_bytes] =
+            self.peak.each_ref().map(|peak| peak.swap(0, Ordering::Relaxed));
+        Usage { apply_fuel, query_fuel, chunk_fuel, memory_bytes }
     }
 
     /// Returns the fuel that all calls have used so far.
@@ -89,6 +111,47 @@ impl Meter {
         self.rolled_back_calls.load(Ordering::Relaxed)
     }
 
+    /// The functions of a service that have been called, in no particular order.
+    pub(crate) fn functions(&self) -> impl Iterator<Item = &FunctionMeter> {
+        self.functions.iter()
+    }
+
+    pub(crate) fn log(&self, scope: LogScope) -> &CallLog {
+        match scope {
+            LogScope::Replicated => &self.replicated_log,
+            LogScope::Local => &self.local_log,
+        }
+    }
+
+    /// The functions that have failed at or after this time, in milliseconds since the Unix epoch.
+    pub(crate) fn failed_since(&self, time_ms: u64) -> BTreeSet<String> {
+        [&self.replicated_log, &self.local_log].into_iter().flat_map(|log| log.failed_since(time_ms)).collect()
+    }
+
+    /// Excludes the entries up to this one from the statistics, because a node replays them when it starts. Their lines
+    /// are logged, which restores what the node's last run had kept.
+    pub(crate) fn set_restored_through(&self, index: u64) {
+        self.restored_through.store(index, Ordering::Relaxed);
+    }
+
+    /// Returns the counters for a call at this entry, or `None` if it does not count.
+    pub(super) fn function(&self, function: &str, is_query: bool, index: u64) -> Option<&FunctionMeter> {
+        let counts = is_query || index > self.restored_through.load(Ordering::Relaxed);
+        counts.then(|| self.functions.get(function, is_query))
+    }
+
+    /// Notes a call for the entries from `first` to `last`. Returns false if it is a replay: a peer runs entries again
+    /// when it rebuilds its machine, and in a backend's other instances. An entry can take several calls, which have
+    /// the same `runner`.
+    pub(super) fn is_first_run(&self, runner: InstanceId, first: u64, last: u64) -> bool {
+        let mut latest = self.latest_entry.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_first = latest.is_none_or(|(index, by)| first > index || (first == index && by == runner));
+        if is_first {
+            *latest = Some((last, runner));
+        }
+        is_first
+    }
+
     pub(super) fn record_service_call(&self, is_rolled_back: bool) {
         let calls = if is_rolled_back { &self.rolled_back_calls } else { &self.fresh_calls };
         calls.fetch_add(1, Ordering::Relaxed);
@@ -101,7 +164,12 @@ impl Meter {
     pub(super) fn record(&self, usage: Usage) {
         // For a single call, only one of these is nonzero.
         self.total_fuel.fetch_add(usage.apply_fuel + usage.query_fuel + usage.chunk_fuel, Ordering::Relaxed);
-        let mut peak = self.peak.lock().unwrap_or_else(PoisonError::into_inner);
-        *peak = peak.max(usage);
+        let used = [usage.apply_fuel, usage.query_fuel, usage.chunk_fuel, usage.memory_bytes];
+        for (peak, used) in self.peak.iter().zip(used) {
+            // A new peak is rare, and a read does not take the cache line from other threads.
+            if used > peak.load(Ordering::Relaxed) {
+                peak.fetch_max(used, Ordering::Relaxed);
+            }
+        }
     }
 }

@@ -1,40 +1,25 @@
-//! Passes what components print to the log, and also their failures to an observer. Both are global to the process, and
-//! have no effect on any call.
+//! Publishes what a call has printed and logged, and why it has failed: to the peer's [logs](super::meter), to the
+//! node's own log, and to the observer of `zraft dev`. None of that has an effect on any call.
 
-use std::collections::BTreeMap;
+mod node_log;
+pub(super) mod panic;
+
 use std::num::NonZeroU64;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use tracing::Level;
 use wasmtime::component::{ComponentType, Lift};
 
-use crate::machine::Moment;
-use crate::types::ClusterId;
+use super::meter::CallLog;
+use crate::machine::{GuestFault, Moment};
+use crate::protocol::{self, LogCaller, LogRecord, LogScope};
+use crate::types::{ClusterId, Index};
+use node_log::Origin;
 
 type Observer = Box<dyn Fn(&OutputLine<'_>) + Send + Sync>;
 
 static OBSERVER: OnceLock<Observer> = OnceLock::new();
-
-/// Maximum number of lines that a cluster logs in a second, for each [`Origin`]. Any client can make a service panic,
-/// and must not be able to fill the disk or slow down other clusters that way.
-const MAX_LINES_PER_SECOND: u32 = 1_000;
-
-/// A line counts once more for each time that it has this many bytes in the log.
-const COUNTED_LINE_BYTES: usize = 256;
-
-/// The most that a control character takes in the log, where it is escaped.
-const ESCAPED_BYTES: usize = 8;
-
-/// Where a line comes from. Each origin has its own limit, so that neither panics nor queries can displace what
-/// commands log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Origin {
-    Printed,
-    Query,
-    Command,
-}
 
 /// `context.log-level`. Only the engine constructs most of the variants, from the guest's discriminants.
 #[allow(dead_code)]
@@ -52,14 +37,120 @@ pub(crate) enum LogLevel {
     Error,
 }
 
-impl LogLevel {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Debug => "debug",
-            Self::Info => "info",
-            Self::Warn => "warn",
-            Self::Error => "error",
+impl From<LogLevel> for protocol::LogLevel {
+    fn from(level: LogLevel) -> Self {
+        match level {
+            LogLevel::Debug => Self::Debug,
+            LogLevel::Info => Self::Info,
+            LogLevel::Warn => Self::Warn,
+            LogLevel::Error => Self::Error,
         }
+    }
+}
+
+/// Where a line of a call comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Stdout,
+    Stderr,
+    /// The contract's function `log`.
+    Log(LogLevel),
+    /// The host, which says why the call has failed.
+    Failure(GuestFault),
+}
+
+/// The output of a call that has ended.
+#[derive(Debug)]
+pub(super) struct CallOutput {
+    pub(super) cluster: ClusterId,
+    pub(super) instance: InstanceId,
+    pub(super) call: &'static str,
+    pub(super) call_key: Vec<u8>,
+    pub(super) first: Moment,
+    pub(super) last: Moment,
+    pub(super) caller: Option<LogCaller>,
+    /// A failure comes last.
+    pub(super) lines: Vec<(Source, String)>,
+}
+
+impl CallOutput {
+    pub(super) fn scope(&self) -> LogScope {
+        match self.call {
+            "query" | "start" | "version" | "snapshot" | "restore" => LogScope::Local,
+            _ => LogScope::Replicated,
+        }
+    }
+
+    pub(super) fn failure(&self) -> Option<GuestFault> {
+        self.lines.last().and_then(|(source, _)| source.failure())
+    }
+
+    /// The time of the call, in milliseconds since the Unix epoch. A query's entry can be much older than the query.
+    pub(super) fn time_ms(&self) -> u64 {
+        match self.scope() {
+            LogScope::Replicated if self.first.time_ms > 0 => self.first.time_ms,
+            _ => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64),
+        }
+    }
+
+    /// Passes the lines to the observer, which recognizes replays by itself.
+    pub(super) fn notify_observer(&self, function: &str) {
+        let Some(observer) = OBSERVER.get() else { return };
+        let Self { cluster, instance, call, first, last, .. } = *self;
+        for (source, text) in &self.lines {
+            observer(&OutputLine {
+                cluster,
+                instance,
+                call,
+                call_key: &self.call_key,
+                function,
+                caller: self.caller.as_ref(),
+                first,
+                last,
+                level: source.level(),
+                is_failure: source.failure().is_some(),
+                text,
+            });
+        }
+    }
+
+    /// Writes the lines to the node's log, and to the peer's if the call belongs to a peer.
+    pub(super) fn log(self, function: &str, peer_log: Option<&CallLog>) {
+        let time_ms = self.time_ms();
+        let mut records = Vec::with_capacity(self.lines.len());
+        for (source, text) in self.lines {
+            let (origin, level) = match source {
+                Source::Stdout | Source::Stderr => (Origin::Printed, protocol::LogLevel::Info),
+                Source::Failure(_) => (Origin::Printed, protocol::LogLevel::Error),
+                Source::Log(level) if self.call == "query" => (Origin::Query, level.into()),
+                Source::Log(level) => (Origin::Command, level.into()),
+            };
+            let record = LogRecord {
+                time_ms,
+                level,
+                function: function.to_owned(),
+                caller: self.caller.clone(),
+                index: Index(self.first.index),
+                last_index: Index(self.last.index),
+                failure: source.failure(),
+                text,
+            };
+            node_log::log(self.cluster, origin, &record);
+            records.push(record);
+        }
+        if let Some(log) = peer_log {
+            log.append(records);
+        }
+    }
+}
+
+impl Source {
+    fn level(self) -> Option<protocol::LogLevel> {
+        if let Self::Log(level) = self { Some(level.into()) } else { None }
+    }
+
+    fn failure(self) -> Option<GuestFault> {
+        if let Self::Failure(fault) = self { Some(fault) } else { None }
     }
 }
 
@@ -72,11 +163,15 @@ pub(crate) struct OutputLine<'a> {
     pub(crate) call: &'static str,
     /// Distinguishes several calls of a service at the same entry, such as those of two timers.
     pub(crate) call_key: &'a [u8],
+    /// The function of a service. For a backend it equals `call`.
+    pub(crate) function: &'a str,
+    /// `None` for a backend.
+    pub(crate) caller: Option<&'a LogCaller>,
     /// The first and the last entry of the call. They differ if a backend applies a batch of commands.
     pub(crate) first: Moment,
     pub(crate) last: Moment,
     /// `None` unless the line comes from the contract's function `log`.
-    pub(crate) level: Option<LogLevel>,
+    pub(crate) level: Option<protocol::LogLevel>,
     pub(crate) is_failure: bool,
     /// Untrusted text, which can contain control characters.
     pub(crate) text: &'a str,
@@ -97,80 +192,4 @@ impl InstanceId {
 /// block.
 pub(crate) fn observe_output(observer: impl Fn(&OutputLine<'_>) + Send + Sync + 'static) {
     OBSERVER.get_or_init(|| Box::new(observer));
-}
-
-pub(super) fn observer() -> Option<&'static Observer> {
-    OBSERVER.get()
-}
-
-/// Logs a line of the call at this index, unless its cluster has logged too many.
-pub(super) fn log(cluster: ClusterId, origin: Origin, index: u64, level: LogLevel, line: &str) {
-    // The level of an event must be a constant.
-    macro_rules! log_at {
-        ($level:expr) => {
-            if tracing::enabled!(target: "zraft::backend", $level) && is_within_rate(cluster, origin, line) {
-                tracing::event!(target: "zraft::backend", $level, %cluster, index, "{line}");
-            }
-        };
-    }
-    match level {
-        LogLevel::Debug => log_at!(Level::DEBUG),
-        LogLevel::Info => log_at!(Level::INFO),
-        LogLevel::Warn => log_at!(Level::WARN),
-        LogLevel::Error => log_at!(Level::ERROR),
-    }
-}
-
-fn is_within_rate(cluster: ClusterId, origin: Origin, line: &str) -> bool {
-    static COUNTS: Mutex<LineCounts> = Mutex::new(LineCounts { since: None, counts: BTreeMap::new() });
-    let weight = weight(line);
-    let before = COUNTS.lock().unwrap_or_else(PoisonError::into_inner).add((cluster, origin), weight, Instant::now());
-    let is_within = before.saturating_add(weight) <= MAX_LINES_PER_SECOND;
-    if !is_within && before <= MAX_LINES_PER_SECOND {
-        tracing::warn!(%cluster, "dropping the component's lines beyond {MAX_LINES_PER_SECOND} a second");
-    }
-    is_within
-}
-
-/// How many lines a line counts as.
-fn weight(line: &str) -> u32 {
-    let bytes: usize = line.chars().map(|char| if char.is_control() { ESCAPED_BYTES } else { char.len_utf8() }).sum();
-    u32::try_from(1 + bytes / COUNTED_LINE_BYTES).unwrap_or(u32::MAX)
-}
-
-/// The lines of each cluster in the current second.
-#[derive(Default)]
-struct LineCounts {
-    since: Option<Instant>,
-    counts: BTreeMap<(ClusterId, Origin), u32>,
-}
-
-impl LineCounts {
-    /// Counts lines, and returns the count before them.
-    fn add(&mut self, source: (ClusterId, Origin), lines: u32, now: Instant) -> u32 {
-        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= Duration::from_secs(1)) {
-            *self = Self { since: Some(now), counts: BTreeMap::new() };
-        }
-        let count = self.counts.entry(source).or_default();
-        std::mem::replace(count, count.saturating_add(lines))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_are_counted_for_each_cluster_origin_and_second() {
-        let (mut counts, start) = (LineCounts::default(), Instant::now());
-        let mut add =
-            |cluster, origin, ms| counts.add((ClusterId(cluster), origin), 3, start + Duration::from_millis(ms));
-        assert_eq!([add(1, Origin::Query, 0), add(1, Origin::Query, 999)], [0, 3]);
-        assert_eq!([add(2, Origin::Query, 999), add(1, Origin::Command, 999), add(1, Origin::Query, 1_000)], [0; 3]);
-    }
-
-    #[test]
-    fn long_lines_and_escapes_count_more() {
-        assert_eq!(["x".repeat(255), "x".repeat(1_024), "\u{1b}".repeat(1_024)].map(|line| weight(&line)), [1, 5, 33]);
-    }
 }

@@ -1,8 +1,8 @@
 //! Shows on standard error what components print, and why their calls fail:
 //!
 //! ```text
-//! shop | thread '<unnamed>' panicked at src/lib.rs:12:9:
-//! shop ! apply failed at entry 7: wasm trap: wasm `unreachable` instruction executed
+//! shop | warn: only 3 left
+//! shop ! place-order failed at entry 7 for alice: src/lib.rs:212: attempt to divide by zero
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::cli::dev::replays::Replays;
 use crate::cli::output::complain;
-use crate::cli::printable::for_terminal;
+use crate::cli::printable::{for_terminal, in_line};
 use crate::client::Client;
 use crate::types::{ClusterId, NodeAddr};
 use crate::wasm::{OutputLine, observe_output};
@@ -140,11 +140,12 @@ fn describe(line: &OutputLine<'_>) -> String {
     if !line.is_failure {
         return line.level.map_or_else(|| format!("| {text}"), |level| format!("| {}: {text}", level.name()));
     }
-    let OutputLine { call, first, last, .. } = line;
+    let OutputLine { function, caller, first, last, .. } = line;
+    let caller = caller.map(|caller| format!(" for {}", in_line(caller.to_string().as_bytes()))).unwrap_or_default();
     if first.index == last.index {
-        format!("! {call} failed at entry {}: {text}", first.index)
+        format!("! {function} failed at entry {}{caller}: {text}", first.index)
     } else {
-        format!("! {call} failed in entries {} to {}: {text}", first.index, last.index)
+        format!("! {function} failed in entries {} to {}: {text}", first.index, last.index)
     }
 }
 
@@ -161,6 +162,8 @@ mod tests {
             instance: InstanceId::unique(),
             call: "query",
             call_key: &[],
+            function: "query",
+            caller: None,
             first: Moment::default(),
             last: Moment::default(),
             level: None,

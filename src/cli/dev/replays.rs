@@ -98,6 +98,8 @@ mod tests {
             instance,
             call: "apply",
             call_key: &[],
+            function: "apply",
+            caller: None,
             first: Moment { index: first, time_ms: NOW_MS },
             last: Moment { index: last, time_ms: NOW_MS },
             level: None,

@@ -50,6 +50,7 @@ impl EventLoop {
         let host = MachineHost::new(incarnation, record.genesis.clone(), registry, store, isolation, capture_budget);
         let (memory_bytes, state_usage, usage) =
             (host.memory_bytes(), host.state_usage(), PeerUsage::new(host.meter()));
+        usage.meter.set_restored_through(replica.raft().status().last.index.0);
         let first_query_machine = snapshot.as_ref().and_then(|snapshot| host.first_query_machine(snapshot));
         self.parts.workers.add(incarnation, host);
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));

@@ -1,8 +1,13 @@
-//! Collects the node's metrics.
+//! Collects the node's metrics, and hands out the meters of its peers.
 
+use std::sync::Arc;
+
+use crate::access::Access;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
+use crate::node::telemetry::functions::MeteredPeer;
 use crate::node::telemetry::metrics::NodeMetrics;
+use crate::protocol::RequestError;
 use crate::types::Incarnation;
 
 impl EventLoop {
@@ -21,5 +26,21 @@ impl EventLoop {
             client_connections: self.parts.drain.client_count(),
             clock_ahead_ms: self.clocks.compared.ahead_of_majority_ms(self.now().monotonic_ms),
         }
+    }
+
+    /// Returns a peer's meter to an administrator or to an admin of its cluster. The peer's own access list decides, so
+    /// that the logs can be read while the cluster has no leader.
+    pub(super) fn meter_of(&mut self, name: &str, client: Option<&str>) -> Result<MeteredPeer, RequestError> {
+        let (_, peer) = self.peer_named(name)?;
+        let replica = &peer.replica;
+        if let Some(client) = client {
+            replica.access().list.check_client(client, Access::Admin).map_err(RequestError::AccessDenied)?;
+        }
+        let applies = peer.stopped.is_none() && peer.limitation().is_none() && replica.quarantine().is_none();
+        Ok(MeteredPeer {
+            meter: Arc::clone(&peer.usage.meter),
+            members: peer.membership().peers,
+            is_current: applies && replica.raft().leader().is_some(),
+        })
     }
 }

@@ -219,9 +219,7 @@ impl EventLoop {
             Event::Component { peer, client, reply } => {
                 drop(reply.send(self.component_of(&peer, client.as_deref())));
             }
-            Event::Meter { peer, reply } => {
-                drop(reply.send(self.peer_named(&peer).map(|(_, peer)| std::sync::Arc::clone(&peer.usage.meter))));
-            }
+            Event::Meter { peer, client, reply } => drop(reply.send(self.meter_of(&peer, client.as_deref()))),
             Event::WatchLive { peer, caller, client, request, known, updates } => {
                 self.watch_live(&peer, caller, client, request, known, updates);
             }

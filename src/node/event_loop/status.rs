@@ -6,8 +6,8 @@ use std::time::SystemTime;
 use crate::node::event_loop::liveness::LOST_TICKS;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
-use crate::node::telemetry::architectures;
-use crate::node::timing::to_ms;
+use crate::node::telemetry::{architectures, functions};
+use crate::node::timing::{to_ms, wall_clock_ms};
 use crate::protocol::{FollowerContact, NodeReport, NodeStatus};
 use crate::types::{Incarnation, NodeAddr};
 use crate::wasm;
@@ -35,11 +35,18 @@ impl EventLoop {
         let contacts: Vec<_> = self.peers.values().flat_map(|peer| self.contacts_of(peer, now_ms)).collect();
         let sharing: BTreeSet<_> = self.peers.values().flat_map(|peer| peer.other_nodes(&self.parts.node)).collect();
         let credentials = self.parts.coordinator.endpoint.credentials();
+        let named = || self.by_name.values().filter_map(|incarnation| self.peers.get(incarnation));
+        let meters = || named().map(|peer| (peer.record.peer.name(), &*peer.usage.meter));
+        let (functions, omitted_functions) = functions::usage(meters());
+        let failing = functions::failing(meters(), wall_clock_ms());
+        let failure_warning =
+            |peer: &HostedPeer| Some(functions::warning(&peer.record.peer, failing.get(peer.record.peer.name())?));
         let warnings = [
             self.parts.store_histories.warnings(),
             self.clocks.compared.warnings(),
             self.replacement_warnings(),
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
+            named().filter_map(failure_warning).collect(),
             credentials.warnings(SystemTime::now()),
             self.parts.snapshot_transfers.warnings(),
             self.architectures.warnings(&sharing),
@@ -58,6 +65,9 @@ impl EventLoop {
             services: self.by_name.iter().filter_map(service).collect(),
             architecture: Some(architectures::OWN.to_owned()),
             contacts,
+            functions,
+            omitted_functions,
+            failing,
         }
     }
 

@@ -3,8 +3,6 @@
 //!
 //! This module imports no handler, so every sender of events can depend on it.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
@@ -17,6 +15,7 @@ use crate::node::messages::plan::{
 use crate::node::messages::replies::ReplyTo;
 use crate::node::messages::session_events::SessionSender;
 use crate::node::messages::wire::{ClusterSpec, PeerFrame, RemovalCheckFrame};
+use crate::node::telemetry::functions::MeteredPeer;
 use crate::node::telemetry::metrics::NodeMetrics;
 use crate::node::telemetry::refusals::Refusal;
 use crate::node::telemetry::request_trace::RequestTrace;
@@ -31,7 +30,6 @@ use crate::replica::SessionStreamId;
 use crate::store::{Completion, SeenOpening, StoreError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId};
-use crate::wasm::Meter;
 
 pub(in crate::node) use crate::node::workers::service::live_queries::LiveUpdate;
 
@@ -59,8 +57,8 @@ pub(in crate::node) enum Event {
     FirstLive { peer: String, client: Option<String>, request: Bytes, timeout_ms: u64, reply: ReplyTo },
     /// Returns the component that a peer's machine runs. If `client` is set, it must have read access.
     Component { peer: String, client: Option<String>, reply: oneshot::Sender<Result<Digest, RequestError>> },
-    /// Returns the meter of a peer, which records its component's calls.
-    Meter { peer: String, reply: oneshot::Sender<Result<Arc<Meter>, RequestError>> },
+    /// Returns the meter of a peer, if the peer's own access list makes the client an admin.
+    Meter { peer: String, client: Option<String>, reply: oneshot::Sender<Result<MeteredPeer, RequestError>> },
     /// Sends a client the result of a query whenever it changes. `known` is the result that the client already has.
     /// While the channel is full, only the latest result is kept.
     ///

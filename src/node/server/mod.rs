@@ -5,8 +5,8 @@
 //! stream, as sessions do. Another node uses one connection for Raft messages ([`peers`]), and others for components
 //! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
 //! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] tells
-//! their interfaces, [`live`] serves each live query on its own stream, and [`administration`] handles settings and
-//! timers.
+//! their interfaces, [`live`] serves each live query on its own stream, [`administration`] handles settings and
+//! timers, and [`logs`] serves what components have logged.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`local`]).
 //! Such requests have the client's rights and quota.
@@ -19,6 +19,7 @@ mod data_requests;
 pub(super) mod limits;
 pub(super) mod live;
 pub(super) mod local;
+mod logs;
 pub(super) mod multiplexed;
 pub(super) mod peers;
 pub(super) mod quota;

@@ -121,6 +121,7 @@ impl Listener {
             Request::Signatures { peer, function, timeout_ms } => {
                 self.signatures(identity, peer, function, timeout_ms).await
             }
+            Request::Logs { peer, scope, after, wait_ms } => self.logs(peer, client, scope, after, wait_ms).await,
             Request::Interface { peer } => self.interface(identity, peer).await,
             Request::Numbered | Request::Backup { .. } | Request::Live { .. } | Request::OnBehalfOf { .. } => {
                 Err(invalid("a stream must begin with this request".to_owned()))
@@ -149,6 +150,7 @@ impl Listener {
             Request::Access { .. }
             | Request::SetAccess { .. }
             | Request::Settings { .. }
+            | Request::Logs { .. }
             | Request::Timers { .. }
             | Request::ChangeTimer { .. } => {
                 return if identity.is_node() { denied() } else { Ok(()) };

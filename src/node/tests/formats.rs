@@ -31,10 +31,11 @@ use crate::node::messages::wire::{
 };
 use crate::protocol::{
     BackendFault, CanaryDifference, CanaryEnd, CanaryReport, ChangeMembers, ChangeRefusal, CreateCluster,
-    FollowerStatus, GuestFault, MachineStatus, Membership, MultiplexedRequest, NodeStatus, PeerFailure, PeerStatus,
-    Reply, Request, RequestError, RunCanary, Sending, SessionEnd, SessionEvent, SessionRefusal, SessionRequest,
-    SessionSecret, SessionStart, SnapshotProgress, TimerAction, TimerFailure, TimerInfo, TimerPage, TriggerId,
-    TriggerReason, UpgradeCluster, UpgradeRefusal, UpgradeStatus,
+    FollowerStatus, GuestFault, LogCaller, LogCursor, LogLevel, LogPage, LogRecord, LogScope, MachineStatus,
+    Membership, MultiplexedRequest, NodeStatus, PeerFailure, PeerStatus, Reply, Request, RequestError, RunCanary,
+    Sending, SessionEnd, SessionEvent, SessionRefusal, SessionRequest, SessionSecret, SessionStart, SnapshotProgress,
+    TimerAction, TimerFailure, TimerInfo, TimerPage, TriggerId, TriggerReason, UpgradeCluster, UpgradeRefusal,
+    UpgradeStatus,
 };
 use crate::raft::{
     AppendReply, Configuration, Entry, Envelope, LogOutline, Message, Payload, PersistentState, ReadId, SnapshotMeta,
@@ -102,6 +103,28 @@ fn peer() -> PeerId {
 
 fn peer_named(name: &str) -> PeerId {
     format!("{name}@host:7400").parse().unwrap()
+}
+
+fn log_page(index: Index) -> LogPage {
+    let record = |(level, caller)| LogRecord {
+        time_ms: 1_000,
+        level,
+        function: name("f"),
+        caller: Some(caller),
+        index,
+        last_index: index,
+        failure: Some(GuestFault::Trap),
+        text: name("t"),
+    };
+    let records = [
+        (LogLevel::Debug, LogCaller::Anonymous),
+        (LogLevel::Info, LogCaller::User(name("c"))),
+        (LogLevel::Warn, LogCaller::Administrator),
+        (LogLevel::Error, LogCaller::Timer(name("t"))),
+        (LogLevel::Error, LogCaller::Host),
+    ];
+    let (records, cursor) = (records.map(record).into(), LogCursor { log: 1, records: 2 });
+    LogPage { records, cursor, dropped: 3, dropped_through: index, members: vec![peer()], is_current: true }
 }
 
 fn configuration() -> Configuration {
@@ -457,6 +480,12 @@ fn requests() -> Vec<Request> {
         Request::ChangeTimer { peer: peer_name(), name: name("t"), action: TimerAction::Drop, timeout_ms },
         session(SessionStart::ResumeInEpoch { session: SessionId(2), secret, epoch: 3 }),
         Request::Signatures { peer: peer_name(), function: name("f"), timeout_ms },
+        Request::Logs {
+            peer: peer_name(),
+            scope: LogScope::Local,
+            after: Some(LogCursor { log: 1, records: 2 }),
+            wait_ms: timeout_ms,
+        },
     ]
 }
 
@@ -533,6 +562,7 @@ fn replies() -> Vec<Reply> {
             failure: Some(TimerFailure { attempts: 3, since_ms: 4, reason: name("why") }),
         }]),
         Reply::TimerChanged { existed: true },
+        Reply::Logs(log_page(index)),
     ]
 }
 

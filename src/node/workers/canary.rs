@@ -85,7 +85,8 @@ impl CanaryFeed {
     pub(super) fn begin(target: ReplayTarget, source: &RebuildSource, order: CanaryOrder) -> Option<Self> {
         let (sender, batches) = channel();
         let shared = Arc::<CanaryQueue>::default();
-        let source = source.in_background();
+        // With a meter of its own, so that the peer's logs and statistics show only the component that serves.
+        let source = RebuildSource { meter: Arc::default(), ..source.in_background() };
         let report = CanaryReport::without_commands(target.index(), CanaryEnd::Done);
         let canary = Canary { target, source, order, batches, shared: Arc::clone(&shared), report };
         let thread = std::thread::Builder::new().name("zraft-canary".to_owned());

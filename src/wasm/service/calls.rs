@@ -1,5 +1,7 @@
 //! Calls a service's functions, and classifies their failures.
 
+mod recording;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,18 +13,23 @@ use super::values::{from_engine, to_engine};
 use super::{Exports, Service, WasmService, transfer};
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Function, Interface, Value};
-use crate::machine::{Budget, Fault, GuestFault, Moment};
+use crate::machine::{Budget, CallerKind, Fault, GuestFault, Moment};
 use crate::protocol::BackendFault;
 use crate::service::{Completed, Functions, Invocation, Returned, StoreError, Transaction};
 use crate::settings::Budgets;
 use crate::types::ClusterId;
-use crate::wasm::call::{broken, fault, prepare};
+use crate::wasm::call::{broken, fault, fault_and_cause, prepare};
 use crate::wasm::host_state::HostState;
 use crate::wasm::limits::{InstanceLimits, MAX_HANDLES};
 use crate::wasm::meter::{CallUse, Meter, Usage};
+use crate::wasm::output::InstanceId;
+use recording::Recording;
 
 /// Maximum linear memory of a call, in bytes, including its arguments and results.
 pub const CALL_MEMORY_BYTES: u64 = 256 << 20;
+
+/// What a caller who is not an administrator learns of a crash. It is replicated, so rewording it needs a feature level.
+const FUNCTION_FAILED: &str = "the function failed; operators find the details with `zraft logs`";
 
 /// The return type of `migration.migrate`.
 pub(super) type MigrationResult = Result<Option<Vec<u8>>, String>;
@@ -33,11 +40,13 @@ pub(super) struct ServiceFunctions {
     cluster: ClusterId,
     budgets: Budgets,
     meter: Arc<Meter>,
+    /// Tells these calls from the replays of a rebuilt machine, which has its own functions.
+    runner: InstanceId,
 }
 
 impl ServiceFunctions {
     pub(super) fn new(service: WasmService, cluster: ClusterId, budgets: Budgets, meter: Arc<Meter>) -> Self {
-        Self { service, cluster, budgets, meter }
+        Self { service, cluster, budgets, meter, runner: InstanceId::unique() }
     }
 
     fn exports(&self) -> &Exports {
@@ -55,6 +64,29 @@ impl ServiceFunctions {
         }
     }
 
+    /// Runs a call with as much of the host's memory for its result as it may take.
+    fn run_with_room(
+        &self,
+        invocation: Invocation<'_>,
+        transaction: Transaction,
+        recording: &mut Recording<'_>,
+    ) -> Result<Completed, Fault> {
+        if transaction.context().level < FeatureLevel::SERVICE_LIMITS {
+            return self.run_within(invocation, transaction, transfer::USUAL_BYTES, recording);
+        }
+        if !transaction.is_read_only() {
+            return self.run_within(invocation, transaction, transfer::MAX_BYTES, recording);
+        }
+        // All workers answer queries concurrently, so a query with a large result is retried under a lock that admits
+        // one such query at a time. A query writes nothing, so the retry reads the same data.
+        let first = self.run_within(invocation.clone(), transaction, transfer::USUAL_BYTES, recording)?;
+        if !first.result.as_ref().is_err_and(|reason| *reason == transfer::too_large()) {
+            return Ok(first);
+        }
+        let _exclusive = transfer::lock_large_query();
+        self.run_within(invocation, first.transaction, transfer::MAX_BYTES, recording)
+    }
+
     /// Runs a call in an instance that is fresh or was rolled back. Its result may take `transfer_bytes` of the host's
     /// memory.
     fn run_within(
@@ -62,6 +94,7 @@ impl ServiceFunctions {
         invocation: Invocation<'_>,
         transaction: Transaction,
         transfer_bytes: usize,
+        recording: &mut Recording<'_>,
     ) -> Result<Completed, Fault> {
         let service = &self.service.0;
         // Declared first, so that the slot is released after the instance is dropped or idle.
@@ -75,6 +108,8 @@ impl ServiceFunctions {
             Some(Reusable { mut store, instance, baseline }) => {
                 store.data_mut().renew_for_call(self.cluster, transaction, salt);
                 prepare(&mut store, name, at, fuel - baseline.start_fuel, transfer_bytes);
+                // A refusal names the budget, and must equal that of a fresh instance.
+                store.data_mut().set_fuel_budget(fuel);
                 (store, Ok((instance, Some(baseline))))
             }
             None => {
@@ -97,7 +132,15 @@ impl ServiceFunctions {
                 store.data_mut().end();
                 (Ok(returned), kept)
             }
-            Err(failure) => (Err(failure.into_refusal(&mut store, level, &self.meter)?), None),
+            Err(failure) => {
+                let is_described = self.interface().rules.is_some();
+                (Err(failure.into_refusal(&mut store, level, is_described, &self.meter)), None)
+            }
+        };
+        recording.ran(fuel.saturating_sub(left), store.data_mut());
+        let result = match result {
+            Ok(returned) => Ok(returned),
+            Err(refusal) => Err(refusal?),
         };
         let transaction = store.data_mut().transaction.take().expect("nothing else takes it out");
         if let (Some(reuse), Some((instance, baseline))) = (&service.reuse, kept) {
@@ -210,20 +253,10 @@ impl Functions for ServiceFunctions {
     /// Always uses the configured budget. Exceeding it is a replicated outcome, so it must not depend on which replica
     /// applies the entry, or when.
     fn run(&self, invocation: Invocation<'_>, transaction: Transaction, _budget: Budget) -> Result<Completed, Fault> {
-        if transaction.context().level < FeatureLevel::SERVICE_LIMITS {
-            return self.run_within(invocation, transaction, transfer::USUAL_BYTES);
-        }
-        if !transaction.is_read_only() {
-            return self.run_within(invocation, transaction, transfer::MAX_BYTES);
-        }
-        // All workers answer queries concurrently, so a query with a large result is retried under a lock that admits
-        // one such query at a time. A query writes nothing, so the retry reads the same data.
-        let first = self.run_within(invocation.clone(), transaction, transfer::USUAL_BYTES)?;
-        if !first.result.as_ref().is_err_and(|reason| *reason == transfer::too_large()) {
-            return Ok(first);
-        }
-        let _exclusive = transfer::lock_large_query();
-        self.run_within(invocation, first.transaction, transfer::MAX_BYTES)
+        let mut recording = Recording::begin(&invocation, &transaction);
+        let result = self.run_with_room(invocation, transaction, &mut recording);
+        recording.finish(&result, &self.meter, self.runner);
+        result
     }
 }
 
@@ -292,7 +325,13 @@ impl Failure {
     ///
     /// # Errors
     /// Returns a [`Fault`] if other replicas might get a different result.
-    fn into_refusal(self, store: &mut Store<HostState>, level: FeatureLevel, meter: &Meter) -> Result<String, Fault> {
+    fn into_refusal(
+        self,
+        store: &mut Store<HostState>,
+        level: FeatureLevel,
+        is_described: bool,
+        meter: &Meter,
+    ) -> Result<String, Fault> {
         let (error, is_started) = match self {
             Self::Refused(reason) => {
                 store.data_mut().end();
@@ -320,12 +359,27 @@ impl Failure {
         }
         // If an instance failed to start without a trap or a denied growth, the system is at fault.
         let otherwise = |_| if is_started { broken(cause) } else { Fault::Host(cause) };
-        match fault(store, &error, otherwise) {
-            Fault::Guest { kind, message } if kind != GuestFault::StackOverflow => {
-                meter.record_service_crash();
-                Ok(BackendFault { kind, message }.to_string())
-            }
-            fault => Err(fault),
+        let (fault, cause) = fault_and_cause(store, &error, otherwise);
+        let Fault::Guest { kind, message } = fault else { return Err(fault) };
+        // The logs of services without a description replay with the messages of earlier versions.
+        let message = match cause.filter(|_| is_described) {
+            // This cause says nothing about the service, so all callers can share it.
+            Some(cause) if kind == GuestFault::StackOverflow => cause,
+            Some(cause) if may_see_cause(store.data_mut()) => cause,
+            Some(_) => FUNCTION_FAILED.to_owned(),
+            None => message,
+        };
+        if kind == GuestFault::StackOverflow {
+            return Err(Fault::Guest { kind, message });
         }
+        meter.record_service_crash();
+        Ok(BackendFault { kind, message }.to_string())
     }
+}
+
+/// Whether the caller may learn why its call has crashed. Asking the transaction makes a query's answer depend on its
+/// caller, so that no other caller shares it.
+fn may_see_cause(state: &mut HostState) -> bool {
+    let caller = state.transaction.as_mut().map(|transaction| transaction.caller().kind());
+    matches!(caller, Some(CallerKind::Administrator | CallerKind::Host))
 }

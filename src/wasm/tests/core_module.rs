@@ -105,7 +105,7 @@ fn output_is_logged_line_by_line_with_the_index_of_its_entry() {
     tracing::subscriber::with_default(subscriber, || instance.apply(&[command(7, "a"), command(8, "b")]).unwrap());
     let text = std::fs::read_to_string(log.path()).unwrap();
     let expected = [("first", 7), ("second", 7), ("first", 8), ("second", 8)];
-    let expected = expected.map(|(line, index)| format!("{line} cluster={CLUSTER} index={index}"));
+    let expected = expected.map(|(line, index)| format!("{line} cluster={CLUSTER} index={index} function=\"apply\""));
     assert_eq!(text.lines().collect::<Vec<_>>(), expected);
 }
 

@@ -3,6 +3,7 @@
 mod calls;
 mod interface;
 mod limits;
+mod recording;
 mod rollback;
 
 use std::sync::LazyLock;

@@ -1,0 +1,87 @@
+//! Records a call of a service in its peer's statistics and logs. A call without output reads the clock twice, and
+//! allocates nothing.
+
+use std::time::Instant;
+
+use crate::interface::Value;
+use crate::machine::{CallerKind, Fault};
+use crate::protocol::LogCaller;
+use crate::service::{Completed, Invocation, Returned, Transaction};
+use crate::wasm::host_state::HostState;
+use crate::wasm::meter::{Ending, Meter};
+use crate::wasm::output::{CallOutput, InstanceId};
+
+/// A call that has begun.
+pub(super) struct Recording<'a> {
+    function: &'a str,
+    timer: Option<&'a str>,
+    is_query: bool,
+    index: u64,
+    began: Instant,
+    fuel: u64,
+    output: Option<CallOutput>,
+}
+
+impl<'a> Recording<'a> {
+    pub(super) fn begin(invocation: &Invocation<'a>, transaction: &Transaction) -> Self {
+        // No function of an interface has a dot in its name. Timers count as one, since their names are unbounded.
+        let (function, timer) = match invocation {
+            Invocation::Call { function, .. } => (*function, None),
+            Invocation::Timer { name, .. } => ("events.timer", Some(*name)),
+            Invocation::SessionEnded { .. } => ("events.session-ended", None),
+            Invocation::Migrate { .. } => ("migration.migrate", None),
+        };
+        let (is_query, index) = (transaction.is_read_only(), transaction.context().at.index);
+        Self { function, timer, is_query, index, began: Instant::now(), fuel: 0, output: None }
+    }
+
+    /// Takes the output of an instance that has run the call. If the call is retried, only its last run counts.
+    pub(super) fn ran(&mut self, fuel: u64, state: &mut HostState) {
+        self.fuel = fuel;
+        self.output = state.take_output().map(|output| {
+            let caller = state.transaction.as_ref().map(|transaction| self.caller(transaction));
+            CallOutput { caller, ..output }
+        });
+    }
+
+    pub(super) fn finish(self, result: &Result<Completed, Fault>, meter: &Meter, runner: InstanceId) {
+        // The node has failed, and runs the call again later.
+        if matches!(result, Err(Fault::Host(_))) {
+            return;
+        }
+        let Self { function, is_query, index, .. } = self;
+        let is_first_run = is_query || meter.is_first_run(runner, index, index);
+        if is_first_run && let Some(counters) = meter.function(function, is_query, index) {
+            counters.record(self.ending(result), self.fuel, self.began.elapsed());
+        }
+        let Some(output) = self.output else { return };
+        output.notify_observer(function);
+        if is_first_run {
+            let log = meter.log(output.scope());
+            output.log(function, Some(log));
+        }
+    }
+
+    fn ending(&self, result: &Result<Completed, Fault>) -> Ending {
+        if let Some(output) = &self.output
+            && let Some(fault) = output.failure()
+        {
+            return Ending::Failure { fault, time_ms: output.time_ms() };
+        }
+        match result.as_ref().map(|completed| &completed.result) {
+            Ok(Ok(Returned::Value(Some(Value::Result(Err(_))))) | Err(_)) | Err(_) => Ending::Error,
+            Ok(Ok(_)) => Ending::Success,
+        }
+    }
+
+    /// Reads the caller from the context. A query's answer does not depend on that, so it can still be shared.
+    fn caller(&self, transaction: &Transaction) -> LogCaller {
+        let caller = &transaction.context().caller;
+        match caller.kind() {
+            CallerKind::Anonymous => LogCaller::Anonymous,
+            CallerKind::User => LogCaller::User(caller.user().unwrap_or_default().to_owned()),
+            CallerKind::Administrator => LogCaller::Administrator,
+            CallerKind::Host => self.timer.map_or(LogCaller::Host, |name| LogCaller::Timer(name.to_owned())),
+        }
+    }
+}
