@@ -126,6 +126,27 @@ tests:
         eval_time: 4m
         exp_alerts: []
 
+  - name: a function fails once on all nodes, and another in a service whose label was renamed
+    interval: 15s
+    input_series:
+      - { series: 'zraft_function_last_failure_timestamp_seconds{cluster="shop",function="pay",kind="command",instance="a"}', values: '_x8 115x40' }
+      - { series: 'zraft_function_last_failure_timestamp_seconds{cluster="shop",function="pay",kind="command",instance="b"}', values: '_x8 115x40' }
+      - { series: 'zraft_function_last_failure_timestamp_seconds{cluster="prod",exported_cluster="seats",function="free",kind="query",instance="a"}', values: '_x32 475x16' }
+    alert_rule_test:
+      - alertname: ZraftFunctionFails
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: ZraftFunctionFails
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop, function: pay }
+            exp_annotations: { summary: "Function pay of service shop is failing" }
+      - alertname: ZraftFunctionFails
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: seats, function: free }
+            exp_annotations: { summary: "Function free of service seats is failing" }
+
   - name: timers that keep failing, but none that succeed at a retry
     interval: 15s
     input_series:

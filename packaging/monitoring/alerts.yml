@@ -59,6 +59,14 @@ groups:
         annotations:
           summary: "The component of cluster {{ or $labels.exported_cluster $labels.cluster }} is crashing on requests"
 
+      # By the time of the failure, since `increase` misses the first one, with which its counter appears.
+      - alert: ZraftFunctionFails
+        expr: time() - max by (cluster, exported_cluster, function) (zraft_function_last_failure_timestamp_seconds) < 300
+        labels:
+          severity: warning
+        annotations:
+          summary: "Function {{ $labels.function }} of service {{ or $labels.exported_cluster $labels.cluster }} is failing"
+
       - alert: ZraftStateNearlyFull
         expr: max by (cluster, exported_cluster) (zraft_cluster_state_bytes / zraft_cluster_quota_bytes) >= 0.8
         for: 1m

@@ -34,6 +34,8 @@ impl HostedPeer {
             queries: usage.queries,
             faults: usage.faults + usage.meter.service_crashes(),
             fuel: usage.meter.total_fuel(),
+            fresh_calls: usage.meter.fresh_calls(),
+            rolled_back_calls: usage.meter.rolled_back_calls(),
             service: self.service_usage(),
         }
     }

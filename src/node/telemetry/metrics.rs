@@ -45,6 +45,10 @@ pub(in crate::node) struct ClusterMetrics {
     pub(in crate::node) queries: u64,
     pub(in crate::node) faults: u64,
     pub(in crate::node) fuel: u64,
+    /// Calls of a service that needed a fresh instance.
+    pub(in crate::node) fresh_calls: u64,
+    /// Calls of a service that ran in a rolled back instance.
+    pub(in crate::node) rolled_back_calls: u64,
     /// `None` unless the cluster runs a service.
     pub(in crate::node) service: Option<ServiceUsage>,
 }

@@ -29,6 +29,18 @@ pub(in crate::node::http) enum Kind {
     Histogram,
 }
 
+pub(super) const fn counter(name: &'static str, help: &'static str) -> Family {
+    Family { name, kind: Kind::Counter, help }
+}
+
+pub(super) const fn gauge(name: &'static str, help: &'static str) -> Family {
+    Family { name, kind: Kind::Gauge, help }
+}
+
+pub(super) const fn histogram(name: &'static str, help: &'static str) -> Family {
+    Family { name, kind: Kind::Histogram, help }
+}
+
 /// A label and its value.
 pub(in crate::node::http) type Label<'a> = (&'static str, &'a str);
 
@@ -72,17 +84,27 @@ impl Exposition {
 
     /// Writes the samples of a histogram, in seconds.
     pub(in crate::node::http) fn histogram(&mut self, name: &str, label: Option<Label<'_>>, counts: &HistogramCounts) {
+        self.buckets(name, label.as_slice(), (&BOUNDS_US, &counts.buckets), counts.sum_us as f64 / 1e6);
+    }
+
+    /// Writes the samples of a histogram that has one more bucket than bounds, which are in microseconds.
+    pub(in crate::node::http) fn buckets(
+        &mut self,
+        name: &str,
+        labels: &[Label<'_>],
+        (bounds_us, buckets): (&[u64], &[u64]),
+        sum_seconds: f64,
+    ) {
         let mut below = 0;
-        for (at, in_bucket) in counts.buckets.iter().enumerate() {
+        for (at, in_bucket) in buckets.iter().enumerate() {
             below += in_bucket;
-            let bound = BOUNDS_US.get(at).map_or_else(|| "+Inf".to_owned(), |us| (*us as f64 / 1e6).to_string());
-            let labels: Vec<_> = label.into_iter().chain([("le", bound.as_str())]).collect();
-            self.series(name, "_bucket", &labels);
+            let bound = bounds_us.get(at).map_or_else(|| "+Inf".to_owned(), |us| (*us as f64 / 1e6).to_string());
+            self.series(name, "_bucket", &[labels, &[("le", bound.as_str())]].concat());
             self.write(format_args!(" {below}\n"));
         }
-        self.series(name, "_sum", label.as_slice());
-        self.write(format_args!(" {}\n", counts.sum_us as f64 / 1e6));
-        self.series(name, "_count", label.as_slice());
+        self.series(name, "_sum", labels);
+        self.write(format_args!(" {sum_seconds}\n"));
+        self.series(name, "_count", labels);
         self.write(format_args!(" {below}\n"));
     }
 

@@ -1,7 +1,7 @@
 //! `/metrics`: the node's metrics in the Prometheus text format.
 //!
 //! Add each new metric to the table in `docs/operating/monitoring.md` too; a test compares them. The cluster name is
-//! the only high-cardinality label allowed: a node can have thousands of clusters, and each sample costs memory in the
+//! the only unbounded label allowed: a node can have thousands of clusters, and each sample costs memory in the
 //! collector.
 
 use std::collections::BTreeMap;
@@ -13,12 +13,14 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
-use crate::node::http::monitoring::exposition::{CONTENT_TYPE, Exposition, Family, Kind};
+use crate::node::http::monitoring::exposition::{CONTENT_TYPE, Exposition, Family, counter, gauge, histogram};
+use crate::node::http::monitoring::functions::write_functions;
 use crate::node::http::monitoring::process::{DiskSize, ProcessUsage};
 use crate::node::http::problem::Problem;
 use crate::node::http::state::HttpState;
 use crate::node::telemetry::latencies::LatencyCounts;
 use crate::node::telemetry::metrics::{ClusterMetrics, NodeMetrics};
+use crate::protocol::NodeReport;
 use crate::wasm;
 
 /// The data for one scrape.
@@ -26,9 +28,7 @@ use crate::wasm;
 struct Scrape {
     node: Arc<NodeMetrics>,
     latencies: LatencyCounts,
-    /// How many warnings `zraft status` shows.
-    warnings: usize,
-    certificate_expires_ms: Option<u64>,
+    report: Arc<NodeReport>,
     http_connections: usize,
     http_max_connections: usize,
     /// Responses by status.
@@ -39,18 +39,6 @@ struct Scrape {
     min_free_bytes: u64,
     started_ms: u64,
     process: ProcessUsage,
-}
-
-const fn counter(name: &'static str, help: &'static str) -> Family {
-    Family { name, kind: Kind::Counter, help }
-}
-
-const fn gauge(name: &'static str, help: &'static str) -> Family {
-    Family { name, kind: Kind::Gauge, help }
-}
-
-const fn histogram(name: &'static str, help: &'static str) -> Family {
-    Family { name, kind: Kind::Histogram, help }
 }
 
 const BUILD: Family = gauge("zraft_build_info", "Always 1; the labels are the version of zraft and of its engine.");
@@ -86,6 +74,10 @@ const REQUEST: Family =
     histogram("zraft_request_duration_seconds", "Time from the arrival of a client's request to its answer, by kind.");
 const FAILED: Family =
     counter("zraft_failed_requests_total", "Failed client requests, by kind, excluding redirects to the leader.");
+const INSTANCES: Family = counter(
+    "zraft_cluster_instances_total",
+    "Services only: calls, by the `state` of their instance: `fresh` or `rolled_back`.",
+);
 
 /// Reads a metric's value, or returns `None` if this node does not know it.
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
@@ -171,8 +163,7 @@ async fn scrape(http: &HttpState) -> Result<Scrape, Problem> {
     Ok(Scrape {
         node,
         latencies: parts.latencies.counts(),
-        warnings: report.warnings.len(),
-        certificate_expires_ms: report.certificate_expires_ms,
+        report,
         http_connections: http.connections().count(),
         http_max_connections: http.connections().max(),
         http_requests: http.status_counts().read(),
@@ -198,7 +189,18 @@ fn render(scrape: &Scrape) -> String {
             }
         }
     }
+    write_instances(&mut text, &scrape.node.clusters);
+    write_functions(&mut text, &scrape.report);
     text.finish()
+}
+
+fn write_instances(text: &mut Exposition, clusters: &[ClusterMetrics]) {
+    text.begin(&INSTANCES);
+    for cluster in clusters.iter().filter(|cluster| cluster.service.is_some()) {
+        for (state, calls) in [("fresh", cluster.fresh_calls), ("rolled_back", cluster.rolled_back_calls)] {
+            text.sample(INSTANCES.name, &[("cluster", cluster.peer.name()), ("state", state)], calls as f64);
+        }
+    }
 }
 
 fn write_node(text: &mut Exposition, scrape: &Scrape) {
@@ -207,7 +209,7 @@ fn write_node(text: &mut Exposition, scrape: &Scrape) {
     text.sample(BUILD.name, &[("version", env!("CARGO_PKG_VERSION")), ("engine", wasm::ENGINE)], 1.0);
     text.single(&STARTED, seconds(scrape.started_ms));
     text.single(&STARTING, node.starting as f64);
-    text.single(&WARNINGS, scrape.warnings as f64);
+    text.single(&WARNINGS, scrape.report.warnings.len() as f64);
     text.begin(&CONNECTIONS);
     text.sample(CONNECTIONS.name, &[("kind", "client")], node.client_connections as f64);
     text.sample(CONNECTIONS.name, &[("kind", "http")], scrape.http_connections as f64);
@@ -218,7 +220,7 @@ fn write_node(text: &mut Exposition, scrape: &Scrape) {
         text.sample(HTTP_REQUESTS.name, &[("code", &code.to_string())], *count as f64);
     }
     optional(text, &CLOCK, node.clock_ahead_ms.map(|ahead_ms| ahead_ms as f64 / 1000.0));
-    optional(text, &CERTIFICATE, scrape.certificate_expires_ms.map(seconds));
+    optional(text, &CERTIFICATE, scrape.report.certificate_expires_ms.map(seconds));
 }
 
 fn write_disks(text: &mut Exposition, scrape: &Scrape) {
@@ -285,11 +287,11 @@ pub(in crate::node::http) mod tests {
 
     use super::*;
     use crate::node::telemetry::metrics::LeaderMetrics;
-    use crate::protocol::ServiceUsage;
+    use crate::protocol::{FunctionUsage, ServiceUsage};
     use crate::types::PeerId;
 
     /// Maximum size of a scrape with a thousand clusters.
-    const MAX_BYTES: usize = 2_500_000;
+    const MAX_BYTES: usize = 2_800_000;
 
     /// A healthy cluster that has a value for every metric.
     pub(in crate::node::http) fn cluster(name: &str) -> ClusterMetrics {
@@ -311,6 +313,8 @@ pub(in crate::node::http) mod tests {
             queries: 987_654_321,
             faults: 3,
             fuel: 123_456_789_012_345,
+            fresh_calls: 12,
+            rolled_back_calls: 98_765_420,
             service: Some(ServiceUsage {
                 state_bytes: 123_456_789,
                 quota_bytes: 1 << 30,
@@ -324,7 +328,17 @@ pub(in crate::node::http) mod tests {
         let disk = Some(DiskSize { size_bytes: 1 << 40, free_bytes: 1 << 39 });
         let node = NodeMetrics { clusters, clock_ahead_ms: Some(-3), ..NodeMetrics::default() };
         let disks = [("log_dir", disk), ("snapshot_dir", disk)];
-        let certificate_expires_ms = Some(1_800_000_000_000);
+        let function = FunctionUsage {
+            function: "hold".to_owned(),
+            failures: [("panic".to_owned(), 2)].into(),
+            last_failure_ms: Some(1_790_000_000_123),
+            ..FunctionUsage::default()
+        };
+        let report = Arc::new(NodeReport {
+            certificate_expires_ms: Some(1_800_000_000_000),
+            functions: [("kv".to_owned(), vec![function])].into(),
+            ..NodeReport::default()
+        });
         let process = ProcessUsage {
             resident_bytes: Some(1 << 30),
             cpu_seconds: 1.5,
@@ -332,7 +346,7 @@ pub(in crate::node::http) mod tests {
             max_files: Some(1_024),
         };
         let http_requests = [(200, 7)].into();
-        Scrape { node: Arc::new(node), certificate_expires_ms, disks, process, http_requests, ..Scrape::default() }
+        Scrape { node: Arc::new(node), report, disks, process, http_requests, ..Scrape::default() }
     }
 
     /// The kind and the help of each metric.

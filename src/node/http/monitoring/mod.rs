@@ -1,6 +1,7 @@
 //! The routes for probes and for Prometheus.
 
 pub(super) mod exposition;
+mod functions;
 pub(super) mod health;
 pub(super) mod metrics;
 pub(super) mod process;
