@@ -1,5 +1,7 @@
 //! `zraft status`: shows the status of nodes and their peers.
 
+mod functions;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -96,6 +98,9 @@ fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String 
     for warning in &report.warnings {
         text.push_str(&format!("\n  WARNING: {warning}"));
     }
+    if report.omitted_functions > 0 {
+        text.push_str(&format!("\n  {} rarely called functions are not listed", report.omitted_functions));
+    }
     if status.peers.is_empty() {
         text.push_str("\n  no peers");
     }
@@ -143,7 +148,7 @@ fn peer_as_text(peer: &PeerStatus, report: &NodeReport, contacts: &Contacts<'_>,
             text.push_str(&format!("  {what}{}", names(peers)));
         }
     }
-    text.push_str(&format!("\n    feature level {}  backend {}", peer.level, peer.component));
+    text.push_str(&format!("\n    feature level {}  {} {}", peer.level, kind(peer, report), peer.component));
     match &peer.upgrade {
         Some(UpgradeStatus { index, result: Ok(version) }) => {
             text.push_str(&format!("  {version}, since entry {index}"))
@@ -175,7 +180,12 @@ fn peer_as_text(peer: &PeerStatus, report: &NodeReport, contacts: &Contacts<'_>,
         text.push_str("\n    STOPPED: ");
         text.push_str(reason);
     }
-    text
+    text + &functions::as_text(report, peer.peer.name())
+}
+
+/// The kind of a peer's component.
+fn kind(peer: &PeerStatus, report: &NodeReport) -> &'static str {
+    if report.services.contains_key(peer.peer.name()) { "service" } else { "backend" }
 }
 
 fn progress_as_text(progress: &SnapshotProgress) -> String {
@@ -322,6 +332,8 @@ fn as_json(status: &NodeStatus, report: &NodeReport) -> Value {
             json["quota_bytes"] = json!(service.map(|service| service.quota_bytes));
             json["timers"] = json!(service.map(|service| service.timers));
             json["failing_timers"] = json!(service.map(|service| service.failing_timers));
+            json["kind"] = json!(kind(peer, report));
+            json["functions"] = functions::as_json(report, peer.peer.name());
             json
         })
         .collect();
@@ -336,6 +348,7 @@ fn as_json(status: &NodeStatus, report: &NodeReport) -> Value {
         "starting": status.starting,
         "warnings": report.warnings,
         "certificate_expires_ms": report.certificate_expires_ms,
+        "omitted_functions": report.omitted_functions,
         "peers": peers,
     })
 }
