@@ -30,8 +30,8 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Operate",
         &[
-            "serve", "config", "cert", "token", "create", "upgrade", "delete", "list", "status", "health", "members",
-            "transfer", "access", "settings", "backup",
+            "serve", "config", "cert", "token", "create", "upgrade", "delete", "list", "status", "logs", "health",
+            "members", "transfer", "access", "settings", "backup",
         ],
     ),
     ("Repair", &["replace", "store"]),

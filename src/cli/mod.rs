@@ -24,6 +24,7 @@ mod kv;
 mod lifecycle;
 mod local;
 mod logging;
+mod logs;
 mod man;
 mod members;
 mod output;
@@ -93,6 +94,8 @@ enum Command {
     Backup(backup::Backup),
     /// Show the status of nodes and their peers.
     Status(status::Status),
+    /// Show what a service or a backend logs, and why its calls fail.
+    Logs(logs::Logs),
     /// Check the health of a node or a cluster, and report it in the exit code.
     Health(health::Health),
     /// Show or change the peers of a cluster.
@@ -164,6 +167,7 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Create(create) => create.run(output),
         Command::Backup(backup) => backup.run(output),
         Command::Status(status) => status.run(output),
+        Command::Logs(logs) => logs.run(output),
         Command::Health(health) => health.run(output),
         Command::Members(members) => members.run(output),
         Command::Access(access) => access.run(output),

@@ -14,6 +14,7 @@
 //! - [`Kv`] and [`KvSession`] offer the calls of the bundled key-value backend, over a light session or a session.
 //! - [`Typed`] does the same for your own backend, with Rust types for its messages.
 //! - [`Service`] calls the functions of a service, and has [live queries](Live).
+//! - [`Logs`] follows what a component logs, and why its calls fail.
 //!
 //! # Reading and writing
 //!
@@ -142,6 +143,7 @@ pub mod kv_api;
 mod kv_session;
 mod light_session;
 pub(crate) mod local;
+mod logs;
 mod membership;
 mod multiplexed;
 mod node_connection;
@@ -160,6 +162,7 @@ pub use kv::{CompareAndSet, Kv, KvError, KvPage};
 pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
 pub use kv_session::{KvSession, KvWatched, KvWatchedPrefix};
 pub use light_session::{LightSession, SessionError, SessionOptions, Written};
+pub use logs::{LogEvent, Logs};
 pub use membership::MembershipError;
 pub use service::{Called, Live, LiveAnswer, Prepared, Service, ServiceError};
 pub use session::{Ending, Notice, Notices, PendingWrite, Session, SessionFailure, SessionTicket, Watched};

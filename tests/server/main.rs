@@ -39,6 +39,7 @@ mod http;
 mod idle;
 mod lifecycle;
 mod load;
+mod logs;
 mod membership;
 mod memory_budget;
 mod poison;
