@@ -219,6 +219,7 @@ impl EventLoop {
             Event::Component { peer, client, reply } => {
                 drop(reply.send(self.component_of(&peer, client.as_deref())));
             }
+            Event::View { peer, reply } => self.send_view(&peer, reply),
             Event::Meter { peer, client, reply } => drop(reply.send(self.meter_of(&peer, client.as_deref()))),
             Event::WatchLive { peer, caller, client, request, known, updates } => {
                 self.watch_live(&peer, caller, client, request, known, updates);

@@ -6,7 +6,7 @@
 //! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
 //! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] tells
 //! their interfaces, [`live`] serves each live query on its own stream, [`administration`] handles settings and
-//! timers, and [`logs`] serves what components have logged.
+//! timers, [`service_data`] the rows of services, and [`logs`] what components have logged.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`local`]).
 //! Such requests have the client's rights and quota.
@@ -24,6 +24,7 @@ pub(super) mod multiplexed;
 pub(super) mod peers;
 pub(super) mod quota;
 pub(super) mod requests;
+mod service_data;
 pub(super) mod services;
 pub(super) mod stream_slots;
 mod transfers;
@@ -74,6 +75,7 @@ pub(super) struct Listener {
     /// For components that other nodes download.
     node_download_slots: Arc<Semaphore>,
     backup_slots: Arc<Semaphore>,
+    data_slots: Arc<Semaphore>,
     /// For the live queries of this node's HTTP listener.
     local_live_slots: Arc<Semaphore>,
 }
@@ -102,6 +104,7 @@ impl Listener {
             node_upload_slots: slots(),
             node_download_slots: slots(),
             backup_slots: Arc::new(Semaphore::new(MAX_BACKUPS)),
+            data_slots: Arc::new(Semaphore::new(service_data::MAX_DATA_READS)),
             local_live_slots: Arc::new(Semaphore::new(stream_slots::MAX_LIVE)),
         }
     }

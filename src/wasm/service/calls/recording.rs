@@ -30,6 +30,8 @@ impl<'a> Recording<'a> {
             Invocation::Timer { name, .. } => ("events.timer", Some(*name)),
             Invocation::SessionEnded { .. } => ("events.session-ended", None),
             Invocation::Migrate { .. } => ("migration.migrate", None),
+            Invocation::Convert { .. } => ("description.convert", None),
+            Invocation::IndexKeys { .. } => ("description.index-keys", None),
         };
         let (is_query, index) = (transaction.is_read_only(), transaction.context().at.index);
         Self { function, timer, is_query, index, began: Instant::now(), fuel: 0, output: None }
