@@ -192,7 +192,8 @@ fn record_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &App
     recent.add(
         Severity::Warning,
         Some(name),
-        format!("the backend crashed on entry {index}, which was skipped: {fault}"),
+        // Any visitor of the console sees this, so the details stay in the logs.
+        format!("the backend crashed on entry {index}, which was skipped: {}", fault.kind),
     );
     peer.usage.faults += 1;
 }
