@@ -108,7 +108,7 @@ impl LocalCluster {
         let hosts = self.addresses.iter().flat_map(|node| [node.to_string(), format!("localhost:{}", node.port())]);
         let origins = if page.is_some() { hosts.map(|host| format!("http://{host}")).collect() } else { Vec::new() };
         let http = HttpConfig::new(self.socket_address(number), HttpTls::Auto);
-        Ok(Some(HttpConfig { tokens, origins, page: page.clone(), ..http }))
+        Ok(Some(HttpConfig { tokens, origins, page: page.clone(), is_for_development: true, ..http }))
     }
 
     /// Returns the files of the token key pair, creating them if they are missing.

@@ -13,7 +13,7 @@ export function changes(count, text = "") {
     is_whole: true,
     time_ms: now,
     served_by: NODES[0],
-    visitor: { identity: null, is_admin: false },
+    visitor: { identity: null, is_admin: false, may_inspect: false },
     nodes: NODES.map((node, at) => ({
       node,
       condition: at === 1 ? "degraded" : "fine",

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 
@@ -12,6 +12,7 @@ import { changes } from "./made_up.js";
 import { Nodes, until } from "./nodes.js";
 
 const SCREENSHOTS = process.env.CONSOLE_SCREENSHOTS;
+const MARKUP = "<img src=x onerror=alert(1)>";
 const PHONE = { width: 390, height: 844 };
 const DESKTOP = { width: 1280, height: 900 };
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
@@ -80,6 +81,24 @@ async function lookAt(page, name) {
     }
   }
   await page.emulateMedia({ colorScheme: "light" });
+}
+
+/** Opens the console of the node that serves HTTPS, with a certificate. */
+function openAs(name) {
+  const url = nodes.url(2);
+  const files = { certPath: join(nodes.certs, `${name}.pem`), keyPath: join(nodes.certs, `${name}-key.pem`) };
+  return open(url, { clientCertificates: [{ origin: new URL(url).origin, ...files }] });
+}
+
+/** Makes a query of `seats` fail, once the service has little fuel. */
+const runOutOfFuel = (peer) => assert.rejects(nodes.zraft("query", peer, "free", "x".repeat(100_000)), /out of fuel/);
+
+/** Opens the details of a cluster, and returns its row. */
+async function expand(page, name) {
+  const row = rowOf(page, name);
+  await row.locator("button").first().click();
+  await row.locator(".members").waitFor();
+  return row;
 }
 
 const tests = {
@@ -182,8 +201,7 @@ const tests = {
 
   async "an administrator transfers leadership and deletes a cluster"() {
     const url = nodes.url(2);
-    const files = { certPath: join(nodes.certs, "admin.pem"), keyPath: join(nodes.certs, "admin-key.pem") };
-    const page = await open(url, { clientCertificates: [{ origin: new URL(url).origin, ...files }] });
+    const page = await openAs("admin");
     // Another node leads, so this node has to forward the request.
     await nodes.zraft("transfer", nodes.peers("kv")[0], "--to", nodes.peers("kv")[1]);
     const kv = rowOf(page, "kv");
@@ -212,6 +230,97 @@ const tests = {
     await jobs.waitFor({ state: "detached" });
     await until("the cluster is gone", async () => !(await nodes.zraft("list", nodes.addresses[1])).includes("jobs@"));
     await page.context().close();
+  },
+
+  async "an administrator sees a service's functions, failures, rows and timers, and markup stays text"() {
+    const [peer] = nodes.peers("seats");
+    await nodes.zraft("create", ...nodes.peers("seats"), "--service", "seats");
+    for (let day = 1; day <= 22; day += 1) await nodes.zraft("call", peer, "hold", `rustconf-${day}`, "3");
+    await assert.rejects(nodes.zraft("call", peer, "hold", "rustconf-1", "999"));
+    await nodes.zraft("query", peer, "free", "rustconf-1");
+    await nodes.zraft("settings", peer, "--query-fuel", "100000");
+    for (const asked of nodes.peers("seats")) await runOutOfFuel(asked);
+
+    const page = await openAs("admin");
+    await says(page, /degraded/);
+    const seats = await expand(page, "seats");
+    const cells = (name) => seats.locator(".functions tr", { hasText: name }).locator("td.number");
+    await until("all calls are counted, and commands once", async () => {
+      const [hold, free] = [await cells("hold").allTextContents(), await cells("free").allTextContents()];
+      return `${hold.slice(0, 3)} ${free.slice(0, 3)}` === "23,1,0 4,0,3";
+    });
+    await seats.locator(".failures li", { hasText: /3×.*100000 units of fuel.*free.*administrator/ }).waitFor();
+
+    const press = (name) => seats.getByRole("button", { name, exact: true }).click();
+    const rows = seats.locator(".inspection tbody tr");
+    const hasRows = (count) => until(`the page has ${count} rows`, async () => (await rows.count()) === count);
+    await press("events");
+    await hasRows(20);
+    await press("Next");
+    await hasRows(2);
+    assert.ok(await seats.getByRole("button", { name: "Next" }).isDisabled());
+    await press("Previous");
+    await hasRows(20);
+    if (SCREENSHOTS) await lookAt(page, "service-rows");
+
+    // A hold and its timer last for half a minute, so each attempt makes a new one.
+    const showsHold = async (choice, text) => {
+      await press(choice);
+      await until(`${choice} shows ${text}`, async () => {
+        await nodes.zraft("call", peer, "hold", MARKUP, "1");
+        const next = seats.getByRole("button", { name: "Next" });
+        await ((await next.isEnabled()) ? next.click() : press("Reload"));
+        return (await rows.getByText(text).count()) > 0;
+      });
+    };
+    await showsHold("holds", MARKUP);
+    assert.equal(await page.locator("img").count(), 0);
+    await lookAt(page, "service-markup");
+    await showsHold("Timers", "hold/");
+    if (SCREENSHOTS) await lookAt(page, "service-timers");
+    await page.context().close();
+  },
+
+  async "markup in the lines and the panic of a component stays text"() {
+    // Strings of the same length take the place of two that the backend prints.
+    const component = readFileSync(join(process.env.TEST_COMPONENTS, "hostile.wasm"));
+    component.write("<b>bold</b>", component.indexOf("and said so"));
+    component.write("<img src=x />", component.indexOf("told to panic"));
+    const [file, [peer]] = [join(nodes.folder, "marked.wasm"), nodes.peers("marked")];
+    writeFileSync(file, component);
+    await nodes.zraft("create", peer, "--backend", file);
+    const page = await openAs("admin");
+    const marked = await expand(page, "marked");
+    await nodes.zraft("write", peer, "look");
+    await assert.rejects(nodes.zraft("write", peer, "panic"));
+    await marked.locator(".inspection li", { hasText: "<b>bold</b>" }).waitFor();
+    await marked.locator(".failures li", { hasText: /lib\.rs:\d+: <img src=x \/>/ }).waitFor();
+    assert.equal(await page.locator("img, .lines b").count(), 0);
+    await lookAt(page, "logs");
+    await page.context().close();
+  },
+
+  async "other visitors see that calls fail, and neither logs nor rows"() {
+    await nodes.zraft("cert", "client", "alice");
+    await runOutOfFuel(nodes.peers("seats")[0]);
+    for (const [visit, status] of [
+      [() => open(nodes.url(0)), 401],
+      [() => open(nodes.url(2)), 401],
+      [() => openAs("alice"), 403],
+    ]) {
+      const page = await visit();
+      const seats = await expand(page, "seats");
+      await seats.locator(".problems", { hasText: "calls of free have failed" }).waitFor();
+      await seats.getByText("Only administrators can see its logs, rows and timers.").waitFor();
+      if (SCREENSHOTS && status === 403) await lookAt(page, "service-visitor");
+      const data = await (await page.request.get(`${page.url()}/data`)).text();
+      for (const secret of ["rustconf", "<img", "units of fuel"]) assert.ok(!data.includes(secret), secret);
+      const order = { cluster: await seats.getAttribute("data-key"), table: "events" };
+      for (const route of ["logs", "outline", "rows"]) {
+        assert.equal((await page.request.post(`${page.url()}/${route}`, { data: order })).status(), status, route);
+      }
+      await page.context().close();
+    }
   },
 
   async "with a thousand clusters those in trouble come first, and the rest is found"() {

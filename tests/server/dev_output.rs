@@ -1,11 +1,13 @@
-//! `zraft dev` shows what components print and log, and their panics. A node writes those lines to its own log.
+//! `zraft dev` and its console show what components print and log, and their panics. A node writes those lines to its
+//! own log.
 
 use std::fs::File;
-use std::net::UdpSocket;
+use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command};
 
 use crate::harness::{Nodes, free_port, until, until_some};
+use crate::http::{get, send};
 
 const HOSTILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/hostile.wasm");
 
@@ -42,6 +44,23 @@ impl<'a> Dev<'a> {
         zraft(self.dir, &[verb, &peer, word, "--timeout-ms", "60000"]).output().unwrap().status.success()
     }
 
+    /// Checks that the console shows logs to the user's own pages, and to no others.
+    fn check_console(&self) {
+        let address = format!("127.0.0.1:{}", self.port);
+        let cluster = until_some("the console lists the service", || {
+            let clusters = get(&address, "/console/data").json()["clusters"].take();
+            Some(clusters.as_array()?.iter().find(|cluster| cluster["name"] == "talker")?["id"].clone())
+        });
+        let post = |host: &str, site: &str| {
+            let body = format!(r#"{{"cluster":{cluster}}}"#);
+            let head = format!("host: {host}\r\nsec-fetch-site: {site}\r\ncontent-type: application/json");
+            let end = format!("content-length: {}\r\nconnection: close", body.len());
+            send(&address, &format!("POST /console/logs HTTP/1.1\r\n{head}\r\n{end}\r\n\r\n{body}"))
+        };
+        until("the console has the lines", || post(&address, "same-origin").body.contains("few left"));
+        assert_eq!([post(&address, "same-site").status, post("rebound.example", "same-origin").status], [403, 421]);
+    }
+
     /// Stops the process, and returns its standard error.
     fn stop(mut self) -> String {
         assert!(Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status().unwrap().success());
@@ -63,7 +82,9 @@ impl Drop for Dev<'_> {
 fn free_ports() -> u16 {
     until_some("three consecutive ports are free", || {
         let ports = [free_port(), free_port(), free_port()];
-        let is_free = |port: &u16| UdpSocket::bind(("127.0.0.1", *port)).is_ok();
+        let is_free = |port: &u16| {
+            UdpSocket::bind(("127.0.0.1", *port)).is_ok() && TcpListener::bind(("127.0.0.1", *port)).is_ok()
+        };
         (ports == [ports[0], ports[0] + 1, ports[0] + 2] && ports.iter().all(is_free)).then_some(ports[0])
     })
 }
@@ -83,16 +104,18 @@ fn dev_shows_each_line_and_each_panic_once() {
     assert!(!dev.send("write", "hostile", "panic"));
     assert!(dev.send("query", "hostile", "anything"));
     until("the panic is shown", || dev.read("stderr").contains("hostile ! "));
+    dev.check_console();
     let shown = dev.stop();
     assert_eq!(count(&shown, r"talker | hello\x1b[2J"), 3, "{shown}");
     assert!(!shown.contains('\u{1b}'), "{shown:?}");
+    assert_eq!(count(&shown, "hostile |"), 2, "the panic is only in the failure: {shown}");
+    assert!(shown.lines().any(|line| line.starts_with("hostile ! ") && line.ends_with(": told to panic")), "{shown}");
     for start in [
-        "talker ! apply failed at entry ",
+        "talker ! crash failed at entry ",
         "talker | warn: few left",
         "talker | debug: detail",
         "hostile | looked at ",
         "hostile | and said so",
-        "hostile | told to panic",
         "hostile ! apply failed at entry ",
     ] {
         assert_eq!(count(&shown, start), 1, "{start}: {shown}");

@@ -71,13 +71,15 @@ pub struct HttpConfig {
     pub origins: Vec<String>,
     /// A directory to serve at `/app/`, on the loopback interface only. Meant for a web page under development.
     pub page: Option<PathBuf>,
+    /// Whether the console shows logs and data without a certificate, over plain HTTP on the loopback interface only.
+    pub is_for_development: bool,
 }
 
 impl HttpConfig {
     /// Returns a configuration that accepts calls only from clients with certificates, and no cross-origin requests.
     #[must_use]
     pub fn new(listen: SocketAddr, tls: HttpTls) -> Self {
-        Self { listen, tls, tokens: None, origins: Vec::new(), page: None }
+        Self { listen, tls, tokens: None, origins: Vec::new(), page: None, is_for_development: false }
     }
 
     /// Whether the listener uses TLS.

@@ -44,6 +44,7 @@ pub(in crate::node) struct HttpState(Arc<Shared>);
 struct Shared {
     node: NodeAddr,
     is_plain_on_loopback: bool,
+    is_for_development: bool,
     min_free_bytes: u64,
     started_ms: u64,
     connections: Connections,
@@ -82,6 +83,7 @@ impl HttpState {
         Self(Arc::new(Shared {
             node: config.node.clone(),
             is_plain_on_loopback,
+            is_for_development: http.is_for_development && is_plain_on_loopback,
             min_free_bytes: config.tuning.min_free_bytes,
             started_ms: wall_clock_ms(),
             connections: Connections::new(allowed_connections(config.tuning.http_max_connections)),
@@ -113,6 +115,11 @@ impl HttpState {
 
     pub(super) fn is_plain_on_loopback(&self) -> bool {
         self.0.is_plain_on_loopback
+    }
+
+    /// Whether every visitor may see logs and data. Only a listener whose guard checks host names allows that.
+    pub(super) fn is_for_development(&self) -> bool {
+        self.0.is_for_development
     }
 
     /// Returns the parts of the node, or an error if it is still starting.

@@ -86,7 +86,7 @@ pub(super) async fn delete(
 }
 
 /// Reads the body of a request. Call this only after authorization, so that only administrators can make the node wait.
-async fn read<T: DeserializeOwned>(request: HttpRequest) -> Result<T, Problem> {
+pub(super) async fn read<T: DeserializeOwned>(request: HttpRequest) -> Result<T, Problem> {
     let headers = request.headers().clone();
     let body = Bytes::from_request(request, &()).await;
     let body = body.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::protocol::{FollowerStatus, PeerStatus, ServiceUsage, SnapshotProgress, UpgradeStatus};
+use crate::node::http::console::functions::{FunctionView, combine};
+use crate::node::telemetry::functions;
+use crate::protocol::{FollowerStatus, FunctionUsage, PeerStatus, ServiceUsage, SnapshotProgress, UpgradeStatus};
 use crate::types::{ClusterId, Index, NodeAddr, PeerId, RoleName};
 
 /// The health of a node or a cluster, from best to worst.
@@ -27,6 +29,9 @@ pub(super) struct PeerReport<'a> {
     pub(super) status: &'a PeerStatus,
     /// Set if the peer runs a service.
     pub(super) service: Option<ServiceUsage>,
+    pub(super) functions: &'a [FunctionUsage],
+    /// The functions that have recently crashed, if any have.
+    pub(super) failing: Option<&'a BTreeSet<String>>,
     /// Whether the node is still responding.
     pub(super) is_current: bool,
 }
@@ -49,6 +54,8 @@ pub(super) struct ClusterView {
     snapshot: Option<SnapshotView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<ServiceUsage>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    functions: Vec<FunctionView>,
     peers: Vec<PeerView>,
 }
 
@@ -140,7 +147,12 @@ impl ClusterView {
                 PeerView::new(peer, role, best, report.map(|report| report.status))
             })
             .collect();
-        let (condition, problems) = diagnose(best, service, leads, &peers, reports);
+        let current = || reports.iter().filter(|report| report.is_current);
+        let failing: BTreeSet<_> = current().filter_map(|report| report.failing).flatten().cloned().collect();
+        let of_service = service.into_iter().flat_map(|usage| usage.warnings(&best.peer));
+        let warnings =
+            (!failing.is_empty()).then(|| functions::warning(&best.peer, &failing)).into_iter().chain(of_service);
+        let (condition, problems) = diagnose(best, warnings, leads, &peers, reports);
         Self {
             id: id.to_string(),
             name: members.first().map_or(best.peer.name(), |peer| peer.name()).to_owned(),
@@ -159,12 +171,19 @@ impl ClusterView {
                 time_ms: best.snapshot_time_ms.unwrap_or_default(),
             }),
             service,
+            functions: combine(current().flat_map(|report| report.functions), &failing),
             peers,
         }
     }
 
     pub(super) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The leader, or else another peer whose node answers.
+    pub(super) fn answering_peer(&self) -> Option<&PeerId> {
+        let answers = |peer: &&PeerView| matches!(peer.role, PeerRole::Follower | PeerRole::Candidate);
+        self.leader().or_else(|| self.peers.iter().find(answers).map(|peer| &peer.peer))
     }
 
     pub(super) fn leader(&self) -> Option<&PeerId> {
@@ -193,10 +212,10 @@ impl PeerView {
     }
 }
 
-/// Returns the condition of a cluster and its problems, worst first.
+/// Returns the condition of a cluster and its problems, worst first. `warnings` are those about its component.
 fn diagnose(
     best: &PeerStatus,
-    service: Option<ServiceUsage>,
+    warnings: impl Iterator<Item = String>,
     has_leader: bool,
     peers: &[PeerView],
     reports: &[PeerReport<'_>],
@@ -220,8 +239,7 @@ fn diagnose(
     for PeerReport { status, .. } in reports.iter().filter(|report| report.is_current) {
         found.extend(problems_of(status));
     }
-    let of_service = service.into_iter().flat_map(|usage| usage.warnings(&best.peer));
-    found.extend(of_service.map(|warning| (Condition::Degraded, warning)));
+    found.extend(warnings.map(|warning| (Condition::Degraded, warning)));
     for FollowerStatus { peer, machine, .. } in &best.followers {
         if let Some(at) = machine.and_then(|machine| machine.differs) {
             found.push((
@@ -256,11 +274,13 @@ fn problems_of(status: &PeerStatus) -> Vec<(Condition, String)> {
         let text = format!("{peer} is in quarantine since entry {at}, until a snapshot has replaced its state");
         found.push((Condition::Degraded, text));
     }
-    if let Some(UpgradeStatus { index, result: Err(refusal) }) = &status.upgrade
+    if let Some(UpgradeStatus { index, result: Err(_) }) = &status.upgrade
         && status.role == RoleName::Leader
     {
-        // The cluster keeps running its previous component.
-        found.push((Condition::Fine, format!("the upgrade at entry {index} was refused: {refusal}")));
+        // The cluster keeps running its previous component. The reason can quote a row or a panic, which visitors must not
+        // see.
+        let text = format!("the upgrade at entry {index} was refused: `zraft status {peer}` shows why");
+        found.push((Condition::Fine, text));
     }
     found
 }
@@ -340,6 +360,8 @@ pub(super) mod tests {
         let reports = peers.iter().map(|status| PeerReport {
             status,
             service: None,
+            functions: &[],
+            failing: None,
             is_current: !gone.contains(status.peer.node()),
         });
         let reports: Vec<_> = reports.collect();
@@ -395,7 +417,7 @@ pub(super) mod tests {
         let status = peer(1, NAMES[0], RoleName::Leader);
         let view = |state_bytes, failing_timers| {
             let service = Some(ServiceUsage { state_bytes, quota_bytes: 1_000, timers: 5, failing_timers });
-            let report = PeerReport { status: &status, service, is_current: true };
+            let report = PeerReport { status: &status, service, functions: &[], failing: None, is_current: true };
             let view = ClusterView::new(ClusterId(1), &[report], &BTreeSet::new(), &BTreeSet::new());
             assert_eq!(view.service, service);
             (view.condition, view.problems.concat())
@@ -403,6 +425,19 @@ pub(super) mod tests {
         assert_eq!(view(799, 0), (Condition::Fine, String::new()));
         assert!(matches!(view(800, 0), (Condition::Degraded, problem) if problem.contains("takes 80% of its quota")));
         assert!(matches!(view(0, 2), (Condition::Degraded, problem) if problem.contains("2 of the timers")));
+    }
+
+    #[test]
+    fn a_cluster_is_degraded_while_calls_fail_on_any_peer_that_answers() {
+        let (peers, failing) = (three(), BTreeSet::from(["pay".to_owned()]));
+        let view = |is_current| {
+            let report =
+                |status, failing, is_current| PeerReport { status, service: None, functions: &[], failing, is_current };
+            let reports = [report(&peers[0], None, true), report(&peers[1], Some(&failing), is_current)];
+            ClusterView::new(ClusterId(1), &reports, &BTreeSet::new(), &BTreeSet::new())
+        };
+        assert_eq!([view(true).condition, view(false).condition], [Condition::Degraded, Condition::Fine]);
+        assert!(view(true).problems[0].starts_with("calls of pay have failed"), "{:?}", view(true).problems);
     }
 
     #[test]

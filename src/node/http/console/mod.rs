@@ -5,14 +5,18 @@
 //! their reports ([`overview`], [`cluster`], [`load`]), and shares the result among all open pages.
 //!
 //! Like `/metrics`, the console can be read by any client that reaches the port. Actions require an administrator
-//! ([`actions`]).
+//! ([`actions`]), and so do the logs and the data of clusters ([`inspection`]).
 
 mod actions;
 mod cluster;
 mod collector;
+mod functions;
+mod inspection;
 mod load;
+mod logs;
 mod overview;
 mod remote;
+mod service;
 
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
@@ -24,7 +28,8 @@ use serde_json::json;
 
 use crate::node::http::caller::Caller;
 use crate::node::http::console::collector::Collector;
-use crate::node::http::problem::{self, Problem};
+use crate::node::http::console::inspection::{SharedClient, inspector, private_json};
+use crate::node::http::problem::Problem;
 use crate::node::http::state::HttpState;
 
 /// The page loads nothing from other hosts, has no inline scripts or styles, and cannot be framed.
@@ -34,20 +39,23 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
 const PAGE: &str = include_str!("page/index.html");
 
 /// The page's other files: name, type and content.
-const FILES: [(&str, &str, &str); 14] = [
+const FILES: [(&str, &str, &str); 17] = [
     ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     script("actions.js", include_str!("page/actions.js")),
     script("charts.js", include_str!("page/charts.js")),
     script("clusters.js", include_str!("page/clusters.js")),
+    script("component.js", include_str!("page/component.js")),
     script("data.js", include_str!("page/data.js")),
     script("dom.js", include_str!("page/dom.js")),
     script("events.js", include_str!("page/events.js")),
     script("format.js", include_str!("page/format.js")),
     script("icons.js", include_str!("page/icons.js")),
+    script("inspection.js", include_str!("page/inspection.js")),
     script("live.js", include_str!("page/live.js")),
     script("main.js", include_str!("page/main.js")),
     script("nodes.js", include_str!("page/nodes.js")),
+    script("tables.js", include_str!("page/tables.js")),
     script("visitor.js", include_str!("page/visitor.js")),
 ];
 
@@ -63,9 +71,13 @@ pub(super) fn routes() -> Router<HttpState> {
         .route("/console/data", get(data))
         .route("/console/transfer", post(actions::transfer))
         .route("/console/delete", post(actions::delete))
+        .route("/console/logs", post(logs::logs))
+        .route("/console/outline", post(service::outline))
+        .route("/console/rows", post(service::rows))
         .route("/console/{file}", get(page_file))
         .layer(middleware::from_fn(protect))
         .layer(Extension(Collector::default()))
+        .layer(Extension(SharedClient::default()))
 }
 
 fn file(content_type: &'static str, content: &'static str) -> Response {
@@ -108,10 +120,9 @@ async fn data(
     changes["visitor"] = json!({
         "identity": caller.identity().map(ToString::to_string),
         "is_admin": caller.require_admin().is_ok(),
+        "may_inspect": inspector(&http, &caller).is_ok(),
     });
-    let mut response = problem::json(&changes);
-    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(response)
+    Ok(private_json(&changes))
 }
 
 #[cfg(test)]

@@ -157,8 +157,14 @@ fn clusters(nodes: &[NodeInfo<'_>]) -> BTreeMap<ClusterId, ClusterView> {
     let mut reports: BTreeMap<ClusterId, Vec<PeerReport<'_>>> = BTreeMap::new();
     for node in nodes {
         for status in node.status.iter().flat_map(|status| &status.peers) {
-            let service = node.report.services.get(status.peer.name()).copied();
-            let report = PeerReport { status, service, is_current: node.silence.is_none() };
+            let name = status.peer.name();
+            let report = PeerReport {
+                status,
+                service: node.report.services.get(name).copied(),
+                functions: node.report.functions.get(name).map_or(&[], Vec::as_slice),
+                failing: node.report.failing.get(name),
+                is_current: node.silence.is_none(),
+            };
             reports.entry(status.cluster).or_default().push(report);
         }
     }

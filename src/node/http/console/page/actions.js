@@ -2,20 +2,9 @@
 /** Administrative actions. The node authorizes each request itself. */
 
 import { byId } from "./dom.js";
-import { request } from "./live.js";
+import { post } from "./live.js";
 
 /** @typedef {import("./data.js").ClusterView} ClusterView */
-
-/**
- * @param {string} action
- * @param {object} order
- */
-const post = (action, order) =>
-  request(`console/${action}`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify(order),
-  });
 
 /**
  * Transfers leadership of a cluster to another peer. Returns a message that describes the result.

@@ -2,6 +2,7 @@
 /** The list of clusters: filtering, sorting, and each cluster's peers, lag and details. */
 
 import { sparkline } from "./charts.js";
+import { component } from "./component.js";
 import { h, prose } from "./dom.js";
 import { duration, number, size } from "./format.js";
 import { CONDITION_WORDS, ROLE_WORDS, conditionIcon, roleIcon } from "./icons.js";
@@ -17,6 +18,7 @@ import { fact } from "./nodes.js";
  * @property {boolean} isAdmin
  * @property {(node: string) => string} shorten
  * @property {Set<string>} opened the IDs of the clusters whose details are shown
+ * @property {Map<string, import("./inspection.js").Inspection>} inspections of open clusters, by their IDs
  * @property {Map<string, { text: string, isError: boolean, isBusy: boolean }>} results of actions, by the cluster's ID
  */
 
@@ -66,11 +68,23 @@ const nodeOf = (peer) => peer.slice(peer.indexOf("@") + 1);
 function track({ role, behind = 0 }) {
   const isGone = role === "silent" || role === "missing" || role === "unknown";
   const gap = behind < 10 ? 0 : Math.min(96, 14 * Math.log10(behind));
+  return bar(isGone ? 0 : 100 - gap);
+}
+
+/**
+ * Draws a bar for the share of its quota that a service uses.
+ * @param {{ state_bytes: number, quota_bytes: number }} service
+ */
+const fullness = ({ state_bytes: used, quota_bytes: quota }) =>
+  h("span.fullness", {}, bar(Math.min(100, (100 * used) / Math.max(1, quota))));
+
+/** @param {number} percent */
+function bar(percent) {
   return h(
     "svg.track",
     { viewBox: "0 0 100 4", preserveAspectRatio: "none", "aria-hidden": "true" },
     h("line.whole", { x1: 0, x2: 100, y1: 2, y2: 2 }),
-    isGone ? null : h("line.part", { x1: 0, x2: 100 - gap, y1: 2, y2: 2 }),
+    percent === 0 ? null : h("line.part", { x1: 0, x2: percent, y1: 2, y2: 2 }),
   );
 }
 
@@ -85,10 +99,10 @@ export function clusterRow(cluster, context) {
   const { view, rate, rates } = cluster;
   const { condition, id, name, peers, problems } = view;
   const isOpen = context.opened.has(id);
-  // The row already shows the cluster's name, so identify peers by their node.
+  // The row already shows the cluster's name, so identify peers by their node. Commands are left to the details.
   const hint = peers.reduce(
     (text, { peer }) => text.replaceAll(peer, context.shorten(nodeOf(peer))),
-    problems[0] ?? "",
+    problems[0]?.replace(/: [^:]*`.*/, "") ?? "",
   );
   return h(
     `li.cluster.${condition}`,
@@ -145,7 +159,7 @@ export function clusterRow(cluster, context) {
  * @param {ClusterView} view
  * @param {Context} context
  */
-function details(view, { now, isAdmin, results }) {
+function details(view, { now, isAdmin, inspections, results }) {
   const { id, name, peers, problems, service, snapshot } = view;
   const result = results.get(id);
   const isBusy = result?.isBusy ?? false;
@@ -206,13 +220,14 @@ function details(view, { now, isAdmin, results }) {
           ? "none yet"
           : `entry ${number(snapshot.index)}, ${size(snapshot.bytes)}, ${duration(now - snapshot.time_ms)} old`,
       ),
-      service ? fact("State", `${size(service.state_bytes)} of ${size(service.quota_bytes)}`) : null,
+      service ? fact("State", `${size(service.state_bytes)} of ${size(service.quota_bytes)}`, fullness(service)) : null,
       service ? fact("Timers", `${number(service.timers)}, ${number(service.failing_timers)} failing`) : null,
       fact("Sessions", number(view.sessions)),
       fact("Feature level", number(view.feature_level)),
-      fact("Backend", h("code", { title: view.backend }, `${view.backend.slice(0, 16)}…`)),
+      fact(service ? "Service" : "Backend", h("code", { title: view.backend }, `${view.backend.slice(0, 16)}…`)),
       fact("Cluster ID", h("code", {}, id)),
     ),
+    ...component(view, inspections.get(id)),
     result ? h(`p.result${result.isError ? ".error" : ""}`, {}, result.text) : null,
     isAdmin
       ? h(

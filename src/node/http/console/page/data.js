@@ -27,7 +27,21 @@
  * @property {number} feature_level
  * @property {{ index: number, bytes: number | null, time_ms: number } | null} snapshot
  * @property {{ state_bytes: number, quota_bytes: number, timers: number, failing_timers: number }} [service]
+ * @property {FunctionView[]} [functions] those that have been called
  * @property {PeerView[]} peers
+ */
+
+/**
+ * @typedef {object} FunctionView
+ * @property {string} name
+ * @property {"command" | "query"} kind
+ * @property {number} calls
+ * @property {number} errors
+ * @property {number} failures
+ * @property {boolean} is_failing whether a call has failed in the last few minutes
+ * @property {number} mean_ms
+ * @property {number | null} p99_bound_ms
+ * @property {number} fuel_per_call
  */
 
 /**
@@ -71,7 +85,7 @@
  * @property {boolean} is_whole whether `clusters` has all clusters
  * @property {number} time_ms
  * @property {string} served_by
- * @property {{ identity: string | null, is_admin: boolean }} visitor
+ * @property {{ identity: string | null, is_admin: boolean, may_inspect: boolean }} visitor
  * @property {NodeView[]} nodes
  * @property {Load} load
  * @property {ClusterView[]} clusters

@@ -19,12 +19,24 @@ export class Refusal extends Error {}
  * @param {RequestInit} [options]
  * @returns {Promise<any>}
  */
-export async function request(path, options) {
+async function request(path, options) {
   const response = await fetch(path, { cache: "no-store", ...options });
   const body = await response.json().catch(() => ({}));
   if (!response.ok) throw new Refusal(body.detail ?? `the node answered ${response.status} ${response.statusText}`);
   return body;
 }
+
+/**
+ * Sends an order that needs an administrator. The node refuses it from pages of other origins.
+ * @param {string} action
+ * @param {object} order
+ */
+export const post = (action, order) =>
+  request(`console/${action}`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify(order),
+  });
 
 /**
  * Starts polling. Calls `onChanges` with each response, and `onFailure` when a request fails.

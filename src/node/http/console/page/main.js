@@ -9,6 +9,7 @@ import { byId, h, update } from "./dom.js";
 import { eventRow } from "./events.js";
 import { count, shortener, time } from "./format.js";
 import { conditionIcon, ROLE_WORDS, roleIcon } from "./icons.js";
+import { Inspection } from "./inspection.js";
 import { follow, Refusal } from "./live.js";
 import { nodeCard } from "./nodes.js";
 import { visitor } from "./visitor.js";
@@ -28,6 +29,8 @@ let shownClusters = FIRST;
 let shownEvents = FIRST;
 /** @type {Set<string>} */
 const opened = new Set();
+/** @type {Map<string, Inspection>} */
+const inspections = new Map();
 /** @type {Map<string, { text: string, isError: boolean, isBusy: boolean }>} */
 const results = new Map();
 /** The time at which the node stopped responding. @type {number | null} */
@@ -118,6 +121,7 @@ function drawClusters(/** @type {Overview} */ overview) {
     isAdmin: latest.visitor.is_admin,
     shorten: shortener(latest.nodes.map(({ node }) => node)),
     opened,
+    inspections,
     results,
   };
   const found = select(clusters.values(), { search: search.value, which: which.value, order: order.value });
@@ -191,10 +195,26 @@ function onFailure(error) {
   drawFreshness();
 }
 
+/**
+ * Fetches the logs of a cluster while it is open and the visitor may see them. Otherwise forgets them.
+ * @param {string} id
+ */
+function inspect(id) {
+  const cluster = overview?.clusters.get(id);
+  if (!cluster || !opened.has(id) || !overview?.latest.visitor.may_inspect) {
+    inspections.delete(id);
+    return;
+  }
+  const inspection = inspections.get(id) ?? new Inspection(id, draw);
+  inspections.set(id, inspection);
+  inspection.refresh(cluster.view);
+}
+
 const pollNow = follow((changes) => {
   lostSince = null;
   if (overview === null) overview = new Overview(changes);
   else overview.apply(changes);
+  opened.forEach(inspect);
   draw();
   drawFreshness();
 }, onFailure);
@@ -222,6 +242,7 @@ async function act(id, beginning, action) {
 
 const deletion = new Deletion((cluster) => {
   opened.delete(cluster.id);
+  inspections.delete(cluster.id);
   announce(`${cluster.name} is deleted.`);
   byId("clusters", HTMLElement).focus();
   pollNow();
@@ -232,7 +253,12 @@ const ACTIONS = {
   toggle: ({ dataset }) => {
     const id = dataset.cluster ?? "";
     if (!opened.delete(id)) opened.add(id);
+    inspect(id);
   },
+  show: ({ dataset: { cluster = "", what = "", table = "" } }) => inspections.get(cluster)?.show(what, table),
+  "previous-page": ({ dataset: { cluster = "" } }) => inspections.get(cluster)?.turn(false),
+  "next-page": ({ dataset: { cluster = "" } }) => inspections.get(cluster)?.turn(true),
+  "reload-page": ({ dataset: { cluster = "" } }) => inspections.get(cluster)?.reload(),
   transfer: ({ dataset: { to = "" } }, cluster) => {
     if (cluster) void act(cluster.view.id, `Handing the leadership to ${to}…`, () => transfer(cluster.view, to));
   },

@@ -4,7 +4,7 @@
 import { h } from "./dom.js";
 
 /** @param {import("./data.js").Changes} latest */
-export function visitor({ visitor: { identity, is_admin: isAdmin } }) {
+export function visitor({ visitor: { identity, is_admin: isAdmin, may_inspect: mayInspect } }) {
   const you = ["You are ", h("span.address", {}, identity)];
   if (isAdmin) return h("p", {}, ...you, ", an administrator. Open a cluster to act on it.");
   const why =
@@ -13,7 +13,8 @@ export function visitor({ visitor: { identity, is_admin: isAdmin } }) {
       : location.protocol === "https:"
         ? ["Your browser sent no certificate, so the console is read-only."]
         : ["Plain HTTP cannot identify an administrator, so the console is read-only."];
-  return [h("p", {}, ...why), h("details", {}, h("summary", {}, "How to act here"), steps())];
+  const dev = mayInspect ? [" Under ", h("code", {}, "zraft dev"), " it shows logs and data all the same."] : [];
+  return [h("p", {}, ...why, ...dev), h("details", {}, h("summary", {}, "How to act here"), steps())];
 }
 
 function steps() {
