@@ -6,7 +6,7 @@
 //! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
 //! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] tells
 //! their interfaces, [`live`] serves each live query on its own stream, [`administration`] handles settings and
-//! timers, and [`service_data`] the rows of services.
+//! timers, [`service_data`] the rows of services, and [`logs`] what components have logged.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`local`]).
 //! Such requests have the client's rights and quota.
@@ -19,6 +19,7 @@ mod data_requests;
 pub(super) mod limits;
 pub(super) mod live;
 pub(super) mod local;
+mod logs;
 pub(super) mod multiplexed;
 pub(super) mod peers;
 pub(super) mod quota;

@@ -122,6 +122,7 @@ impl Listener {
             Request::Signatures { peer, function, timeout_ms } => {
                 self.signatures(identity, peer, function, timeout_ms).await
             }
+            Request::Logs { peer, scope, after, wait_ms } => self.logs(peer, client, scope, after, wait_ms).await,
             Request::Interface { peer } => self.interface(identity, peer).await,
             Request::Numbered
             | Request::Backup { .. }
@@ -153,6 +154,7 @@ impl Listener {
             Request::Access { .. }
             | Request::SetAccess { .. }
             | Request::Settings { .. }
+            | Request::Logs { .. }
             | Request::Timers { .. }
             | Request::WriteData { .. }
             | Request::ChangeTimer { .. } => {
