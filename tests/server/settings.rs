@@ -137,12 +137,13 @@ fn a_service_is_neither_created_nor_restored_where_its_timers_would_not_run() {
     nodes.start_node_with(1, "feature_level = 2");
     let [seats, new] =
         ["seats", "new"].map(|name| nodes.peers(name).iter().map(ToString::to_string).collect::<Vec<_>>());
-    nodes.run_ok(&["create", &seats[0], "--service", "seats"]);
+    let plain = "tests/components/seats-plain.wasm";
+    nodes.run_ok(&["create", &seats[0], "--service", plain]);
     let backup = nodes.folder().join("backup").display().to_string();
     nodes.run_ok(&["backup", &seats[0], &backup]);
-    for [flag, source] in [["--service", "seats"], ["--from", &backup]] {
+    for [flag, source, level] in [["--service", plain, "5"], ["--from", &backup, "5"], ["--service", "seats", "6"]] {
         let refused = nodes.run_err(1, &["create", &new[0], &new[1], flag, source]);
-        assert!(refused.contains(&format!("{}: a service needs feature level 5", new[1])), "{refused}");
+        assert!(refused.contains(&format!("{}: a service needs feature level {level}", new[1])), "{refused}");
     }
     nodes.create("new", "counter", &[]);
     nodes.run_ok(&["members", &seats[0], "--set", &seats.join(","), "--from", &seats[0]]);

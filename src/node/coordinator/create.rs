@@ -12,10 +12,13 @@ use crate::node::coordinator::{Coordinator, assign_incarnations, check_digest, r
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::ClusterSpec;
 use crate::protocol::{CreateCluster, MAX_CONFIG_BYTES, RequestError};
-use crate::types::{ClusterId, Incarnation, PeerId};
+use crate::types::{ClusterId, Digest, Incarnation, PeerId};
 
 /// Interval at which a new cluster's feature level is polled.
 const LEVEL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long the creation of a service with a description waits for its feature level. Until then it refuses all calls.
+const DESCRIBED_LEVEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Coordinator {
     /// Creates a cluster whose first peer is on this node.
@@ -30,7 +33,7 @@ impl Coordinator {
         let failures = self.create_peers(&spec, component).await;
         if failures.is_empty() {
             if let Some(incarnation) = spec.id() {
-                self.start_serving(incarnation).await;
+                self.start_serving(incarnation, spec.component).await;
             }
             tracing::info!(cluster = %spec.cluster, component = %spec.component, "created a cluster");
             return Ok(spec.cluster);
@@ -42,7 +45,7 @@ impl Coordinator {
     /// Makes the first peer of a new cluster campaign, and waits until the cluster has reached its feature level. A
     /// leader raises the level only after it has heard from all members, so a node that failed right after creation
     /// would otherwise leave the cluster without the features of higher levels.
-    pub(super) async fn start_serving(&self, first: Incarnation) {
+    pub(super) async fn start_serving(&self, first: Incarnation, component: Digest) {
         // If the event loop has ended, the node is stopping and need not lead.
         let _ = self.events.send(Event::Campaign { peers: vec![first] }).await;
         let has_level = async {
@@ -50,8 +53,10 @@ impl Coordinator {
                 tokio::time::sleep(LEVEL_CHECK_INTERVAL).await;
             }
         };
+        let is_described = matches!(self.interface(component).await, Ok(Some(interface)) if interface.rules.is_some());
+        let timeout = if is_described { DESCRIBED_LEVEL_TIMEOUT } else { FEATURE_LEVEL_TIMEOUT };
         // Ignore a timeout: the cluster exists regardless, and a node that has just failed might come back.
-        let _ = tokio::time::timeout(FEATURE_LEVEL_TIMEOUT, has_level).await;
+        let _ = tokio::time::timeout(timeout, has_level).await;
     }
 
     /// Validates a request and builds the specification of the new cluster.

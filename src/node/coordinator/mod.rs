@@ -166,16 +166,21 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Checks that this node would not hold a new service cluster below the feature level that timers need. Peers may
-    /// join an existing cluster regardless, since they cannot lower its level.
+    /// Checks that this node would not hold a new service cluster below the feature level that it needs. Peers may join
+    /// an existing cluster regardless, since they cannot lower its level.
     async fn check_feature_level(&self, spec: &ClusterSpec) -> Result<(), String> {
-        let (own, needed) = (self.feature_level, FeatureLevel::SERVICES);
-        if own >= needed || !spec.is_new_cluster() || self.interface(spec.component).await?.is_none() {
+        let own = self.feature_level;
+        if own >= FeatureLevel::DESCRIPTIONS || !spec.is_new_cluster() {
             return Ok(());
         }
+        let (needed, purpose) = match self.interface(spec.component).await? {
+            Some(interface) if interface.rules.is_some() => (FeatureLevel::DESCRIPTIONS, "its description"),
+            Some(_) if own < FeatureLevel::SERVICES => (FeatureLevel::SERVICES, "its timers and lifetimes"),
+            _ => return Ok(()),
+        };
         Err(format!(
-            "a service needs feature level {needed} for its timers and lifetimes, and this node has the setting \
-             feature_level = {own}: raise or remove that setting, and restart the node"
+            "a service needs feature level {needed} for {purpose}, and this node has the setting feature_level = {own}: \
+             raise or remove that setting, and restart the node"
         ))
     }
 

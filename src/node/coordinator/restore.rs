@@ -84,7 +84,7 @@ impl Coordinator {
             self.discard_peers(&spec).await;
             return Err(RequestError::NotCreated { failures });
         }
-        self.start_serving(id).await;
+        self.start_serving(id, spec.component).await;
         tracing::info!(cluster = %spec.cluster, component = %spec.component, %position, "created a cluster from a backup");
         Ok(())
     }
