@@ -95,6 +95,7 @@ pub(crate) fn call_of(command: &mut Command) -> Option<&mut Bytes> {
         | Command::WriteBy { data, .. }
         | Command::WriteOnce { data, .. }
         | Command::SessionWrite { data, .. } => Some(data),
+        Command::WithClaims { write, .. } => call_of(write),
         Command::OpenSession(_)
         | Command::CloseSession { .. }
         | Command::ExpireSession { .. }

@@ -237,10 +237,6 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
     /// A digest of the writes, except those for indexes. It is equal on replicas that wrote the same data. `None` if
     /// there are no others.
     pub(super) fn digest(&self) -> Option<[u8; 16]> {

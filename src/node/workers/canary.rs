@@ -23,6 +23,7 @@ use crate::protocol::{
     UpgradeRefusal,
 };
 use crate::raft::{Entry, Payload, Upgrade};
+use crate::service::is_of_indexes;
 use crate::types::{Digest, Index};
 use crate::wasm;
 
@@ -222,8 +223,13 @@ impl Canary {
                 }
                 Fault::Host(message) => CanaryEnd::Interrupted(message),
             })?;
+            // The host's indexes follow from the rows, and the new component can have others.
+            let comparable = |applied: &Applied| {
+                let changed = applied.changed.iter().filter(|key| comparison.is_none() || !is_of_indexes(key));
+                Applied { changed: changed.cloned().collect(), outcome: applied.outcome.clone(), ..*applied }
+            };
             for canary in &applied {
-                compare_outcomes(&mut self.report, comparison.zip(call), present, canary)?;
+                compare_outcomes(&mut self.report, comparison.zip(call), &comparable(present), &comparable(canary))?;
             }
             if self.report.commands >= self.order.max_commands {
                 return Ok(());

@@ -32,7 +32,7 @@ const ORDERS: u32 = 30;
 
 fn filled() -> Replica {
     let order = |id: u32| {
-        let (note, status) = ((id % 2 == 0).then_some("n"), if id % 3 == 0 { "Paid" } else { "Open" });
+        let (note, status) = (id.is_multiple_of(2).then_some("n"), if id.is_multiple_of(3) { "Paid" } else { "Open" });
         let (name, place) = (format!("N{id}"), json!({ "city": "Ulm" }));
         let row = json!({ "name": name, "cents": id % 7, "note": note, "status": status, "place": place });
         json!({ "table": "orders", "key": [if id < 10 { "A" } else { "B" }, id], "row": row, "expires_ms": 9_000 + id })
