@@ -30,12 +30,12 @@ use crate::node::messages::wire::{
     RemovalCheckFrame, SnapshotOffer,
 };
 use crate::protocol::{
-    BackendFault, CanaryDifference, CanaryEnd, CanaryReport, ChangeMembers, ChangeRefusal, CreateCluster,
-    FollowerStatus, GuestFault, LogCaller, LogCursor, LogLevel, LogPage, LogRecord, LogScope, MachineStatus,
-    Membership, MultiplexedRequest, NodeStatus, PeerFailure, PeerStatus, Reply, Request, RequestError, RunCanary,
-    Sending, SessionEnd, SessionEvent, SessionRefusal, SessionRequest, SessionSecret, SessionStart, SnapshotProgress,
-    TimerAction, TimerFailure, TimerInfo, TimerPage, TriggerId, TriggerReason, UpgradeCluster, UpgradeRefusal,
-    UpgradeStatus,
+    BackendFault, CanaryDifference, CanaryEnd, CanaryReport, ChangeMembers, ChangeRefusal, CreateCluster, DataItem,
+    DataPart, DataRead, DataWrite, DataWritten, FollowerStatus, GuestFault, Lifetime, LogCaller, LogCursor, LogLevel,
+    LogPage, LogRecord, LogScope, MachineStatus, Membership, MultiplexedRequest, NodeStatus, PeerFailure, PeerStatus,
+    Reply, Request, RequestError, RunCanary, Sending, SessionEnd, SessionEvent, SessionRefusal, SessionRequest,
+    SessionSecret, SessionStart, SnapshotProgress, TableSize, TimerAction, TimerFailure, TimerInfo, TimerPage,
+    TriggerId, TriggerReason, UpgradeCluster, UpgradePlan, UpgradeRefusal, UpgradeStatus, UpgradeTarget,
 };
 use crate::raft::{
     AppendReply, Configuration, Entry, Envelope, LogOutline, Message, Payload, PersistentState, ReadId, SnapshotMeta,
@@ -193,7 +193,7 @@ fn entries() -> Vec<Entry> {
     (0..).zip(payloads).map(entry).collect()
 }
 
-fn commands() -> [Command; 14] {
+fn commands() -> [Command; 16] {
     let (session, terms) = (SessionId(2), SessionTerms { identity: name("i"), secret: DIGEST, timeout_ms: 5_000 });
     [
         Command::Write { data: text("d") },
@@ -213,7 +213,19 @@ fn commands() -> [Command; 14] {
             claims: claims(),
             write: Box::new(Command::WriteBy { client: name("c"), data: text("d") }),
         },
+        Command::WriteData { by: Some(name("c")), write: DataWrite::Import(data_items()) },
+        Command::WriteData { by: None, write: DataWrite::Prepare(upgrade_target()) },
     ]
+}
+
+fn data_items() -> Vec<DataItem> {
+    let key = |lifetime| DataItem::Key { key: text("k"), value: text("v"), lifetime: Some(lifetime) };
+    let timer = DataItem::Timer { name: name("t"), at_ms: 1_000, data: text("d") };
+    vec![key(Lifetime::Session(2)), key(Lifetime::Until(1_000)), timer]
+}
+
+fn upgrade_target() -> UpgradeTarget {
+    UpgradeTarget { description: Some(name("{}")), has_migration: true, drop: vec![name("t")] }
 }
 
 fn claims() -> crate::access::Claims {
@@ -300,6 +312,9 @@ fn formats_on_disk_have_not_changed() {
     let (extended, chain) = host_part_with_extended_settings();
     golden.add_bytes("HostPart.extended", &extended);
     golden.add("HashChain.settings", &chain);
+    let preparing = DataWritten::Preparing { table: name("t"), rows: 2 };
+    let refused = DataWritten::Refused { item: Some(1), reason: name("why") };
+    golden.add_each("DataWritten", [DataWritten::Done, preparing, refused]);
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/tests/disk.golden"));
 }
 
@@ -575,6 +590,27 @@ fn replies() -> Vec<Reply> {
     ]
 }
 
+fn data_requests() -> Vec<Request> {
+    let reads = [
+        DataRead::Tables { max_rows: 1 },
+        DataRead::Keys { start: text("a"), end: Some(text("b")), is_reversed: true, limit: 2 },
+        DataRead::Timers { after: Some(name("t")), limit: 2 },
+        DataRead::All,
+        DataRead::Plan(upgrade_target()),
+    ];
+    let reads = reads.map(|read| Request::ReadData { peer: name("kv"), read, timeout_ms: 1_000 });
+    let write = Request::WriteData { peer: name("kv"), write: DataWrite::Import(data_items()), timeout_ms: 1_000 };
+    reads.into_iter().chain([write]).collect()
+}
+
+fn data_replies() -> Vec<Reply> {
+    let size = TableSize { name: name("t"), rows: 2, bytes: 3, has_more: true };
+    let plan = UpgradePlan { changes: vec![name("c")], refusals: vec![name("r")], needs_preparation: true };
+    let parts = [DataPart::Items(data_items()), DataPart::Tables(vec![size]), DataPart::Plan(plan), DataPart::End];
+    let first = Reply::DataFollows { index: Index(9), description: Some(name("{}")) };
+    [first].into_iter().chain(parts.map(Reply::Data)).collect()
+}
+
 fn session_requests() -> Vec<SessionRequest> {
     let (id, seq) = (TriggerId(7), 3);
     vec![
@@ -616,6 +652,8 @@ fn formats_between_clients_and_nodes_have_not_changed() {
     golden.add("alpn", &Protocol::Client.alpn());
     golden.add_each("Request", requests());
     golden.add_each("Reply", replies());
+    golden.add_each("Request.data", data_requests());
+    golden.add_each("Reply.data", data_replies());
     golden.add_each("SessionRequest", session_requests());
     golden.add_each("MultiplexedRequest", multiplexed_requests());
     golden.add_each("SessionEvent", session_events());
