@@ -71,3 +71,15 @@ pub enum UpgradeRefusal {
         by: Vec<PeerId>,
     },
 }
+
+#[cfg(feature = "server")]
+impl UpgradeStatus {
+    /// Removes the text of a refusal, which can quote a row or a panic. Every client can ask for a node's status.
+    pub(crate) fn withhold_reason(&mut self) {
+        if let Err(UpgradeRefusal::Refused(text) | UpgradeRefusal::Fault(BackendFault { message: text, .. })) =
+            &mut self.result
+        {
+            "an administrator's `zraft status` shows why".clone_into(text);
+        }
+    }
+}

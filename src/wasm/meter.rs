@@ -134,9 +134,14 @@ impl Meter {
         self.restored_through.store(index, Ordering::Relaxed);
     }
 
+    /// The last entry that was in the log when the node started.
+    pub(crate) fn restored_through(&self) -> u64 {
+        self.restored_through.load(Ordering::Relaxed)
+    }
+
     /// Returns the counters for a call at this entry, or `None` if it does not count.
     pub(super) fn function(&self, function: &str, is_query: bool, index: u64) -> Option<&FunctionMeter> {
-        let counts = is_query || index > self.restored_through.load(Ordering::Relaxed);
+        let counts = is_query || index > self.restored_through();
         counts.then(|| self.functions.get(function, is_query))
     }
 

@@ -21,11 +21,14 @@ impl Api {
         let mut nodes = Nodes::prepare(count);
         nodes.run_ok(&["cert", "token-key"]);
         for number in 0..count {
-            let address = nodes.address(number).to_string();
-            let http = format!("http_addr = \"{address}\"\nhttp_token_keys = \"certs/token.pem\"\n{settings}");
-            nodes.start_node_with(number, &http);
+            nodes.start_node_with(number, &Self::settings(&nodes, number, settings));
         }
         Self { nodes, asked: 0 }
+    }
+
+    /// The settings of a node that serves HTTP and accepts tokens, followed by `more`.
+    pub fn settings(nodes: &Nodes, number: usize, more: &str) -> String {
+        format!("http_addr = \"{}\"\nhttp_token_keys = \"certs/token.pem\"\n{more}", nodes.address(number))
     }
 
     pub fn with_seats(count: usize, settings: &str) -> Self {

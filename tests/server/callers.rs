@@ -29,6 +29,8 @@ enum Who {
     Token(Option<&'static str>),
 }
 
+const TLS: &str = "http_tls = \"on\"";
+
 const ADMIN: Who = Who::Certificate("admin");
 const CLERK: Who = Who::Token(Some("clerk"));
 const GUEST: Who = Who::Token(Some("guest"));
@@ -57,12 +59,14 @@ fn each_caller_is_let_in_by_the_rules_on_each_way() {
             assert_eq!(gate.over_socket(who), [statuses; 3], "{who:?} over a WebSocket, leader {leader}");
             assert_eq!(gate.over_quic(who), [statuses; 5], "{who:?} over QUIC, leader {leader}");
         }
-        a_request_id_goes_by_the_name(&gate, &format!("retried-{leader}"));
+        a_request_id_goes_by_the_name(&gate, &format!("retried-with-leader-{leader}"));
         a_session_has_the_claims_of_its_latest_token(&gate);
     }
     claims_are_bounded_and_cannot_be_forged(&gate);
     the_command_line_acts_as_a_user(&gate);
     an_upgrade_applies_to_open_streams(&gate);
+
+    a_restarted_node_refuses_nobody_for_lack_of_its_log(&mut gate);
 
     let nodes = &mut gate.nodes;
     nodes.until_equal("gate");
@@ -84,8 +88,14 @@ fn anonymous_callers_need_their_own_entry(gate: &Gate) {
     assert_eq!(anonymous("POST /v1/gate/query/anybody?access_token=x").status, 401);
     assert_eq!(anonymous("GET /v1/gate/query/anybody?access_token=x").status, 401);
 
+    let session = gate.socket(Who::Anonymous).ask(&json!({ "id": 1, "call": "anybody" }));
+    assert!(session["error"]["status"] == 401 || session["closed"].is_number(), "{session}");
+    let sessions = gate.nodes.status(&gate.nodes.peers("gate")[gate.nodes.leader("gate")]).unwrap()["sessions"].take();
+    assert_eq!(sessions, 0, "a reader cannot write to the log");
+
     gate.run(&["access", "--anonymous", "write"]);
     until("they may write", || anonymous("POST /v1/gate/call/anybody").status == 200);
+    assert_eq!(gate.send(Who::Anonymous, "POST /v1/gate/call/anybody", "idempotency-key: 1\r\n").status, 400);
 }
 
 fn a_request_id_goes_by_the_name(gate: &Gate, id: &str) {
@@ -165,6 +175,24 @@ fn an_upgrade_applies_to_open_streams(gate: &Gate) {
     assert_eq!(gate.send(CLERK, "POST /v1/gate/call/tenants", "").json(), json!(["acme"]));
 }
 
+fn a_restarted_node_refuses_nobody_for_lack_of_its_log(gate: &mut Gate) {
+    let settings = [0, 1].map(|number| Api::settings(&gate.nodes, number, TLS));
+    let statuses = |gate: &Gate| {
+        [(Who::Anonymous, "anybody"), (CLERK, "users")]
+            .map(|(who, function)| gate.send(who, &format!("GET /v1/gate/query/{function}"), "").status)
+    };
+    // Without a leader, the node cannot replay the access list and the upgrade.
+    (0..2).for_each(|number| gate.nodes.kill(number));
+    gate.nodes.start_node_with(0, &settings[0]);
+    assert_eq!(statuses(gate), [503; 2]);
+    gate.nodes.start_node_with(1, &settings[1]);
+    until("both are served", || {
+        let statuses = statuses(gate);
+        assert!(!statuses.contains(&401) && !statuses.contains(&403), "{statuses:?}");
+        statuses == [200; 2]
+    });
+}
+
 fn service(is_upgraded: bool) -> Bytes {
     let users = if is_upgraded { json!({ "claim": { "name": "tenant" } }) } else { json!("users") };
     let clerks = json!({ "claim": { "name": "role", "values": ["clerk", "owner"] } });
@@ -206,7 +234,7 @@ struct Gate {
 
 impl Gate {
     fn start() -> Self {
-        let nodes = Api::start(2, "http_tls = \"on\"").nodes;
+        let nodes = Api::start(2, TLS).nodes;
         nodes.run_ok(&["cert", "client", "bob"]);
         let file = nodes.folder().join("gate.wasm");
         std::fs::write(&file, service(false)).unwrap();
@@ -246,7 +274,7 @@ impl Gate {
     fn over_http(&self, who: Who) -> [[u16; 5]; 4] {
         let call = |function, headers: &str| self.send(who, &format!("POST /v1/gate/call/{function}"), headers).status;
         let retry = |function| {
-            let id = format!("idempotency-key: {function} {who:?}\r\n");
+            let id = format!("idempotency-key: a retry of {function} {who:?}\r\n");
             call(function, &id);
             call(function, &id)
         };

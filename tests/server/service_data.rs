@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::Nodes;
+use crate::harness::{MAX_WORK, Nodes, runtime};
 
 const ROWS: usize = 5_000;
 
@@ -69,7 +69,14 @@ fn data_survives_an_upgrade_an_export_and_an_import() {
     assert!(failure.contains("line 3: the index items.name") && failure.contains("the 1 rows"), "{failure}");
     assert_eq!(nodes.run_ok(&["data", "scan", &copy, "items", "--from", "9000"]).lines().count(), 1);
 
-    // Rows are for administrators.
+    // Rows are for administrators, and so are refusals, which can quote them.
     nodes.run_ok(&["cert", "client", "ann", "--certs", nodes.certs().to_str().unwrap()]);
+    runtime().block_on(async {
+        let first = std::fs::read(component("catalog")).unwrap();
+        nodes.client().upgrade(&nodes.peers("old")[0], first.into(), None, MAX_WORK).await.unwrap_err();
+    });
+    nodes.until_equal("old");
+    let says_why = |name| nodes.run_ok(&["status", peer, "--as", name]).contains("from version 2 to 1");
+    assert_eq!(["admin", "ann"].map(says_why), [true, false]);
     assert!(nodes.run_err(1, &["data", "scan", &copy, "items", "--as", "ann"]).contains("admin access"));
 }

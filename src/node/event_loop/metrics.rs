@@ -36,11 +36,10 @@ impl EventLoop {
         if let Some(client) = client {
             replica.access().list.check_client(client, Access::Admin).map_err(RequestError::AccessDenied)?;
         }
-        let applies = peer.stopped.is_none() && peer.limitation().is_none() && replica.quarantine().is_none();
         Ok(MeteredPeer {
             meter: Arc::clone(&peer.usage.meter),
             members: peer.membership().peers,
-            is_current: applies && replica.raft().leader().is_some(),
+            is_current: peer.applies_entries() && replica.raft().leader().is_some(),
         })
     }
 }

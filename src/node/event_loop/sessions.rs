@@ -30,7 +30,9 @@ impl EventLoop {
         // For a resumed session, the replica checks the client's access after confirming that it leads.
         let is_new = matches!(start, SessionStart::Open { .. });
         let client = access::client_of(identity).filter(|_| is_new);
-        if let Some(error) = stopped.or_else(|| self.access_error(name, client?, Access::Read)) {
+        // A session writes to the log, even if its calls are denied.
+        let needed = if client == Some(access::ANONYMOUS) { Access::Write } else { Access::Read };
+        if let Some(error) = stopped.or_else(|| self.access_error(name, client?, needed)) {
             return sender.end(error);
         }
         let open = OpenRequests::default();

@@ -15,16 +15,17 @@ use crate::types::Digest;
 #[derive(Clone, Default)]
 pub(in crate::node) struct Admissions(Arc<RwLock<BTreeMap<String, watch::Sender<Arc<Admission>>>>>);
 
-/// How a cluster admits callers, as of the last entry that this node's peer has applied.
+/// How a cluster admits callers, as of the last entry that this node's peer has applied. While it replays its log after
+/// a restart, what that might still change is `None`.
 pub(in crate::node) struct Admission {
-    pub(in crate::node) component: Digest,
-    pub(in crate::node) admits_anonymous: bool,
+    pub(in crate::node) component: Option<Digest>,
+    pub(in crate::node) admits_anonymous: Option<bool>,
     /// The claims that the component uses. The listener fills this in.
     pub(in crate::node) claim_names: OnceCell<BTreeSet<String>>,
 }
 
 impl Admissions {
-    pub(in crate::node) fn publish(&self, peer: &str, component: Digest, admits_anonymous: bool) {
+    pub(in crate::node) fn publish(&self, peer: &str, component: Option<Digest>, admits_anonymous: Option<bool>) {
         let admission = Arc::new(Admission { component, admits_anonymous, claim_names: OnceCell::new() });
         let mut by_peer = self.0.write().unwrap_or_else(PoisonError::into_inner);
         let sender =

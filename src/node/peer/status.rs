@@ -27,6 +27,19 @@ const EXCLUDED: &str = "its cluster was recovered from the files of another node
      count are written again, delete this peer and the cluster's other former peers with `zraft delete PEER --force --yes`";
 
 impl HostedPeer {
+    /// Whether it is on its way to the state that it had before its node started. `is_starting` is set until its machine
+    /// runs.
+    pub(in crate::node) fn is_replaying(&self, is_starting: bool) -> bool {
+        let (raft, (applied, _)) = (self.replica.raft(), self.replica.machine());
+        // A new leader can have replaced the end of that log.
+        let is_behind = || raft.leader().is_none() || applied < raft.status().commit;
+        (is_starting || applied.0 < self.usage.meter.restored_through() && is_behind()) && self.applies_entries()
+    }
+
+    pub(in crate::node) fn applies_entries(&self) -> bool {
+        self.stopped.is_none() && self.limitation().is_none() && self.replica.quarantine().is_none()
+    }
+
     pub(in crate::node) fn status(
         &self,
         incarnation: Incarnation,

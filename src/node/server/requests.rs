@@ -14,7 +14,7 @@ use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
 use crate::protocol::{
     CreateCluster, MAX_COMPONENT_BYTES, MAX_MIGRATION_BYTES, MAX_REQUEST_TIMEOUT_MS, Reply, Request, RequestError,
-    RunCanary, UpgradeCluster,
+    RunCanary, UpgradeCluster, UpgradeStatus,
 };
 use crate::transport::{FrameError, FrameReader, Role};
 
@@ -61,7 +61,17 @@ impl Listener {
     ) -> Result<Reply, RequestError> {
         let client = identity.client();
         match request {
-            Request::Status => self.ask(|reply| Event::Status { reply }).await.map(Reply::Status),
+            Request::Status => {
+                let mut status = self.ask(|reply| Event::Status { reply }).await?;
+                if client.is_some() {
+                    status
+                        .peers
+                        .iter_mut()
+                        .filter_map(|peer| peer.upgrade.as_mut())
+                        .for_each(UpgradeStatus::withhold_reason);
+                }
+                Ok(Reply::Status(status))
+            }
             Request::Report => {
                 let mut report = serde_json::json!(self.ask(|reply| Event::Report { reply }).await?);
                 // The console of another node shows these too. Clients have no use for them.

@@ -9,7 +9,7 @@ use crate::interface::openapi_of_cluster;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::limits::RequestPermit;
 use crate::node::http::api::live;
-use crate::node::http::api::request::{ClusterRequest, answer, json, request_id};
+use crate::node::http::api::request::{ClusterRequest, answer, json};
 use crate::node::http::api::{accept, arguments, body};
 use crate::protocol::MAX_DATA_BYTES;
 
@@ -17,7 +17,7 @@ const BYTES: &str = "application/octet-stream";
 
 /// Calls a function as a command.
 pub(super) async fn call(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
-    let id = request_id(request.headers())?;
+    let id = target.request_id(request.headers())?;
     let (arguments, permit) = read_arguments(&target, request).await?;
     let calling = async {
         let service = target.route.service().await?;
@@ -70,7 +70,7 @@ pub(super) async fn post_query(target: ClusterRequest, request: Request) -> Resu
 
 /// Sends a raw command to a backend.
 pub(super) async fn write(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
-    let id = request_id(request.headers())?;
+    let id = target.request_id(request.headers())?;
     let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &target.route.limits).await?;
     let session = target.route.session();
     let writing = async {

@@ -19,7 +19,8 @@ pub(super) async fn kept_claims(gateway: &Gateway, peer: &str, identity: &Identi
     let Some(payload) = identity.payload() else { return Ok(SharedClaims::default()) };
     let admission = Arc::clone(&gateway.admission(peer).await?.borrow());
     let listener = &gateway.http().parts()?.listener;
-    let names = admission.claim_names.get_or_try_init(|| Box::pin(listener.claim_names(admission.component))).await?;
+    let component = admission.component.ok_or_else(ApiError::replaying)?;
+    let names = admission.claim_names.get_or_try_init(|| Box::pin(listener.claim_names(component))).await?;
     let claims = Claims::of_token(payload, names);
     let size_bytes = claims.size_bytes();
     if size_bytes <= Claims::MAX_BYTES {

@@ -39,6 +39,11 @@ impl ApiError {
         Self::new(StatusCode::UNAUTHORIZED, detail)
     }
 
+    /// The node has restarted, and does not know yet how the cluster admits callers.
+    pub(super) fn replaying() -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "this node is still loading the cluster: try again, or another node")
+    }
+
     /// The request has a token, and the node does not accept it.
     pub(super) fn invalid_token(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, detail).with_type(ProblemType::InvalidToken)

@@ -130,12 +130,14 @@ impl Gateway {
         admissions.of(name).ok_or_else(|| self.no_such_peer(name))
     }
 
-    /// Admits a request without credentials. The refusal is the same whether or not the cluster exists.
+    /// Admits a request without credentials. A final refusal is the same whether or not the cluster exists.
     pub(super) async fn admit_anonymous(&self, name: &str, address: Option<IpAddr>) -> Result<Identity, ApiError> {
-        if !self.admission(name).await.is_ok_and(|admission| admission.borrow().admits_anonymous) {
-            return Err(ApiError::no_credentials());
+        match self.admission(name).await.map(|admission| admission.borrow().admits_anonymous) {
+            Ok(Some(true)) => Ok(Identity::anonymous(self.0.visitors.admit(address)?)),
+            Ok(None) => Err(ApiError::replaying()),
+            Err(error) if error.status() == StatusCode::SERVICE_UNAVAILABLE => Err(error),
+            _ => Err(ApiError::no_credentials()),
         }
-        Ok(Identity::anonymous(self.0.visitors.admit(address)?))
     }
 
     /// Returns a caller's route to the cluster whose peer on this node has this name.

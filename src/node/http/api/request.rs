@@ -24,6 +24,9 @@ use crate::node::http::listener::connections::{Connection, OpenStream};
 use crate::protocol::MAX_REQUEST_ID_BYTES;
 use crate::types::Index;
 
+/// Minimum size of an anonymous caller's request ID. A counter would give one visitor the reply to another.
+const MIN_ANONYMOUS_ID_BYTES: usize = 16;
+
 /// An admitted request to a cluster. It is validated before the body is read.
 pub(super) struct ClusterRequest {
     gateway: Gateway,
@@ -72,6 +75,20 @@ impl ClusterRequest {
         self.stream.take().ok_or_else(missing)
     }
 
+    /// The request ID of a command, if it has one.
+    pub(super) fn request_id(&self, headers: &HeaderMap) -> Result<Option<String>, ApiError> {
+        match request_id(headers)? {
+            Some(id) if self.identity.role.is_anonymous() && id.len() < MIN_ANONYMOUS_ID_BYTES => {
+                let detail = format!(
+                    "anonymous callers share their request IDs, so the header Idempotency-Key needs at least \
+                     {MIN_ANONYMOUS_ID_BYTES} characters: use a random one, such as a UUID"
+                );
+                Err(ApiError::new(StatusCode::BAD_REQUEST, detail))
+            }
+            id => Ok(id),
+        }
+    }
+
     /// Returns what a long-lived response needs to notice that its claims are outdated.
     pub(super) fn stream_claims(&self) -> StreamClaims {
         StreamClaims { gateway: self.gateway.clone(), route: Arc::clone(&self.route) }
@@ -115,7 +132,7 @@ fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
 }
 
 /// The request ID of a command, if it has one. The IETF draft for the header puts it in quotes.
-pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
+fn request_id(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let Some(value) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default().trim();
     let id = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);

@@ -115,7 +115,7 @@ export function rowTable(name, items) {
     `Rows of ${name}`,
     columns,
     items.map((item, at) => [
-      cell(item.raw_key ?? item.key),
+      cell(item.raw_key ?? item.key_base64 ?? item.key),
       ...fields.map((field) => cell(rows[at].get(field))),
       ...(hasLifetimes ? [lifetime(item)] : []),
     ]),
