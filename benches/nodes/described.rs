@@ -62,7 +62,7 @@ async fn round(nodes: &Nodes, name: &str) -> Cost {
     let ledger = Service::new(LightSession::with_options(nodes.client(), nodes.peers(name), patient())).await.unwrap();
     let cpu = || (0..3).map(|number| Process(nodes.process_id(number)).time()).sum::<Duration>();
     let (cpu_before, begun) = (cpu(), Instant::now());
-    let book = async move |ledger: Service, client: u64| {
+    let book = |ledger: Service, client: u64| async move {
         let mut calls = 0_u32;
         while begun.elapsed() < ROUND {
             let account = format!("account {}", (client + u64::from(calls) * CLIENTS) % ACCOUNTS);
