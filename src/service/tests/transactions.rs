@@ -269,7 +269,7 @@ fn a_key_that_comes_and_goes_leaves_no_trace() {
     call.put(key("new"), Bytes::new()).unwrap();
     call.delete(&key("new")).unwrap();
     call.delete(&key("neither")).unwrap();
-    assert!(call.into_writes().unwrap().is_empty());
+    assert_eq!(call.into_writes().unwrap().digest(), None);
 }
 
 #[test]
