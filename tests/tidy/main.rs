@@ -12,7 +12,7 @@ fn root() -> &'static Path {
 }
 
 /// The modules of `src` and `src/util`, and the layer of each. A module depends on lower layers only.
-const MODULES: [(&str, u32); 27] = [
+const MODULES: [(&str, u32); 28] = [
     ("types", 0),
     ("histogram", 0),
     ("log_rate_limit", 0),
