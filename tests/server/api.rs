@@ -184,9 +184,9 @@ fn functions_are_called_by_name_with_json() {
 #[test]
 fn the_limit_of_a_call_applies_to_its_arguments_and_not_to_their_json() {
     let api = Api::with_seats(1, "");
-    // Each character takes six bytes in JSON. The call reaches the service, whose key is then too long.
+    // Each character takes six bytes in JSON. The call reaches the service.
     let escaped = api.call("free", &json!(["\u{1}".repeat(300_000)]), "");
-    assert!(escaped.status == 500 && escaped.body.contains("a key of the table 'events'"), "{}", escaped.body);
+    assert_eq!((escaped.status, escaped.json()), (200, json!(100)));
     for bytes in [1 << 20, 2 << 20] {
         let large = api.call("free", &json!(["x".repeat(bytes)]), "");
         assert_eq!((large.status, &large.json()["applied"]), (413, &json!("no")), "{}", large.body);

@@ -5,8 +5,8 @@
 //! stream, as sessions do. Another node uses one connection for Raft messages ([`peers`]), and others for components
 //! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
 //! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] tells
-//! their interfaces, [`live`] serves each live query on its own stream, [`administration`] handles settings and
-//! timers, [`service_data`] the rows of services, and [`logs`] what components have logged.
+//! their interfaces, [`live`] serves each live query on its own stream, and [`administration`] handles settings,
+//! timers, rows and logs.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`local`]).
 //! Such requests have the client's rights and quota.
@@ -19,12 +19,10 @@ mod data_requests;
 pub(super) mod limits;
 pub(super) mod live;
 pub(super) mod local;
-mod logs;
 pub(super) mod multiplexed;
 pub(super) mod peers;
 pub(super) mod quota;
 pub(super) mod requests;
-mod service_data;
 pub(super) mod services;
 pub(super) mod stream_slots;
 mod transfers;
@@ -104,7 +102,7 @@ impl Listener {
             node_upload_slots: slots(),
             node_download_slots: slots(),
             backup_slots: Arc::new(Semaphore::new(MAX_BACKUPS)),
-            data_slots: Arc::new(Semaphore::new(service_data::MAX_DATA_READS)),
+            data_slots: Arc::new(Semaphore::new(administration::MAX_DATA_READS)),
             local_live_slots: Arc::new(Semaphore::new(stream_slots::MAX_LIVE)),
         }
     }

@@ -14,7 +14,7 @@ const LOGS_BARRIER_TIMEOUT_MS: u64 = 1_000;
 impl Listener {
     /// Returns the records after a cursor, and waits up to `wait_ms` if there are none. `client` is `None` for
     /// administrators.
-    pub(super) async fn logs(
+    pub(in crate::node::server) async fn logs(
         &self,
         peer: String,
         client: Option<String>,

@@ -1,4 +1,8 @@
-//! Serves administrators' requests to read and change the settings of a cluster and the timers of a service.
+//! Serves administrators' requests for the settings of a cluster and the timers of a service, for its rows
+//! ([`service_data`]), and for what a component has logged ([`logs`]).
+
+mod logs;
+mod service_data;
 
 use std::time::Duration;
 
@@ -14,6 +18,7 @@ use crate::node::timing::to_ms;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, TimerAction, TimerPage, UpgradeRefusal};
 use crate::service::limits::MAX_TIMER_NAME_BYTES;
 use crate::settings::{ClusterSettings, Setting};
+pub(super) use service_data::MAX_DATA_READS;
 
 /// The interval between retries of a command while the cluster lacks the feature level for it.
 const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -70,7 +75,7 @@ impl Listener {
     }
 
     /// Proposes a command, and returns its reply or the reason why it changed nothing.
-    pub(super) async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
+    async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
         let AdminWrite { peer, client, command, kind, timeout_ms } = write;
         let (start, timeout_ms) = (Instant::now(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         // This keeps unauthorized commands out of the log. It also ensures that a new leader knows the cluster's level.
@@ -116,11 +121,11 @@ fn check_timer_name(name: &str) -> Result<(), RequestError> {
 }
 
 /// A command that needs admin access.
-pub(super) struct AdminWrite {
-    pub(super) peer: String,
+struct AdminWrite {
+    peer: String,
     /// `None` for administrators.
-    pub(super) client: Option<String>,
-    pub(super) command: Command,
-    pub(super) kind: AdminChange,
-    pub(super) timeout_ms: u64,
+    client: Option<String>,
+    command: Command,
+    kind: AdminChange,
+    timeout_ms: u64,
 }

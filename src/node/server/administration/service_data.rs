@@ -21,7 +21,7 @@ use crate::service::StoreError;
 use crate::transport::{FrameError, FrameWriter, Role};
 
 /// Maximum number of reads that a node serves at a time. Each takes a thread, and keeps an old state on disk.
-pub(super) const MAX_DATA_READS: usize = 16;
+pub(in crate::node::server) const MAX_DATA_READS: usize = 16;
 
 /// How many parts of about a quarter of a megabyte wait for the network.
 const PARTS_AHEAD: usize = 2;
@@ -31,7 +31,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 
 impl Listener {
     /// Answers [`Request::ReadData`](crate::protocol::Request::ReadData) on a stream.
-    pub(super) async fn send_data(
+    pub(in crate::node::server) async fn send_data(
         &self,
         identity: &Role,
         (peer, read, timeout_ms): (String, DataRead, u64),
@@ -49,7 +49,7 @@ impl Listener {
     }
 
     /// Proposes a change. `client` is `None` for administrators.
-    pub(super) async fn write_data(
+    pub(in crate::node::server) async fn write_data(
         &self,
         peer: String,
         client: Option<String>,
