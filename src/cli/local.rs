@@ -197,7 +197,9 @@ impl LocalCluster {
     pub(super) async fn run(&self, client: &Client, name: &str, component: Bytes, exists: bool) -> Result<(), Failure> {
         let peers = self.peers_named(name);
         if exists {
-            client.upgrade(&peers[0], component, None, UPGRADE_TIMEOUT).await?;
+            let advice = "for more options, start without --service or --backend, and use `zraft upgrade`";
+            let upgraded = client.upgrade(&peers[0], component, None, UPGRADE_TIMEOUT).await;
+            upgraded.map_err(|error| Failure::from(error).with_advice(advice))?;
         } else {
             client.create(NewCluster::new(peers, component)).await?;
         }

@@ -49,10 +49,10 @@ pub enum UpgradeRefusal {
         now: Digest,
     },
     /// The new backend refuses the state of the old one, with this reason.
-    #[error("the cluster keeps the old backend, because the new one refuses its state: {0}")]
+    #[error("the cluster keeps the old component, because the new one refuses its state: {0}")]
     Refused(String),
     /// The old backend failed while it wrote its state, or the new one while it read it.
-    #[error("the cluster keeps the old backend, because a backend crashed while the state was moved: {0}")]
+    #[error("the cluster keeps the old component, because one of the two crashed while the state was moved: {0}")]
     Fault(BackendFault),
     /// Too few peers have received the new component, or one of them cannot run it. No upgrade was proposed.
     #[error("the new backend is not ready on enough peers, nothing was changed: {}", format_failures(.0))]

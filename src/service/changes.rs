@@ -15,6 +15,13 @@ use crate::service::{State, StoreError, layout};
 /// The first byte of the key that carries the digest.
 pub const DIGEST: u8 = 3;
 
+/// Splits the changed keys of an entry into the component's own, and the start of the digest. `None` if it has written
+/// nothing.
+pub fn split_changes(changed: &[Key]) -> Option<(impl Iterator<Item = &[u8]>, u32)> {
+    let digest = changed.last()?.strip_prefix(&[DIGEST])?.first_chunk()?;
+    Some((changed.iter().filter_map(|key| key.strip_prefix(&[layout::DATA])), u32::from_be_bytes(*digest)))
+}
+
 /// The changes of one entry so far.
 #[derive(Default)]
 pub(super) struct Changed {

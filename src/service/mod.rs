@@ -63,7 +63,7 @@ mod tests;
 pub use crate::protocol::{INTERFACE_CHANGED, Lifetime};
 pub use base::{Base, Change, Scratch};
 pub use calls::ViewAnswer;
-pub use changes::DIGEST;
+pub use changes::{DIGEST, split_changes};
 pub use data_reads::DataSink;
 pub use error::StoreError;
 pub use factory::{ServiceFactory, VERSION};

@@ -66,7 +66,10 @@ fn data_survives_an_upgrade_an_export_and_an_import() {
     std::fs::write(file("bad.csv"), format!("$key,name,group,price\n9000,a,1,1\n9001,{long},1,1\n9002,c,1,1\n"))
         .unwrap();
     let failure = nodes.run_err(3, &["data", "import", &copy, &file("bad.csv"), "--table", "items"]);
-    assert!(failure.contains("line 3: the index items.name") && failure.contains("the 1 rows"), "{failure}");
+    assert!(
+        failure.contains("line 3: the index items.name") && failure.contains("before it were imported"),
+        "{failure}"
+    );
     assert_eq!(nodes.run_ok(&["data", "scan", &copy, "items", "--from", "9000"]).lines().count(), 1);
 
     // Rows are for administrators, and so are refusals, which can quote them.

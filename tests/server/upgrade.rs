@@ -167,7 +167,7 @@ fn if_a_backend_does_not_accept_the_state_all_replicas_keep_the_old_one() {
     let dies = wat::parse_str(MINIMAL.replace(FINISH, &FINISH.replace("(i32.const 1024)", "unreachable"))).unwrap();
     let file = write_component(&nodes, "dies.wasm", &dies);
     let said = nodes.run_err(1, &["upgrade", &peer, "--backend", &file]);
-    assert!(said.contains("trap") && said.contains("keeps the old backend"), "{said}");
+    assert!(said.contains("trap") && said.contains("keeps the old component"), "{said}");
     let all_say = |what: &str| {
         until("all replicas say so", || {
             let says = |peer: &PeerId| nodes.run_ok(&["status", &peer.to_string()]).contains(what);

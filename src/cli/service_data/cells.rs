@@ -171,6 +171,11 @@ impl Column {
         let text = if is_text { unguarded(cell) } else { unguarded(cell.trim()) };
         Ok(Some(match ty {
             _ if is_optional && (cell.is_empty() || !is_text && text.is_empty()) => Value::Null,
+            DataType::String if is_rounded(cell) => {
+                return Err(format!(
+                    "{cell} looks like a number that a spreadsheet has rounded: if it is text, write '{cell}"
+                ));
+            }
             _ if is_text => json!(text),
             _ if text.is_empty() && self.is_required => return Err(format!("it is empty; expected {ty}")),
             _ if text.is_empty() => return Ok(None),
@@ -197,6 +202,14 @@ fn integer(text: &str) -> Result<Value, String> {
     Err(format!("expected a whole number, but got {}: {cause}", quoted(text)))
 }
 
+/// Whether text has the form `9.78E+12`, in which a spreadsheet saves a long row of digits such as an ISBN.
+fn is_rounded(text: &str) -> bool {
+    let is_number =
+        |text: &str| text.starts_with(|it: char| it.is_ascii_digit()) && text.replace(',', ".").parse::<f64>().is_ok();
+    text.split_once("E+")
+        .is_some_and(|(digits, exponent)| is_number(digits) && exponent.parse::<u8>().is_ok_and(|it| it > 10))
+}
+
 fn float(text: &str, has_decimal_comma: bool) -> Result<Value, String> {
     let is_ambiguous = has_decimal_comma && text.rsplit_once('.').is_some_and(|(_, decimals)| decimals.len() == 3);
     let plain = if has_decimal_comma { text.replace(',', ".") } else { text.to_owned() };
@@ -204,7 +217,13 @@ fn float(text: &str, has_decimal_comma: bool) -> Result<Value, String> {
         Ok(_) if is_ambiguous => Err(format!("the dot in {text} might separate thousands: mark decimals with a comma")),
         Ok(number) if number.is_finite() => Ok(json!(number)),
         _ if ["NaN", "Infinity", "-Infinity"].contains(&text) => Ok(json!(text)),
-        _ => Err(format!("expected a number without separators of thousands, but got {}", quoted(text))),
+        _ => {
+            let mark = if has_decimal_comma { "comma" } else { "dot" };
+            Err(format!(
+                "expected a number with a decimal {mark} and no separators of thousands, but got {}",
+                quoted(text)
+            ))
+        }
     }
 }
 

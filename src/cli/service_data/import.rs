@@ -1,5 +1,6 @@
 //! `zraft data import`. A file is read twice: first to find mistakes before anything is written.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -7,10 +8,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use serde_json::json;
+use twox_hash::XxHash3_128;
 
 use super::cells::Columns;
 use super::lines::Lines;
-use super::{Format, STANDARD, Source, csv, find_table};
+use super::{Format, STANDARD, Source, counted, csv, find_table};
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress::{self, Progress};
 use crate::client::DataWriter;
@@ -22,6 +24,9 @@ const MAX_BATCH_ITEMS: usize = 2_000;
 
 /// Maximum size of a batch of several items, in bytes.
 const MAX_BATCH_BYTES: usize = 256 << 10;
+
+/// How many keys of a CSV file are remembered, to refuse their repetition.
+const MAX_REMEMBERED_KEYS: usize = 100_000;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Import {
@@ -54,6 +59,8 @@ pub(super) struct Items<'a, R> {
     table: Option<&'a Table>,
     /// The columns and the separator of CSV.
     csv: Option<(Columns, char)>,
+    /// The lines of the first keys of CSV, by their hashes.
+    lines_by_key: HashMap<u128, u64>,
 }
 
 /// The numbers of rows whose lifetimes have ended.
@@ -85,7 +92,7 @@ impl Import {
             let count = self.check(self.open(&description, table)?).await?;
             if self.dry_run {
                 output.result(
-                    format_args!("all {count} rows and timers have the right types"),
+                    format_args!("checked {}, and found no mistake", counted(count as u64)),
                     &json!({ "items": count }),
                 );
                 return Ok(());
@@ -94,12 +101,12 @@ impl Import {
         let (writer, items, lines) = (client.data_writer(&self.source.peer).await?, Vec::new(), Vec::new());
         let mut batches = Batches { source: &self.source, writer, items, lines, bytes: 0, imported: 0 };
         let LeftOut { of_sessions, expired } = self.send(self.open(&description, table)?, &mut batches).await?;
-        let mut text = format!("imported {} rows and timers", batches.imported);
+        let mut text = format!("imported {}", counted(batches.imported));
         if of_sessions > 0 {
-            text.push_str(&format!(", and left out {of_sessions} rows that belonged to a session"));
+            text.push_str(&format!(", and left out {of_sessions} that belonged to a session"));
         }
         if expired > 0 {
-            text.push_str(&format!(", and left out {expired} rows whose expires_ms has passed"));
+            text.push_str(&format!(", and left out {expired} whose expires_ms has passed"));
         }
         output.result(text, &json!({ "items": batches.imported, "of_sessions": of_sessions, "expired": expired }));
         Ok(())
@@ -178,7 +185,7 @@ impl Import {
         match imported {
             0 => Failure::failed(format!("{what}; nothing was imported")),
             _ => Failure::unfinished(format!(
-                "{what}; the {imported} rows and timers before that line were imported, and importing them again is safe"
+                "{what}; the lines before it were imported, and importing them again is safe"
             )),
         }
     }
@@ -197,7 +204,7 @@ impl<'a, R: Read> Items<'a, R> {
             Ok((Columns::of_table(table).named(&header, separator)?, separator))
         });
         let csv = csv.transpose().map_err(|reason| Mistake { line: lines.number, reason })?;
-        Ok(Self { lines, description, table, csv })
+        Ok(Self { lines, description, table, csv, lines_by_key: HashMap::new() })
     }
 
     /// Returns the next item, with the line on which it begins.
@@ -206,9 +213,22 @@ impl<'a, R: Read> Items<'a, R> {
             let line = self.lines.number + 1;
             let Some(text) = self.lines.next().map_err(|reason| Mistake { line, reason })? else { return Ok(None) };
             if let Some(item) = self.parse(text).map_err(|reason| Mistake { line, reason })? {
-                return Ok(Some((line, item)));
+                return self.check_repetition(&item, line).map(|()| Some((line, item)));
             }
         }
+    }
+
+    /// Finds a row that was copied in a spreadsheet and has kept its key.
+    fn check_repetition(&mut self, item: &DataItem, line: u64) -> Result<(), Mistake> {
+        let (DataItem::Key { key, .. }, Some(_)) = (item, &self.csv) else { return Ok(()) };
+        let hash = XxHash3_128::oneshot(key);
+        if let Some(earlier) = self.lines_by_key.get(&hash) {
+            return Err(Mistake { line, reason: format!("it has the same key as line {earlier}") });
+        }
+        if self.lines_by_key.len() < MAX_REMEMBERED_KEYS {
+            self.lines_by_key.insert(hash, line);
+        }
+        Ok(())
     }
 
     /// Returns `None` for a blank line.

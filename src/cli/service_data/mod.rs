@@ -100,3 +100,8 @@ impl Source {
 fn find_table<'a>(description: &'a Description, name: &str) -> Result<&'a Table, Failure> {
     description.known_table(name).map_err(|error| Failure::absent(error.to_string()))
 }
+
+/// A number of rows and timers, in words.
+fn counted(items: u64) -> String {
+    format!("{items} {}", if items == 1 { "item" } else { "items" })
+}

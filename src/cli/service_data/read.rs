@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::cells::Columns;
 use super::writer::Writer;
-use super::{Format, STANDARD, Source, find_table};
+use super::{Format, STANDARD, Source, counted, find_table};
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::printable::in_line;
 use crate::cli::progress::Progress;
@@ -191,9 +191,9 @@ impl Export {
         let index = download.index();
         let Copied { items, of_sessions } = copy(download, &mut writer, true).await?;
         writer.finish()?;
-        let mut text = format!("exported {items} rows and timers as of entry {index}");
+        let mut text = format!("exported {} as of entry {index}", counted(items));
         if of_sessions > 0 {
-            text.push_str(&format!(", and left out {of_sessions} rows that end with a session"));
+            text.push_str(&format!(", and left out {of_sessions} that would end with a session"));
         }
         match is_file {
             true => output.result(text, &json!({ "items": items, "index": index.0, "of_sessions": of_sessions })),

@@ -73,7 +73,7 @@ fn csv_is_read_as_spreadsheets_save_it() {
 fn a_file_that_cannot_be_read_right_is_refused_with_its_line_and_cause() {
     let header = "$key.0,$key.1,name,price\n";
     let with_header = |rest: &[u8]| [header.as_bytes(), rest].concat();
-    let cases: [(Vec<u8>, u64, &str); 13] = [
+    let cases: [(Vec<u8>, u64, &str); 15] = [
         (Vec::new(), 1, "is empty"),
         (b"PK\x03\x04".to_vec(), 1, "workbook"),
         (b"a,1,x\n".to_vec(), 1, "no column \"a\""),
@@ -81,6 +81,8 @@ fn a_file_that_cannot_be_read_right_is_refused_with_its_line_and_cause() {
         (b"$key.0,$key.1,name,name\n".to_vec(), 1, "two columns"),
         (with_header(b"a,1,\"x\ny\",1\na,2,caf\xe9,1\n"), 4, "Windows-1252"),
         (with_header(b"a,1.23457E+17,x,1\n"), 2, "a spreadsheet has rounded it"),
+        (with_header(b"a,1,9.78E+12,1\n"), 2, "write '9.78E+12"),
+        (with_header(b"a,1,x,1\na,2,x,1\na,1,y,1\n"), 4, "the same key as line 2"),
         (with_header(b"a,9223372036854775808,x,1\n"), 2, "expected s64"),
         (with_header(b"a,1,x,\"1,234\"\n"), 2, "separators of thousands"),
         (with_header(b"a,1,x,1,5\n"), 2, "it has 5 cells"),

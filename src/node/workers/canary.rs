@@ -23,7 +23,7 @@ use crate::protocol::{
     UpgradeRefusal,
 };
 use crate::raft::{Entry, Payload, Upgrade};
-use crate::service::is_of_indexes;
+use crate::service::{is_of_indexes, split_changes};
 use crate::types::{Digest, Index};
 use crate::wasm;
 
@@ -268,7 +268,7 @@ fn compare_outcomes(
     if report.differences.len() < MAX_CANARY_DIFFERENCES {
         let (present, canary) = match answers {
             Some(Answers { call, old, new, are_equal: true, .. }) => {
-                (with_changes(format!("{call} -> {old}"), present), with_changes(format!("{call} -> {new}"), canary))
+                (with_writes(format!("{call} -> {old}"), present), with_writes(format!("{call} -> {new}"), canary))
             }
             Some(Answers { call, old, new, .. }) => (format!("{call} -> {old}"), format!("{call} -> {new}")),
             None => (describe(present), describe(canary)),
@@ -313,6 +313,15 @@ fn with_changes(outcome: String, applied: &Applied) -> String {
     let shown = applied.changed.iter().take(MAX_SHOWN_KEYS).map(|key| quote(key)).collect::<Vec<_>>().join(", ");
     let more = if applied.changed.len() > MAX_SHOWN_KEYS { ", …" } else { "" };
     format!("{outcome}, changed {shown}{more}")
+}
+
+/// Like [`with_changes`], for a service.
+fn with_writes(outcome: String, applied: &Applied) -> String {
+    let Some((keys, digest)) = split_changes(&applied.changed) else { return format!("{outcome}, wrote nothing") };
+    let keys: Vec<_> = keys.take(MAX_SHOWN_KEYS + 1).map(quote).collect();
+    let more = if keys.len() > MAX_SHOWN_KEYS { ", …" } else { "" };
+    let keys = keys[..keys.len().min(MAX_SHOWN_KEYS)].join(", ");
+    format!("{outcome}, wrote [{keys}{more}] with the checksum {digest:08x}")
 }
 
 fn describe_reply(reply: &CommandReply) -> String {
