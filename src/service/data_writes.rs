@@ -132,13 +132,18 @@ impl Service {
             };
             let quota_bytes = self.component.max_state_bytes;
             let is_full = !pending.indexes.is_empty() && overlay.counters.bytes > quota_bytes;
-            written = match failure.or_else(|| is_full.then(|| HostRefusal::state_full(quota_bytes).encode())) {
+            let full =
+                || format!("the new indexes do not fit, since {}", HostRefusal::state_full(quota_bytes).encode());
+            written = match failure.or_else(|| is_full.then(full)) {
                 Some(reason) => DataWritten::Refused { item: None, reason },
                 None => DataWritten::Preparing { table: table.clone(), rows },
             };
             break;
         }
         if matches!(written, DataWritten::Refused { .. }) {
+            // Without this piece, which might exceed the quota.
+            overlay = Overlay::new(self.state.clone());
+            catalog = overlay.catalog();
             overlay.set_pending(&mut catalog, &[])?;
         }
         catalog.pending_until_ms = at.time_ms.saturating_add(PREPARATION_TTL_MS);

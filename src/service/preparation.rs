@@ -28,6 +28,13 @@ impl Needs<'_> {
     }
 }
 
+impl Catalog {
+    /// Whether a table is being prepared for other needs than these.
+    pub(super) fn has_other_pending(&self, all: &[Needs<'_>]) -> bool {
+        self.pending.values().any(|pending| !all.iter().any(|needs| needs.is_met_by(pending)))
+    }
+}
+
 impl Overlay {
     /// A copy of the catalog, for [`set_catalog`](Self::set_catalog).
     pub(super) fn catalog(&self) -> Catalog {
@@ -89,10 +96,10 @@ impl Overlay {
 
     /// Whether the preparation of other tables or indexes is under way, and was continued a moment ago.
     pub(super) fn is_preparing_other(&self, all: &[Needs<'_>], now_ms: u64) -> Result<bool, StoreError> {
-        let Catalog { pending, pending_until_ms, .. } = self.catalog();
+        let catalog @ Catalog { pending, pending_until_ms, .. } = &self.catalog();
         let is_recent =
             now_ms.saturating_add(PREPARATION_TTL_MS) < pending_until_ms.saturating_add(PREPARATION_LEASE_MS);
-        if !is_recent || pending.values().all(|pending| all.iter().any(|needs| needs.is_met_by(pending))) {
+        if !is_recent || !catalog.has_other_pending(all) {
             return Ok(false);
         }
         let progress: Vec<_> = pending.keys().map(|table| self.progress(table)).collect::<Result<_, _>>()?;
@@ -172,10 +179,13 @@ impl Overlay {
         if catalog.pending_until_ms <= now_ms {
             self.set_pending(&mut catalog, &[])?;
         }
-        if let Some(&id) = catalog.garbage.last() {
+        // An entry that changes no key and keeps its deadline would be postponed, so empty indexes do not end it.
+        let mut left = MAX_PIECE_ENTRIES;
+        while let Some(&id) = catalog.garbage.last().filter(|_| left > 0) {
             let entries = self.entries(&layout::all(layout::index_entry(id, &[], &[])), Order::Ascending);
-            let entries = entries.take(MAX_PIECE_ENTRIES).collect::<Result<Vec<_>, _>>()?;
-            if entries.len() < MAX_PIECE_ENTRIES {
+            let entries = entries.take(left).collect::<Result<Vec<_>, _>>()?;
+            left -= entries.len();
+            if left > 0 {
                 catalog.garbage.pop();
             }
             entries.into_iter().try_for_each(|(key, value)| self.delete_existing(key, value.len()))?;

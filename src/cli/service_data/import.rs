@@ -92,7 +92,7 @@ impl Import {
             let count = self.check(self.open(&description, table)?).await?;
             if self.dry_run {
                 output.result(
-                    format_args!("checked {}, and found no mistake", counted(count as u64)),
+                    format_args!("checked the types of {}, and found no mistake", counted(count as u64)),
                     &json!({ "items": count }),
                 );
                 return Ok(());

@@ -71,7 +71,8 @@ impl<R: Read> Lines<R> {
             };
             if length == 0 {
                 self.read_bytes += line.len() as u64;
-                let other = "it is not UTF-8, but perhaps Windows-1252: save the file as \"CSV UTF-8\", or convert it";
+                let other =
+                    "it is not UTF-8 text; if it is Windows-1252, save the file as \"CSV UTF-8\", or convert it";
                 return String::from_utf8(line).map_err(|_| io::Error::other(other));
             }
             line.extend_from_slice(&available[..length]);

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
+use futures_util::future::OptionFuture;
 use serde_json::{Value, json};
 
 use super::cells::Columns;
@@ -12,6 +13,7 @@ use super::{Format, STANDARD, Source, counted, find_table};
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::printable::in_line;
 use crate::cli::progress::Progress;
+use crate::cli::signals::Signals;
 use crate::cli::units::size;
 use crate::client::{Client, DataDownload};
 use crate::description::{DataType, Description, Table, prefix_of};
@@ -189,7 +191,14 @@ impl Export {
         let mut writer =
             if is_file { Writer::to_file(&self.file, columns)? } else { Writer::to_standard_output(columns) };
         let index = download.index();
-        let Copied { items, of_sessions } = copy(download, &mut writer, true).await?;
+        // Returning removes the unfinished file. Standard output can block, so signals must stay able to end that.
+        let mut signals = is_file.then(Signals::listen).transpose()?;
+        let Copied { items, of_sessions } = tokio::select! {
+            copied = copy(download, &mut writer, true) => copied?,
+            Some(()) = OptionFuture::from(signals.as_mut().map(Signals::received)) => {
+                return Err(Failure::failed("interrupted: nothing was saved"));
+            }
+        };
         writer.finish()?;
         let mut text = format!("exported {} as of entry {index}", counted(items));
         if of_sessions > 0 {
@@ -261,9 +270,9 @@ struct Copied {
 
 async fn copy(mut download: DataDownload, writer: &mut Writer, is_export: bool) -> Result<Copied, Failure> {
     let (mut copied, mut progress) = (Copied::default(), Progress::begin());
+    let advice = if writer.is_file() { "nothing was saved" } else { "the output is incomplete" };
     while writer.is_open()
-        && let Some(items) =
-            download.next().await.map_err(|it| Failure::from(it).with_advice("the output is incomplete"))?
+        && let Some(items) = download.next().await.map_err(|it| Failure::from(it).with_advice(advice))?
     {
         for item in &items {
             if is_export && matches!(item, DataItem::Key { lifetime: Some(Lifetime::Session(_)), .. }) {

@@ -57,6 +57,10 @@ impl Writer {
         !matches!(self.target, Target::Closed)
     }
 
+    pub(super) fn is_file(&self) -> bool {
+        matches!(self.target, Target::File(_))
+    }
+
     pub(super) fn is_terminal(&self) -> bool {
         matches!(self.target, Target::StandardOutput) && io::stdout().is_terminal()
     }

@@ -98,8 +98,11 @@ impl<'a> Plan<'a> {
         all.filter(|needs| needs.check.is_some() || !needs.indexes.is_empty()).collect()
     }
 
-    pub(in crate::service) fn into_report(self, state: &State) -> UpgradePlan {
-        let needs_preparation = !self.needs(state, true).is_empty();
+    pub(in crate::service) fn into_report(mut self, state: &State) -> UpgradePlan {
+        let needs = self.needs(state, true);
+        let is_displacing = state.catalog().is_some_and(|catalog| catalog.has_other_pending(&needs));
+        self.changes.extend(is_displacing.then(|| "what was prepared for another upgrade is deleted".to_owned()));
+        let needs_preparation = is_displacing || !needs.is_empty();
         UpgradePlan { changes: self.changes, refusals: self.refusals, needs_preparation }
     }
 

@@ -258,3 +258,16 @@ fn a_preparation_costs_calls_nothing_and_is_not_displaced_while_it_runs() {
     replica.wait(PREPARATION_LEASE_MS);
     assert!(matches!(piece(&mut replica, 3), DataWritten::Preparing { .. }));
 }
+
+#[test]
+fn an_upgrade_to_the_current_build_deletes_a_preparation_and_each_entry_makes_progress() {
+    let mut replica = with_rows(12);
+    let before = entry_count(&replica);
+    replica.prepare(&build(1), &[]).unwrap();
+    assert!(replica.plan(&build(0), &[]).needs_preparation);
+    replica.prepare(&build(0), &[]).unwrap();
+    while entry_count(&replica) > before {
+        let at = replica.next();
+        assert!(!replica.service.advance_time(at).unwrap().is_empty(), "the machine would postpone the rest");
+    }
+}
