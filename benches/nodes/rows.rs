@@ -26,6 +26,9 @@ const GROUPS: u64 = 1_000;
 const ROWS_PER_CALL: u64 = 2_000;
 const CALLS_PER_SECOND: u32 = 200;
 
+/// Counting a group reads a thousandth of the table. After every call, that alone would overload the nodes.
+const CALLS_PER_COUNT: u64 = 20;
+
 /// The leader is killed after this many pieces of the index.
 const PIECES_BEFORE_KILL: u64 = 10;
 
@@ -95,7 +98,11 @@ async fn load(service: Service, rows: u64, until: impl Future<Output = ()>) -> L
         let (id, request_id) = (number.wrapping_mul(2_654_435_761) % rows, format!("put {number}"));
         let item = json!({ "name": format!("Item {id}"), "group": id % GROUPS, "price": number });
         service.call("put", &json!([id, item]), Some(&request_id)).await.unwrap();
-        if let Some(count) = service.query_as::<Option<u64>>("by-group", (id % GROUPS,)).await.unwrap() {
+        let stored = service.query("get", &json!([id])).await.unwrap();
+        assert_eq!(stored["group"], id % GROUPS);
+        if number.is_multiple_of(CALLS_PER_COUNT)
+            && let Some(count) = service.query_as::<Option<u64>>("by-group", (id % GROUPS,)).await.unwrap()
+        {
             assert_eq!(count, (rows - id % GROUPS).div_ceil(GROUPS), "group {} is incomplete", id % GROUPS);
             seen.set(true);
         }
