@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 use crate::feature_level::FeatureLevel;
 use crate::types::Index;
 
+#[cfg(feature = "server")]
+pub(crate) use claims::SCOPE_CLAIMS;
 pub use claims::{Claims, SharedClaims};
 pub use rules::{Callers, FunctionKind, FunctionRule, Rules};
 

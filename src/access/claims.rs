@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The claims whose value is a list of words (RFC 8693, section 4.2; `scp` is Microsoft's name for it).
+pub(crate) const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 
 /// Claims by name. Each is a list of strings, whatever its form in the token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -12,6 +16,26 @@ pub struct Claims(pub BTreeMap<String, Vec<String>>);
 impl Claims {
     /// Maximum [size](Self::size_bytes) of the claims of a call, which are part of its log entry.
     pub const MAX_BYTES: usize = 1 << 10;
+
+    /// Adds values to a claim: the elements of an array, the words of `scope` or `scp`, or else the one value. Strings
+    /// are taken as they are, null is left out, and any other value becomes its JSON.
+    pub fn add(&mut self, name: &str, value: &Value) {
+        let text = |value: &Value| match value {
+            Value::Null => None,
+            Value::String(text) => Some(text.clone()),
+            other => Some(other.to_string()),
+        };
+        let values: Vec<String> = match value {
+            Value::String(words) if SCOPE_CLAIMS.contains(&name) => {
+                words.split(' ').filter(|word| !word.is_empty()).map(str::to_owned).collect()
+            }
+            Value::Array(elements) => elements.iter().filter_map(text).collect(),
+            value => text(value).into_iter().collect(),
+        };
+        if !values.is_empty() {
+            self.0.entry(name.to_owned()).or_default().extend(values);
+        }
+    }
 
     /// The values of a claim. Empty if it is missing.
     #[must_use]

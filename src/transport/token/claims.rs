@@ -4,9 +4,6 @@ use serde_json::Value;
 
 use crate::access::Claims;
 
-/// The claims whose value is a list of words (RFC 8693, section 4.2; `scp` is Microsoft's name for it).
-pub(super) const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
-
 impl Claims {
     /// Extracts the named claims from the payload of a token. A name that begins with `/` is a JSON Pointer.
     #[must_use]
@@ -14,26 +11,6 @@ impl Claims {
         let mut claims = Self::default();
         names.into_iter().for_each(|name| claims.add(name, find_claim(payload, name)));
         claims
-    }
-
-    /// Adds values to a claim: the elements of an array, the words of `scope` or `scp`, or else the one value. Strings
-    /// are taken as they are, null is left out, and any other value becomes its JSON.
-    pub fn add(&mut self, name: &str, value: &Value) {
-        let text = |value: &Value| match value {
-            Value::Null => None,
-            Value::String(text) => Some(text.clone()),
-            other => Some(other.to_string()),
-        };
-        let values: Vec<String> = match value {
-            Value::String(words) if SCOPE_CLAIMS.contains(&name) => {
-                words.split(' ').filter(|word| !word.is_empty()).map(str::to_owned).collect()
-            }
-            Value::Array(elements) => elements.iter().filter_map(text).collect(),
-            value => text(value).into_iter().collect(),
-        };
-        if !values.is_empty() {
-            self.0.entry(name.to_owned()).or_default().extend(values);
-        }
     }
 }
 

@@ -16,7 +16,9 @@ async fn main() -> Result<()> {
     watch_workers(&client).await?;
     count(&client).await?;
     hold_seats(&client).await?;
-    be_present(&client).await
+    be_present(&client).await?;
+    let admin = Credentials::load(&TlsFiles::in_folder("zraft-dev/certs".as_ref(), "admin"))?;
+    ask_as_clerk(&Client::new(admin)?).await
 }
 
 fn peers(cluster: &str) -> Result<Vec<PeerId>> {
@@ -107,5 +109,17 @@ async fn be_present(client: &Client) -> Result<()> {
 
     session.close().await?;
     assert_eq!(seats.query("present", &json!(["rustconf"])).await?, 0);
+    Ok(())
+}
+
+async fn ask_as_clerk(admin: &Client) -> Result<()> {
+    let mut claims = zraft::access::Claims::default();
+    claims.add("role", &json!("clerk"));
+    let seats = Service::new(LightSession::new(admin.as_user("login#ann", claims), peers("seats")?)).await?;
+    match seats.query("free", &json!(["rustconf"])).await {
+        Ok(free) => println!("{free} seats are free"),
+        Err(error) if error.refusal().is_some() => println!("not for clerks: {error}"),
+        Err(error) => return Err(error.into()),
+    }
     Ok(())
 }
