@@ -108,6 +108,7 @@ impl<'a> HostRefusal<'a> {
     }
 
     /// Whether a live query ends with this refusal, because no change of the data can lift it.
+    #[cfg(feature = "client")]
     pub(crate) fn ends_live_query(self) -> bool {
         self.is_about_caller() || matches!(self, Self::NoSuchFunction { .. })
     }
