@@ -1,0 +1,115 @@
+"""The interface `zraft:service/description`: what the cluster knows about a service, and does with its rows."""
+
+import json
+
+from ._codecs import ValueCodec
+from ._schema import FunctionSchema, Schema, TableSchema
+from ._types import model
+from ._types.model import Scalar, Type
+from ._types.names import wit_name
+from .callers import Callers
+
+
+def describe(schema: Schema) -> str:
+    """Returns the description in JSON."""
+    description = {
+        "tables": [_table(table) for table in schema.tables],
+        "timers": [{"name": timer.name, "data": describe_type(timer.data.type)} for timer in schema.timers.values()],
+        "functions": [_function(function) for function in schema.functions],
+        "claims": schema.claims,
+        "raw": schema.is_raw,
+    }
+    return json.dumps(description, separators=(",", ":"))
+
+
+def convert(schema: Schema, name: str, rows: list[bytes]) -> list[bytes]:
+    """Returns stored rows of any version as their table writes them now."""
+    (table,) = (table for table in schema.tables if table.name == name)
+    return [table.encode(table.decode(row)) for row in rows]
+
+
+def index_keys(schema: Schema, name: str, rows: list[tuple[bytes, bytes]]) -> list[list[bytes]]:
+    """Returns the keys that each row has in a computed index. No key has the name of the table or the index."""
+    ((table, index),) = ((table, it) for table in schema.tables for it in table.computed_indexes if it.name == name)
+    keys = (index.keys_of(table.keys.decode(key, 0), table.decode(row)) for key, row in rows)
+    return [[key.removeprefix(index.keys.prefix) for key in of_row] for of_row in keys]
+
+
+def describe_type(ty: Type, *, is_key: bool = False) -> object:
+    """Returns a type as JSON. Keys have no defaults, and no lists."""
+
+    def inner(part: Type) -> object:
+        return describe_type(part, is_key=is_key)
+
+    match ty:
+        case Scalar.BYTES if not is_key:
+            return {"list": "u8"}
+        case Scalar():
+            return ty.value
+        case model.Integer():
+            return ty.name
+        case model.Option():
+            return {"option": inner(ty.inner)}
+        case model.List():
+            return {"list": inner(ty.item)}
+        case model.Tuple():
+            return {"tuple": [inner(item) for item in ty.items]}
+        case model.Map():
+            return {"map": [inner(ty.key), inner(ty.value)]}
+        case model.Record():
+            fields = [({"name": field.stored_name, "type": inner(field.type)}, field) for field in ty.fields]
+            return {"record": [head if is_key else head | _default(ty, field) for head, field in fields]}
+        case model.Enumeration():
+            return _cases(ty.members)
+        case model.Flags():
+            return {"list": _cases(ty.members)}
+        case model.Variant():
+            payloads = [(case, {} if case.payload is None else {"type": inner(case.payload)}) for case in ty.cases]
+            return {"variant": [{"name": case.stored_name, **payload} for case, payload in payloads]}
+        case model.Recursion():
+            return "any"
+
+
+def _cases(members: tuple[model.Member, ...]) -> object:
+    return {"variant": [{"name": member.stored_name} for member in members]}
+
+
+def _default(record: model.Record, field: model.Field) -> dict[str, object]:
+    if field.default is None or (isinstance(field.type, model.Option) and field.default() is None):
+        return {}
+    codec = ValueCodec(field.type, f"the default of {record.cls.__name__}.{field.attribute}")
+    return {"default": codec.encode(field.default()).hex()}
+
+
+def _table(table: TableSchema) -> object:
+    return {
+        "name": table.name,
+        "version": table.version,
+        "key": describe_type(table.keys.type, is_key=True),
+        "row": describe_type(table.rows.type),
+        "indexes": [
+            {
+                "name": index.name,
+                "key": describe_type(index.keys.type, is_key=True),
+                "fields": index.fields,
+                "unique": index.is_unique,
+            }
+            for index in table.field_indexes
+        ],
+        "computed-indexes": [
+            {"name": index.name, "key": describe_type(index.keys.type, is_key=True), "version": index.version}
+            for index in table.computed_indexes
+        ],
+    }
+
+
+def _function(function: FunctionSchema) -> object:
+    kind = "query" if function.is_query else "command"
+    described = {"name": wit_name(function.signature.name), "kind": kind, "callers": _callers(function.callers)}
+    return described | ({"ephemeral": True} if function.is_ephemeral else {})
+
+
+def _callers(callers: Callers) -> object:
+    if callers.kind != "claim":
+        return callers.kind
+    return {"claim": {"name": callers.claim, **({"values": callers.values} if callers.values else {})}}

@@ -1,0 +1,51 @@
+"""Runs a service inside its component.
+
+componentize-py imports the service once, while it builds the component, and saves the interpreter's memory as an
+image. Every call starts from that image. So whatever `start` does is free, and whatever it leaves undone is repeated
+by every call.
+"""
+
+import sys
+
+from .. import _host
+from .._project import explain, load
+from .._wit import Wit
+from ..errors import DeclarationError
+from . import entropy, image, imports, output
+from .exports import Exports
+from .node import Node
+
+PROJECT_ROOT = "/0"
+"""Where componentize-py mounts the first directory of the path."""
+
+ERROR_MARK = "zraft-service: "
+"""Begins the line of standard error that says why `start` has failed."""
+
+
+def start(file_name: str, expected_wit: str) -> dict[str, object]:
+    """Imports the service and prepares the image. Returns the classes that componentize-py looks up, by name."""
+    try:
+        return _start(file_name.removesuffix(".py"), expected_wit)
+    except BaseException as error:
+        print(f"\n{ERROR_MARK}{explain(error, PROJECT_ROOT, (file_name, None))}", file=sys.__stderr__)
+        raise
+
+
+def _start(module_name: str, expected_wit: str) -> dict[str, object]:
+    # The service can bind `random.random` or `sys.stderr` when it is imported.
+    output.redirect()
+    entropy.make_lazy()
+    schema = load(module_name)
+    imports.preload(PROJECT_ROOT)
+    wit = Wit(schema)
+    if wit.text != expected_wit:
+        raise DeclarationError("its functions differ in the component: do not let them depend on the platform")
+    classes = Exports(schema, wit, PROJECT_ROOT).classes()
+    node = Node()
+    image.warm_up()
+    imports.seal()
+    entropy.forget()
+    output.flush()
+    _host.current = node
+    image.compact()
+    return classes

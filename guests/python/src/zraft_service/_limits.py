@@ -1,0 +1,21 @@
+"""The limits of a node. The SDK checks them too, so that its errors can name the table, and tests meet them."""
+
+MAX_KEY_BYTES = 1 << 10
+MAX_VALUE_BYTES = 1 << 20
+
+MAX_WRITTEN_BYTES = 16 << 20
+"""What one call may write or delete, counting keys, values and `WRITE_COST_BYTES` for each key."""
+
+WRITE_COST_BYTES = 64
+
+MAX_SCAN_ENTRIES = 10_000
+MAX_SCAN_BYTES = 1 << 20
+MAX_TIMER_NAME_BYTES = 256
+MAX_TIMER_DATA_BYTES = 64 << 10
+MAX_MIGRATION_PIECES = 10_000
+
+MAX_NAME_BYTES = 100
+MAX_VERSION = 255
+MAX_KEY_CASES = 256
+MAX_FLAGS = 32
+MAX_DOCS_BYTES = 256 << 10

@@ -1,0 +1,50 @@
+"""The single replica of a test's cluster, which runs each call as a transaction."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from .. import _host
+from ._ambient import ambient
+from ._call import Call, Caller, Kind, Trap
+from ._state import State
+from .errors import Aborted
+
+HOST = Caller("host")
+
+
+@dataclass
+class Replica:
+    state: State
+    config: bytes
+    now_ms: int
+    index: int = 0
+
+    @contextmanager
+    def transaction(self, kind: Kind, caller: Caller) -> Iterator[None]:
+        """Lets the block use the store. An exception rolls it back."""
+        if _host.current is not _host.NO_CALL:
+            raise RuntimeError("a call is already running: call the function directly")
+        self.index += kind in ("command", "ephemeral")
+        call = Call(self.state, kind, caller, self.index, self.now_ms, self.config)
+        with self.state.transaction(), _host.using(call):
+            try:
+                yield
+            except (Trap, Exception) as error:
+                if call.abortion is None:
+                    raise
+                raise call.abortion.with_traceback(error.__traceback__) from None
+            if call.abortion:
+                raise call.abortion
+
+    @contextmanager
+    def call(self, kind: Kind, caller: Caller, *raises: type[Exception]) -> Iterator[None]:
+        """Runs code of the service. Any exception other than `raises` leaves the block as `Aborted`."""
+        with self.transaction(kind, caller):
+            try:
+                with ambient(self.state.schema, self.now_ms, seed=f"{self.index} {self.now_ms}"):
+                    yield
+            except raises:
+                raise
+            except (Exception, SystemExit) as error:
+                raise Aborted(f"{type(error).__name__}: {error}") from error

@@ -1,0 +1,123 @@
+"""The replicated state of a test's cluster: keys, indexes on fields, timers and sessions."""
+
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Generic, NamedTuple, TypeVar
+
+from .._host import Range
+from .._limits import MAX_KEY_BYTES
+from .._schema import FieldIndexSchema, Schema, TableSchema, key_too_long
+from .._source import prefix_end
+from ..lifetime import Lifetime
+from .errors import Aborted, Duplicate
+
+V = TypeVar("V")
+
+
+class Stored(NamedTuple):
+    value: bytes
+    lifetime: Lifetime | None
+
+
+@dataclass(frozen=True)
+class PendingTimer:
+    at_ms: int
+    data: bytes
+    failures: int = 0
+
+
+class SortedMap(Generic[V]):
+    """Each change adds a function that undoes it to a journal."""
+
+    def __init__(self, journal: list[Callable[[], None]]) -> None:
+        self._journal = journal
+        self._values: dict[bytes, V] = {}
+        self._keys: list[bytes] = []
+
+    def get(self, key: bytes) -> V | None:
+        return self._values.get(key)
+
+    def items(self, keys: Range = (b"", None)) -> list[tuple[bytes, V]]:
+        start, end = keys
+        last = len(self._keys) if end is None else bisect_left(self._keys, end)
+        return [(key, self._values[key]) for key in self._keys[bisect_left(self._keys, start) : last]]
+
+    def set(self, key: bytes, value: V | None) -> None:
+        """None removes the key."""
+        previous = self.get(key)
+        self._journal.append(lambda: self._set(key, previous))
+        self._set(key, value)
+
+    def _set(self, key: bytes, value: V | None) -> None:
+        if value is not None:
+            if key not in self._values:
+                insort(self._keys, key)
+            self._values[key] = value
+        elif self._values.pop(key, None) is not None:
+            del self._keys[bisect_left(self._keys, key)]
+
+
+class State:
+    """Keys are deleted as soon as they expire, so reads do not have to filter them."""
+
+    def __init__(self, schema: Schema) -> None:
+        self.schema = schema
+        self._journal: list[Callable[[], None]] = []
+        self.keys = SortedMap[Stored](self._journal)
+        self.timers = SortedMap[PendingTimer](self._journal)
+        self.sessions: set[int] = set()
+        self.indexes = {
+            it.name: SortedMap[bytes](self._journal) for table in schema.tables for it in table.field_indexes
+        }
+        """Each maps the key in the index, followed by the key of the row, to the store key of the row."""
+        self.checks_duplicates = True
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Rolls back the changes if an exception leaves the block."""
+        self._journal.clear()
+        try:
+            yield
+        except BaseException:
+            while self._journal:
+                self._journal.pop()()
+            raise
+
+    def table_of(self, key: bytes) -> TableSchema | None:
+        return next((table for table in self.schema.tables if key.startswith(table.keys.prefix)), None)
+
+    def is_described(self, key: bytes) -> bool:
+        """Returns whether a key belongs to a table or to a computed index."""
+        indexes = (index for table in self.schema.tables for index in table.computed_indexes)
+        return self.table_of(key) is not None or any(key.startswith(index.keys.prefix) for index in indexes)
+
+    def put(self, key: bytes, stored: Stored) -> None:
+        self.remove(key)
+        for index, index_key, entry, is_exempt in self._entries(key, stored.value):
+            if len(index.keys.prefix + entry) > MAX_KEY_BYTES:
+                raise Aborted(str(key_too_long(index.keys, index.keys.prefix + entry)))
+            entries = self.indexes[index.name]
+            is_checked = index.is_unique and not is_exempt and self.checks_duplicates
+            if is_checked and entries.items((index_key, prefix_end(index_key))):
+                raise Duplicate(f"another row has the same key in the unique index '{index.name}'")
+            entries.set(entry, key)
+        self.keys.set(key, stored)
+
+    def remove(self, key: bytes) -> None:
+        if stored := self.keys.get(key):
+            for index, _, entry, _ in self._entries(key, stored.value):
+                self.indexes[index.name].set(entry, None)
+            self.keys.set(key, None)
+
+    def _entries(self, store_key: bytes, value: bytes) -> Iterator[tuple[FieldIndexSchema, bytes, bytes, bool]]:
+        """Yields each index of a row, the row's key and entry in it, and whether one of the fields is None."""
+        table = self.table_of(store_key)
+        if table is None or not table.field_indexes:
+            return
+        key, row = table.key_at(store_key), table.decode(value)
+        for index in table.field_indexes:
+            fields = tuple(select(key, row) for select in index.selectors)
+            index_key = index.keys.encode(fields if len(fields) > 1 else fields[0]).removeprefix(index.keys.prefix)
+            yield index, index_key, index_key + store_key.removeprefix(table.keys.prefix), None in fields

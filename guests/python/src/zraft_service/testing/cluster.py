@@ -1,0 +1,133 @@
+"""A cluster in memory, with a clock that the test moves."""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
+
+from .._description import describe
+from .._wit import Wit
+from ..lifetime import Lifetime, Session, Until
+from ..service import Service
+from ._call import Caller
+from ._replica import HOST, Replica
+from ._state import PendingTimer, State
+from ._upgrade import upgraded
+from .client import Client
+from .errors import Aborted
+
+START_MS = 1_780_000_000_000
+"""A day in 2026."""
+
+_FIRST_RETRY_MS = 1_000
+_LONGEST_RETRY_MS = 300_000
+
+
+class Cluster:
+    """An empty cluster of a service. `config` is what `context.config` returns.
+
+    A handler of a timer or an event that fails raises `Aborted` in the test. With `allow_failing_handlers`, the test
+    continues as a node does: the timer is retried, and the event is dropped.
+    """
+
+    def __init__(
+        self, service: Service, *, config: bytes = b"", now_ms: int = START_MS, allow_failing_handlers: bool = False
+    ) -> None:
+        _check_buildable(service)
+        self._replica = Replica(State(service._schema), config, now_ms)
+        self._tolerated = (Aborted,) if allow_failing_handlers else ()
+
+    def anonymous(self) -> Client:
+        """Returns a client with neither a certificate nor a token."""
+        return Client(self._replica, Caller("anonymous"))
+
+    def user(self, name: str, claims: Mapping[str, str | Sequence[str]] | None = None) -> Client:
+        """Returns a client with a name, and with claims that have one value or several."""
+        lists = {claim: [it] if isinstance(it, str) else list(it) for claim, it in (claims or {}).items()}
+        return Client(self._replica, Caller("user", name, lists))
+
+    def admin(self) -> Client:
+        """Returns an administrator, who has neither a name nor claims."""
+        return Client(self._replica, Caller("administrator"))
+
+    def transaction(self) -> AbstractContextManager[None]:
+        """Lets a `with` block use tables and timers directly, as a command of an administrator."""
+        return self._replica.transaction("command", Caller("administrator"))
+
+    @property
+    def now_ms(self) -> int:
+        """The time in milliseconds since the Unix epoch."""
+        return self._replica.now_ms
+
+    def wait_ms(self, ms: int) -> None:
+        """Advances the clock. Rows expire and timers run along the way, each at its own time."""
+        if ms < 0:
+            raise ValueError("the clock never goes backwards")
+        end_ms = self.now_ms + ms
+        while (deadline_ms := self._next_deadline_ms()) is not None and deadline_ms <= end_ms:
+            self._replica.now_ms = max(self.now_ms, deadline_ms)
+            self._delete(lambda lifetime: isinstance(lifetime, Until) and lifetime.time_ms <= self.now_ms)
+            timers = self._replica.state.timers.items()
+            for _, name in sorted((timer.at_ms, name) for name, timer in timers if timer.at_ms <= self.now_ms):
+                with suppress(*self._tolerated):
+                    self._run_timer(name)
+        self._replica.now_ms = end_ms
+
+    def failing_timers(self) -> list[str]:
+        """Returns the timers that have failed and wait for a retry, as `KIND/ID`."""
+        return [name.decode() for name, timer in self._replica.state.timers.items() if timer.failures]
+
+    def open_session(self) -> int:
+        """Opens a session, and returns its ID for `Client.in_session`."""
+        self._replica.index += 1
+        self._replica.state.sessions.add(self._replica.index)
+        return self._replica.index
+
+    def end_session(self, session: int) -> None:
+        """Ends a session and deletes its rows, as if its client had closed it or it had expired."""
+        self._replica.state.sessions.remove(session)
+        deleted = self._delete(lambda lifetime: lifetime == Session(session))
+        if handler := self._replica.state.schema.on_session_ended:
+            with suppress(*self._tolerated), self._replica.call("command", HOST):
+                handler(session, deleted)
+
+    def upgrade(self, service: Service, argument: bytes = b"") -> None:
+        """Switches to another service, or raises `UpgradeRefused`.
+
+        It converts rows of older versions, rebuilds the indexes, runs the migration with `argument`, and checks that
+        the service can read all data. Unlike a node, it does not compare the two descriptions.
+        """
+        _check_buildable(service)
+        self._replica.index += 1
+        self._replica.state = upgraded(self._replica, service._schema, argument)
+
+    def _next_deadline_ms(self) -> int | None:
+        state = self._replica.state
+        expiries = [it.lifetime.time_ms for _, it in state.keys.items() if isinstance(it.lifetime, Until)]
+        return min([*expiries, *(timer.at_ms for _, timer in state.timers.items())], default=None)
+
+    def _delete(self, has_ended: Callable[[Lifetime | None], bool]) -> list[bytes]:
+        state = self._replica.state
+        keys = [key for key, stored in state.keys.items() if has_ended(stored.lifetime)]
+        for key in keys:
+            state.remove(key)
+        return keys
+
+    def _run_timer(self, name: bytes) -> None:
+        state = self._replica.state
+        timer = state.timers.get(name)
+        # An earlier timer may have cancelled it, or set it to a later time.
+        if timer is None or timer.at_ms > self.now_ms:
+            return
+        try:
+            with self._replica.call("command", HOST):
+                state.timers.set(name, None)
+                state.schema.run_timer(name.decode(), timer.data)
+        except Aborted:
+            pause_ms = min(_FIRST_RETRY_MS << timer.failures, _LONGEST_RETRY_MS)
+            state.timers.set(name, PendingTimer(self.now_ms + pause_ms, timer.data, timer.failures + 1))
+            raise
+
+
+def _check_buildable(service: Service) -> None:
+    """Finds the mistakes in declarations that otherwise only a build would find."""
+    describe(service._schema)
+    Wit(service._schema)
