@@ -99,15 +99,14 @@ fn interface_of_file(file: &Path) -> Result<Arc<Interface>, Failure> {
     let bytes =
         std::fs::read(file).map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
     let invalid = |error: &dyn Display| Failure::usage(format!("{} is not a service: {error}", file.display()));
-    let types = interface_of(&bytes).map_err(|error| invalid(&error))?;
     // The rules are in the description, which takes compiling and running the component. Exports are named in plain
     // text, so most components without one skip that.
     if !bytes.windows(DESCRIPTION_EXPORT.len()).any(|window| window == DESCRIPTION_EXPORT) {
-        return Ok(Arc::new(types));
+        return interface_of(&bytes).map(Arc::new).map_err(|error| invalid(&error));
     }
     match Inspection::of(&bytes, b"", Budgets::default()).map_err(|error| Failure::failed(error.to_string()))? {
         Inspection { refusal: Some(refusal), .. } => Err(invalid(&refusal)),
-        Inspection { interface, .. } => Ok(interface.unwrap_or_else(|| Arc::new(types))),
+        Inspection { interface, .. } => interface.ok_or_else(|| invalid(&"it is a backend")),
     }
 }
 

@@ -18,6 +18,8 @@ mod encoding;
 mod error;
 mod json;
 mod matching;
+#[cfg(feature = "server")]
+mod parse;
 mod signature;
 #[cfg(test)]
 mod tests;

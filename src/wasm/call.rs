@@ -8,7 +8,7 @@ use super::wasi::Forbidden;
 use crate::machine::{Fault, GuestFault, Moment};
 
 /// Maximum length of a fault message, in bytes. The message is written to the log and sent to a client.
-const MAX_FAULT_MESSAGE_BYTES: usize = 1024;
+pub(super) const MAX_FAULT_MESSAGE_BYTES: usize = 1024;
 
 /// Begins a call with this much fuel. The guest can pass at most `return_bytes` to the host at a time.
 pub(super) fn prepare(store: &mut Store<HostState>, name: &'static str, at: Moment, fuel: u64, return_bytes: usize) {

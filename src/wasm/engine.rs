@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -24,13 +24,16 @@ use super::kind::Kind;
 use super::preflight;
 use super::service::pool::Pool;
 use super::service::rollback::{INSTRUMENTATION_VERSION, Rollback};
-use super::service::{Pooled, WasmService, interface_of};
+use super::service::{Instances, WasmService, split_script};
 use super::watchdog::{TICK, Watchdog};
 use super::world::World;
 use crate::types::Digest;
 
 /// The size of the checksum at the start of a cached file.
 const CHECKSUM_BYTES: usize = size_of::<Digest>();
+
+/// The extension of a hard link to the compiled code of a service's interpreter.
+const LINK_EXTENSION: &str = "link";
 
 /// The WebAssembly engine of a node, shared by all its components.
 pub struct Wasm {
@@ -137,11 +140,13 @@ impl Wasm {
     fn compile_within(&self, bytes: &[u8], limits: CompileLimits) -> Result<WasmComponent, ComponentError> {
         Kind::of(bytes)?;
         let digest = Digest::of(bytes);
-        let path = self.cached_path(digest);
+        // All scripts of an interpreter share its compiled code.
+        let (code, script) = split_script(bytes);
+        let path = self.cached_path(if script.is_some() { Digest::of(code) } else { digest });
         let (component, compiled) = match self.cached(&path) {
             Some(cached) => cached,
             None => {
-                let compiled = self.compiling.compile(&self.engine, bytes, limits)?;
+                let compiled = self.compiling.compile(&self.engine, code, limits)?;
                 let component = load_compiled(&self.engine, &compiled);
                 let component = component.map_err(|error| ComponentError::Host(format!("{error:#}")))?;
                 // The cache only speeds up later starts.
@@ -151,32 +156,45 @@ impl Wasm {
                 (component, Bytes::from(compiled))
             }
         };
+        if script.is_some() {
+            self.link_cached(&path, digest);
+        }
         match World::of(&self.engine, &component) {
             World::Backend => {
                 WasmBackend::new(&self.engine, component, digest, self.watchdog.clone()).map(WasmComponent::Backend)
             }
-            World::Service => self.service(bytes, digest, component, &compiled).map(WasmComponent::Service),
+            World::Service => {
+                let (engine, component, instances) = match script {
+                    Some(_) => (&self.engine, component, self.instances_of_scripts()),
+                    None => self.in_pool(digest, &compiled).unwrap_or((&self.engine, component, Instances::default())),
+                };
+                WasmService::new(engine, &component, (bytes, digest), instances, self.watchdog.clone())
+                    .map(WasmComponent::Service)
+            }
         }
     }
 
-    fn service(
-        &self,
-        bytes: &[u8],
-        digest: Digest,
-        component: Component,
-        compiled: &[u8],
-    ) -> Result<WasmService, ComponentError> {
-        let interface = Arc::new(interface_of(bytes)?);
-        if let Some(Pool { engine, slots }) = self.pool.get_or_init(Pool::new) {
-            match load_compiled(engine, compiled) {
-                Ok(component) => {
-                    let pooled = Some(Pooled { slots: Arc::clone(slots), rollback: self.rollback().ok().cloned() });
-                    return WasmService::new(engine, &component, digest, interface, pooled, self.watchdog.clone());
-                }
-                Err(error) => tracing::info!(%digest, "a service starts slower, outside of the pool: {error:#}"),
-            }
-        }
-        WasmService::new(&self.engine, &component, digest, interface, None, self.watchdog.clone())
+    /// Loads a service into the engine of the pool, if it fits.
+    fn in_pool(&self, digest: Digest, compiled: &[u8]) -> Option<(&Engine, Component, Instances)> {
+        let Pool { engine, slots } = self.pool.get_or_init(Pool::new).as_ref()?;
+        let component = load_compiled(engine, compiled)
+            .inspect_err(|error| tracing::info!(%digest, "a service starts slower, outside of the pool: {error:#}"))
+            .ok()?;
+        Some((engine, component, Instances { slots: Some(Arc::clone(slots)), rollback: self.rollback().ok().cloned() }))
+    }
+
+    /// Scripts run outside the pool, because they replace the mapping of their memory. Idle instances need as much
+    /// address space there.
+    fn instances_of_scripts(&self) -> Instances {
+        Instances { slots: None, rollback: self.rollback().ok().filter(|_| Pool::is_possible()).cloned() }
+    }
+
+    /// Gives an interpreter's compiled code a second name for a service that runs on it, by which
+    /// [`forget_all_but`](Self::forget_all_but) knows that the code is in use. If that fails, it is compiled again.
+    fn link_cached(&self, interpreter: &Path, service: Digest) {
+        let link = self.link_path(service);
+        let _ = fs::remove_file(&link);
+        let _ = fs::hard_link(interpreter, link);
     }
 
     /// Whether the cache has the component.
@@ -185,12 +203,15 @@ impl Wasm {
         self.cached_path(digest).exists()
     }
 
-    /// Deletes all files in the cache except the compiled code of the components in `keep`.
+    /// Deletes all files in the cache except the compiled code of the components in `keep`, or of their interpreters.
     ///
     /// # Errors
     /// Returns the error for the first file that could not be deleted.
     pub fn forget_all_but(&self, keep: &BTreeSet<Digest>) -> io::Result<()> {
-        let kept: BTreeSet<PathBuf> = keep.iter().map(|digest| self.cached_path(*digest)).collect();
+        let kept: BTreeSet<PathBuf> =
+            keep.iter().flat_map(|digest| [self.cached_path(*digest), self.link_path(*digest)]).collect();
+        let inode = |path: &PathBuf| fs::metadata(path).ok().map(|metadata| metadata.ino());
+        let linked: BTreeSet<u64> = kept.iter().filter_map(inode).collect();
         let entries = match fs::read_dir(&self.cache) {
             // The directory was deleted. It is recreated when the next component is cached.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -198,7 +219,8 @@ impl Wasm {
         };
         for entry in entries {
             let path = entry?.path();
-            if !kept.contains(&path) {
+            let is_link = path.extension().is_some_and(|extension| extension == LINK_EXTENSION);
+            if !kept.contains(&path) && (is_link || !inode(&path).is_some_and(|inode| linked.contains(&inode))) {
                 fs::remove_file(path)?;
             }
         }
@@ -228,6 +250,10 @@ impl Wasm {
         let mut hasher = DefaultHasher::new();
         (self.engine.precompile_compatibility_hash(), INSTRUMENTATION_VERSION).hash(&mut hasher);
         self.cache.join(format!("{digest}-{:016x}.cwasm", hasher.finish()))
+    }
+
+    fn link_path(&self, service: Digest) -> PathBuf {
+        self.cached_path(service).with_extension(LINK_EXTENSION)
     }
 }
 

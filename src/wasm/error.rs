@@ -123,6 +123,9 @@ pub enum ComponentError {
     /// The service's description cannot be read, or is invalid.
     #[error("{0}")]
     Description(String),
+    /// The script of a service fails while it is loaded, or declares invalid functions.
+    #[error("its script cannot be loaded: {0}")]
+    Script(String),
 }
 
 struct CommaSeparated<'a>(&'a [String]);

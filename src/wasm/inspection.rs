@@ -18,7 +18,7 @@ use super::instance::{Instance, WasmFactory};
 use super::kind::Kind;
 use super::meter::CallUse;
 use super::service::rollback::instrument;
-use super::service::{WasmService, interface_of};
+use super::service::{Instances, WasmService};
 use super::watchdog::Watchdog;
 use super::world::World;
 use crate::description::Description;
@@ -173,9 +173,8 @@ impl Inspection {
                 WasmBackend::new(engine, component, self.digest, Watchdog::default()).map(WasmComponent::Backend)
             }
             World::Service => {
-                let interface = Arc::new(interface_of(bytes)?);
                 self.rollback_obstacle = instrument(bytes, self.digest).err().map(|obstacle| obstacle.to_string());
-                WasmService::new(engine, &component, self.digest, interface, None, Watchdog::default())
+                WasmService::new(engine, &component, (bytes, self.digest), Instances::default(), Watchdog::default())
                     .map(WasmComponent::Service)
             }
         }

@@ -57,7 +57,7 @@ pub use kind::Kind;
 pub use limits::{MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
 pub use meter::{CallUse, Meter, Usage};
 pub(crate) use output::{InstanceId, OutputLine, observe_output};
-pub use service::{CALL_MEMORY_BYTES, WasmService, interface_of, with_docs};
+pub use service::{CALL_MEMORY_BYTES, WasmService, interface_of, with_docs, with_script};
 pub use world::{MACHINE, is_description, is_machine};
 
 #[doc(hidden)]

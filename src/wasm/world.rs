@@ -7,6 +7,9 @@ use wasmtime::component::types::ComponentItem;
 /// The interface that a backend exports.
 pub const MACHINE: &str = "zraft:backend/machine@0.1.0";
 
+/// The interface that an interpreter of scripts exports.
+pub(super) const INTERPRETER: &str = "zraft:script/interpreter@0.1.0";
+
 const SERVICE_PACKAGE: &str = "zraft:service/";
 
 /// The contract of a backend or of a service.
@@ -61,5 +64,5 @@ pub fn is_description(export: &str) -> bool {
 
 /// Whether an export is defined by the author rather than by a contract or by WASI.
 pub(super) fn is_own(export: &str) -> bool {
-    !["wasi:", "zraft:backend/", SERVICE_PACKAGE].iter().any(|package| export.starts_with(package))
+    !["wasi:", "zraft:backend/", "zraft:script/", SERVICE_PACKAGE].iter().any(|package| export.starts_with(package))
 }

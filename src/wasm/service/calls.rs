@@ -22,7 +22,7 @@ use crate::settings::Budgets;
 use crate::types::ClusterId;
 use crate::wasm::call::{broken, fault, fault_and_cause, prepare};
 use crate::wasm::host_state::HostState;
-use crate::wasm::limits::{InstanceLimits, MAX_HANDLES};
+use crate::wasm::limits::InstanceLimits;
 use crate::wasm::meter::{CallUse, Meter, Usage};
 use crate::wasm::output::InstanceId;
 use recording::Recording;
@@ -119,7 +119,7 @@ impl ServiceFunctions {
             None => {
                 let (limits, watched) = (service.limits(level), service.watchdog.watch());
                 let state = HostState::for_call(self.cluster, limits, watched, transaction, salt);
-                let mut store = new_store(service, state);
+                let mut store = service.template.new_store(state);
                 prepare(&mut store, name, at, fuel, transfer_bytes);
                 let started = service.start(&mut store, fuel);
                 (store, started)
@@ -163,6 +163,10 @@ impl ServiceFunctions {
         match invocation {
             Invocation::Call { function, arguments } => {
                 let ty = self.interface().functions.get(function).ok_or_else(missing)?;
+                if let Some(script) = &self.service.0.template.script {
+                    let result = script.call(store, instance, (function, ty), &arguments)?;
+                    return result.map(Returned::Value).map_err(Failure::Refused);
+                }
                 let index = self.exports().functions.get(function).ok_or_else(missing)?;
                 Ok(Returned::Value(call_function(store, instance, index, ty, arguments)?))
             }
@@ -207,9 +211,9 @@ impl WasmService {
         let _slot = service.slots.as_ref().map(|slots| slots.take());
         let mut state = HostState::new(ClusterId(0), InstanceLimits::new(CALL_MEMORY_BYTES), service.watchdog.watch());
         state.charges_for_wasi = true;
-        let mut store = new_store(service, state);
+        let mut store = service.template.new_store(state);
         prepare(&mut store, "start", Moment::default(), fuel, transfer::USUAL_BYTES);
-        let started = service.pre.instantiate(&mut store);
+        let started = service.template.instantiate(&mut store);
         started.map_err(|error| fault(&mut store, &error, Fault::Host))?;
         let left = store.get_fuel().expect("the engine counts fuel");
         let memory_bytes = store.data().limits.memory_bytes();
@@ -221,7 +225,7 @@ impl WasmService {
 impl Service {
     /// Starts an instance in a store that has `fuel`. Also returns its baseline, if it can be rolled back.
     fn start(&self, store: &mut Store<HostState>, fuel: u64) -> Result<(Instance, Option<Baseline>), Failure> {
-        let instance = self.pre.instantiate(&mut *store).map_err(Failure::Start)?;
+        let instance = self.template.instantiate(store).map_err(Failure::Start)?;
         let Some(reuse) = &self.reuse else { return Ok((instance, None)) };
         let baseline = reuse.baseline(store, &instance, fuel);
         // Without its type, so that it does not pass for a trap of the guest.
@@ -237,13 +241,6 @@ impl Service {
             _ => limits,
         }
     }
-}
-
-fn new_store(service: &Service, state: HostState) -> Store<HostState> {
-    let mut store = Store::new(service.pre.engine(), state);
-    store.limiter(|state| &mut state.limits);
-    store.set_max_component_handles(MAX_HANDLES);
-    store
 }
 
 impl Functions for ServiceFunctions {

@@ -1,25 +1,17 @@
 //! Reads the description of a service, and calls the other functions of `zraft:service/description`.
 
-use std::thread;
-
 use bytes::Bytes;
 use wasmtime::Store;
-use wasmtime::component::{ComponentExportIndex, Instance, InstancePre};
+use wasmtime::component::{ComponentExportIndex, Instance};
 
-use super::{CALL_MEMORY_BYTES, transfer};
+use super::outside_calls;
+use super::template::Template;
 use crate::description::Description;
-use crate::machine::{Fault, Moment};
+use crate::machine::Fault;
 use crate::service::Returned;
-use crate::types::ClusterId;
-use crate::wasm::call::{broken, fault, prepare};
-use crate::wasm::config::GUEST_THREAD_STACK_BYTES;
 use crate::wasm::error::ComponentError;
 use crate::wasm::host_state::HostState;
-use crate::wasm::limits::{InstanceLimits, MAX_HANDLES};
 use crate::wasm::watchdog::Watchdog;
-
-/// The fuel for `describe`. It belongs to no cluster, so it cannot be a setting.
-const DESCRIBE_FUEL: u64 = 10_000_000_000;
 
 /// The parameters of `convert` and of `index-keys`.
 pub(super) type ConvertParams<'a> = (&'a str, &'a [&'a [u8]]);
@@ -34,36 +26,15 @@ pub(super) struct DescriptionExports {
 }
 
 impl DescriptionExports {
-    /// Calls `describe`, on a thread whose stack is large enough for guests.
-    pub(super) fn read(
-        &self,
-        pre: &InstancePre<HostState>,
-        watchdog: &Watchdog,
-    ) -> Result<Description, ComponentError> {
-        let described = thread::scope(|scope| {
-            let thread = thread::Builder::new().stack_size(GUEST_THREAD_STACK_BYTES);
-            let thread = thread.spawn_scoped(scope, || self.describe(pre, watchdog));
-            let thread = thread.map_err(|error| Fault::Host(error.to_string()))?;
-            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    pub(super) fn read(&self, template: &Template, watchdog: &Watchdog) -> Result<Description, ComponentError> {
+        let described = outside_calls::run(template, watchdog, "describe", |store, instance| {
+            instance.get_typed_func::<(), (String,)>(&mut *store, &self.describe)?.call(store, ())
         });
-        let json = described.map_err(|fault| match fault {
+        let (json,) = described.map_err(|fault| match fault {
             Fault::Guest { message, .. } => ComponentError::Description(format!("`describe` has failed: {message}")),
             Fault::Host(reason) => ComponentError::Host(reason),
         })?;
         Description::parse(&json).map_err(|error| ComponentError::Description(error.to_string()))
-    }
-
-    fn describe(&self, pre: &InstancePre<HostState>, watchdog: &Watchdog) -> Result<String, Fault> {
-        let mut state = HostState::new(ClusterId(0), InstanceLimits::new(CALL_MEMORY_BYTES), watchdog.watch());
-        state.charges_for_wasi = true;
-        let mut store = Store::new(pre.engine(), state);
-        store.limiter(|state| &mut state.limits);
-        store.set_max_component_handles(MAX_HANDLES);
-        prepare(&mut store, "describe", Moment::default(), DESCRIBE_FUEL, transfer::USUAL_BYTES);
-        let instance = pre.instantiate(&mut store).map_err(|error| fault(&mut store, &error, Fault::Host))?;
-        let describe = instance.get_typed_func::<(), (String,)>(&mut store, &self.describe);
-        let described = describe.and_then(|describe| describe.call(&mut store, ()));
-        Ok(described.map_err(|error| fault(&mut store, &error, broken))?.0)
     }
 
     pub(super) fn convert(

@@ -1,4 +1,5 @@
 //! The imports of a service: the store, the indexes and the context of the call, as defined in `wit/service.wit`.
+//! Interpreters also import `abort`, from `wit/script.wit`.
 //!
 //! Imports cost fuel per call and per byte; otherwise a loop of scans would be nearly free. The costs must be the same
 //! on every replica, so changing them requires a new feature level.
@@ -9,6 +10,7 @@ use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower};
 
 use crate::machine::CallerKind;
 use crate::service::{KeyRange, Lifetime, Order, Page, StoreError, Transaction};
+use crate::wasm::call::MAX_FAULT_MESSAGE_BYTES;
 use crate::wasm::host_state::HostState;
 use crate::wasm::output::LogLevel;
 use crate::wasm::wasi::{Forbidden, charge};
@@ -18,6 +20,7 @@ use crate::wasm::world::is_of_contract;
 const STORE: &str = "zraft:service/store";
 const INDEXES: &str = "zraft:service/indexes";
 const CONTEXT: &str = "zraft:service/context";
+const SCRIPT_HOST: &str = "zraft:script/host";
 
 /// Fuel for a store call. It takes 2 to 4 µs, in which a component executes a few thousand instructions.
 const STORE_CALL_FUEL: u64 = 4_000;
@@ -42,7 +45,7 @@ type Context<'a> = StoreContextMut<'a, HostState>;
 
 /// Whether an import is a compatible version of one of these interfaces.
 pub(in crate::wasm) fn is_provided(interface: &str) -> bool {
-    [STORE, INDEXES, CONTEXT].iter().any(|provided| is_of_contract(interface, provided))
+    [STORE, INDEXES, CONTEXT, SCRIPT_HOST].iter().any(|provided| is_of_contract(interface, provided))
 }
 
 /// Links a function of one of these interfaces. Returns false if there is no such function.
@@ -54,8 +57,19 @@ pub(in crate::wasm) fn define(
     match interface {
         _ if is_of_contract(interface, STORE) => define_store(linker, function),
         _ if is_of_contract(interface, INDEXES) => define_indexes(linker, function),
+        _ if is_of_contract(interface, SCRIPT_HOST) => define_abort(linker, function),
         _ => define_context(linker, function),
     }
+}
+
+fn define_abort(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {
+    let abort = |_: Context<'_>, (cause,): (String,)| -> wasmtime::Result<()> {
+        // A cause is one line of a log.
+        let lines: Vec<_> =
+            cause[..cause.floor_char_boundary(MAX_FAULT_MESSAGE_BYTES)].lines().map(str::trim).collect();
+        Err(Forbidden(lines.join(" ")).into())
+    };
+    if function == "abort" { linker.func_wrap(function, abort).map(|()| true) } else { Ok(false) }
 }
 
 fn define_store(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {

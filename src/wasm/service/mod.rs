@@ -12,6 +12,7 @@
 //! - `values` converts arguments and results for the engine.
 //! - `transfer` bounds the memory that large results take.
 //! - `pool` is an engine whose instances start quickly.
+//! - `script` loads a service that runs on an interpreter.
 //! - `rollback` makes a used instance fresh again, which is faster still.
 
 mod calls;
@@ -19,8 +20,11 @@ mod description;
 mod docs;
 pub(super) mod host;
 mod interface;
+mod outside_calls;
 pub(super) mod pool;
 pub(super) mod rollback;
+mod script;
+mod template;
 mod transfer;
 mod values;
 
@@ -33,11 +37,10 @@ use std::sync::Arc;
 
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
-use wasmtime::component::{Component, ComponentExportIndex, ComponentNamedList, InstancePre, Lift, Lower};
+use wasmtime::component::{Component, ComponentExportIndex, ComponentNamedList, Lift, Lower};
 
 use super::checks::{check_parts, check_type};
 use super::error::ComponentError;
-use super::host_state::HostState;
 use super::imports::{self, Import};
 use super::meter::Meter;
 use super::watchdog::Watchdog;
@@ -51,10 +54,14 @@ use calls::ServiceFunctions;
 use description::{ConvertParams, DescriptionExports, IndexKeysParams};
 use pool::Slots;
 use rollback::{Reuse, Rollback};
+use script::Script;
+use template::Template;
 
 pub use calls::CALL_MEMORY_BYTES;
 pub use docs::with_docs;
 pub use interface::interface_of;
+pub(super) use script::split_script;
+pub use script::with_script;
 
 /// The interfaces that a service can export in addition to its own, without their version.
 const EVENTS: &str = "zraft:service/events";
@@ -69,7 +76,7 @@ struct Service {
     digest: Digest,
     interface: Arc<Interface>,
     description: Option<Arc<Description>>,
-    pre: InstancePre<HostState>,
+    template: Template,
     exports: Exports,
     /// The instance slots, if instances come from a pool.
     slots: Option<Arc<Slots>>,
@@ -80,10 +87,12 @@ struct Service {
     watchdog: Watchdog,
 }
 
-/// What a service gets if its instances come from the pool.
-pub(super) struct Pooled {
-    pub(super) slots: Arc<Slots>,
-    /// `None` if this node does not roll back instances.
+/// How a service gets its instances.
+#[derive(Default)]
+pub(super) struct Instances {
+    /// `None` unless they come from the pool.
+    pub(super) slots: Option<Arc<Slots>>,
+    /// `None` unless they are rolled back.
     pub(super) rollback: Option<Arc<Rollback>>,
 }
 
@@ -104,15 +113,16 @@ struct Events {
 }
 
 impl WasmService {
-    /// `interface` must have been read from `component`.
+    /// `component` must have been compiled from `bytes`, without the script if they have one.
     pub(super) fn new(
         engine: &Engine,
         component: &Component,
-        digest: Digest,
-        mut interface: Arc<Interface>,
-        pooled: Option<Pooled>,
+        (bytes, digest): (&[u8], Digest),
+        Instances { slots, rollback }: Instances,
         watchdog: Watchdog,
     ) -> Result<Self, ComponentError> {
+        let (code, script) = split_script(bytes);
+        let mut interface = if script.is_some() { Interface::default() } else { interface_of(bytes)? };
         check_parts(component)?;
         let (linker, imports) = imports::link(engine, component, World::Service)?;
         let refused: Vec<_> = imports.iter().flat_map(Import::refused).collect();
@@ -121,24 +131,31 @@ impl WasmService {
         }
         let pre = linker.instantiate_pre(component);
         let pre = pre.map_err(|error| ComponentError::WrongType(format!("{error:#}")))?;
-        let exports = Exports::of(engine, component)?;
-        let (slots, rollback) = pooled.map(|Pooled { slots, rollback }| (slots, rollback)).unzip();
+        let (mut template, mut exports) = (Template { pre, script: None }, Exports::of(engine, component)?);
+        if let Some(script) = script {
+            assert!(slots.is_none(), "the memory of a script is never mapped into the pool");
+            let (script, functions) = Script::load(&template, script, &watchdog)?;
+            exports.events.take_if(|_| !script.has_events);
+            exports.migrate.take_if(|_| !script.has_migration);
+            (template.script, interface) = (Some(Arc::new(script)), functions);
+        }
         let describe = |exports: &DescriptionExports| {
             let _slot = slots.as_ref().map(|slots| slots.take());
-            exports.read(&pre, &watchdog).map(Arc::new)
+            exports.read(&template, &watchdog).map(Arc::new)
         };
         let description = exports.description.as_ref().map(describe).transpose()?;
         if let Some(description) = &description {
             description.check_functions(&interface).map_err(|error| ComponentError::Description(error.to_string()))?;
-            Arc::make_mut(&mut interface).rules = Some(description.rules());
+            interface.rules = Some(description.rules());
         }
-        let reuse = rollback.flatten().and_then(|rollback| Reuse::new(rollback, component, digest)).map(Arc::new);
+        let code_digest = if script.is_some() { Digest::of(code) } else { digest };
+        let reuse = rollback.and_then(|rollback| Reuse::new(rollback, component, code_digest)).map(Arc::new);
         let earlier_table_maximum = slots.as_ref().and_then(|_| pool::earlier_table_maximum(component));
         Ok(Self(Arc::new(Service {
             digest,
-            interface,
+            interface: Arc::new(interface),
             description,
-            pre,
+            template,
             exports,
             slots,
             reuse,
@@ -151,6 +168,11 @@ impl WasmService {
     #[must_use]
     pub fn without_rollback(&self) -> Self {
         Self(Arc::new(Service { reuse: None, ..Service::clone(&self.0) }))
+    }
+
+    /// Whether a clone exists, as it does while a machine runs the service.
+    pub(crate) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     /// The digest of the component's bytes, which identifies the service.

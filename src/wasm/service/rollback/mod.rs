@@ -15,7 +15,7 @@
 //! | the fuel of the start | it is deducted from each call |
 //! | the host's own state | it is replaced for each call |
 //!
-//! Every instance begins as a fresh one from the pool. So a call that traps, prints or grows its memory costs the next
+//! Every instance begins as a fresh one. So a call that traps, prints or grows its memory costs the next
 //! call little more than every call costs without rollback.
 
 mod idle;
@@ -23,6 +23,7 @@ mod image;
 mod instrument;
 mod memory;
 mod self_test;
+mod shared_memory;
 mod system;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -40,6 +41,10 @@ use system::PageMap;
 
 pub(in crate::wasm) use idle::MAX_IDLE_INSTANCES;
 pub(in crate::wasm) use instrument::{INSTRUMENTATION_VERSION, Obstacle, instrument};
+pub(super) use shared_memory::SharedMemory;
+
+/// The size of a page of WebAssembly. No system has larger ones.
+pub(super) const WASM_PAGE_BYTES: usize = 64 << 10;
 
 /// An instance is dropped if more of its memory than this has been written, in bytes. Those pages stay resident, and
 /// are copied after every call.

@@ -4,14 +4,12 @@
 use wasm_encoder::{ConstExpr, DataSection, ExportKind, ExportSection, MemorySection, MemoryType};
 use wasmtime::{Engine, Instance, Memory, Module, Store, ensure, format_err};
 
+use super::WASM_PAGE_BYTES;
 use super::image::Image;
 use super::memory::WrittenPages;
 use super::system::PageMap;
 
-/// The size of a page of WebAssembly. No system has larger ones.
-const WASM_PAGE_BYTES: usize = 64 << 10;
-
-/// The memory has four such pages, and data in this one.
+/// The memory has four pages of WebAssembly, and data in this one.
 const DATA_PAGE: usize = 2;
 
 pub(super) fn run(engine: &Engine, page_map: &PageMap) -> wasmtime::Result<()> {

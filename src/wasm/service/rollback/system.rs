@@ -95,6 +95,50 @@ pub(super) fn forbid_huge_pages(memory: &[u8]) -> io::Result<()> {
     if error.raw_os_error() == Some(libc::EINVAL) { Ok(()) } else { Err(error) }
 }
 
+/// Whole pages in a file without a name, which many memories can map.
+#[cfg(target_os = "linux")]
+pub(super) struct SharedPages {
+    file: File,
+    length: usize,
+}
+
+#[cfg(target_os = "linux")]
+impl SharedPages {
+    pub(super) fn new(bytes: &[u8]) -> io::Result<Self> {
+        let file = File::from(rustix::fs::memfd_create("zraft-script", rustix::fs::MemfdFlags::CLOEXEC)?);
+        file.write_all_at(bytes, 0).map(|()| Self { file, length: bytes.len() })
+    }
+
+    /// Replaces the start of a guest's memory with a copy-on-write mapping of these pages.
+    pub(super) fn map_over(&self, memory: &mut [u8]) -> io::Result<()> {
+        use std::os::fd::AsRawFd;
+
+        let start = memory.get_mut(..self.length).ok_or(io::ErrorKind::InvalidInput)?.as_mut_ptr();
+        let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_FIXED);
+        // SAFETY: the range is borrowed exclusively, and stays readable and writable, so this acts like a write. The
+        // kernel refuses an address that is not that of a page. The file never changes, and is as long as the range.
+        // Outside the pool, wasmtime unmaps a memory when it drops it, and this mapping with it.
+        let mapped = unsafe { libc::mmap(start.cast(), self.length, protection, flags, self.file.as_raw_fd(), 0) };
+        if mapped == libc::MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(()) }
+    }
+}
+
+/// Other systems copy the pages.
+#[cfg(not(target_os = "linux"))]
+pub(super) struct SharedPages(Vec<u8>);
+
+#[cfg(not(target_os = "linux"))]
+impl SharedPages {
+    pub(super) fn new(bytes: &[u8]) -> io::Result<Self> {
+        Ok(Self(bytes.to_vec()))
+    }
+
+    pub(super) fn map_over(&self, memory: &mut [u8]) -> io::Result<()> {
+        memory.get_mut(..self.0.len()).ok_or(io::ErrorKind::InvalidInput)?.copy_from_slice(&self.0);
+        Ok(())
+    }
+}
+
 #[cfg(not(target_os = "linux"))]
 pub(super) fn page_faults_of_thread() -> io::Result<u64> {
     Err(io::ErrorKind::Unsupported.into())

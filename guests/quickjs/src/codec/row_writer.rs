@@ -1,0 +1,241 @@
+//! Writes rows and the data of timers, to the byte as the Rust SDK does.
+
+use rquickjs::convert::List;
+use rquickjs::{Object, Type};
+
+use super::call::{canonical, to_f32};
+use super::integer::Integer;
+use super::shape::{Case, Shape};
+use super::{Error, Result, Value, value};
+
+/// The first byte of a value.
+pub(super) mod tag {
+    pub const END: u8 = 0;
+    pub const UNIT: u8 = 1;
+    pub const NONE: u8 = 2;
+    pub const SOME: u8 = 3;
+    pub const FALSE: u8 = 4;
+    pub const TRUE: u8 = 5;
+    /// The tags of 2, 4, 8 and 16 bytes follow.
+    pub const U8: u8 = 6;
+    pub const U128: u8 = 10;
+    pub const I64: u8 = 11;
+    pub const I128: u8 = 12;
+    pub const F32: u8 = 13;
+    pub const F64: u8 = 14;
+    pub const CHAR: u8 = 15;
+    pub const STRING: u8 = 16;
+    pub const BYTES: u8 = 17;
+    pub const LIST: u8 = 18;
+    pub const MAP: u8 = 19;
+    pub const NEW_NAME: u8 = 20;
+    pub const NAME: u8 = 21;
+    pub const PACKED: u8 = 22;
+    /// Zero. The integers up to 127 follow.
+    pub const SMALL: u8 = 0x80;
+}
+
+/// Maximum nesting of a value of type `any`. The host reads 100 levels, and types take up to 32 of them.
+const MAX_ANY_DEPTH: usize = 64;
+
+pub(super) fn encode(value: &Value, shape: &Shape, version: Option<u8>) -> Result<Vec<u8>> {
+    let mut writer = Writer { out: Vec::with_capacity(64), names: Vec::new() };
+    writer.out.extend(version);
+    writer.value(value, shape).map(|()| writer.out)
+}
+
+struct Writer<'a> {
+    out: Vec<u8>,
+    /// The names of the fields and cases that were written.
+    names: Vec<&'a str>,
+}
+
+impl<'a> Writer<'a> {
+    fn value(&mut self, value: &Value, shape: &'a Shape) -> Result<()> {
+        match shape {
+            Shape::Bool => self.out.push(if value::bool(value)? { tag::TRUE } else { tag::FALSE }),
+            Shape::Integer(ty) => self.integer(ty.read(value)?),
+            Shape::F32 => self.tagged(tag::F32, &to_f32(value::float(value)?).to_le_bytes()),
+            Shape::F64 => self.tagged(tag::F64, &canonical(value::float(value)?).to_le_bytes()),
+            Shape::Char => self.tagged(tag::CHAR, &u32::from(value::char(value)?).to_le_bytes()),
+            Shape::String => self.with_length(tag::STRING, value::string(value)?.as_bytes()),
+            Shape::Bytes => self.byte_list(&value::bytes(value)?),
+            Shape::Unit => value::unit(value).map(|()| self.out.push(tag::UNIT))?,
+            Shape::Any => self.any(value, 0)?,
+            Shape::Option(_) if value::is_none(value) => self.out.push(tag::NONE),
+            Shape::Option(inner) => {
+                self.out.push(tag::SOME);
+                self.value(value, inner)?;
+            }
+            Shape::List(item) => {
+                let array = value::array(value)?;
+                self.list(|this| value::each_item(array, array.len(), |_, value| this.value(value, item)))?;
+            }
+            Shape::Tuple(items) => {
+                self.list(|this| value::each_part(value, items, |item, shape| this.value(item, shape)))?
+            }
+            Shape::Map(key_shape, value_shape) => self.map(|this| {
+                value::entries(value)?.into_iter().try_for_each(|List((key, value))| {
+                    this.value(&key, key_shape)?;
+                    this.value(&value, value_shape)
+                })
+            })?,
+            Shape::Record(fields) => self.map(|this| {
+                value::each_field(value, fields, |member, field| {
+                    this.name(&field.stored);
+                    this.value(member, &field.shape)
+                })
+            })?,
+            Shape::Enum(cases) => self.name(&cases[value::case(value, cases)?].stored),
+            Shape::Variant(cases) => {
+                let (position, value) = value::variant(value, cases)?;
+                match &cases[position] {
+                    Case { stored, shape: None, .. } => self.name(stored),
+                    Case { stored, shape: Some(shape), tag } => self.map(|this| {
+                        this.name(stored);
+                        this.value(&value, shape).map_err(|error| error.in_field(tag))
+                    })?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn any(&mut self, value: &Value, depth: usize) -> Result<()> {
+        if depth > MAX_ANY_DEPTH {
+            return Err(Error::new(format!("the value is nested deeper than {MAX_ANY_DEPTH}, or contains itself")));
+        }
+        let unfit = || value::expected("plain data, as in JSON", value);
+        match value.type_of() {
+            Type::Undefined | Type::Null => self.out.push(tag::UNIT),
+            Type::Bool => self.value(value, &Shape::Bool)?,
+            Type::String => self.value(value, &Shape::String)?,
+            Type::BigInt => self.integer(Integer::of_bigint(value).ok_or_else(unfit)?),
+            Type::Int | Type::Float => match Integer::of_number(value) {
+                Some(integer) => self.integer(integer),
+                None => self.value(value, &Shape::F64)?,
+            },
+            Type::Array => {
+                let array = value::array(value)?;
+                self.list(|this| value::each_item(array, array.len(), |_, item| this.any(item, depth + 1)))?;
+            }
+            _ => match value.as_object().ok_or_else(unfit)? {
+                object if is_plain(object) => self.map(|this| this.properties(object, depth + 1))?,
+                object if object.is_typed_array::<u8>() => self.with_length(tag::BYTES, &value::bytes(value)?),
+                _ if value::is_map(value)? => self.map(|this| {
+                    let mut entries = value::entries(value)?.into_iter().flat_map(|List(entry)| <[_; 2]>::from(entry));
+                    entries.try_for_each(|item| this.any(&item, depth + 1))
+                })?,
+                _ => return Err(unfit()),
+            },
+        }
+        Ok(())
+    }
+
+    fn properties(&mut self, object: &Object<'static>, depth: usize) -> Result<()> {
+        for property in object.props::<rquickjs::String<'_>, Value>() {
+            let (name, member) = property?;
+            if !member.is_undefined() {
+                let name = value::string(&name)?;
+                self.with_length(tag::STRING, name.as_bytes());
+                self.any(&member, depth).map_err(|error| error.in_field(&name))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn tagged(&mut self, tag: u8, bytes: &[u8]) {
+        self.out.push(tag);
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn integer(&mut self, integer: Integer) {
+        let (tag, width) = match integer {
+            Integer::Unsigned(number @ ..0x80) => (tag::SMALL | number as u8, 0),
+            Integer::Unsigned(number) => {
+                let width = (number.ilog2() / 8 + 1).next_power_of_two();
+                (tag::U8 + width.ilog2() as u8, width as usize)
+            }
+            Integer::Negative(number) if i64::try_from(number).is_ok() => (tag::I64, 8),
+            Integer::Negative(_) => (tag::I128, 16),
+        };
+        self.tagged(tag, &integer.bits().to_le_bytes()[..width]);
+    }
+
+    fn with_length(&mut self, tag: u8, bytes: &[u8]) {
+        self.out.push(tag);
+        self.integer(Integer::Unsigned(bytes.len() as u128));
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn name(&mut self, name: &'a str) {
+        if let Some(position) = self.names.iter().position(|known| *known == name) {
+            self.out.push(tag::NAME);
+            self.integer(Integer::Unsigned(position as u128));
+        } else {
+            self.names.push(name);
+            self.with_length(tag::NEW_NAME, name.as_bytes());
+        }
+    }
+
+    fn map(&mut self, entries: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        self.out.push(tag::MAP);
+        entries(self).map(|()| self.out.push(tag::END))
+    }
+
+    fn list(&mut self, items: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let start = self.out.len();
+        self.out.push(tag::LIST);
+        items(self)?;
+        match as_bytes(&self.out[start + 1..]) {
+            Some(bytes) => {
+                self.out.truncate(start);
+                self.byte_list(&bytes);
+            }
+            None => self.out.push(tag::END),
+        }
+        Ok(())
+    }
+
+    /// Writes a list of integers below 256, packed if that is shorter.
+    fn byte_list(&mut self, bytes: &[u8]) {
+        let extra_length_bytes = match bytes.len() {
+            ..0x80 => 0,
+            0x80..0x100 => 1,
+            0x100..0x1_0000 => 2,
+            _ => 4,
+        };
+        // Unpacked, each integer above 127 takes one more byte.
+        if bytes.iter().filter(|byte| **byte >= tag::SMALL).nth(extra_length_bytes).is_some() {
+            return self.with_length(tag::PACKED, bytes);
+        }
+        self.out.push(tag::LIST);
+        for byte in bytes {
+            if *byte >= tag::SMALL {
+                self.out.push(tag::U8);
+            }
+            self.out.push(tag::SMALL | byte);
+        }
+        self.out.push(tag::END);
+    }
+}
+
+/// Decodes the items of a list, if all are integers below 256.
+fn as_bytes(mut items: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    loop {
+        let (byte, rest) = match items {
+            [small @ tag::SMALL..=u8::MAX, rest @ ..] => (small - tag::SMALL, rest),
+            [tag::U8, byte, rest @ ..] => (*byte, rest),
+            [] => return Some(bytes),
+            _ => return None,
+        };
+        bytes.push(byte);
+        items = rest;
+    }
+}
+
+/// Whether an object is of no class.
+fn is_plain(object: &Object<'static>) -> bool {
+    object.get_prototype().is_none_or(|prototype| prototype.get_prototype().is_none())
+}

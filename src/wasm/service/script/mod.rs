@@ -1,0 +1,140 @@
+//! Services that consist of an interpreter and a script, as defined in `wit/script.wit`.
+//!
+//! The script is loaded once, in an instance that is then dropped. All other instances start with a copy-on-write
+//! mapping of that instance's memory, whether or not they are rolled back later. So loading costs no call any fuel, and
+//! a rollback copies only the pages that calls have written.
+
+mod section;
+
+use wasmtime::Store;
+use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lift, WasmList};
+
+use super::rollback::{SharedMemory, WASM_PAGE_BYTES};
+use super::template::Template;
+use super::{ExportedInterface, outside_calls, transfer};
+use crate::interface::{Function, Interface, Value, encode_arguments};
+use crate::machine::Fault;
+use crate::protocol::MAX_REPLY_BYTES;
+use crate::wasm::error::ComponentError;
+use crate::wasm::host_state::HostState;
+use crate::wasm::wasi::Forbidden;
+use crate::wasm::watchdog::Watchdog;
+use crate::wasm::world::INTERPRETER;
+
+pub(in crate::wasm) use section::split_script;
+pub use section::with_script;
+
+/// Maximum size of the memory after loading, in bytes. A node keeps up to two copies of it for each service.
+const MAX_LOADED_BYTES: usize = 64 << 20;
+
+/// A script that has been loaded.
+pub(super) struct Script {
+    exports: Exports,
+    memory: SharedMemory,
+    pub(super) has_events: bool,
+    pub(super) has_migration: bool,
+}
+
+struct Exports {
+    load: ComponentExportIndex,
+    memory: ComponentExportIndex,
+    call: ComponentExportIndex,
+}
+
+/// `interpreter.offer`
+#[derive(ComponentType, Lift)]
+#[component(record)]
+struct Offer {
+    functions: String,
+    #[component(name = "has-events")]
+    has_events: bool,
+    #[component(name = "has-migration")]
+    has_migration: bool,
+}
+
+impl Script {
+    /// Runs the top level of a script, and returns its functions too. The interpreter must not run in the pool.
+    pub(super) fn load(
+        interpreter: &Template,
+        script: &[u8],
+        watchdog: &Watchdog,
+    ) -> Result<(Self, Interface), ComponentError> {
+        let exports = Exports::of(interpreter.pre.component())?;
+        let script = str::from_utf8(script).map_err(|_| ComponentError::Script("it is not UTF-8".to_owned()))?;
+        let loaded = outside_calls::run(interpreter, watchdog, "load", |store, instance| {
+            let load = instance.get_typed_func::<(&str,), (Offer,)>(&mut *store, exports.load)?;
+            let (offer,) = load.call(&mut *store, (script,))?;
+            let memory = exports.memory(store, instance, 0)?;
+            let memory = memory.as_le_slice(&*store);
+            Ok((offer, (memory.len() <= MAX_LOADED_BYTES).then(|| SharedMemory::of(memory))))
+        });
+        let (offer, memory) = loaded.map_err(|fault| match fault {
+            Fault::Guest { message, .. } => ComponentError::Script(message),
+            Fault::Host(reason) => ComponentError::Host(reason),
+        })?;
+        let too_large = || format!("it takes more than {} MiB of memory", MAX_LOADED_BYTES >> 20);
+        let memory = memory.ok_or_else(|| ComponentError::Script(too_large()))?;
+        let memory = memory.map_err(|error| ComponentError::Host(format!("cannot keep a script's memory: {error}")))?;
+        let Offer { functions, has_events, has_migration } = offer;
+        let interface = Interface::parse(&functions).map_err(|error| ComponentError::Script(error.to_string()))?;
+        Ok((Self { exports, memory, has_events, has_migration }, interface))
+    }
+
+    /// Gives a new instance the memory that loading has left.
+    pub(super) fn resume(&self, store: &mut Store<HostState>, instance: &Instance) -> wasmtime::Result<()> {
+        let memory = self.exports.memory(store, instance, self.memory.size_bytes() / WASM_PAGE_BYTES)?;
+        // Without its type, so that it does not pass for a trap of the guest.
+        self.memory
+            .map_over(&memory, store)
+            .map_err(|error| wasmtime::format_err!("cannot map a script's memory: {error}"))
+    }
+
+    /// Calls a function. The inner error is the reason to refuse its result.
+    pub(super) fn call(
+        &self,
+        store: &mut Store<HostState>,
+        instance: &Instance,
+        (name, function): (&str, &Function),
+        arguments: &[Value],
+    ) -> wasmtime::Result<Result<Option<Value>, String>> {
+        let call = instance.get_typed_func::<(&str, &[u8]), (Vec<u8>,)>(&mut *store, self.exports.call)?;
+        let (result,) = call.call(store, (name, &encode_arguments(arguments)))?;
+        if result.len() > MAX_REPLY_BYTES {
+            return Ok(Err(transfer::too_large()));
+        }
+        Ok(function.decode_result(&result).map_err(|error| format!("its result is invalid: {error}")))
+    }
+}
+
+impl Exports {
+    fn of(component: &Component) -> Result<Self, ComponentError> {
+        let missing = || ComponentError::MissingExports { missing: vec![INTERPRETER.to_owned()], found: Vec::new() };
+        let index = component.get_export_index(None, INTERPRETER).ok_or_else(missing)?;
+        let found = ExportedInterface { component, name: INTERPRETER, index };
+        Ok(Self {
+            load: found.function::<(&str,), (Offer,)>("load")?,
+            memory: found.function::<(u32,), (WasmList<u8>,)>("memory")?,
+            call: found.function::<(&str, &[u8]), (Vec<u8>,)>("call")?,
+        })
+    }
+
+    /// Returns the instance's whole memory, after growing it to `pages`.
+    fn memory(
+        &self,
+        store: &mut Store<HostState>,
+        instance: &Instance,
+        pages: usize,
+    ) -> wasmtime::Result<WasmList<u8>> {
+        let memory = instance.get_typed_func::<(u32,), (WasmList<u8>,)>(&mut *store, self.memory)?;
+        let transfer_bytes = store.hostcall_fuel();
+        // The bytes stay where they are.
+        store.set_hostcall_fuel(usize::MAX);
+        let (memory,) = memory.call(&mut *store, (pages as u32,))?;
+        store.set_hostcall_fuel(transfer_bytes);
+        let size_bytes = store.data().limits.memory_bytes();
+        if memory.len() as u64 != size_bytes || pages > 0 && memory.len() != pages * WASM_PAGE_BYTES {
+            return Err(Forbidden("the interpreter has not returned its whole memory".to_owned()).into());
+        }
+        Ok(memory)
+    }
+}
