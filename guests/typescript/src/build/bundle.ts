@@ -1,0 +1,82 @@
+/**
+ * Bundles a service, its packages and the SDK into one script for the engine.
+ *
+ * @module
+ */
+
+import { readFileSync } from "node:fs";
+import { basename, join, resolve } from "node:path";
+import { fileURLToPath } from "node:url";
+import { type BuildFailure, type BuildOptions, build, type PartialMessage } from "esbuild";
+import type { BuildFacts } from "../runtime/native.js";
+import { explainImport, findMissing, MARKERS } from "./missing.js";
+import { Output } from "./output.js";
+
+const SDK = fileURLToPath(new URL("..", import.meta.url));
+
+/**
+ * @throws an object with `errors` for the author
+ */
+export async function bundle(dir: string, main: string): Promise<{ script: string; warnings: PartialMessage[] }> {
+  // In the second build, the globals that the engine lacks have names that can be searched for.
+  const [built, marked] = await Promise.all([run(dir, main, {}), run(dir, main, MARKERS)]);
+  const missing = findMissing(marked.output);
+  if (missing.errors.length > 0) throw { errors: missing.errors };
+
+  // The facts take one line before the code.
+  const places = JSON.stringify(built.output.places(1));
+  const facts: BuildFacts = { name: projectName(dir), docs: built.output.docs(), places };
+  const script = `__zraft.build = ${JSON.stringify(facts)};\n${built.output.code}`;
+  return { script, warnings: [...built.warnings, ...missing.warnings] };
+}
+
+async function run(dir: string, main: string, define: Record<string, string>) {
+  const path = (file: string) => JSON.stringify(file);
+  const contents = `
+    import ${path(join(SDK, "runtime/globals.js"))};
+    import { serve } from ${path(join(SDK, "runtime/serve.js"))};
+    import * as service from ${path(resolve(dir, main))};
+    serve(service);`;
+  const options = {
+    stdin: { contents, resolveDir: dir },
+    absWorkingDir: dir,
+    outfile: "bundle.js",
+    bundle: true,
+    write: false,
+    format: "iife",
+    target: "es2023",
+    // Packages then choose their builds without Node's modules.
+    platform: "browser",
+    conditions: ["zraft", "worker", "module"],
+    define: { "process.env.NODE_ENV": '"production"', global: "globalThis", ...define },
+    // This also drops the comments with the paths of this host.
+    minifyWhitespace: true,
+    lineLimit: 200,
+    // The engine counts columns in bytes.
+    charset: "ascii",
+    sourcemap: "external",
+    logLevel: "silent",
+  } satisfies BuildOptions;
+  const { outputFiles, warnings } = await build(options).catch((failure: BuildFailure) => {
+    throw failure.errors ? { errors: failure.errors.map(explainImport) } : failure;
+  });
+  const text = (extension: string) => outputFiles.find((file) => file.path.endsWith(extension))?.text ?? "";
+  const isSdk = (source: string) => source === "<stdin>" || resolve(dir, source).startsWith(SDK);
+  return { output: new Output(text(".js"), JSON.parse(text(".map")), isSdk), warnings };
+}
+
+/** The name in package.json, or else of the directory. Generated clients are named after it. */
+function projectName(dir: string): string {
+  let name = basename(dir);
+  try {
+    name = String(JSON.parse(readFileSync(join(dir, "package.json"), "utf8")).name ?? name);
+  } catch {
+    // A project in a workspace needs no package.json of its own.
+  }
+  const words =
+    basename(name)
+      .toLowerCase()
+      .match(/[a-z0-9]+/g)
+      ?.join("-") ?? "";
+  return /^[a-z]/.test(words) ? words : "service";
+}

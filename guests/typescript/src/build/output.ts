@@ -1,0 +1,80 @@
+/**
+ * A bundle, and where its code comes from.
+ *
+ * @module
+ */
+
+import { decode, type SourceMapSegment } from "@jridgewell/sourcemap-codec";
+import type { Places } from "../runtime/native.js";
+
+interface SourceMap {
+  sources: string[];
+  sourcesContent: (string | null)[];
+  mappings: string;
+}
+
+export interface Source {
+  file: string;
+  text: string;
+  /** Whose code it is. */
+  owner: "author" | "sdk" | { package: string };
+}
+
+/** Lines and columns count from zero. */
+export interface Origin {
+  source: Source;
+  line: number;
+  column: number;
+}
+
+export class Output {
+  readonly code: string;
+  readonly #sources: Source[];
+  readonly #lines: SourceMapSegment[][];
+
+  constructor(code: string, map: SourceMap, isSdk: (file: string) => boolean) {
+    this.code = code;
+    this.#lines = decode(map.mappings);
+    this.#sources = map.sources.map((file, at) => {
+      const name = /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(file)?.[1];
+      const owner = isSdk(file) ? "sdk" : name === undefined ? "author" : { package: name };
+      return { file, text: map.sourcesContent[at] ?? "", owner };
+    });
+  }
+
+  originOf(line: number, column: number): Origin | undefined {
+    return this.#origin(this.#lines[line]?.findLast(([start]) => start <= column));
+  }
+
+  /** The places of the author's code, if `offset` lines precede the bundle. Other code has an empty place. */
+  places(offset: number): Places {
+    const places: Places = {};
+    this.#lines.forEach((segments, line) => {
+      const all = segments.map((segment): [number, string] => {
+        const origin = this.#origin(segment);
+        return [segment[0], origin?.source.owner === "author" ? `${origin.source.file}:${origin.line + 1}` : ""];
+      });
+      const changes = all.filter(([, place], at) => place !== (all[at - 1]?.[1] ?? ""));
+      if (changes.length > 0) places[offset + line + 1] = changes;
+    });
+    return places;
+  }
+
+  /** The doc comments before the author's `export const`. */
+  docs(): Record<string, string> {
+    const texts = this.#sources.filter((source) => source.owner === "author").map((source) => source.text);
+    const found = texts.flatMap((text) => [...text.matchAll(/\/\*\*((?:(?!\*\/).)*)\*\/\s*export\s+const\s+(\w+)/gs)]);
+    const withoutStars = (comment = "") =>
+      comment
+        .replace(/\r/g, "")
+        .replace(/^[ \t]*\* ?/gm, "")
+        .trim();
+    return Object.fromEntries(found.map(([, comment, name]) => [name, withoutStars(comment)]));
+  }
+
+  #origin(segment: SourceMapSegment | undefined): Origin | undefined {
+    if (segment === undefined || segment.length === 1) return undefined;
+    const source = this.#sources[segment[1]];
+    return source && { source, line: segment[2], column: segment[3] };
+  }
+}

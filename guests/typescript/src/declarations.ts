@@ -1,0 +1,29 @@
+/**
+ * What the service has declared while its modules were loading, apart from its functions, which are exports.
+ *
+ * @module
+ */
+
+import type { Key } from "./engine.js";
+import type { Failure } from "./failure.js";
+import type { TableStorage } from "./storage.js";
+import type { TimerKind } from "./timer.js";
+
+interface Declarations {
+  tables: TableStorage[];
+  timers: TimerKind[];
+  claims: Set<string>;
+  isRaw: boolean;
+  sessionEnded?: (session: number, deleted: Key[]) => void;
+  migrate?: (progress: string | undefined, argument: Uint8Array) => string | null | undefined | Failure<string>;
+  /** Set during calls. The cluster would never learn of what they declare. */
+  isClosed: boolean;
+}
+
+export const declarations: Declarations = { tables: [], timers: [], claims: new Set(), isRaw: false, isClosed: false };
+
+/** Returns the declarations, for adding one. */
+export function declare(what: string): Declarations {
+  if (declarations.isClosed) throw new Error(`declare ${what} at the top level of a module, not in a call`);
+  return declarations;
+}

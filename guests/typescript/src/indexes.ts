@@ -1,0 +1,125 @@
+import { engine } from "#engine";
+import type { Codec, Key, RawEntry } from "./engine.js";
+import type { Bounds, KeySpace, Prefix, Span } from "./ranges.js";
+import { Rows } from "./rows.js";
+import type { Shape } from "./shape.js";
+import type { Column, ComputedIndex, FieldIndex, TableStorage } from "./storage.js";
+
+/** A row with its key in the table, and its key in an index. */
+export interface IndexEntry<I, K, V> {
+  indexKey: I;
+  key: K;
+  row: V;
+}
+
+/** The fields that a table can be indexed by, such as `address.city` or `$key.0`. */
+export type FieldPath<K, V> = "$row" | "$key" | Paths<V> | `$key.${Paths<K> | Positions<K>}`;
+
+/** The key in an index on these fields: the value of one field, or a tuple of several. */
+export type KeyOfFields<K, V, Paths extends readonly string[]> = Paths extends readonly [infer Only]
+  ? At<K, V, Only>
+  : { -readonly [Position in keyof Paths]: At<K, V, Paths[Position]> };
+
+type Positions<T> = [T] extends [readonly unknown[]] ? keyof T & `${number}` : never;
+
+/** Only records have paths. An option of one has none, since the host cannot look inside it. */
+type Paths<T, Depth extends unknown[] = []> = Depth["length"] extends 4
+  ? never
+  : [T] extends [readonly unknown[] | Uint8Array | Map<unknown, unknown>]
+    ? never
+    : [T] extends [object]
+      ? { [Name in keyof T & string]-?: Name | `${Name}.${Paths<T[Name], [...Depth, 0]>}` }[keyof T & string]
+      : never;
+
+type At<K, V, Path> = Path extends "$row" | "$key" | `$key.${string}` ? Get<{ $key: K; $row: V }, Path> : Get<V, Path>;
+
+type Get<T, Path> = Path extends `${infer First extends keyof T & string}.${infer Rest}`
+  ? Get<T[First], Rest>
+  : Path extends keyof T
+    ? Exclude<T[Path], undefined>
+    : never;
+
+/** Finds the rows of a table by something other than their key. Rows with equal keys are in the order of the table. */
+export class Index<I, K, V> {
+  readonly #table: TableStorage;
+  readonly #index: FieldIndex | ComputedIndex;
+  readonly #keys: KeySpace;
+  /** Decodes both keys of an entry. */
+  readonly #entries: Codec;
+
+  /** @internal */
+  constructor(table: TableStorage, index: FieldIndex | ComputedIndex) {
+    this.#table = table;
+    this.#index = index;
+    this.#keys = index.keys;
+    const shape: Shape = { kind: "tuple", items: [index.keys.shape, table.keys.shape] };
+    this.#entries = engine.codec(shape, `an entry of the index "${index.name}"`);
+  }
+
+  /** The row with this key in a unique index. In any other index, it is the first such row. */
+  find(indexKey: I): IndexEntry<I, K, V> | undefined {
+    return this.by(indexKey).first();
+  }
+
+  /** The rows with this key. */
+  by(indexKey: I): Rows<IndexEntry<I, K, V>> {
+    return this.#rows(this.#keys.equalTo(indexKey));
+  }
+
+  /** The rows whose keys in the index begin with `prefix`. */
+  prefix(prefix: Prefix<I>): Rows<IndexEntry<I, K, V>> {
+    return this.#rows(this.#keys.startingWith(prefix));
+  }
+
+  range(bounds: Bounds<I>): Rows<IndexEntry<I, K, V>> {
+    return this.#rows(this.#keys.between(bounds));
+  }
+
+  all(): Rows<IndexEntry<I, K, V>> {
+    return this.#rows(this.#keys.all());
+  }
+
+  #rows(span: Span): Rows<IndexEntry<I, K, V>> {
+    const decode = (entry: Key, bytes: Uint8Array) => {
+      const [indexKey, key] = this.#split(entry);
+      return { indexKey, key, row: this.#table.decodeRow(bytes) as V };
+    };
+    if ("keysOf" in this.#index) return new Rows({ ...span, decode, resolve: (entry) => this.#withRow(entry) });
+    return new Rows({ ...span, decode, hostIndex: { name: this.#index.name, prefix: this.#keys.prefix } });
+  }
+
+  #split(entry: Key): [I, K] {
+    return engine.decodeKey(this.#entries, entry.slice(this.#keys.prefix.length)) as [I, K];
+  }
+
+  /** Drops an entry that the row no longer yields, because the function has changed without a new version. */
+  #withRow([entry]: RawEntry): RawEntry | undefined {
+    const key = this.#table.keys.encode(this.#split(entry)[1]);
+    const bytes = this.#table.read(key);
+    return bytes && this.#table.storedEntries(key, bytes).has(entry) ? [entry, bytes] : undefined;
+  }
+}
+
+/** @internal Finds a field of an index in the types of its table. */
+export function columnOf(table: TableStorage, field: string, label: string): Column {
+  const path = field.split(".");
+  if (path[0] !== "$key" && path[0] !== "$row") path.unshift("$row");
+  const isKey = path[0] === "$key";
+  let shape = isKey ? table.keys.shape : table.rowShape;
+  const stored = isKey || path.length === 1 ? path.slice(0, 1) : [];
+  for (const name of path.slice(1)) {
+    const positions = shape.kind === "tuple" && isKey ? shape.items : [];
+    const parts =
+      shape.kind === "record"
+        ? shape.fields
+        : positions.map((shape, at) => ({ property: `${at}`, stored: `${at}`, shape }));
+    const part = parts.find((it) => it.property === name);
+    if (part === undefined) {
+      const known = parts.map((it) => it.property).join(", ") || "none";
+      throw new TypeError(`${label} names the field ${field}, but there is no ${name}; there are: ${known}`);
+    }
+    stored.push(part.stored);
+    shape = part.shape;
+  }
+  return { stored: stored.join("."), path, shape };
+}

@@ -1,0 +1,15 @@
+/**
+ * The limits of a node that the SDK must know.
+ *
+ * @module
+ */
+
+export const MAX_KEY_BYTES = 1024;
+export const MAX_VALUE_BYTES = 1 << 20;
+
+/** One call may write or delete this many bytes, where each key counts {@link WRITE_COST} more. */
+export const MAX_WRITTEN_BYTES = 16 << 20;
+export const WRITE_COST = 64;
+
+/** Maximum nesting of a type. */
+export const MAX_TYPE_DEPTH = 32;

@@ -1,0 +1,94 @@
+/**
+ * Turns keys, prefixes and bounds into ranges of the store.
+ *
+ * @module
+ */
+
+import { engine } from "#engine";
+import type { Codec, Key, KeyRange } from "./engine.js";
+import { afterPrefix, prefixOf, rangeOf } from "./keys.js";
+import { checkKeyShape, type Shape } from "./shape.js";
+
+/** The first parts of a tuple, or the start of a string or of bytes. */
+export type Prefix<K> = [K] extends [readonly unknown[]] ? Start<K> : [K] extends [string | Uint8Array] ? K : never;
+
+type Start<Parts> = Parts extends readonly [...infer First, unknown]
+  ? First extends []
+    ? never
+    : Readonly<First> | Start<First>
+  : never;
+
+/** The ends of a range of keys. An end that is left out is open. */
+export interface Bounds<K> {
+  /** The first key. */
+  from?: K | undefined;
+  /** The last key before the range. */
+  after?: K | undefined;
+  /** The last key. */
+  to?: K | undefined;
+  /** The first key after the range. */
+  before?: K | undefined;
+}
+
+/** A range, and what all its keys begin with. */
+export interface Span {
+  prefix: Key;
+  range: KeyRange;
+}
+
+/** The keys of one table or index. */
+export class KeySpace {
+  readonly prefix: Key;
+  readonly shape: Shape;
+  readonly codec: Codec;
+  readonly #label: string;
+  readonly #parts: Codec[];
+
+  constructor(name: string, shape: Shape, label: string) {
+    checkKeyShape(shape, label);
+    this.prefix = prefixOf(name);
+    this.shape = shape;
+    this.codec = engine.codec(shape, label);
+    this.#label = label;
+    this.#parts = shape.kind === "tuple" ? shape.items.map((item) => engine.codec(item, `a part of ${label}`)) : [];
+  }
+
+  encode(key: unknown): Key {
+    return this.prefix + engine.encodeKey(this.codec, key);
+  }
+
+  all(): Span {
+    return spanOf(this.prefix);
+  }
+
+  equalTo(key: unknown): Span {
+    return spanOf(this.encode(key));
+  }
+
+  startingWith(prefix: unknown): Span {
+    // Without the two zeros that end it.
+    if (this.shape.kind === "string" || this.shape.kind === "bytes") return spanOf(this.encode(prefix).slice(0, -2));
+    if (!Array.isArray(prefix) || prefix.length > this.#parts.length) {
+      throw new TypeError(`a prefix of ${this.#label} is the start of a string, of bytes or of a tuple`);
+    }
+    const parts = this.#parts.slice(0, prefix.length).map((codec, at) => engine.encodeKey(codec, prefix[at]));
+    return spanOf(this.prefix + parts.join(""));
+  }
+
+  between({ from, after, to, before, ...others }: Bounds<unknown>): Span {
+    const hasTwoEnds = (from !== undefined && after !== undefined) || (to !== undefined && before !== undefined);
+    if (hasTwoEnds || Object.keys(others).length > 0) {
+      throw new TypeError("a range has at most one of `from` and `after`, one of `to` and `before`, and nothing else");
+    }
+    let [start, end] = rangeOf(this.prefix);
+    if (from !== undefined) start = this.encode(from);
+    if (after !== undefined) start = afterPrefix(this.encode(after)) ?? start;
+    if (to !== undefined) end = afterPrefix(this.encode(to));
+    if (before !== undefined) end = this.encode(before);
+    return { prefix: this.prefix, range: [start, end] };
+  }
+}
+
+function spanOf(prefix: Key): Span {
+  return { prefix, range: rangeOf(prefix) };
+}

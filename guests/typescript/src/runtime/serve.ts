@@ -1,0 +1,84 @@
+/**
+ * Connects a service to the engine. All that can be done while loading is done then, since every call would repeat it.
+ *
+ * @module
+ */
+
+import { declarations } from "../declarations.js";
+import { describe } from "../description.js";
+import { Failure } from "../failure.js";
+import { interfaceOf } from "../interface.js";
+import {
+  type ExportedFunction,
+  functionsOf,
+  outcomeShape,
+  runFunction,
+  runMigration,
+  runSessionEnded,
+  runTimer,
+} from "../service.js";
+import { inspect } from "./inspect.js";
+import { engine, type Handlers } from "./native.js";
+
+const NOTHING = new Uint8Array();
+
+export function serve(module: object): void {
+  const functions = functionsOf(module);
+  const callers = new Map(functions.map((it) => [it.name, callerOf(it)]));
+  const { name, docs } = engine.build;
+  const handlers: Partial<Handlers> = {
+    functions: () => JSON.stringify({ package: `my:${name}`, functions: interfaceOf(module, functions, docs) }),
+    describe: () => JSON.stringify(describe(functions)),
+    call: (called, args) => found(callers.get(called), "function", called)(args),
+    convert,
+    indexKeys,
+  };
+  if (declarations.timers.length > 0 || declarations.sessionEnded) {
+    handlers.timer = runTimer;
+    handlers.sessionEnded = runSessionEnded;
+  }
+  if (declarations.migrate) handlers.migrate = migrate;
+  Object.assign(engine.handlers, handlers);
+  declarations.isClosed = true;
+}
+
+function callerOf(called: ExportedFunction): (args: Uint8Array) => Uint8Array {
+  const { exported, returns, errors } = called;
+  const args = engine.codec(called.args, `the arguments of ${exported}`);
+  const shape = errors ? outcomeShape(called) : returns;
+  const result = shape && engine.codec(shape, `the result of ${exported}`);
+  return (bytes) => {
+    const outcome = runFunction(called, engine.decodeCall(args, bytes));
+    return result === undefined ? NOTHING : engine.encodeCall(result, errors ? outcome : outcome.value);
+  };
+}
+
+function convert(name: string, row: Uint8Array): Uint8Array {
+  const table = found(
+    declarations.tables.find((it) => it.name === name),
+    "table",
+    name,
+  );
+  return table.encodeRow(table.decodeRow(row));
+}
+
+function indexKeys(name: string, key: string, row: Uint8Array): string[] {
+  for (const table of declarations.tables) {
+    const index = table.computedIndexes.find((it) => it.name === name);
+    if (index === undefined) continue;
+    const keys = index.keysOf(table.decodeRow(row), engine.decodeKey(table.keys.codec, key));
+    return Array.from(keys, (indexKey) => engine.encodeKey(index.keys.codec, indexKey));
+  }
+  return found<string[]>(undefined, "computed index", name);
+}
+
+function migrate(argument: Uint8Array, progress: Uint8Array | undefined) {
+  const next = runMigration(progress && engine.decodeText(progress, false), argument);
+  if (next instanceof Failure) return { error: inspect(next.error) };
+  return next === undefined ? {} : { progress: engine.encodeText(next) };
+}
+
+function found<T>(item: T | undefined, what: string, name: string): T {
+  if (item === undefined) throw new Error(`the service has no ${what} "${name}"`);
+  return item;
+}

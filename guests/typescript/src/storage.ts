@@ -1,0 +1,143 @@
+/**
+ * How a table is stored: its keys, its rows and the entries of its computed indexes. `Table` adds the types.
+ *
+ * @module
+ */
+
+import { engine } from "#engine";
+import type { Codec, Key, Lifetime } from "./engine.js";
+import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from "./limits.js";
+import { KeySpace } from "./ranges.js";
+import type { Shape } from "./shape.js";
+
+/** An index that the host keeps. */
+export interface FieldIndex {
+  name: string;
+  keys: KeySpace;
+  columns: Column[];
+  isUnique: boolean;
+}
+
+/** A part of the keys of such an index. */
+export interface Column {
+  /** Its path as the description has it. */
+  stored: string;
+  /** The properties that lead to it, from `{ $key, $row }`. */
+  path: string[];
+  shape: Shape;
+}
+
+/** An index whose entries the SDK writes. */
+export interface ComputedIndex {
+  name: string;
+  keys: KeySpace;
+  version: number;
+  keysOf: (row: unknown, key: unknown) => Iterable<unknown>;
+}
+
+export class TableStorage {
+  readonly name: string;
+  readonly version: number;
+  readonly keys: KeySpace;
+  readonly rowShape: Shape;
+  readonly fieldIndexes: FieldIndex[] = [];
+  readonly computedIndexes: ComputedIndex[] = [];
+  readonly #rows: Codec;
+  readonly #convert: ((version: number, row: Uint8Array) => unknown) | undefined;
+
+  constructor(
+    name: string,
+    shapes: { key: Shape; row: Shape },
+    version: number,
+    convert: ((version: number, row: Uint8Array) => unknown) | undefined,
+  ) {
+    this.name = name;
+    this.version = version;
+    this.keys = new KeySpace(name, shapes.key, `a key of the table "${name}"`);
+    this.rowShape = shapes.row;
+    this.#rows = engine.codec(shapes.row, `a row of the table "${name}"`);
+    this.#convert = convert;
+  }
+
+  decodeKey(key: Key): unknown {
+    return engine.decodeKey(this.keys.codec, key.slice(this.keys.prefix.length));
+  }
+
+  encodeRow(row: unknown): Uint8Array {
+    const bytes = engine.encodeRow(this.#rows, row, this.version);
+    if (bytes.length <= MAX_VALUE_BYTES) return bytes;
+    const size = `takes ${bytes.length} bytes as stored, and the limit is ${MAX_VALUE_BYTES}`;
+    throw new RangeError(`a row of the table "${this.name}" ${size}: split it`);
+  }
+
+  decodeRow(bytes: Uint8Array): unknown {
+    const version = bytes[0] ?? 0;
+    if (version === this.version) return engine.decodeRow(this.#rows, bytes, 1);
+    if (this.#convert && version > 0 && version < this.version) return this.#convert(version, bytes);
+    throw new TypeError(`a row of the table "${this.name}" has version ${version}, which this service cannot read`);
+  }
+
+  /** Callers choose the keys that are looked up, so one that is too long is just missing. */
+  read(key: Key): Uint8Array | undefined {
+    return key.length > MAX_KEY_BYTES ? undefined : engine.get(key);
+  }
+
+  /** Writes a row through `put`, which says whether it has, and updates the computed indexes. */
+  write(key: Key, row: unknown, put: (key: Key, bytes: Uint8Array) => unknown): boolean {
+    checkLength(key, "table", this.name);
+    const bytes = this.encodeRow(row);
+    if (this.computedIndexes.length === 0) return put(key, bytes) !== false;
+
+    // From the row as it will be read, so that a later deletion finds the same entries.
+    const [before, after] = [this.storedEntries(key, engine.get(key)), this.#entries(key, bytes, true)];
+    if (put(key, bytes) === false) return false;
+    for (const entry of before) if (!after.has(entry)) engine.delete(entry);
+    const lifetime = after.size > 0 ? engine.lifetimeOf(key) : undefined;
+    for (const entry of after) putExactly(entry, EMPTY, lifetime);
+    return true;
+  }
+
+  delete(key: Key): void {
+    if (key.length > MAX_KEY_BYTES) return;
+    if (this.computedIndexes.length > 0) {
+      for (const entry of this.storedEntries(key, engine.get(key))) engine.delete(entry);
+    }
+    engine.delete(key);
+  }
+
+  /** The entries that the computed indexes have for a stored row. */
+  storedEntries(key: Key, bytes: Uint8Array | undefined): Set<Key> {
+    return bytes === undefined || this.computedIndexes.length === 0 ? new Set() : this.#entries(key, bytes, false);
+  }
+
+  /** A row that is older than an index can have an entry that is too long, and must still be removable. */
+  #entries(key: Key, bytes: Uint8Array, isNew: boolean): Set<Key> {
+    const [rowKey, row, suffix] = [this.decodeKey(key), this.decodeRow(bytes), key.slice(this.keys.prefix.length)];
+    const entries = new Set<Key>();
+    for (const index of this.computedIndexes) {
+      for (const indexKey of index.keysOf(row, rowKey)) {
+        const entry = index.keys.encode(indexKey) + suffix;
+        if (isNew) checkLength(entry, "index", index.name);
+        if (entry.length <= MAX_KEY_BYTES) entries.add(entry);
+      }
+    }
+    return entries;
+  }
+}
+
+const EMPTY = new Uint8Array();
+
+function checkLength(key: Key, what: string, name: string): void {
+  if (key.length <= MAX_KEY_BYTES) return;
+  throw new RangeError(`a key of the ${what} "${name}" takes ${key.length} bytes, and the limit is ${MAX_KEY_BYTES}`);
+}
+
+/** Writes a key with exactly this lifetime. In an ephemeral call or a migration, `put` alone may leave another. */
+export function putExactly(key: Key, value: Uint8Array, lifetime: Lifetime | undefined): void {
+  if (lifetime) {
+    engine.putFor(key, value, lifetime);
+    return;
+  }
+  engine.put(key, value);
+  if (engine.lifetimeOf(key)) engine.setLifetime(key, undefined);
+}

@@ -1,0 +1,229 @@
+import { engine } from "#engine";
+import { declare } from "./declarations.js";
+import type { Codec, Key, Lifetime } from "./engine.js";
+import { columnOf, type FieldPath, Index, type KeyOfFields } from "./indexes.js";
+import { keyOf, rangeOf } from "./keys.js";
+import { MAX_KEY_BYTES, MAX_WRITTEN_BYTES, WRITE_COST } from "./limits.js";
+import { type Bounds, KeySpace, type Prefix, type Span } from "./ranges.js";
+import { Rows } from "./rows.js";
+import type { Shape } from "./shape.js";
+import { putExactly, TableStorage } from "./storage.js";
+import { shapeOf, type Type } from "./type.js";
+
+/** What `clearSome` may delete, in bytes: a quarter of a call's limit, so that a call can work on several tables. */
+const MAX_PIECE_BYTES = MAX_WRITTEN_BYTES / 4;
+/** Reading this many bytes of a row counts as deleting one. */
+const READ_BYTES_PER_BYTE = 16;
+
+/** A row with its key. */
+export interface Entry<K, V> {
+  key: K;
+  row: V;
+}
+
+/** A row that an earlier version of its table has written. */
+export interface OldRow {
+  readonly version: number;
+  /** Decodes the row as the type that it had then. */
+  read<T>(type: Type<T>): T;
+}
+
+export interface TableOptions<K, V> {
+  key: Type<K>;
+  row: Type<V>;
+  /** The version of the rows, from 1 to 255. Raise it for a change that stored rows do not fit, and add `convert`. */
+  version?: number;
+  /** Turns a row of an older version into the current type. The upgrade passes all rows through it. */
+  convert?: (old: OldRow) => NoInfer<V>;
+  /** Marks a table of an earlier build. It is no part of the service, and only a migration or a test may use it. */
+  former?: boolean;
+}
+
+/** Declares a table. Its name is part of every stored key, so it must never change. */
+export function table<K, V>(name: string, options: TableOptions<K, V>): Table<K, V> {
+  const { version = 1, convert, former = false } = options;
+  const label = `the table "${name}"`;
+  const { tables } = declare(label);
+  if (!Number.isInteger(version) || version < 1 || version > 255)
+    throw new TypeError(`${label}: versions are 1 to 255`);
+  if (version > 1 && !convert && !former)
+    throw new TypeError(`${label} has version ${version}, so it needs \`convert\``);
+  const shapes = { key: shapeOf(options.key, `the key of ${label}`), row: shapeOf(options.row, `the row of ${label}`) };
+  const storage = new TableStorage(name, shapes, version, convert && converter(label, convert));
+  if (!former) tables.push(storage);
+  return new Table(storage);
+}
+
+function converter(label: string, convert: (old: OldRow) => unknown) {
+  const codecs = new WeakMap<Shape, Codec>();
+  return (version: number, bytes: Uint8Array) =>
+    convert({
+      version,
+      read<T>(type: Type<T>) {
+        const shape = shapeOf(type, "read");
+        const codec = codecs.get(shape) ?? engine.codec(shape, `an old row of ${label}`);
+        codecs.set(shape, codec);
+        return engine.decodeRow(codec, bytes, 1) as T;
+      },
+    });
+}
+
+/** Maps keys to rows, in the order of the keys. Every read returns a copy: to change a row, write it. */
+export class Table<K, V> {
+  readonly #storage: TableStorage;
+  readonly #keys: KeySpace;
+
+  /** @internal */
+  constructor(storage: TableStorage) {
+    this.#storage = storage;
+    this.#keys = storage.keys;
+  }
+
+  get(key: K): V | undefined {
+    const bytes = this.#storage.read(this.#keys.encode(key));
+    return bytes === undefined ? undefined : (this.#storage.decodeRow(bytes) as V);
+  }
+
+  has(key: K): boolean {
+    return this.#storage.read(this.#keys.encode(key)) !== undefined;
+  }
+
+  /**
+   * Inserts or replaces a row, and makes it permanent. In an ephemeral call, a new row belongs to the caller's session,
+   * and a row of a session stays with it. In a migration, the row keeps its lifetime.
+   */
+  put(key: K, row: V): void {
+    this.#storage.write(this.#keys.encode(key), row, engine.put);
+  }
+
+  /** Writes a row that expires. Returns false, and writes nothing, if that time has passed or that session has ended. */
+  putFor(key: K, row: V, lifetime: Lifetime): boolean {
+    if (!Number.isSafeInteger("session" in lifetime ? lifetime.session : lifetime.until)) {
+      throw new TypeError("a lifetime is { until } with whole milliseconds, or { session } with the ID of a session");
+    }
+    return this.#storage.write(this.#keys.encode(key), row, (at, bytes) => engine.putFor(at, bytes, lifetime));
+  }
+
+  /** Replaces a row with what `change` returns, and keeps its lifetime. Returns the new row, if there was one. */
+  update(key: K, change: (row: V) => V): V | undefined {
+    const encoded = this.#keys.encode(key);
+    const bytes = this.#storage.read(encoded);
+    if (bytes === undefined) return undefined;
+    const lifetime = engine.lifetimeOf(encoded);
+    const row = change(this.#storage.decodeRow(bytes) as V);
+    this.#storage.write(encoded, row, (at, changed) => putExactly(at, changed, lifetime));
+    return row;
+  }
+
+  delete(key: K): void {
+    this.#storage.delete(this.#keys.encode(key));
+  }
+
+  /** Deletes a row and returns it. */
+  take(key: K): V | undefined {
+    const row = this.get(key);
+    if (row !== undefined) this.delete(key);
+    return row;
+  }
+
+  /** The lifetime of a row, unless it is permanent or missing. */
+  lifetime(key: K): Lifetime | undefined {
+    const encoded = this.#keys.encode(key);
+    return encoded.length > MAX_KEY_BYTES ? undefined : engine.lifetimeOf(encoded);
+  }
+
+  all(): Rows<Entry<K, V>> {
+    return this.#rows(this.#keys.all());
+  }
+
+  /** The rows whose keys begin with `prefix`. For example, `["ann"]` matches the keys `["ann", …]`. */
+  prefix(prefix: Prefix<K>): Rows<Entry<K, V>> {
+    return this.#rows(this.#keys.startingWith(prefix));
+  }
+
+  range(bounds: Bounds<K>): Rows<Entry<K, V>> {
+    return this.#rows(this.#keys.between(bounds));
+  }
+
+  /** Deletes all rows. One call can delete about 200,000 rows and index entries, and fails beyond that. */
+  clear(): void {
+    for (const { keys } of [...this.#storage.computedIndexes, this.#storage])
+      engine.deleteRange(...rangeOf(keys.prefix));
+  }
+
+  /** Deletes up to `limit` rows, or fewer if they are large. Returns true if rows remain for a later call. */
+  clearSome(limit: number): boolean {
+    const maxBytes = MAX_PIECE_BYTES / (1 + this.#storage.fieldIndexes.length);
+    let [rows, bytes] = [0, 0];
+    for (const [key, row] of new Rows({ ...this.#keys.all(), decode: (at: Key, row) => [at, row] as const })) {
+      const deleted = [...this.#storage.storedEntries(key, row), key];
+      bytes += deleted.reduce((sum, it) => sum + WRITE_COST + it.length, row.length / READ_BYTES_PER_BYTE);
+      if (rows > 0 && (rows >= limit || bytes > maxBytes)) return true;
+      for (const it of deleted) engine.delete(it);
+      rows++;
+    }
+    return false;
+  }
+
+  /** Decodes a key of the store, such as one that `onSessionEnded` receives, if it belongs to this table. */
+  keyOf(storeKey: Uint8Array): K | undefined {
+    const key = keyOf(storeKey);
+    return key.startsWith(this.#keys.prefix) ? (this.#storage.decodeKey(key) as K) : undefined;
+  }
+
+  /**
+   * Declares an index on fields, which the cluster keeps up to date. Tables and indexes share one set of names. If it is
+   * `unique`, a call fails that gives two rows the same key in it, unless one of the fields is `null`.
+   */
+  index<const Paths extends readonly [FieldPath<K, V>, ...FieldPath<K, V>[]]>(
+    name: string,
+    fields: Paths,
+    { unique = false }: { unique?: boolean } = {},
+  ): Index<KeyOfFields<K, V, Paths>, K, V> {
+    const label = `the index "${name}"`;
+    declare(label);
+    if (!Array.isArray(fields) || fields.length === 0) throw new TypeError(`${label} needs a list of fields`);
+    const columns = fields.map((field) => columnOf(this.#storage, field, label));
+    const items = columns.map((column) => column.shape);
+    const keys = new KeySpace(
+      name,
+      items.length === 1 && items[0] ? items[0] : { kind: "tuple", items },
+      `a key of ${label}`,
+    );
+    const index = { name, keys, columns, isUnique: unique };
+    this.#storage.fieldIndexes.push(index);
+    return new Index(this.#storage, index);
+  }
+
+  /**
+   * Declares an index in which each row has the keys that `keysOf` returns. Raise its `version` whenever that function
+   * changes, so that the upgrade rebuilds it.
+   */
+  computedIndex<I>(
+    name: string,
+    { key, version = 1 }: { key: Type<I>; version?: number },
+    keysOf: (row: V, key: K) => readonly NoInfer<I>[],
+  ): Index<I, K, V> {
+    const label = `the index "${name}"`;
+    declare(label);
+    const checkedKeysOf = (row: unknown, rowKey: unknown) => {
+      const indexKeys = keysOf(row as V, rowKey as K);
+      // A string would be indexed by its characters.
+      if (Array.isArray(indexKeys)) return indexKeys;
+      throw new TypeError(`the function of ${label} must return an array of keys`);
+    };
+    const keys = new KeySpace(name, shapeOf(key, `the key of ${label}`), `a key of ${label}`);
+    const index = { name, keys, version, keysOf: checkedKeysOf };
+    this.#storage.computedIndexes.push(index);
+    return new Index(this.#storage, index);
+  }
+
+  #rows(span: Span): Rows<Entry<K, V>> {
+    const storage = this.#storage;
+    const decode = (key: Key, bytes: Uint8Array) => ({
+      key: storage.decodeKey(key) as K,
+      row: storage.decodeRow(bytes) as V,
+    });
+    return new Rows({ ...span, decode });
+  }
+}

@@ -1,0 +1,240 @@
+import type { Callers } from "../callers.js";
+import { declarations } from "../declarations.js";
+import { describe } from "../description.js";
+import { Failure } from "../failure.js";
+import { interfaceOf } from "../interface.js";
+import {
+  type ExportedFunction,
+  functionsOf,
+  type Outcome,
+  outcomeShape,
+  runFunction,
+  runMigration,
+  runSessionEnded,
+  runTimer,
+} from "../service.js";
+import type { Shape } from "../shape.js";
+import { Call, type CallContext, isDeclared } from "./call.js";
+import { atTime } from "./clock.js";
+import { codecs } from "./codecs.js";
+import { withHost } from "./engine.js";
+import { Refusal } from "./refusal.js";
+import { State } from "./state.js";
+
+/** A day in 2026. */
+const START_MS = 1_780_000_000_000;
+
+/** The pause before a failed timer is retried. It doubles with each failure. */
+const FIRST_RETRY_MS = 1000;
+const LONGEST_RETRY_MS = 300_000;
+
+const MAX_MIGRATION_STEPS = 10_000;
+
+export interface ClusterOptions {
+  /** The time at the start, in milliseconds since the Unix epoch. */
+  now?: number;
+  /** What `context.config()` returns. */
+  config?: Uint8Array;
+  /** Keeps an exception in a timer from failing the test, so that the test can observe the retries. */
+  allowFailingTimers?: boolean;
+}
+
+/** A client. With neither `user` nor `admin`, it is anonymous. */
+export interface Identity {
+  user?: string | undefined;
+  claims?: Record<string, string | readonly string[]> | undefined;
+  admin?: boolean | undefined;
+  /** A session from `openSession`. */
+  session?: number | undefined;
+  /** Gives the rows that its calls create the lifetime of that session. */
+  ephemeral?: boolean | undefined;
+}
+
+/** The arguments can be left out if none is required. */
+type Given<Args> = Record<never, never> extends Args ? [args?: Args] : [args: Args];
+
+export interface Client {
+  /**
+   * Calls a function as what it is declared: a command or a query. Returns its result.
+   *
+   * @throws the function's `Failure`, the cluster's `Refusal`, or whatever the function has thrown
+   */
+  call<Args, Result>(called: (args: Args) => Result, ...args: Given<NoInfer<Args>>): Exclude<Result, Failure>;
+}
+
+/**
+ * A cluster of one replica. Its own `call` is an administrator's. Unlike on a node, the variables of a module keep
+ * their values from one call to the next, and there is no limit on fuel.
+ */
+export class Cluster implements Client {
+  readonly #functions: Map<unknown, ExportedFunction>;
+  readonly #options: ClusterOptions;
+  readonly #state = new State();
+  #index = 0;
+  #nowMs: number;
+  /** The description, as nodes receive it. */
+  readonly description: object;
+
+  /** `service` is the main module, as in `import * as service from "./service.js"`. */
+  constructor(service: object, options: ClusterOptions = {}) {
+    const functions = functionsOf(service);
+    // It throws on types that calls cannot have.
+    interfaceOf(service, functions, {});
+    this.description = JSON.parse(JSON.stringify(describe(functions)));
+    this.#functions = new Map(functions.map((it) => [Reflect.get(service, it.exported), it]));
+    this.#options = options;
+    this.#nowMs = options.now ?? START_MS;
+  }
+
+  /** The time in milliseconds since the Unix epoch. Only `wait` changes it. */
+  get now(): number {
+    return this.#nowMs;
+  }
+
+  /** The names of the timers that have failed and wait for a retry. */
+  get failingTimers(): string[] {
+    return this.#state.timers.entries().flatMap(([name, timer]) => (timer.failures > 0 ? [name] : []));
+  }
+
+  call<Args, Result>(called: (args: Args) => Result, ...args: Given<NoInfer<Args>>): Exclude<Result, Failure> {
+    return this.as({ admin: true }).call(called, ...args);
+  }
+
+  /** Returns another client. The cluster checks its calls against `callers`. */
+  as(identity: Identity): Client {
+    return { call: (called, ...[args]) => this.#call(called, args ?? {}, identity) as never };
+  }
+
+  /** Runs any code as a command, to read or prepare rows. It may also write tables that are `former`. */
+  run<T>(code: () => T): T {
+    this.#index++;
+    return this.#state.transaction(() => this.#enter({ kind: "fixture", caller: "administrator" }, code));
+  }
+
+  /** Advances the clock. Timers run and rows expire on the way, each at its own time. */
+  wait(ms: number): void {
+    if (!Number.isSafeInteger(ms) || ms < 0) throw new RangeError("wait takes whole milliseconds, and none below zero");
+    const endMs = this.#nowMs + ms;
+    for (let dueMs = this.#nextDeadline(); dueMs <= endMs; dueMs = this.#nextDeadline()) {
+      this.#nowMs = Math.max(this.#nowMs, dueMs);
+      this.#index++;
+      this.#state.expire((lifetime) => "until" in lifetime && lifetime.until <= this.#nowMs);
+      for (const [name] of this.#state.timers.entries()) this.#runIfDue(name);
+    }
+    this.#nowMs = endMs;
+  }
+
+  openSession(): number {
+    this.#state.sessions.add(++this.#index);
+    return this.#index;
+  }
+
+  /** Ends a session and deletes its rows, as if its client had closed it or it had expired. */
+  endSession(session: number): void {
+    if (!this.#state.sessions.delete(session)) throw new RangeError(`there is no session ${session}`);
+    this.#index++;
+    const deleted = this.#state.expire((lifetime) => "session" in lifetime && lifetime.session === session);
+    this.#state.transaction(() => this.#asHost("command", () => runSessionEnded(session, deleted)));
+  }
+
+  /**
+   * Runs the migration as an upgrade does, and returns the number of its steps.
+   *
+   * @throws if it fails or leaves rows in a `former` table; the cluster is then unchanged
+   */
+  migrate(argument: Uint8Array = new Uint8Array()): number {
+    this.#index++;
+    return this.#state.transaction(() => {
+      let progress: string | undefined;
+      let steps = 0;
+      do {
+        if (++steps > MAX_MIGRATION_STEPS) throw new Refusal("limit", `it takes over ${MAX_MIGRATION_STEPS} steps`);
+        const next = this.#asHost("migration", () => runMigration(progress, argument));
+        if (next instanceof Failure) throw next;
+        progress = next;
+      } while (progress !== undefined);
+      const [left] = this.#state.rows.entries().find(([key]) => !declarations.isRaw && !isDeclared(key)) ?? [];
+      if (left) throw new Refusal("undeclared", `the migration has left rows in the table "${left.split("\0")[0]}"`);
+      return steps;
+    });
+  }
+
+  #call(called: unknown, args: unknown, identity: Identity): unknown {
+    const declared = this.#functions.get(called);
+    if (declared === undefined) throw new TypeError("the service does not export this function");
+    const { exported, kind, isEphemeral } = declared;
+    const { user, session, ephemeral } = identity;
+    const caller = identity.admin ? "administrator" : user === undefined ? "anonymous" : "user";
+    const claims = new Map(Object.entries(identity.claims ?? {}).map(([name, values]) => [name, [values].flat()]));
+    if (caller !== "user" && (user !== undefined || claims.size > 0)) {
+      throw new TypeError("only a user has a name and claims, and an administrator is no user");
+    }
+    if (ephemeral && session === undefined) throw new TypeError("an ephemeral call needs a session");
+    if (!admits(declared.callers, caller, claims))
+      throw new Refusal("forbidden", `this caller may not call ${exported}`);
+    if (ephemeral && !isEphemeral) throw new Refusal("not-ephemeral", `${exported} takes no ephemeral calls`);
+
+    const received = copy(args, declared.args, `the arguments of ${exported}`);
+    if (kind === "command") this.#index++;
+    const context = { kind: ephemeral ? "ephemeral" : kind, caller, user, claims, session } as const;
+    return this.#state.transaction(() => {
+      const outcome = this.#enter(context, () => runFunction(declared, received));
+      const { tag, value } = copy(outcome, outcomeShape(declared), `the result of ${exported}`) as Outcome;
+      if (tag === "err") throw new Failure(value);
+      return value;
+    });
+  }
+
+  #enter<T>(context: Omit<CallContext, "index" | "nowMs" | "config">, code: () => T): T {
+    const config = this.#options.config ?? new Uint8Array();
+    const call = new Call(this.#state, { ...context, index: this.#index, nowMs: this.#nowMs, config });
+    declarations.isClosed = true;
+    try {
+      return withHost(call, () => atTime(this.#nowMs, code));
+    } finally {
+      declarations.isClosed = false;
+    }
+  }
+
+  #asHost<T>(kind: "command" | "migration", code: () => T): T {
+    return this.#enter({ kind, caller: "host" }, code);
+  }
+
+  #nextDeadline(): number {
+    const rows = this.#state.rows.entries().map(([, { lifetime }]) => lifetime);
+    const expiries = rows.flatMap((lifetime) => (lifetime && "until" in lifetime ? [lifetime.until] : []));
+    const timers = this.#state.timers.entries().map(([, timer]) => timer.atMs);
+    return [...expiries, ...timers].reduce((first, ms) => Math.min(first, ms), Number.POSITIVE_INFINITY);
+  }
+
+  #runIfDue(name: string): void {
+    const state = this.#state;
+    // An earlier timer can have cancelled or moved it.
+    const timer = state.timers.get(name);
+    if (timer === undefined || timer.atMs > this.#nowMs) return;
+    try {
+      state.transaction(() => {
+        state.timers.set(name, undefined);
+        this.#asHost("command", () => runTimer(name, timer.data));
+      });
+    } catch (error) {
+      const atMs = this.#nowMs + Math.min(FIRST_RETRY_MS * 2 ** timer.failures, LONGEST_RETRY_MS);
+      state.transaction(() => state.timers.set(name, { ...timer, atMs, failures: timer.failures + 1 }));
+      if (!this.#options.allowFailingTimers) throw error;
+    }
+  }
+}
+
+function admits(callers: Callers, caller: string, claims: Map<string, string[]>): boolean {
+  if (callers === "anybody" || caller === "administrator") return true;
+  if (typeof callers === "string") return callers === "users" && caller === "user";
+  const { name, allowed } = callers;
+  const counts = (value: string) => (allowed.length > 0 ? allowed.includes(value) : value !== "" && value !== "false");
+  return claims.get(name)?.some(counts) ?? false;
+}
+
+/** Checks a value against its type, and returns it as it would arrive over the network. */
+function copy(value: unknown, shape: Shape, label: string): unknown {
+  const codec = codecs.codec(shape, label);
+  return codecs.decodeRow(codec, codecs.encodeRow(codec, value, undefined), 0);
+}

@@ -1,0 +1,17 @@
+/**
+ * Runs a service in a test, against a store in memory and with a clock that the test moves.
+ *
+ * ```ts
+ * import { Cluster } from "zraft-service/testing";
+ * import * as service from "./service.js";
+ *
+ * const cluster = new Cluster(service);
+ * cluster.as({ user: "ann" }).call(service.add, { name: "apples", number: 5 });
+ * cluster.wait(30_000);
+ * ```
+ *
+ * @module
+ */
+
+export { type Client, Cluster, type ClusterOptions, type Identity } from "./cluster.js";
+export { Refusal } from "./refusal.js";

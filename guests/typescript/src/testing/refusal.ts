@@ -1,0 +1,11 @@
+/** The cluster's own reason to refuse or abort a call. */
+export class Refusal extends Error {
+  readonly kind: "forbidden" | "not-ephemeral" | "read-only" | "duplicate" | "limit" | "undeclared";
+
+  /** @internal */
+  constructor(kind: Refusal["kind"], message: string) {
+    super(message);
+    this.name = "Refusal";
+    this.kind = kind;
+  }
+}

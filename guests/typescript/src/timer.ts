@@ -1,0 +1,42 @@
+import { engine } from "#engine";
+import { declare } from "./declarations.js";
+import type { Shape } from "./shape.js";
+import { shapeOf, type Type } from "./type.js";
+
+/** A kind of timer. Each timer has an ID, a time and some data. */
+export interface Timer<T> {
+  /** Schedules the timer with this ID for a time in milliseconds since the Unix epoch, and replaces any earlier one. */
+  set(id: string | number | bigint, atMs: number, data: T): void;
+  /** Removes a timer, if it exists. */
+  cancel(id: string | number | bigint): void;
+}
+
+/** @internal */
+export interface TimerKind {
+  name: string;
+  shape: Shape;
+  run(id: string, data: Uint8Array): unknown;
+}
+
+/**
+ * Declares a kind of timer. The cluster calls `handler` for each one that is due. If that throws, its writes are rolled
+ * back and it is retried, with growing pauses and after an upgrade.
+ */
+export function timer<T>(name: string, data: Type<T>, handler: (data: T, id: string) => void): Timer<T> {
+  const label = `the data of the timer "${name}"`;
+  const shape = shapeOf(data, label);
+  const codec = engine.codec(shape, label);
+  const run = (id: string, bytes: Uint8Array) => handler(engine.decodeRow(codec, bytes, 0) as T, id);
+  declare(`the timer "${name}"`).timers.push({ name, shape, run });
+  return {
+    set(id, atMs, value) {
+      if (typeof atMs !== "number" || !(atMs <= Number.MAX_SAFE_INTEGER)) {
+        throw new TypeError(
+          `the time of the timer "${name}" must be a number of milliseconds, such as Date.now() + 500`,
+        );
+      }
+      engine.setTimer(`${name}/${id}`, Math.max(Math.ceil(atMs), 0), engine.encodeRow(codec, value, undefined));
+    },
+    cancel: (id) => engine.cancelTimer(`${name}/${id}`),
+  };
+}
