@@ -69,6 +69,8 @@ impl Value {
             (Type::Signed(bits), Self::Natural(number)) => u128::BITS - number.leading_zeros() < *bits,
             (Type::Signed(bits), Self::Negative(number)) => i128::BITS - number.leading_ones() < *bits,
             (Type::Option(ty), Self::Some(value)) => value.fits(ty),
+            // The field has become optional since.
+            (Type::Option(ty), plain) => plain.fits(ty),
             (Type::List(ty), Self::List(items)) => items.iter().all(|item| item.fits(ty)),
             (Type::Tuple(types), Self::List(items)) => {
                 types.len() == items.len() && items.iter().zip(types).all(|(item, ty)| item.fits(ty))
