@@ -43,11 +43,15 @@ pub(super) struct MissingComponent {
     pub(super) reason: String,
 }
 
+/// Maximum number of services that stay loaded while no machine runs them, such as those that upgrades have replaced.
+const MAX_UNUSED_SERVICES: usize = 8;
+
 /// The components of one node.
 pub(super) struct ComponentRegistry {
     wasm: Wasm,
     files: Components,
-    compiled: Mutex<BTreeMap<Digest, WasmComponent>>,
+    /// The loaded components, each with a number that tells the order of loading.
+    compiled: Mutex<BTreeMap<Digest, (u64, WasmComponent)>>,
     /// Held while a stored component is compiled, so that all its peers wait for one compiler and share the result.
     compiling: Mutex<BTreeMap<Digest, Arc<Mutex<()>>>>,
     /// Native code that runs in place of components.
@@ -158,14 +162,25 @@ impl ComponentRegistry {
     }
 
     fn compiled(&self, component: Digest) -> Option<WasmComponent> {
-        self.lock().get(&component).cloned()
+        self.lock().get(&component).map(|(_, compiled)| compiled.clone())
     }
 
     fn remember(&self, component: Digest, compiled: WasmComponent) {
-        self.lock().insert(component, compiled);
+        let mut loaded = self.lock();
+        let is_unused = |compiled: &WasmComponent| matches!(compiled, WasmComponent::Service(it) if !it.is_shared());
+        let unused = loaded.iter().filter(|(_, (_, compiled))| is_unused(compiled));
+        let mut unused: Vec<_> = unused.map(|(digest, (number, _))| (*number, *digest)).collect();
+        unused.sort_unstable();
+        let number = loaded.values().map(|(number, _)| number + 1).max().unwrap_or(0);
+        let oldest = unused.iter().rev().skip(MAX_UNUSED_SERVICES - 1);
+        let unloaded: Vec<_> = oldest.map(|(_, digest)| loaded.remove(digest)).collect();
+        loaded.insert(component, (number, compiled));
+        // Freeing their memory takes a while, so it happens outside the lock.
+        drop(loaded);
+        drop(unloaded);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, WasmComponent>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, (u64, WasmComponent)>> {
         self.compiled.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -178,6 +193,8 @@ mod tests {
     use crate::types::ClusterId;
 
     const KV: &[u8] = include_bytes!("../../guests/dist/kv.wasm");
+    const QUICKJS: &[u8] = include_bytes!("../../guests/dist/quickjs.wasm");
+    const LEDGER: &str = include_str!("../../tests/components/ledger.js");
 
     struct Ignore;
 
@@ -240,6 +257,21 @@ mod tests {
         compiled().for_each(|file| std::fs::remove_file(file).unwrap());
         registry.prepare(&Genesis { cluster: ClusterId(2), ..kv }, &Bytes::from_static(KV)).unwrap();
         assert_eq!(compiled().count(), 0, "it was not compiled again");
+    }
+
+    #[test]
+    fn services_that_no_machine_runs_are_unloaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let registry = registry(dir.path());
+        let prepare = |number: usize| {
+            let service = crate::wasm::with_script(QUICKJS, &format!("{LEDGER}// {number}"));
+            let genesis = genesis(Digest::of(&service));
+            (genesis.component, registry.prepare(&genesis, &service.into()).unwrap())
+        };
+        let (running, _factory) = prepare(0);
+        let replaced: Vec<_> = (1..=MAX_UNUSED_SERVICES + 1).map(|number| prepare(number).0).collect();
+        assert!(registry.is_loaded(running) && !registry.is_loaded(replaced[0]) && registry.is_loaded(replaced[1]));
+        registry.load(&genesis(replaced[0]), &Arc::default()).unwrap();
     }
 
     #[test]
