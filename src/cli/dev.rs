@@ -1,16 +1,23 @@
 //! `zraft dev`: local clusters for development.
 
+mod builder;
+mod client_file;
+mod deployment;
 mod printer;
 mod replays;
+mod sources;
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
 
-use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 
+use crate::cli::component::Project;
 use crate::cli::component_file::{is_service, read_component};
+use crate::cli::dev::builder::Builder;
+use crate::cli::dev::client_file::ClientFile;
+use crate::cli::dev::deployment::Deployment;
 use crate::cli::dev::printer::Printer;
 use crate::cli::local::{ADMIN, LocalCluster, LocalHttp, bind};
 use crate::cli::logging::log;
@@ -29,6 +36,14 @@ const CLIENT: &str = "dev";
 
 #[derive(Debug, Args)]
 pub(super) struct Dev {
+    /// Build the project in this directory and run it, and again whenever a file is saved. Its cluster is named NAME, or
+    /// after the directory.
+    #[arg(value_name = "[NAME=]DIR", value_parser = NamedComponent::of_project)]
+    project: Option<NamedComponent>,
+    /// Keep a typed client of the project's service in this .ts or .py file. May be repeated. [default: `client-api.ts`
+    /// or `client_api.py` in a project of that language]
+    #[arg(long, value_name = "FILE", requires = "project", value_parser = |file: &str| ClientFile::new(file.into()))]
+    client: Vec<ClientFile>,
     /// Number of nodes, from 1 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_NODES)))]
     nodes: u16,
@@ -48,7 +63,7 @@ pub(super) struct Dev {
     page: Option<PathBuf>,
 }
 
-/// A component to run.
+/// A component to run, or the directory of its project.
 #[derive(Clone, Debug, PartialEq)]
 struct NamedComponent {
     name: String,
@@ -62,8 +77,24 @@ impl std::str::FromStr for NamedComponent {
         let (name, file) = text.split_once('=').map_or((None, text), |(name, file)| (Some(name), file));
         let file = PathBuf::from(file);
         let name = name.or_else(|| file.file_stem()?.to_str()).ok_or("it names no file")?.to_owned();
+        Self::new(name, file, "NAME=FILE")
+    }
+}
+
+impl NamedComponent {
+    fn of_project(text: &str) -> Result<Self, String> {
+        let (name, dir) = text.split_once('=').map_or((None, text), |(name, dir)| (Some(name), dir));
+        let real = std::fs::canonicalize(dir).map_err(|error| error.to_string())?;
+        if !real.is_dir() {
+            return Err("it is not a directory; run a built component with --service FILE".to_owned());
+        }
+        let name = name.or_else(|| real.file_name()?.to_str()).unwrap_or_default();
+        Self::new(name.to_owned(), dir.into(), "NAME=DIR")
+    }
+
+    fn new(name: String, file: PathBuf, form: &str) -> Result<Self, String> {
         let any_node = "127.0.0.1:1".parse().expect("a constant address");
-        PeerId::new(&name, any_node).map_err(|error| format!("{error}; choose another name: NAME=FILE"))?;
+        PeerId::new(&name, any_node).map_err(|error| format!("{error}; choose another name: {form}"))?;
         Ok(Self { name, file })
     }
 }
@@ -75,6 +106,8 @@ impl Dev {
         log("warn,zraft::transport::quic::peer=error,zraft::backend=off", LogFormat::Text);
         let components = self.service.iter().map(|service| Ok((service.name.as_str(), read_component(&service.file)?)));
         let components: Vec<_> = components.collect::<Result<_, Failure>>()?;
+        let project = self.project.as_ref().map(|named| Project::open(&named.file).map(|it| (named.name.as_str(), it)));
+        let project = project.transpose()?;
         let ports = (0..self.nodes).map(|number| self.port.checked_add(number));
         let sockets = ports.map(|port| bind(port.ok_or_else(|| Failure::usage("the highest port is 65535"))?));
         let sockets = sockets.collect::<Result<Vec<UdpSocket>, _>>();
@@ -110,9 +143,25 @@ impl Dev {
                     local.run(&client, name, component.clone(), exists).await?;
                 }
                 let token = if has_http { Some(local.token(CLIENT)?) } else { None };
-                self.explain(&local, &components, token.as_deref(), output);
-                signals.received().await;
-                Ok::<_, Failure>(())
+                let mut kinds: Vec<_> = components.iter().map(|(name, bytes)| (*name, is_service(bytes))).collect();
+                let Some((name, project)) = project else {
+                    self.explain(&local, &kinds, token.as_deref(), output);
+                    signals.received().await;
+                    return Ok::<_, Failure>(());
+                };
+                let follow = async {
+                    let mut deployment = Deployment::new(name, self.builder(project, &local).start()?);
+                    deployment.next(&local, &client, output).await?;
+                    kinds.push((name, deployment.is_service()));
+                    self.explain(&local, &kinds, token.as_deref(), output);
+                    loop {
+                        deployment.next(&local, &client, output).await?;
+                    }
+                };
+                tokio::select! {
+                    failed = follow => failed,
+                    () = signals.received() => Ok(()),
+                }
             };
             tokio::select! {
                 served = serve => served,
@@ -126,8 +175,16 @@ impl Dev {
         runtime.block_on(local.stop())
     }
 
-    /// Prints how to use the clusters. `token` is for calls over HTTP, or `None` if the nodes do not serve HTTP.
-    fn explain(&self, local: &LocalCluster, components: &[(&str, Bytes)], token: Option<&str>, output: Output) {
+    fn builder(&self, project: Project, local: &LocalCluster) -> Builder {
+        let default = project.client_file().and_then(|file| ClientFile::new(file).ok());
+        let clients = if self.client.is_empty() { default.into_iter().collect() } else { self.client.clone() };
+        let node_dirs = (0..local.addresses().len()).map(|number| local.node_dir(number)).collect();
+        Builder::new(project, clients, self.data.clone(), node_dirs)
+    }
+
+    /// Prints how to use the clusters. `components` has their names, and whether they are services. `token` is for calls
+    /// over HTTP, or `None` if the nodes do not serve HTTP.
+    fn explain(&self, local: &LocalCluster, components: &[(&str, bool)], token: Option<&str>, output: Output) {
         let peers: Vec<_> = local.peers().iter().map(ToString::to_string).collect();
         // Absolute, so that it works in another working directory.
         let certs = std::path::absolute(local.certs()).unwrap_or_else(|_| local.certs());
@@ -154,9 +211,9 @@ impl Dev {
             nodes = local.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
             data = self.data.display(),
         );
-        let services: Vec<_> = self.service.iter().map(|service| local.peers_named(&service.name)).collect();
-        let calls = services.iter().zip(components).map(|(peers, (_, component))| {
-            if !is_service(component) {
+        let services: Vec<_> = components.iter().map(|(name, _)| local.peers_named(name)).collect();
+        let calls = services.iter().zip(components).map(|(peers, (_, is_service))| {
+            if !is_service {
                 return format!("\n  zraft write {0} COMMAND\n  zraft query {0} QUERY", peers[0]);
             }
             let service = format!("{http}/v1/{}", peers[0].name());

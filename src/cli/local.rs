@@ -26,7 +26,7 @@ pub(super) const ADMIN: &str = "admin";
 const PEER_NAME: &str = "kv";
 const DAYS: u32 = 365;
 /// Timeout of an upgrade, which includes compiling the component on all nodes.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What each node serves over HTTP. Its TCP port has the same number as its UDP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -197,7 +197,7 @@ impl LocalCluster {
     pub(super) async fn run(&self, client: &Client, name: &str, component: Bytes, exists: bool) -> Result<(), Failure> {
         let peers = self.peers_named(name);
         if exists {
-            let advice = "for more options, start without --service or --backend, and use `zraft upgrade`";
+            let advice = "`zraft upgrade` has more options";
             let upgraded = client.upgrade(&peers[0], component, None, UPGRADE_TIMEOUT).await;
             upgraded.map_err(|error| Failure::from(error).with_advice(advice))?;
         } else {

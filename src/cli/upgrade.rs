@@ -1,6 +1,6 @@
 //! `zraft upgrade`: upgrades a cluster to another component, or tests the upgrade with a canary.
 
-mod plan;
+pub(super) mod plan;
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -6,11 +6,12 @@ mod go;
 mod js;
 mod python;
 mod rust;
+mod script;
 mod tools;
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::language::Language;
@@ -43,30 +44,80 @@ pub(in crate::cli) struct Build {
     output: Option<PathBuf>,
 }
 
-impl Build {
-    pub(super) fn run(self, file_name: FileName, output: Output) -> Result<(), Failure> {
-        let language = Language::of(&self.dir)?;
-        // The kind of the component is known only after the build. Some tools need an output path before that.
-        let provisional = self.output.clone().unwrap_or_else(|| inside(&self.dir, BACKEND_FILE));
+/// The source code of a component.
+pub(in crate::cli) struct Project {
+    dir: PathBuf,
+    language: Language,
+    /// The module that declares a service in a scripting language.
+    service_file: Option<&'static str>,
+}
+
+impl Project {
+    /// Detects the language of the project in a directory by its main file.
+    pub(in crate::cli) fn open(dir: &Path) -> Result<Self, Failure> {
+        let languages = Language::value_variants().iter().copied();
+        let backends = languages.clone().filter_map(|language| Some((language, language.main_file()?, false)));
+        let services = languages.filter_map(|language| Some((language, language.service_file()?, true)));
+        let mut all = backends.chain(services);
+        let files: Vec<_> = all.clone().map(|(_, file, _)| file).collect();
+        let (language, file, is_service) = all.find(|(_, file, _)| dir.join(file).is_file()).ok_or_else(|| {
+            let (dir, files) = (dir.display(), files.join(", "));
+            Failure::usage(format!("there is no project in {dir}: it has none of the files {files}"))
+        })?;
+        Ok(Self { dir: dir.to_owned(), language, service_file: is_service.then_some(file) })
+    }
+
+    pub(in crate::cli) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The usual place of a generated client in the project's own language.
+    pub(in crate::cli) fn client_file(&self) -> Option<PathBuf> {
+        let name = if self.language == Language::Python { "client_api.py" } else { "client-api.ts" };
+        self.service_file.map(|_| inside(&self.dir, name))
+    }
+
+    /// Builds the component into `output`, or else into the project. Returns the file and its contents.
+    pub(in crate::cli) fn build(&self, output: Option<&Path>, name: FileName) -> Result<(PathBuf, Vec<u8>), Failure> {
+        let by_kind = output.is_none() && name == FileName::ByKind;
+        // The kind of a Rust component is known only after the build. Some tools need an output path before that.
+        let guess = if by_kind && self.service_file.is_some() { SERVICE_FILE } else { BACKEND_FILE };
+        let provisional = output.map_or_else(|| inside(&self.dir, guess), Path::to_owned);
         // The tools run in the project's directory.
         let target = std::path::absolute(&provisional)
             .map_err(|error| Failure::usage(format!("cannot write {}: {error}", provisional.display())))?;
-        let built = match language {
-            Language::Rust => rust::build(&self.dir)?,
-            Language::C => c::build(&self.dir, &target)?,
-            Language::Python => python::build(&self.dir, &target)?,
-            Language::Js => js::build(&self.dir, &target)?,
-            Language::Go => go::build(&self.dir, &target)?,
+        let dir = &self.dir;
+        let (built, component) = match (self.language, self.service_file) {
+            (Language::Python, Some(file)) => read(python::build_service(dir, file, &target)?)?,
+            (_, Some(file)) => (None, script::build(dir, file)?),
+            (Language::Rust, _) => read(rust::build(dir)?)?,
+            (Language::C, _) => read(c::build(dir, &target)?)?,
+            (Language::Python, _) => read(python::build(dir, &target)?)?,
+            (Language::Js | Language::Ts, _) => read(js::build(dir, &target)?)?,
+            (Language::Go, _) => read(go::build(dir, &target)?)?,
         };
-        let component = wasm::to_component(read_file(&built)?)
+        let component = wasm::to_component(component)
             .map_err(|error| Failure::failed(format!("the build result is not a valid component: {error}")))?;
-        let component = wasm::with_docs(component, &self.dir.join("wit"));
-        let is_renamed = self.output.is_none() && file_name == FileName::ByKind && is_service(&component);
-        let file = if is_renamed { inside(&self.dir, SERVICE_FILE) } else { provisional };
-        let moved = if is_renamed && built == target { std::fs::rename(&built, &file) } else { Ok(()) };
+        let has_wit = self.service_file.is_none();
+        let component = if has_wit { wasm::with_docs(component, &dir.join("wit")) } else { component };
+        let file = if by_kind && is_service(&component) { inside(dir, SERVICE_FILE) } else { provisional };
+        let moved = if built.as_ref() == Some(&target) { std::fs::rename(&target, &file) } else { Ok(()) };
         moved
             .and_then(|()| std::fs::write(&file, &component))
             .map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
+        Ok((file, component))
+    }
+}
+
+/// Returns a file that a tool has built, and its contents.
+fn read(built: PathBuf) -> Result<(Option<PathBuf>, Vec<u8>), Failure> {
+    read_file(&built).map(|component| (Some(built), component))
+}
+
+impl Build {
+    pub(super) fn run(self, file_name: FileName, output: Output) -> Result<(), Failure> {
+        let project = Project::open(&self.dir)?;
+        let ((file, component), language) = (project.build(self.output.as_deref(), file_name)?, project.language);
         let (size_bytes, digest) = (component.len() as u64, Digest::of(&component));
         output.result(
             format_args!("built {} from {language}: {}, digest {digest}", file.display(), size(size_bytes)),

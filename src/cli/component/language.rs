@@ -1,13 +1,8 @@
-//! The languages for which zraft has project templates and builds. The templates are also the only examples in C,
-//! Python, JavaScript and Go.
+//! The languages for which zraft has project templates and builds.
 
 use std::fmt;
-use std::path::Path;
 
 use clap::ValueEnum;
-use include_dir::{Dir, include_dir};
-
-use crate::cli::output::Failure;
 
 /// A language in which components can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -18,62 +13,36 @@ pub(super) enum Language {
     C,
     /// Python, built by componentize-py.
     Python,
-    /// JavaScript, built by componentize-js.
+    /// JavaScript: on zraft's engine for a service, and built by componentize-js for a backend.
+    #[value(alias = "javascript")]
     Js,
     /// Go, built by its standard toolchain.
     Go,
+    /// TypeScript, on zraft's engine. Only for services.
+    #[value(alias = "typescript")]
+    Ts,
 }
 
-/// The contract. Projects in languages other than Rust get a copy.
-pub(super) const CONTRACT: &str = include_str!("../../../wit/zraft.wit");
-
-/// The Rust SDK. Projects in Rust get a copy, because the crate is not published.
-pub(super) static SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/sdk");
-
-/// The contract of services. Their projects get a copy.
-pub(super) const SERVICE_CONTRACT: &str = include_str!("../../../wit/service.wit");
-
-/// The Rust SDK for services. Their projects get a copy.
-pub(super) static SERVICE_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/service");
-
-/// The project template for services.
-pub(super) static SERVICE: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/service");
-
-static RUST: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/rust");
-static C: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/c");
-static PYTHON: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/python");
-static JS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/js");
-static GO: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/component/templates/go");
-
 impl Language {
-    /// Detects the language of the project in a directory by its main file.
-    pub(super) fn of(dir: &Path) -> Result<Self, Failure> {
-        let all = Self::value_variants().iter().copied();
-        all.into_iter().find(|language| dir.join(language.main_file()).is_file()).ok_or_else(|| {
-            let files: Vec<_> = Self::value_variants().iter().map(|language| language.main_file()).collect();
-            let dir = dir.display();
-            Failure::usage(format!("there is no project in {dir}: it has none of the files {}", files.join(", ")))
-        })
-    }
-
-    fn main_file(self) -> &'static str {
+    /// The file that marks a project whose interface is written in WIT.
+    pub(super) fn main_file(self) -> Option<&'static str> {
         match self {
-            Self::Rust => "Cargo.toml",
-            Self::C => "machine.c",
-            Self::Python => "machine.py",
-            Self::Js => "machine.js",
-            Self::Go => "machine.go",
+            Self::Rust => Some("Cargo.toml"),
+            Self::C => Some("machine.c"),
+            Self::Python => Some("machine.py"),
+            Self::Js => Some("machine.js"),
+            Self::Go => Some("machine.go"),
+            Self::Ts => None,
         }
     }
 
-    /// The project template.
-    pub(super) fn template(self) -> &'static Dir<'static> {
+    /// The file in which a service declares its interface, if it needs no WIT.
+    pub(super) fn service_file(self) -> Option<&'static str> {
         match self {
-            Self::Rust => &RUST,
-            Self::C => &C,
-            Self::Python => &PYTHON,
-            Self::Js => &JS,
-            Self::Go => &GO,
+            Self::Ts => Some("service.ts"),
+            Self::Js => Some("service.js"),
+            Self::Python => Some("service.py"),
+            Self::Rust | Self::C | Self::Go => None,
         }
     }
 
@@ -82,7 +51,7 @@ impl Language {
         match self {
             Self::Rust | Self::C | Self::Go => None,
             Self::Python => Some("python3 -m venv .venv && .venv/bin/pip install -r requirements.txt"),
-            Self::Js => Some("npm install"),
+            Self::Js | Self::Ts => Some("npm install"),
         }
     }
 }
@@ -95,6 +64,7 @@ impl fmt::Display for Language {
             Self::Python => "Python",
             Self::Js => "JavaScript",
             Self::Go => "Go",
+            Self::Ts => "TypeScript",
         })
     }
 }

@@ -7,11 +7,12 @@ mod inspect;
 mod language;
 mod new;
 mod signatures;
+mod template;
 
 use clap::Subcommand;
 
 use crate::cli::output::{Failure, Output};
-pub(super) use build::FileName;
+pub(super) use build::{FileName, Project};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Component {

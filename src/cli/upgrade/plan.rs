@@ -26,7 +26,7 @@ pub(super) fn target(component: &[u8], drop: Vec<String>) -> Result<UpgradeTarge
 }
 
 /// Prints a plan, and fails if the upgrade would be refused.
-pub(super) fn show(plan: &UpgradePlan, output: Output) -> Result<(), Failure> {
+pub(in crate::cli) fn show(plan: &UpgradePlan, output: Output) -> Result<(), Failure> {
     plan.changes.iter().for_each(|change| output.say(format_args!("- {}", in_line(change.as_bytes()))));
     if plan.refusals.is_empty() {
         return Ok(());

@@ -7,11 +7,19 @@ use crate::cli::output::Failure;
 
 /// Runs a tool in the project's directory. Its output goes to standard error, because standard output is for results.
 pub(super) fn run(dir: &Path, command: &mut Command) -> Result<(), Failure> {
+    finish(dir, command.stdout(std::io::stderr())).map(drop)
+}
+
+/// Runs a tool in the project's directory, and returns its standard output.
+pub(super) fn output_of(dir: &Path, command: &mut Command) -> Result<String, Failure> {
+    Ok(String::from_utf8_lossy(&finish(dir, command)?).into_owned())
+}
+
+fn finish(dir: &Path, command: &mut Command) -> Result<Vec<u8>, Failure> {
     let program = command.get_program().display().to_string();
-    let status = command.current_dir(dir).stdin(Stdio::null()).stdout(std::io::stderr()).status();
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::failed(format!("{program} failed ({status}); see its output above"))),
+    match command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
+        Ok(output) if output.status.success() => Ok(output.stdout),
+        Ok(output) => Err(Failure::failed(format!("{program} failed ({}); see its output above", output.status))),
         Err(error) => Err(Failure::failed(format!("cannot run {program}: {error}"))),
     }
 }

@@ -1,0 +1,78 @@
+//! Deploys each build of a project to its local cluster, and reports the outcome.
+
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use super::builder::Build;
+use crate::cli::local::{LocalCluster, UPGRADE_TIMEOUT};
+use crate::cli::output::{Failure, Output, complain};
+use crate::cli::upgrade::plan;
+use crate::client::Client;
+use crate::types::Digest;
+
+pub(super) struct Deployment<'a> {
+    name: &'a str,
+    builds: mpsc::Receiver<Result<Build, Failure>>,
+    /// The build that serves, unless a failure has been shown since.
+    reported: Option<Digest>,
+    is_service: bool,
+}
+
+impl<'a> Deployment<'a> {
+    pub(super) fn new(name: &'a str, builds: mpsc::Receiver<Result<Build, Failure>>) -> Self {
+        Self { name, builds, reported: None, is_service: true }
+    }
+
+    /// False once a build has turned out to be a backend.
+    pub(super) fn is_service(&self) -> bool {
+        self.is_service
+    }
+
+    /// Waits for the next build and deploys it. A failure is shown, and leaves the cluster as it is.
+    pub(super) async fn next(&mut self, local: &LocalCluster, client: &Client, output: Output) -> Result<(), Failure> {
+        let build = self.builds.recv().await.ok_or_else(|| Failure::failed("the thread that builds has ended"))?;
+        let name = self.name;
+        self.is_service = build.as_ref().map_or(self.is_service, |build| build.target.is_some());
+        let digest = build.as_ref().ok().map(|build| Digest::of(&build.component));
+        if digest.is_some() && digest == self.reported {
+            return Ok(());
+        }
+        let exists = client.status(&local.addresses()[0]).await?.peers.iter().any(|peer| peer.peer.name() == name);
+        let deployed = match build {
+            Ok(build) => self.deploy(&build, local, client, exists, output).await.map(|()| build.started.elapsed()),
+            Err(failure) => Err(failure),
+        };
+        self.reported = digest.filter(|_| deployed.is_ok());
+        match deployed {
+            Ok(took) => output.result(
+                format_args!("{name} runs the new build, after {:.1} s", took.as_secs_f64()),
+                &json!({ "deployed": name, "digest": digest.map(|digest| digest.to_string()) }),
+            ),
+            Err(mut failure) => {
+                failure.show(output);
+                let state = if exists { "still runs its last good build" } else { "is not running yet" };
+                complain(format_args!("{name} {state}; save a file to try again"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn deploy(
+        &self,
+        build: &Build,
+        local: &LocalCluster,
+        client: &Client,
+        exists: bool,
+        output: Output,
+    ) -> Result<(), Failure> {
+        let peer = &local.peers_named(self.name)[0];
+        if let Some(target) = build.target.clone().filter(|_| exists) {
+            let plan = client.plan_upgrade(peer, target, UPGRADE_TIMEOUT).await?;
+            plan::show(&plan, output).map_err(|refused| {
+                let upgrade = format!("`zraft upgrade {peer} --service service.wasm` takes --drop and --migrate");
+                Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {peer}` deletes all its data"))
+            })?;
+        }
+        local.run(client, self.name, build.component.clone(), exists).await
+    }
+}
