@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, AnyStr, Generic, TypeVar, overload
 
 from . import _host
 from ._codecs import KeyCodec, ValueCodec
-from ._limits import MAX_KEY_BYTES, MAX_WRITTEN_BYTES, WRITE_COST_BYTES
+from ._limits import MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST_BYTES
 from ._schema import TableSchema, check_version, key_too_long
 from ._source import Source, prefix_end, prefix_of
 from ._types.generic import Reified
@@ -99,6 +99,13 @@ class Table(Reified, Generic[K, V]):
         There are two exceptions. In an ephemeral call, a new row belongs to the caller's session, and a row that
         already belongs to a session keeps that lifetime. In a migration, the row keeps its lifetime.
         """
+        schema = self._schema
+        if not schema.computed_indexes:
+            # This is what `_write` does for such a table, with less fuel.
+            store_key, value = schema.keys.encode(key), schema.rows.encode(row)
+            if len(store_key) <= MAX_KEY_BYTES and len(value) <= MAX_VALUE_BYTES:
+                _host.current.put(store_key, value)
+                return
         self._write(key, row, _host.current.put)
 
     def put_for(self, key: K, row: V, lifetime: Lifetime) -> bool:

@@ -11,6 +11,7 @@ from ..errors import InvalidValue
 from .check import Mismatch
 from .keys import key_reader, key_writer
 from .reader import DAMAGE, reader
+from .shortcuts import key_encoder, value_encoder
 from .writer import writer
 
 
@@ -23,8 +24,9 @@ class ValueCodec:
         self._header = header
         self._write = writer(ty)
         self._read = reader(ty)
+        self.encode = value_encoder(ty, header, self._encode)
 
-    def encode(self, value: object) -> bytes:
+    def _encode(self, value: object) -> bytes:
         out = bytearray(self._header)
         try:
             self._write(value, out, {})
@@ -54,8 +56,9 @@ class KeyCodec:
         self.prefix = prefix
         self._write = key_writer(ty)
         self._read = key_reader(ty)
+        self.encode = key_encoder(ty, prefix, self._encode)
 
-    def encode(self, key: object) -> bytes:
+    def _encode(self, key: object) -> bytes:
         try:
             return self.prefix + self._write(key)
         except Mismatch as mismatch:

@@ -45,7 +45,7 @@ def checker(ty: Scalar | Integer) -> Check:
     lowest, highest = ty.lowest, ty.highest
 
     def check(value: Any) -> int:
-        if isinstance(value, int) and not isinstance(value, bool) and lowest <= value <= highest:
+        if isinstance(value, int) and type(value) is not bool and lowest <= value <= highest:
             return value
         raise Mismatch.expected(f"an int from {lowest} to {highest} ({ty.name.upper()})", value)
 

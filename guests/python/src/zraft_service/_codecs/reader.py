@@ -41,6 +41,10 @@ _KINDS = {
     tags.BYTES: "bytes",
     tags.MAP: "a record or a dict",
 }
+_LAYOUTS = {
+    tag: struct.Struct(f"<x{code}")
+    for tag, code in {tags.U8: "B", tags.U16: "H", tags.U32: "I", tags.U64: "Q", tags.S64: "q"}.items()
+}
 _SMALL_NUMBERS = re.compile(b"[\x80-\xff]+")
 _CLEAR_HIGH_BIT = bytes(byte % tags.SMALL for byte in range(256))
 
@@ -85,10 +89,12 @@ def _number(data: bytes, at: int) -> tuple[int, int]:
     tag = data[at]
     if tag >= tags.SMALL:
         return tag - tags.SMALL, at + 1
-    if not tags.U8 <= tag <= tags.S128:
+    if layout := _LAYOUTS.get(tag):
+        return layout.unpack_from(data, at)[0], at + layout.size
+    if tag not in (tags.U128, tags.S128):
         raise _unexpected("an int", tag)
     end = at + 1 + tags.WIDTHS[tag]
-    return int.from_bytes(data[at + 1 : end], "little", signed=tag >= tags.S64), end
+    return int.from_bytes(data[at + 1 : end], "little", signed=tag == tags.S128), end
 
 
 def _with_length(data: bytes, at: int) -> tuple[bytes, int]:
@@ -100,11 +106,13 @@ def _with_length(data: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _integer(ty: model.Integer) -> Read:
-    check_integer = check.checker(ty)
+    check_integer, lowest, highest = check.checker(ty), ty.lowest, ty.highest
 
     def read(data: bytes, at: int, _names: list[str]) -> tuple[int, int]:
+        if data[at] >= tags.SMALL:
+            return data[at] - tags.SMALL, at + 1
         number, end = _number(data, at)
-        return check_integer(number), end
+        return number if lowest <= number <= highest else check_integer(number), end
 
     return read
 

@@ -16,6 +16,8 @@ Names: TypeAlias = dict[bytes, int]
 
 Write: TypeAlias = Callable[[Any, bytearray, Names], None]
 
+_BYTE_FORMS = tuple(bytes([tags.SMALL + byte] if byte < tags.SMALL else [tags.U8, byte]) for byte in range(256))
+_pack_u16, _pack_u32, _pack_u64 = (struct.Struct(f"<B{code}").pack for code in "HIQ")
 _BELOW_SMALL = bytes(range(tags.SMALL))
 _SET_HIGH_BIT = bytes(byte | tags.SMALL for byte in range(256))
 
@@ -43,7 +45,7 @@ def writer(ty: Type) -> Write:
         case model.Record():
             return _record(ty)
         case model.Enumeration():
-            find = check.member_finder(ty, [_new_name(member.stored_name) for member in ty.members])
+            find = check.member_finder(ty, [new_name(member.stored_name) for member in ty.members])
             return lambda value, out, names: _name(find(value), out, names)
         case model.Flags():
             return _flags(ty)
@@ -53,29 +55,25 @@ def writer(ty: Type) -> Write:
             return lambda value, out, names: writer(ty.target)(value, out, names)
 
 
-def _natural(number: int, out: bytearray) -> None:
-    if number < tags.SMALL:
-        out.append(tags.SMALL + number)
-        return
-    size = (number.bit_length() + 7) >> 3
-    # The widths of the tags from U8 on are the powers of two.
-    power = (size - 1).bit_length()
-    out.append(tags.U8 + power)
-    out += number.to_bytes(1 << power, "little")
+def integer_bytes(number: int) -> bytes:
+    """Returns the shortest form of an integer."""
+    if number < 0:
+        tag = tags.S64 if number >= -(1 << 63) else tags.S128
+        return bytes([tag]) + number.to_bytes(tags.WIDTHS[tag], "little", signed=True)
+    if number < 1 << 8:
+        return _BYTE_FORMS[number]
+    if number < 1 << 16:
+        return _pack_u16(tags.U16, number)
+    if number < 1 << 32:
+        return _pack_u32(tags.U32, number)
+    if number < 1 << 64:
+        return _pack_u64(tags.U64, number)
+    return bytes([tags.U128]) + number.to_bytes(tags.WIDTHS[tags.U128], "little")
 
 
 def _integer(ty: model.Integer) -> Write:
     check_integer = check.checker(ty)
-
-    def write(value: Any, out: bytearray, _names: Names) -> None:
-        if check_integer(value) >= 0:
-            _natural(value, out)
-        else:
-            tag = tags.S64 if value >= -(1 << 63) else tags.S128
-            out.append(tag)
-            out += value.to_bytes(tags.WIDTHS[tag], "little", signed=True)
-
-    return write
+    return lambda value, out, _names: out.extend(integer_bytes(check_integer(value)))
 
 
 def _fixed(ty: Scalar) -> Write:
@@ -93,7 +91,7 @@ def _fixed(ty: Scalar) -> Write:
 def _string(value: object, out: bytearray, _names: Names) -> None:
     data = check_string(value).encode()
     out.append(tags.STRING)
-    _natural(len(data), out)
+    out += integer_bytes(len(data))
     out += data
 
 
@@ -103,8 +101,7 @@ def _bytes(value: object, out: bytearray, _names: Names) -> None:
 
 def _small_numbers(numbers: bytes, out: bytearray) -> None:
     """Writes a list of integers below 256, packed only if that is shorter."""
-    header = bytearray([tags.PACKED])
-    _natural(len(numbers), header)
+    header = bytes([tags.PACKED]) + integer_bytes(len(numbers))
     # A list has a tag and an end, and a number from 128 on takes two bytes in it.
     large = numbers.translate(None, _BELOW_SMALL)
     if len(header) < 2 + len(large):
@@ -116,7 +113,7 @@ def _small_numbers(numbers: bytes, out: bytearray) -> None:
     for number in large:
         end = numbers.index(number, start)
         out += numbers[start:end].translate(_SET_HIGH_BIT)
-        _natural(number, out)
+        out += integer_bytes(number)
         start = end + 1
     out += numbers[start:].translate(_SET_HIGH_BIT)
     out.append(tags.END)
@@ -200,24 +197,23 @@ def _map(ty: model.Map) -> Write:
     return write
 
 
-def _new_name(name: str) -> bytes:
-    out = bytearray([tags.NEW_NAME])
-    _natural(len(name.encode()), out)
-    return bytes(out) + name.encode()
+def new_name(name: str) -> bytes:
+    """Returns the form that a name has the first time in a row."""
+    return bytes([tags.NEW_NAME]) + integer_bytes(len(name.encode())) + name.encode()
 
 
-def _name(new_name: bytes, out: bytearray, names: Names) -> None:
-    if new_name in names:
+def _name(form: bytes, out: bytearray, names: Names) -> None:
+    if form in names:
         out.append(tags.NAME)
-        _natural(names[new_name], out)
+        out += integer_bytes(names[form])
     else:
-        names[new_name] = len(names)
-        out += new_name
+        names[form] = len(names)
+        out += form
 
 
 def _record(ty: model.Record) -> Write:
     cls = ty.cls
-    fields = tuple((field.attribute, _new_name(field.stored_name), writer(field.type)) for field in ty.fields)
+    fields = tuple((field.attribute, new_name(field.stored_name), writer(field.type)) for field in ty.fields)
 
     def write(value: object, out: bytearray, names: Names) -> None:
         if not isinstance(value, cls):
@@ -236,7 +232,7 @@ def _record(ty: model.Record) -> Write:
 
 
 def _flags(ty: model.Flags) -> Write:
-    flags = [_new_name(member.stored_name) for member in ty.members]
+    flags = [new_name(member.stored_name) for member in ty.members]
 
     def write(value: object, out: bytearray, names: Names) -> None:
         _items([(_name, flags[position]) for position in check.check_flags(ty, value)], out, names)
@@ -245,7 +241,7 @@ def _flags(ty: model.Flags) -> Write:
 
 
 def _variant(ty: model.Variant) -> Write:
-    cases = [(case, _new_name(case.stored_name), writer(case.payload) if case.payload else None) for case in ty.cases]
+    cases = [(case, new_name(case.stored_name), writer(case.payload) if case.payload else None) for case in ty.cases]
     find = check.case_finder(ty, cases)
 
     def write(value: object, out: bytearray, names: Names) -> None:

@@ -59,7 +59,7 @@ def warm_up() -> None:
     numbers, rows = Table[str, int](service, "numbers"), Table[U64, _Row](service, "rows")
     with _host.using(cast(_host.Host, _Memory())):
         for number in range(_WARM_UP_ROUNDS):
-            numbers.put("key", numbers.get("key", 0) + number)
+            numbers.put("key", numbers.get("key", 0) + number**2)
             rows.put(context.index(), rows.get(context.index(), _Row("text", number)))
             random.seed()
 

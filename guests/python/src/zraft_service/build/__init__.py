@@ -19,6 +19,7 @@ from .._project import explain, load
 from .._schema import Schema
 from .._types.names import wit_name
 from .._wit import WORLD, MistakeIn, Wit
+from ._binary import custom_section, with_smaller_stack, without_setup
 
 _ENTRY_MODULE = "_zraft_entry"
 _DOCS_SECTION = b"zraft-docs"
@@ -33,7 +34,8 @@ def build(source: Path) -> bytes:
     source = source.absolute()
     schema, wit = _inspect(source)
     with tempfile.TemporaryDirectory(prefix="zraft-service-") as directory:
-        return _componentize(source, wit, Path(directory)) + docs_section(schema)
+        component = _componentize(source, wit, Path(directory))
+    return with_smaller_stack(without_setup(component)) + docs_section(schema)
 
 
 def _inspect(source: Path) -> tuple[Schema, Wit]:
@@ -116,15 +118,4 @@ def docs_section(schema: Schema) -> bytes:
     """Returns the custom section in which nodes find the docstrings of the functions."""
     docs = {wit_name(function.signature.name): inspect.getdoc(function.run) for function in schema.functions}
     content = json.dumps({name: text for name, text in docs.items() if text}).encode()
-    if len(content) > MAX_DOCS_BYTES:
-        return b""
-    return b"\0" + _with_length(_with_length(_DOCS_SECTION) + content)
-
-
-def _with_length(data: bytes) -> bytes:
-    """Prefixes data with its length in WebAssembly's encoding, LEB128."""
-    length, encoded = len(data), bytearray()
-    while length >= 0x80:
-        encoded.append(length & 0x7F | 0x80)
-        length >>= 7
-    return bytes([*encoded, length]) + data
+    return custom_section(_DOCS_SECTION, content) if len(content) <= MAX_DOCS_BYTES else b""
