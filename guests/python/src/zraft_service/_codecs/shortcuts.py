@@ -1,4 +1,4 @@
-"""Encoders for the most common keys and rows, which take a third of the fuel of the general ones.
+"""Encoders for the most common keys and rows, which take far less fuel than the general ones.
 
 In a component, each call of a Python function costs about 1,000 units, and writes to a few pages that the rollback
 must copy. So these make as few calls as they can. Each leaves any unusual or wrong value to the general encoder.
@@ -53,8 +53,8 @@ def _record_encoder(ty: model.Record, header: bytes, general: Encode) -> Encode:
     """Generates a function, as `dataclass` does. Each name occurs once in such a row, so the names are constants."""
     template = _escaped(header + bytes([tags.MAP]))
     guards, arguments = ["type(row) is cls"], []
-    for field in ty.fields:
-        guard, form, argument = _field_code(field.type, f"row.{field.attribute}")
+    for position, field in enumerate(ty.fields):
+        guard, form, argument = _field_code(field, f"v{position}")
         template += _escaped(new_name(field.stored_name)) + form
         guards.append(guard)
         arguments.append(argument)
@@ -64,14 +64,15 @@ def _record_encoder(ty: model.Record, header: bytes, general: Encode) -> Encode:
     return encode
 
 
-def _field_code(ty: Type, value: str) -> tuple[str, bytes, str]:
+def _field_code(field: model.Field, value: str) -> tuple[str, bytes, str]:
     """Returns the condition for the shortcut, the field's part of the template, and the arguments for that part."""
+    ty, its_type = field.type, f"type({value} := row.{field.attribute})"
     if isinstance(ty, model.Integer):
-        return f"type({value}) is int and {ty.lowest} <= {value} <= {ty.highest}", b"%b", f"integer({value})"
+        return f"{its_type} is int and {ty.lowest} <= {value} <= {ty.highest}", b"%b", f"integer({value})"
     if ty is Scalar.BOOL:
-        return f"type({value}) is bool", b"%c", f"{tags.FALSE} + {value}"
+        return f"{its_type} is bool", b"%c", f"{tags.FALSE} + {value}"
     form = bytes([tags.STRING]) + b"%b%b"
-    return f"type({value}) is str and {value}.isascii()", form, f"integer(len({value})), {value}.encode()"
+    return f"{its_type} is str and {value}.isascii()", form, f"integer(len({value})), {value}.encode()"
 
 
 def _escaped(constant: bytes) -> bytes:

@@ -15,8 +15,11 @@ from . import entropy, image, imports, output
 from .exports import Exports
 from .node import Node
 
-PROJECT_ROOT = "/0"
-"""Where componentize-py mounts the first directory of the path."""
+PROJECT_ROOT, _BUILD_DIRECTORY = "/0", "/1"
+"""Where componentize-py mounts the first two directories of the path."""
+
+ADDRESSES_FILE = "addresses.json"
+"""The file in the build's directory that lists the objects of the image."""
 
 ERROR_MARK = "zraft-service: "
 """Begins the line of standard error that says why `start` has failed."""
@@ -42,10 +45,11 @@ def _start(module_name: str, expected_wit: str) -> dict[str, object]:
         raise DeclarationError("its functions differ in the component: do not let them depend on the platform")
     classes = Exports(schema, wit, PROJECT_ROOT).classes()
     node = Node()
-    image.warm_up()
+    image.warm_up(node)
     imports.seal()
     entropy.forget()
     output.flush()
     _host.current = node
+    image.pin_objects(f"{_BUILD_DIRECTORY}/{ADDRESSES_FILE}")
     image.compact()
     return classes

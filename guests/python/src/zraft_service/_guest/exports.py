@@ -53,7 +53,7 @@ class Exports:
             name = schema.migrate.__name__
             migrate = self._guarded(schema.migrate, lower, Error, lower_error, place_of(schema.migrate), name)
             interfaces["Migration"] = {"migrate": migrate}
-        return {name: partial(SimpleNamespace, **functions) for name, functions in interfaces.items()}
+        return {name: partial(unchanged, SimpleNamespace(**functions)) for name, functions in interfaces.items()}
 
     def _function(self, function: FunctionSchema) -> Export:
         signature, run = function.signature, function.run

@@ -7,12 +7,14 @@ afterwards. A call that grows the memory loses its instance altogether.
 import gc
 import random
 from dataclasses import dataclass
-from typing import cast
+from importlib import import_module
+from types import CodeType
 
 from .. import _host, context
 from ..annotations import U64
 from ..service import Service
 from ..table import Table
+from .node import Node
 
 _WARM_UP_ROUNDS = 64
 
@@ -25,6 +27,7 @@ _HEADROOM_BYTES = 4 << 20
 _FILLER_SIZES = (4096, 1024, 256, 64, 2)
 _MAX_FILLERS = 200_000
 
+_pinned: dict[int, object] = {}
 _fillers: list[bytes | None] = []
 
 
@@ -34,34 +37,43 @@ class _Row:
     number: int
 
 
-class _Memory:
-    """Enough of a host for `warm_up`."""
-
-    def __init__(self) -> None:
-        self._values: dict[bytes, bytes] = {}
-
-    def get(self, key: bytes) -> bytes | None:
-        return self._values.get(key)
-
-    def put(self, key: bytes, value: bytes) -> None:
-        self._values[key] = value
-
-    def index(self) -> int:
-        return len(self._values)
-
-
-def warm_up() -> None:
+def warm_up(node: Node) -> None:
     """Runs the SDK's common paths until the interpreter has specialised their bytecode, which all tables share.
 
     The author's functions are not run, because they could change the variables of their modules.
     """
-    service = Service()
+    values: dict[bytes, bytes] = {}
+
+    def call_import(_number: int, arguments: list[bytes]) -> object:
+        """There is no node yet. `index`, `get` and `put` differ in their numbers of arguments."""
+        if len(arguments) == 2:
+            values[arguments[0]] = arguments[1]
+        return values.get(arguments[0]) if arguments else len(values)
+
+    service, runtime = Service(), vars(import_module("componentize_py_runtime"))
     numbers, rows = Table[str, int](service, "numbers"), Table[U64, _Row](service, "rows")
-    with _host.using(cast(_host.Host, _Memory())):
+    real, runtime["call_import"] = runtime["call_import"], call_import
+    with _host.using(node):
         for number in range(_WARM_UP_ROUNDS):
             numbers.put("key", numbers.get("key", 0) + number**2)
-            rows.put(context.index(), rows.get(context.index(), _Row("text", number)))
+            key = context.index()
+            rows.put(key, _Row("text", number))
+            rows.get(key)
             random.seed()
+    runtime["call_import"] = real
+
+
+def pin_objects(path: str) -> None:
+    """Keeps all objects alive, and writes their addresses to a file, so that the build can make them immortal."""
+    gc.collect()
+    found = gc.get_objects()
+    while found:
+        new = {id(it): it for it in found if id(it) not in _pinned and it is not _pinned}
+        _pinned.update(new)
+        # The collector does not look into code.
+        found = [*gc.get_referents(*new.values()), *(it.co_consts for it in new.values() if type(it) is CodeType)]
+    with open(path, "w", encoding="utf-8") as file:
+        file.write(str(list(_pinned)))
 
 
 def compact() -> None:

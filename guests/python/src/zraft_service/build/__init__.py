@@ -13,13 +13,14 @@ from pathlib import Path
 import componentize_py
 
 from .._description import describe
-from .._guest import ERROR_MARK
+from .._guest import ADDRESSES_FILE, ERROR_MARK
 from .._limits import MAX_DOCS_BYTES
 from .._project import explain, load
 from .._schema import Schema
 from .._types.names import wit_name
 from .._wit import WORLD, MistakeIn, Wit
-from ._binary import custom_section, with_smaller_stack, without_setup
+from ._binary import custom_section, without_setup
+from ._memory import limit_stack, make_immortal
 
 _ENTRY_MODULE = "_zraft_entry"
 _DOCS_SECTION = b"zraft-docs"
@@ -34,8 +35,10 @@ def build(source: Path) -> bytes:
     source = source.absolute()
     schema, wit = _inspect(source)
     with tempfile.TemporaryDirectory(prefix="zraft-service-") as directory:
-        component = _componentize(source, wit, Path(directory))
-    return with_smaller_stack(without_setup(component)) + docs_section(schema)
+        component = bytearray(without_setup(_componentize(source, wit, Path(directory))))
+        make_immortal(component, json.loads(Path(directory, ADDRESSES_FILE).read_bytes()))
+    limit_stack(component)
+    return bytes(component) + docs_section(schema)
 
 
 def _inspect(source: Path) -> tuple[Schema, Wit]:
@@ -81,7 +84,7 @@ def _componentize(source: Path, wit: Wit, directory: Path) -> bytes:
             features=[],
             all_features=False,
             world_module=None,
-            # The guest expects the project to come first.
+            # `_guest` relies on the order of the first two.
             python_path=list(dict.fromkeys([str(source.parent), str(directory), *_package_directories()])),
             module_worlds=[],
             app_name=_ENTRY_MODULE,

@@ -1,37 +1,19 @@
-"""Edits the binary of a component, where componentize-py has no option."""
+"""Reads and edits the sections of a component's binary."""
 
-import struct
 from collections.abc import Iterator
 
 _PREAMBLE_BYTES = 8
-_CUSTOM, _INSTANCES, _EXPORTS = 0, 5, 11
+_CUSTOM, _CORE_MODULE, _INSTANCES, _EXPORTS = 0, 1, 5, 11
+_DATA = 11
+"""A section of a core module."""
 
 _SETUP_EXPORT = b"\x01\x00\x07exports\x05"
 """The start of a section with one export: the instance `exports`."""
 
 _EMPTY_INSTANCE = b"\x01\x01\x00"
 
-_STACK_TOP = 1 << 20
-_STACK_LIMITS = struct.Struct("<III")
-"""CPython's top, soft limit and hard limit of the stack in linear memory, which grows down."""
-
-_STACK_MARGIN_BYTES = 8 << 10
-_USABLE_STACK_BYTES = 256 << 10
-
-
-def with_smaller_stack(component: bytes) -> bytes:
-    """Makes recursion in C raise `RecursionError` before it overflows a node's native stack of 16 MiB.
-
-    CPython measures only the stack in linear memory, of which a parser such as that of `json` needs very little.
-    """
-
-    def limits(soft: int) -> bytes:
-        return _STACK_LIMITS.pack(_STACK_TOP, soft, soft - _STACK_MARGIN_BYTES)
-
-    original = limits(2 * _STACK_MARGIN_BYTES)
-    if component.count(original) != 1:
-        return component
-    return component.replace(original, limits(_STACK_TOP - _USABLE_STACK_BYTES))
+_AT_CONSTANT_ADDRESS = b"\x00\x41"
+"""The start of an active data segment whose address is an `i32.const`."""
 
 
 def without_setup(component: bytes) -> bytes:
@@ -39,33 +21,50 @@ def without_setup(component: bytes) -> bytes:
 
     An export also takes a number among the instances, so an empty instance takes its place.
     """
-    sections = [
-        (_INSTANCES, _EMPTY_INSTANCE) if kind == _EXPORTS and content.startswith(_SETUP_EXPORT) else (kind, content)
-        for kind, content in _sections(component)
-    ]
-    return component[:_PREAMBLE_BYTES] + b"".join(bytes([kind]) + _with_length(content) for kind, content in sections)
+    edited = bytearray(component[:_PREAMBLE_BYTES])
+    for kind, content in _sections(memoryview(component)):
+        is_setup = kind == _EXPORTS and bytes(content).startswith(_SETUP_EXPORT)
+        edited += _section(_INSTANCES, _EMPTY_INSTANCE) if is_setup else _section(kind, bytes(content))
+    return bytes(edited)
 
 
 def custom_section(name: bytes, content: bytes) -> bytes:
     """Returns a section that can be appended to a component."""
-    return bytes([_CUSTOM]) + _with_length(_with_length(name) + content)
+    return _section(_CUSTOM, _with_length(name) + content)
 
 
-def _sections(component: bytes) -> Iterator[tuple[int, bytes]]:
+def data_segments(component: bytearray) -> Iterator[tuple[int, memoryview]]:
+    """Yields the parts of the initial memory, each with its address. Writing to them changes the component."""
+    modules = (content for kind, content in _sections(memoryview(component)) if kind == _CORE_MODULE)
+    for data in (content for module in modules for kind, content in _sections(module) if kind == _DATA):
+        _, at = _read_number(data, 0)
+        while data[at : at + len(_AT_CONSTANT_ADDRESS)] == _AT_CONSTANT_ADDRESS:
+            address, at = _read_number(data, at + len(_AT_CONSTANT_ADDRESS))
+            # The instruction `end` follows the address.
+            length, at = _read_number(data, at + 1)
+            yield address, data[at : at + length]
+            at += length
+
+
+def _sections(binary: memoryview) -> Iterator[tuple[int, memoryview]]:
     at = _PREAMBLE_BYTES
-    while at < len(component):
-        length, start = _read_length(component, at + 1)
-        yield component[at], component[start : start + length]
+    while at < len(binary):
+        length, start = _read_number(binary, at + 1)
+        yield binary[at], binary[start : start + length]
         at = start + length
 
 
-def _read_length(data: bytes, at: int) -> tuple[int, int]:
-    """Returns a number in WebAssembly's encoding, LEB128, and where it ends."""
-    length = shift = 0
+def _read_number(data: memoryview, at: int) -> tuple[int, int]:
+    """Returns a natural number in WebAssembly's encoding, LEB128, and where it ends."""
+    number = shift = 0
     while data[at] >= 0x80:
-        length |= (data[at] & 0x7F) << shift
+        number |= (data[at] & 0x7F) << shift
         at, shift = at + 1, shift + 7
-    return length | data[at] << shift, at + 1
+    return number | data[at] << shift, at + 1
+
+
+def _section(kind: int, content: bytes) -> bytes:
+    return bytes([kind]) + _with_length(content)
 
 
 def _with_length(data: bytes) -> bytes:
