@@ -5,6 +5,7 @@
 //! test cannot run it, and `ci` if `.ci/run` runs it.
 //!
 //! Some pages build components, which needs a toolchain for wasm. So this runs only by name: `cargo test --test docs`.
+//! `ZRAFT_PAGES=tutorial,recipes/lock` runs the commands of only those pages whose paths contain one of these parts.
 
 mod links;
 mod programs;
@@ -104,7 +105,8 @@ fn run(page: &Path, script: &str) {
 #[test]
 fn commands_do_what_the_pages_say() {
     let mut count = 0;
-    for page in pages() {
+    let wanted = std::env::var("ZRAFT_PAGES").unwrap_or_default();
+    for page in pages().into_iter().filter(|page| wanted.split(',').any(|part| page.to_string_lossy().contains(part))) {
         let blocks = examples::expand(blocks(&page));
         let shell = blocks.iter().filter(|block| block.has("bash") && !block.has("no-test") && !block.has("ci"));
         let lines: Vec<_> = shell.flat_map(|block| &block.lines).map(|line| checked(line)).collect();
@@ -113,7 +115,7 @@ fn commands_do_what_the_pages_say() {
             run(&page, &lines.join("\n"));
         }
     }
-    assert!(count > 30, "only {count} lines were found");
+    assert!(count > if wanted.is_empty() { 30 } else { 0 }, "only {count} lines were found");
 }
 
 #[test]
