@@ -2,6 +2,7 @@
 
 import enum
 import sys
+import typing
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from importlib import import_module
@@ -83,6 +84,8 @@ ORDER = service._schema.functions[0].signature.result
 
 @pytest.fixture(scope="module")
 def bindings(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ModuleType]:
+    if not hasattr(typing, "Self"):
+        pytest.skip("the generated bindings need Python 3.11")
     directory = tmp_path_factory.mktemp("bindings")
     write_wit(WIT, directory / "wit")
     componentize_py.generate_bindings([directory / "wit"], [WORLD], [], False, None, directory, [], [], False)
