@@ -5,14 +5,14 @@ import { execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
-import { extname, join } from "node:path";
+import { dirname, extname, join } from "node:path";
 
 import { chromium } from "playwright-core";
 
 import { Nodes, until } from "./nodes.js";
 import { NODE_NAME, Proxy } from "./proxy.js";
 
-const { BOARD_SCREENSHOTS: SCREENSHOTS, BOARD_COMPONENT: COMPONENT, BOARD_PAGE: PAGE } = process.env;
+const { BOARD_SCREENSHOTS: SCREENSHOTS, BOARD_COMPONENT: COMPONENT, BOARD_PAGE: PAGE, BOARD_RUN: RUN } = process.env;
 const PEOPLE = ["ann", "bob", "eve"];
 /** A generous time limit, since the machine might be busy. */
 const MAX_MS = 2_000;
@@ -120,7 +120,7 @@ async function checkAccessibility(page, what) {
 function followManyTimes(page, token) {
   return page.evaluate(
     async ([token, count]) => {
-      const { Zraft } = await import("./zraft/index.js");
+      const { Zraft } = await import("./zraft.js");
       const zraft = new Zraft({ nodes: [location.origin], token, timeoutMs: 60_000 });
       globalThis.live = Array(2 * count).fill("no answer yet");
       const show = async (number, answers, answered) => {
@@ -309,20 +309,20 @@ const tests = {
     }
   },
 
-  async "one command serves the component and the page"() {
-    const data = join(nodes.folder, "dev");
-    const dev = spawn(process.env.ZRAFT, [
-      ...["--json", "dev", "--nodes", "1", "--port", "27480", "--data", data],
-      ...["--service", `board=${COMPONENT}`, "--page", PAGE],
-    ]);
+  async "one command builds and serves the project"() {
+    const client = () => readFileSync(join(dirname(RUN), "page/api.ts"), "utf8");
+    const committed = client();
+    const dev = spawn(RUN, ["--json", "--nodes", "1", "--port", "27480", "--data", join(nodes.folder, "dev")]);
     const ended = new Promise((resolve) => dev.once("exit", resolve));
     try {
       let output = "";
       dev.stdout.on("data", (text) => (output += text));
       dev.stderr.on("data", (text) => (output += text));
-      await until("it serves", () => output.includes("\n") || dev.exitCode !== null);
-      assert.ok(output.startsWith("{"), output);
-      const { page: url } = JSON.parse(output.split("\n")[0]);
+      const summary = () => /^\{.*"page":.*\n/m.exec(output)?.[0];
+      await until("it serves", () => summary() || dev.exitCode !== null);
+      assert.ok(summary() && output.includes('"deployed":"board"'), output);
+      assert.ok(client() === committed, "guests/board/page/api.ts was out of date: commit the new one");
+      const { page: url } = JSON.parse(summary());
       const page = await browser.newPage();
       watch(page, [url]);
       await page.goto(url);

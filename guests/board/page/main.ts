@@ -64,7 +64,7 @@ function showNotes(notes: Note[], client: BoardClient): void {
       view = new NoteView(note, {
         move: (x, y) => attempt(client.move(note.id, x, y)),
         write: (text) => attempt(client.write(note.id, text)),
-        delete: () => attempt(client.delete(note.id)),
+        delete: () => attempt(client.remove(note.id)),
       });
       views.set(id, view);
       find("#notes").append(view.element);
@@ -140,7 +140,7 @@ if (token === null) {
   for (const button of document.querySelectorAll<HTMLElement>(".add")) {
     button.addEventListener("click", () => {
       const [x, y] = freePlace();
-      const adding = client.add("", button.dataset["color"] as Color, x, y);
+      const adding = client.add("", button.dataset.color as Color, x, y);
       const write = (id: Note["id"]) => {
         added = String(id);
         focusAdded();
