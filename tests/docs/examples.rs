@@ -11,7 +11,7 @@
 //!
 //! Paths are relative to the shell's current directory. On a page that writes files, `$CHECKOUT` is the root of the
 //! repository, and `python3` can import the client in `clients/python`. A page can hide a further check from its
-//! readers by putting the block in an HTML comment.
+//! readers by putting the block in an HTML comment. Such a block can call the functions of `examples.sh`.
 
 use std::process::Command;
 use std::sync::LazyLock;
@@ -34,7 +34,7 @@ pub fn expand(blocks: Vec<Block>) -> Vec<Block> {
     let mut expanded = vec![];
     if blocks.iter().any(|block| path(block, "file").is_some()) {
         let checkout = quote(&root().display().to_string());
-        expanded.push(bash(vec![format!("export CHECKOUT={checkout} PATH={}:$PATH", quote(&PYTHON_BIN))]));
+        expanded.push(with_functions(vec![format!("export CHECKOUT={checkout} PATH={}:$PATH", quote(&PYTHON_BIN))]));
     }
     for block in blocks {
         let text = block.lines.join("\n");

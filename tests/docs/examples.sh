@@ -29,3 +29,33 @@ expect_output() {
         return 1
     fi
 }
+
+# without PROGRAM…: makes these programs fail from now on, to show that a page does not need them.
+without() {
+    local dir program
+    dir=$(mktemp -d "$PWD/.without-XXXXXX")
+    for program; do ln -s /bin/false "$dir/$program"; done
+    PATH=$dir:$PATH
+}
+
+# Makes a later `zraft dev … &` copy its output to a file, for `until_dev_says`.
+record_dev() {
+    dev_log=$(mktemp "$PWD/.dev-XXXXXX")
+    dev_lines_seen=0
+    zraft() {
+        if [[ $1 == dev ]]; then exec zraft "$@" > >(tee -a "$dev_log" >&2) 2>&1; fi
+        command zraft "$@"
+    }
+}
+
+# until_dev_says TEXT…: waits for a line of `zraft dev` with each TEXT in turn, after the line that was last waited for.
+until_dev_says() {
+    local text found
+    for text; do
+        until found=$(grep -nF -m 1 -e "$text" < <(tail -n "+$((dev_lines_seen + 1))" "$dev_log")); do
+            [[ -n $(jobs -rp) ]] || { echo "zraft dev has ended without saying: $text" >&2; return 1; }
+            sleep 0.1
+        done
+        dev_lines_seen=$((dev_lines_seen + ${found%%:*}))
+    done
+}
