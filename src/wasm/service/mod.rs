@@ -135,6 +135,10 @@ impl WasmService {
         if let Some(script) = script {
             assert!(slots.is_none(), "the memory of a script is never mapped into the pool");
             let (script, functions) = Script::load(&template, script, &watchdog)?;
+            // The description keeps such a service away from older nodes, which would run it without its script.
+            if exports.description.is_none() {
+                return Err(ComponentError::Script("its interpreter exports no description".to_owned()));
+            }
             exports.events.take_if(|_| !script.has_events);
             exports.migrate.take_if(|_| !script.has_migration);
             (template.script, interface) = (Some(Arc::new(script)), functions);

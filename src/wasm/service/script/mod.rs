@@ -6,15 +6,16 @@
 
 mod section;
 
-use wasmtime::Store;
 use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lift, WasmList};
+use wasmtime::{OutOfMemory, Store, Trap};
 
 use super::rollback::{SharedMemory, WASM_PAGE_BYTES};
 use super::template::Template;
-use super::{ExportedInterface, outside_calls, transfer};
+use super::{CALL_MEMORY_BYTES, ExportedInterface, outside_calls, transfer};
 use crate::interface::{Function, Interface, Value, encode_arguments};
 use crate::machine::Fault;
 use crate::protocol::MAX_REPLY_BYTES;
+use crate::service::StoreError;
 use crate::wasm::error::ComponentError;
 use crate::wasm::host_state::HostState;
 use crate::wasm::wasi::Forbidden;
@@ -126,15 +127,20 @@ impl Exports {
         pages: usize,
     ) -> wasmtime::Result<WasmList<u8>> {
         let memory = instance.get_typed_func::<(u32,), (WasmList<u8>,)>(&mut *store, self.memory)?;
-        let transfer_bytes = store.hostcall_fuel();
+        let (transfer_bytes, has_called_host) = (store.hostcall_fuel(), store.data().has_called_host);
         // The bytes stay where they are.
-        store.set_hostcall_fuel(usize::MAX);
-        let (memory,) = memory.call(&mut *store, (pages as u32,))?;
+        store.set_hostcall_fuel(CALL_MEMORY_BYTES as usize);
+        let returned = memory.call(&mut *store, (pages as u32,));
         store.set_hostcall_fuel(transfer_bytes);
-        let size_bytes = store.data().limits.memory_bytes();
-        if memory.len() as u64 != size_bytes || pages > 0 && memory.len() != pages * WASM_PAGE_BYTES {
-            return Err(Forbidden("the interpreter has not returned its whole memory".to_owned()).into());
+        let size_bytes = store.data().limits.memory_bytes() as usize;
+        let is_whole =
+            |list: &WasmList<u8>| list.len() == size_bytes && (pages == 0 || size_bytes == pages * WASM_PAGE_BYTES);
+        let is_undisturbed = store.data().has_called_host == has_called_host;
+        match returned {
+            Ok((memory,)) if is_whole(&memory) && size_bytes > 0 && is_undisturbed => Ok(memory),
+            Err(error) if error.is::<Trap>() || error.is::<StoreError>() || error.is::<OutOfMemory>() => Err(error),
+            // Any other error in the start of an instance would count as a fault of this node.
+            _ => Err(Forbidden("the interpreter has not just returned its whole memory".to_owned()).into()),
         }
-        Ok(memory)
     }
 }
