@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::compare::{Change, compare_rows};
 use super::datum::Datum;
-use super::{ComputedIndex, DataType, Encoded, HostIndex, Table, key};
+use super::{ComputedIndex, DataType, Encoded, Field, HostIndex, Table, key};
 use crate::interface::{ValueError, listed};
 
 /// Everything that decides the entries of an index. An upgrade keeps the entries if this stays the same.
@@ -100,13 +100,31 @@ fn source(table: &Table, path: &str, wanted: &DataType) -> Result<Source, String
     }
     let fits = match ty {
         _ if is_key => ty == wanted && !table.key.has_any(),
-        DataType::Record(_) => ty == wanted,
+        DataType::Record(_) => is_same_as_key(ty, wanted),
         _ => compare_rows(ty, wanted, path).iter().all(|change| matches!(change, Change::Safe(_))),
     };
     if !fits {
         return Err(format!("{path} is {ty}, but its key has {wanted} there"));
     }
     Ok(if is_key { Source::Key(before) } else { Source::Row(fields) })
+}
+
+/// Whether two types differ only in that bytes are a `list<u8>` in the row, which no key can be.
+fn is_same_as_key(row: &DataType, key: &DataType) -> bool {
+    match (row, key) {
+        (_, DataType::Bytes) => row.is_bytes(),
+        (DataType::Option(row), DataType::Option(key)) => is_same_as_key(row, key),
+        (DataType::Tuple(row), DataType::Tuple(key)) => {
+            row.len() == key.len() && row.iter().zip(key).all(|(row, key)| is_same_as_key(row, key))
+        }
+        (DataType::Record(row), DataType::Record(key)) => {
+            let is_same = |(row, key): (&Field, &Field)| {
+                (&row.name, &row.default) == (&key.name, &key.default) && is_same_as_key(&row.ty, &key.ty)
+            };
+            row.len() == key.len() && row.iter().zip(key).all(is_same)
+        }
+        _ => row == key,
+    }
 }
 
 fn key_part<'a>(mut key: &'a [u8], before: &[DataType], ty: &DataType) -> Result<&'a [u8], ValueError> {
