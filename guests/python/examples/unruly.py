@@ -78,7 +78,7 @@ def hoard() -> None:
 @service.command(USERS)
 def crash() -> None:
     """Divides by zero."""
-    print(1 / calls)
+    print(1 / calls)  # This fails on purpose.
 
 
 @service.command(USERS)

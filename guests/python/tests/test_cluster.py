@@ -4,6 +4,7 @@ import random
 import time
 import uuid
 from contextlib import suppress
+from dataclasses import dataclass, field
 from datetime import datetime
 
 import ledger
@@ -12,6 +13,7 @@ import seats
 import unruly
 
 from zraft_service import (
+    F32,
     HOST,
     U32,
     USERS,
@@ -25,6 +27,7 @@ from zraft_service import (
     context,
     store,
 )
+from zraft_service._description import describe
 from zraft_service.testing import Aborted, Cluster, Forbidden, ReadOnly, UpgradeRefused
 
 
@@ -218,3 +221,22 @@ def test_a_failing_timer_fails_the_test_and_runs_after_an_upgrade() -> None:
     cluster.wait_ms(0)
     with cluster.transaction():
         assert done.get("7") == 42
+
+
+def test_rows_are_read_and_indexed_as_they_were_stored() -> None:
+    @dataclass
+    class Price:
+        share: F32
+        cents: int
+        created: int = field(default_factory=lambda: int(time.time()))
+
+        def __post_init__(self) -> None:
+            self.cents += 10
+
+    service = Service()
+    prices = Table[str, Price](service, "prices")
+    percent = ComputedIndex[int, str, Price](prices, "prices.percent", lambda _, price: [int(price.share * 100)])
+    assert "default" not in describe(service._schema)
+    with Cluster(service).transaction():
+        prices.put("tea", Price(0.7, 0))
+        assert [price.cents for _, price in percent.matching(69)] == [10]

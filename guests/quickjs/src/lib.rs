@@ -10,6 +10,7 @@ mod globals;
 mod imports;
 mod memory;
 mod native;
+mod promises;
 
 use std::cell::{Cell, OnceCell};
 
@@ -43,6 +44,7 @@ thread_local! {
     /// The object in which the script has registered its handlers.
     static HANDLERS: OnceCell<Object<'static>> = const { OnceCell::new() };
     static IS_LOADED: Cell<bool> = const { Cell::new(false) };
+    static RUNTIME: OnceCell<Runtime> = const { OnceCell::new() };
 }
 
 struct Engine;
@@ -68,6 +70,8 @@ fn start() -> rquickjs::Result<(Runtime, Ctx<'static>)> {
 
 fn load(script: String) -> rquickjs::Result<Offer> {
     let (runtime, context) = start()?;
+    promises::track(&runtime);
+    RUNTIME.with(|cell| drop(cell.set(runtime.clone())));
     let handlers = Object::new(context.clone())?;
     CONTEXT.with(|cell| drop(cell.set(context.clone())));
     HANDLERS.with(|cell| drop(cell.set(handlers.clone())));
@@ -82,6 +86,7 @@ fn load(script: String) -> rquickjs::Result<Offer> {
     let mut options = EvalOptions::default();
     options.filename = Some("bundle".to_owned());
     context.eval_with_options::<(), _>(script, options)?;
+    promises::settle();
     let offer = Offer {
         functions: try_call("functions", ())?,
         has_events: handlers.contains_key("timer")?,
@@ -102,7 +107,8 @@ fn try_call<R: FromJs<'static>>(handler: &str, arguments: impl IntoArgs<'static>
 
 /// Calls a handler of the script. An exception fails the call.
 fn call<R: FromJs<'static>>(handler: &str, arguments: impl IntoArgs<'static>) -> R {
-    try_call(handler, arguments).unwrap_or_else(|error| fail(&error))
+    let is_finished = || RUNTIME.with(|runtime| runtime.get().map_or(Ok(()), promises::check));
+    try_call(handler, arguments).and_then(|result| is_finished().map(|()| result)).unwrap_or_else(|error| fail(&error))
 }
 
 fn fail(error: &rquickjs::Error) -> ! {

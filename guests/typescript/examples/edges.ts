@@ -47,6 +47,11 @@ export const echo = query(
   ({ value, fails }) => (fails ? fail(value) : value),
 );
 
+const Ref = t.record({ id: t.bytes, part: t.u8.default(0) });
+const files = table("files", { key: t.u8, row: t.record({ size: t.u8, ref: Ref }) });
+const [bySize, byRef] = [files.index("files.size", ["size"]), files.index("files.ref", ["ref"])];
+
+const pairs = (...keys: number[]) => new Map(keys.map((key) => [[key], 0]));
 const cycle: unknown[] = [];
 cycle.push(cycle);
 
@@ -74,9 +79,22 @@ const trials: (() => unknown)[] = [
   ),
   ...stored("cases", t.variant({ a: null, b: t.enum(["x"]) }), { tag: "c" }, { tag: "b", value: "y" }, null),
   ...stored("map", t.map(t.string, t.f32), {}, new Map([["a", 0.1]])),
-  ...stored("json", t.json(), { a: [1, 200, 0.5, -3, null, "x"], b: undefined, c: {} }, [1, 200], [2 ** 60, 2n ** 60n]),
+  ...stored(
+    "json",
+    t.json(),
+    { a: [1, 200, 0.5, -3, null, "x"], b: undefined, c: {} },
+    [1, 200],
+    [2 ** 60, 2n ** 60n, -0],
+  ),
   ...stored("odd-json", t.json(), JSON.parse('{"__proto__": {"a": 1}}'), new Map([[[1], new Uint8Array(1)]])),
-  ...stored("no-json", t.json(), new Date(0), { call: show }, cycle),
+  ...stored("no-json", t.json(), new Date(0), { call: show }, cycle, 5n, new Map([["a", 1]])),
+  ...stored("pairs", t.map(t.tuple(t.s8), t.u8), pairs(2, -1, 1), pairs(1, 1)),
+  () => {
+    files.put(1, { size: 255, ref: { id: Uint8Array.of(0, 200), part: 1 } });
+    const found = [bySize.range({ after: 255 }), bySize.range({ to: 255 }), byRef.range({ from: files.get(1)?.ref })];
+    return found.map((rows) => rows.count());
+  },
+  () => new TextEncoder().encodeInto("aé😀", new Uint8Array(6)),
   () => table("late", { key: t.u8, row: t.u8 }),
   () => balances.range({ from: "a", after: "b" }),
   () => balances.get(1 as never),

@@ -22,7 +22,9 @@ export interface FunctionOptions<Args extends Fields, Result, E> {
 type NoArgs = Record<never, never>;
 
 /** The union also keeps a handler without a result from returning anything, such as a promise. */
-type Handler<Args extends Fields, Result, E> = (args: ObjectOf<Args>) => NoInfer<Result> | Failure<Frozen<NoInfer<E>>>;
+type Handler<Args extends Fields, Result, E> = NoInfer<
+  (args: ObjectOf<Args>) => Result | (null extends Result ? undefined : never) | Failure<Frozen<E>>
+>;
 
 /** `fail` keeps the types of literals, which makes its arrays read-only. */
 type Frozen<T> = T extends Uint8Array | Map<unknown, unknown> ? T : { readonly [Name in keyof T]: Frozen<T[Name]> };

@@ -57,12 +57,12 @@ export class Index<I, K, V> {
   }
 
   /** The row with this key in a unique index. In any other index, it is the first such row. */
-  find(indexKey: I): IndexEntry<I, K, V> | undefined {
+  find(indexKey: Readonly<I>): IndexEntry<I, K, V> | undefined {
     return this.by(indexKey).first();
   }
 
   /** The rows with this key. */
-  by(indexKey: I): Rows<IndexEntry<I, K, V>> {
+  by(indexKey: Readonly<I>): Rows<IndexEntry<I, K, V>> {
     return this.#rows(this.#keys.equalTo(indexKey));
   }
 
@@ -71,7 +71,7 @@ export class Index<I, K, V> {
     return this.#rows(this.#keys.startingWith(prefix));
   }
 
-  range(bounds: Bounds<I>): Rows<IndexEntry<I, K, V>> {
+  range(bounds: Bounds<Readonly<I>>): Rows<IndexEntry<I, K, V>> {
     return this.#rows(this.#keys.between(bounds));
   }
 

@@ -7,7 +7,7 @@
 import { engine } from "#engine";
 import type { Codec, Key, KeyRange } from "./engine.js";
 import { afterPrefix, prefixOf, rangeOf } from "./keys.js";
-import { checkKeyShape, type Shape } from "./shape.js";
+import { isKeyShape, type Shape } from "./shape.js";
 
 /** The first parts of a tuple, or the start of a string or of bytes. */
 export type Prefix<K> = [K] extends [readonly unknown[]] ? Start<K> : [K] extends [string | Uint8Array] ? K : never;
@@ -45,7 +45,11 @@ export class KeySpace {
   readonly #parts: Codec[];
 
   constructor(name: string, shape: Shape, label: string) {
-    checkKeyShape(shape, label);
+    if (!isKeyShape(shape)) {
+      const fit =
+        "integers, strings, bytes, booleans, enums of up to 256 cases, and options, tuples or records of these";
+      throw new TypeError(`${label} cannot have this type: use ${fit}`);
+    }
     this.prefix = prefixOf(name);
     this.shape = shape;
     this.codec = engine.codec(shape, label);

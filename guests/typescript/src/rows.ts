@@ -126,6 +126,8 @@ export class Rows<Item> implements Iterable<Item> {
     const { hostIndex, resolve, isReversed = false } = this.#source;
     // The host's indexes have keys without a name. It refuses longer ends, and no key sorts between one and its start.
     const name = hostIndex?.prefix ?? "";
+    // Nothing follows the largest key.
+    if (!first.startsWith(name)) return;
     const forHost = (key: Key) => key.slice(name.length, this.#maxKeyBytes + 1);
     let range: KeyRange | undefined = [forHost(first), last?.startsWith(name) ? forHost(last) : undefined];
     if (range[1] !== undefined && range[0] >= range[1]) return;

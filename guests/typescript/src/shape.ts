@@ -62,12 +62,8 @@ export function partsOf(shape: Shape): Shape[] {
   }
 }
 
-/** Throws unless values of this type can be keys. */
-export function checkKeyShape(shape: Shape, label: string): void {
-  if (["f32", "f64", "any", "list", "map", "variant"].includes(shape.kind)) {
-    const advice = "use integers, strings, bytes, booleans, enums, and options, tuples or records of these";
-    throw new TypeError(`${label} cannot have the type ${shape.kind === "any" ? "json" : shape.kind}: ${advice}`);
-  }
-  if (shape.kind === "enum" && shape.cases.length > 256) throw new TypeError(`${label} has more than 256 cases`);
-  for (const part of partsOf(shape)) checkKeyShape(part, label);
+/** Whether values of this type can be keys. A key has one byte for a case. */
+export function isKeyShape(shape: Shape): boolean {
+  if (shape.kind === "enum") return shape.cases.length <= 256;
+  return !["f32", "f64", "any", "list", "map", "variant"].includes(shape.kind) && partsOf(shape).every(isKeyShape);
 }

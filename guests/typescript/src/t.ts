@@ -40,7 +40,7 @@ export const s128 = integer<bigint>(128, true, true);
 /** `null`, such as the row of a table that is a set of keys. Only in keys and rows. */
 export const unit = new Type<null>({ kind: "unit" });
 
-/** Any plain data. Neither indexes nor upgrades look inside it. Only in rows. */
+/** Any plain data, as in JSON. Neither indexes nor upgrades look inside it. Only in rows. */
 export function json<T = Json>(): Type<T> {
   return new Type({ kind: "any" });
 }
@@ -64,7 +64,7 @@ export function tuple<Items extends [AnyType, ...AnyType[]]>(
   return new Type({ kind: "tuple", items: items.map((item) => shapeOf(item, "t.tuple")) });
 }
 
-/** A `Map`. Clients see a list of pairs. */
+/** A `Map`. It is stored in the order of its keys. Clients see a list of pairs. */
 export function map<K, V>(key: Type<K>, value: Type<V>): Type<Map<K, V>> {
   return new Type({ kind: "map", key: shapeOf(key, "t.map"), value: shapeOf(value, "t.map") });
 }

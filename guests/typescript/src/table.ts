@@ -34,7 +34,7 @@ export interface TableOptions<K, V> {
   /** The version of the rows, from 1 to 255. Raise it for a change that stored rows do not fit, and add `convert`. */
   version?: number;
   /** Turns a row of an older version into the current type. The upgrade passes all rows through it. */
-  convert?: (old: OldRow) => NoInfer<V>;
+  convert?: NoInfer<(old: OldRow) => V>;
   /** Marks a table of an earlier build. It is no part of the service, and only a migration or a test may use it. */
   former?: boolean;
 }
@@ -79,12 +79,12 @@ export class Table<K, V> {
     this.#keys = storage.keys;
   }
 
-  get(key: K): V | undefined {
+  get(key: Readonly<K>): V | undefined {
     const bytes = this.#storage.read(this.#keys.encode(key));
     return bytes === undefined ? undefined : (this.#storage.decodeRow(bytes) as V);
   }
 
-  has(key: K): boolean {
+  has(key: Readonly<K>): boolean {
     return this.#storage.read(this.#keys.encode(key)) !== undefined;
   }
 
@@ -92,12 +92,12 @@ export class Table<K, V> {
    * Inserts or replaces a row, and makes it permanent. In an ephemeral call, a new row belongs to the caller's session,
    * and a row of a session stays with it. In a migration, the row keeps its lifetime.
    */
-  put(key: K, row: V): void {
+  put(key: Readonly<K>, row: V): void {
     this.#storage.write(this.#keys.encode(key), row, engine.put);
   }
 
   /** Writes a row that expires. Returns false, and writes nothing, if that time has passed or that session has ended. */
-  putFor(key: K, row: V, lifetime: Lifetime): boolean {
+  putFor(key: Readonly<K>, row: V, lifetime: Lifetime): boolean {
     if (!Number.isSafeInteger("session" in lifetime ? lifetime.session : lifetime.until)) {
       throw new TypeError("a lifetime is { until } with whole milliseconds, or { session } with the ID of a session");
     }
@@ -105,7 +105,7 @@ export class Table<K, V> {
   }
 
   /** Replaces a row with what `change` returns, and keeps its lifetime. Returns the new row, if there was one. */
-  update(key: K, change: (row: V) => V): V | undefined {
+  update(key: Readonly<K>, change: (row: V) => V): V | undefined {
     const encoded = this.#keys.encode(key);
     const bytes = this.#storage.read(encoded);
     if (bytes === undefined) return undefined;
@@ -115,19 +115,19 @@ export class Table<K, V> {
     return row;
   }
 
-  delete(key: K): void {
+  delete(key: Readonly<K>): void {
     this.#storage.delete(this.#keys.encode(key));
   }
 
   /** Deletes a row and returns it. */
-  take(key: K): V | undefined {
+  take(key: Readonly<K>): V | undefined {
     const row = this.get(key);
     if (row !== undefined) this.delete(key);
     return row;
   }
 
   /** The lifetime of a row, unless it is permanent or missing. */
-  lifetime(key: K): Lifetime | undefined {
+  lifetime(key: Readonly<K>): Lifetime | undefined {
     const encoded = this.#keys.encode(key);
     return encoded.length > MAX_KEY_BYTES ? undefined : engine.lifetimeOf(encoded);
   }
@@ -141,7 +141,7 @@ export class Table<K, V> {
     return this.#rows(this.#keys.startingWith(prefix));
   }
 
-  range(bounds: Bounds<K>): Rows<Entry<K, V>> {
+  range(bounds: Bounds<Readonly<K>>): Rows<Entry<K, V>> {
     return this.#rows(this.#keys.between(bounds));
   }
 
@@ -202,7 +202,7 @@ export class Table<K, V> {
   computedIndex<I>(
     name: string,
     { key, version = 1 }: { key: Type<I>; version?: number },
-    keysOf: (row: V, key: K) => readonly NoInfer<I>[],
+    keysOf: NoInfer<(row: V, key: K) => readonly I[]>,
   ): Index<I, K, V> {
     const label = `the index "${name}"`;
     declare(label);

@@ -61,3 +61,8 @@ test("a script has the doc comments, and is the same wherever it is built", () =
   assert.ok(script.includes(String.raw`"name":"my-sums","docs":{"a":"Adds.\n\nTwice."}`), script.slice(0, 200));
   assert.equal(build(files).stdout, script);
 });
+
+test("a function keeps its doc comment when it is exported as a reserved word", () => {
+  const source = "/** Deletes. */\nconst remove = 1;\n/** Private. */\nconst b = 2;\nexport { remove as delete };";
+  assert.match(build({ "service.ts": source }).stdout, /"docs":\{"delete":"Deletes."\}/);
+});

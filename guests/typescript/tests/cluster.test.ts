@@ -38,7 +38,11 @@ test("a refusal ends the call even if the service catches it", () => {
 
 test("Date follows the cluster, and only during calls", () => {
   const { cluster, call } = only(
-    query({ callers, returns: t.list(t.uint) }, () => [Date.now(), new Date().valueOf(), context.now()]),
+    query({ callers, returns: t.list(t.uint) }, () => [
+      Date.now(),
+      Date.parse(new Date().toISOString()),
+      context.now(),
+    ]),
   );
   cluster.wait(5);
   assert.deepEqual(call(), [1005, 1005, 1005]);
@@ -79,7 +83,7 @@ test("handlers that cannot work say why", () => {
 test("mistakes in declarations say what to do", () => {
   const anything = (value: unknown) => value as never;
   const mistakes: [() => unknown, RegExp][] = [
-    [() => table("a", { key: t.f64, row: t.u8 }), /a key of the table "a" cannot have the type f64/],
+    [() => table("a", { key: t.f64, row: t.u8 }), /a key of the table "a" cannot have this type/],
     [() => table("a", { key: t.u8, row: anything(String) }), /the row of the table "a" needs a type from `t`/],
     [() => table("a", { key: t.u8, row: t.u8, version: 2 }), /needs `convert`/],
     [() => users.index("a", [anything("mail")]), /there is no mail; there are: email/],

@@ -29,6 +29,21 @@ const order = command({ callers: "users", args: { id: t.uint }, returns: t.strin
     : (places.prefix(["shop"]).first()?.row.to.city ?? fail({ tag: "closed" }));
 });
 
+const State = t.enum(["open", "paid"]);
+orders.computedIndex("orders.state", { key: t.tuple(State, t.u32) }, (row) => [["open", row.cents]]);
+table("states", {
+  key: t.u8,
+  row: t.record({ state: State }),
+  version: 2,
+  convert: (old) => ({ state: old.version === 1 ? "paid" : "open" }),
+});
+query({ callers: "users", returns: Problem }, () => ({ tag: "closed" }));
+query({ callers: "users", returns: t.tuple(t.u32, State) }, () => {
+  return [1, "open"];
+});
+const first = ["shop", 1] as const;
+query({ callers: "users", returns: t.option(Order) }, () => orders.get(first));
+
 // @ts-expect-error: a field of an index
 orders.index("orders.town", ["to.town"]);
 // @ts-expect-error: the result

@@ -36,7 +36,7 @@ def index_keys(schema: Schema, name: str, rows: list[tuple[bytes, bytes]]) -> li
 
 
 def describe_type(ty: Type, *, is_key: bool = False) -> object:
-    """Returns a type as JSON. Keys have no defaults, and no lists."""
+    """Returns a type as JSON. Keys have no lists."""
 
     def inner(part: Type) -> object:
         return describe_type(part, is_key=is_key)
@@ -58,7 +58,7 @@ def describe_type(ty: Type, *, is_key: bool = False) -> object:
             return {"map": [inner(ty.key), inner(ty.value)]}
         case model.Record():
             fields = [({"name": field.stored_name, "type": inner(field.type)}, field) for field in ty.fields]
-            return {"record": [head if is_key else head | _default(ty, field) for head, field in fields]}
+            return {"record": [head | _default(ty, field) for head, field in fields]}
         case model.Enumeration():
             return _cases(ty.members)
         case model.Flags():

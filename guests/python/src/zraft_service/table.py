@@ -202,7 +202,8 @@ class Table(Reified, Generic[K, V]):
             raise key_too_long(schema.keys, store_key)
         if not schema.computed_indexes:
             return put(store_key, value) is not False
-        entries = []
+        # As they will be read, so that a later removal finds the same entries. Storing rounds an F32 and sorts a dict.
+        key, row, entries = schema.key_at(store_key), schema.decode(value), []
         for index in schema.computed_indexes:
             for entry in _entries(schema, index.keys_of(key, row), store_key):
                 if len(entry) > MAX_KEY_BYTES:

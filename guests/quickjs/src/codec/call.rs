@@ -85,7 +85,10 @@ fn read(input: &mut Input<'_>, shape: &Shape) -> Result<Value> {
             _ => read(input, inner),
         },
         Shape::List(item) => value::make(read_list(input, |input| read(input, item))?),
-        Shape::Tuple(items) => value::make(items.iter().map(|item| read(input, item)).collect::<Result<Vec<_>>>()?),
+        Shape::Tuple(items) => {
+            let items = items.iter().enumerate().map(|(at, item)| read(input, item).map_err(|error| error.in_item(at)));
+            value::make(items.collect::<Result<Vec<_>>>()?)
+        }
         Shape::Map(key, value) => {
             value::make_map(read_list(input, |input| Ok((read(input, key)?, read(input, value)?)))?)
         }

@@ -14,7 +14,8 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::rc::Rc;
 
-use rquickjs::{Exception, Object};
+use rquickjs::Object;
+use rquickjs::function::Constructor;
 
 use crate::native::{self, Bytes, Key};
 use shape::Shape;
@@ -97,7 +98,11 @@ impl Error {
             Self::Mismatch { path, problem } if path.is_empty() => format!("{label}: {problem}"),
             Self::Mismatch { path, problem } => format!("{label}, at {}: {problem}", path.trim_start_matches('.')),
         };
-        Exception::throw_type(&crate::context(), &message)
+        // `Exception::throw_type` would cut the message short.
+        let class = crate::context().globals().get::<_, Constructor<'_>>("TypeError");
+        class
+            .and_then(|class| class.construct((message,)))
+            .map_or_else(|error| error, |error| crate::context().throw(error))
     }
 }
 

@@ -1,12 +1,14 @@
 //! Writes rows and the data of timers, to the byte as the Rust SDK does.
 
+use std::collections::BTreeMap;
+
 use rquickjs::convert::List;
 use rquickjs::{Object, Type};
 
 use super::call::{canonical, to_f32};
 use super::integer::Integer;
 use super::shape::{Case, Shape};
-use super::{Error, Result, Value, value};
+use super::{Error, Result, Value, key, value};
 
 /// The first byte of a value.
 pub(super) mod tag {
@@ -75,7 +77,7 @@ impl<'a> Writer<'a> {
                 self.list(|this| value::each_part(value, items, |item, shape| this.value(item, shape)))?
             }
             Shape::Map(key_shape, value_shape) => self.map(|this| {
-                value::entries(value)?.into_iter().try_for_each(|List((key, value))| {
+                sorted_entries(value, key_shape)?.into_iter().try_for_each(|List((key, value))| {
                     this.value(&key, key_shape)?;
                     this.value(&value, value_shape)
                 })
@@ -101,6 +103,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Accepts only what comes back as it was. A small bigint would be read as a number, and a map of strings as an object.
     fn any(&mut self, value: &Value, depth: usize) -> Result<()> {
         if depth > MAX_ANY_DEPTH {
             return Err(Error::new(format!("the value is nested deeper than {MAX_ANY_DEPTH}, or contains itself")));
@@ -110,8 +113,11 @@ impl<'a> Writer<'a> {
             Type::Undefined | Type::Null => self.out.push(tag::UNIT),
             Type::Bool => self.value(value, &Shape::Bool)?,
             Type::String => self.value(value, &Shape::String)?,
-            Type::BigInt => self.integer(Integer::of_bigint(value).ok_or_else(unfit)?),
-            Type::Int | Type::Float => match Integer::of_number(value) {
+            Type::BigInt => {
+                let integer = Integer::of_bigint(value).filter(|integer| integer.to_number().is_none());
+                self.integer(integer.ok_or_else(unfit)?);
+            }
+            Type::Int | Type::Float => match Integer::of_number(value).filter(|_| !is_negative_zero(value)) {
                 Some(integer) => self.integer(integer),
                 None => self.value(value, &Shape::F64)?,
             },
@@ -122,10 +128,13 @@ impl<'a> Writer<'a> {
             _ => match value.as_object().ok_or_else(unfit)? {
                 object if is_plain(object) => self.map(|this| this.properties(object, depth + 1))?,
                 object if object.is_typed_array::<u8>() => self.with_length(tag::BYTES, &value::bytes(value)?),
-                _ if value::is_map(value)? => self.map(|this| {
-                    let mut entries = value::entries(value)?.into_iter().flat_map(|List(entry)| <[_; 2]>::from(entry));
-                    entries.try_for_each(|item| this.any(&item, depth + 1))
-                })?,
+                _ if value::is_map(value)? && value::entries(value)?.iter().any(|List((key, _))| !key.is_string()) => {
+                    self.map(|this| {
+                        let mut entries =
+                            value::entries(value)?.into_iter().flat_map(|List(entry)| <[_; 2]>::from(entry));
+                        entries.try_for_each(|item| this.any(&item, depth + 1))
+                    })?
+                }
                 _ => return Err(unfit()),
             },
         }
@@ -220,6 +229,22 @@ impl<'a> Writer<'a> {
     }
 }
 
+/// Sorts as Rust's B-trees do, if the keys of the map could be those of a table.
+fn sorted_entries(map: &Value, shape: &Shape) -> Result<Vec<List<(Value, Value)>>> {
+    let entries = value::entries(map)?;
+    if !shape.is_key() {
+        return Ok(entries);
+    }
+    let count = entries.len();
+    let by_key = entries.into_iter().map(|entry| Ok((key::encode(&entry.0.0, shape)?, entry)));
+    let by_key: BTreeMap<_, _> = by_key.collect::<Result<_>>()?;
+    if by_key.len() < count {
+        Err(Error::new("two keys of the Map are equal"))
+    } else {
+        Ok(by_key.into_values().collect())
+    }
+}
+
 /// Decodes the items of a list, if all are integers below 256.
 fn as_bytes(mut items: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
@@ -233,6 +258,10 @@ fn as_bytes(mut items: &[u8]) -> Option<Vec<u8>> {
         bytes.push(byte);
         items = rest;
     }
+}
+
+fn is_negative_zero(value: &Value) -> bool {
+    value.as_float().is_some_and(|number| number == 0.0 && number.is_sign_negative())
 }
 
 /// Whether an object is of no class.

@@ -71,6 +71,18 @@ impl Shape {
             kind => return Err(Error::new(format!("this version of zraft has no type {kind}: upgrade it"))),
         })
     }
+
+    /// Whether values of this type can be keys.
+    pub(super) fn is_key(&self) -> bool {
+        match self {
+            Self::F32 | Self::F64 | Self::Any | Self::List(_) | Self::Map(..) | Self::Variant(_) => false,
+            Self::Option(inner) => inner.is_key(),
+            Self::Tuple(items) => items.iter().all(Self::is_key),
+            Self::Record(fields) => fields.iter().all(|field| field.shape.is_key()),
+            Self::Enum(cases) => cases.len() <= 256,
+            _ => true,
+        }
+    }
 }
 
 impl Field {

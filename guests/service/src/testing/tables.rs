@@ -80,7 +80,7 @@ impl Tables {
     /// Panics if another row has the same key in a unique index.
     pub(super) fn add(&mut self, store_key: &[u8], value: &[u8]) {
         for IndexKey { index, key, entry, is_unique } in self.index_keys(store_key, value) {
-            check_key("index", index, &[prefix_of(index), entry.clone()].concat());
+            check_key("index", index, &entry);
             let entries = self.indexes.entry(index).or_default();
             let is_taken = entries.range(key.clone()..).next().is_some_and(|(other, _)| other.starts_with(&key));
             assert!(!(is_unique && is_taken), "another row has the same key in the unique index '{index}'");

@@ -11,6 +11,9 @@ async function show(messages: PartialMessage[], kind: "error" | "warning"): Prom
   process.stderr.write((await formatMessages(messages, { kind, color: process.stderr.isTTY })).join(""));
 }
 
+// zraft can be stopped during a build.
+process.stdout.on("error", () => process.exit(1));
+
 try {
   const { script, warnings } = await bundle(process.cwd(), process.argv[2] ?? "service.ts");
   await show(warnings, "warning");

@@ -15,7 +15,7 @@ const LATER = "Declare a timer with `timer` from zraft-service, which survives r
 const SYNCHRONOUS = "A call is synchronous: do the work at once, or set a timer from zraft-service.";
 const FILES = "Keep data in a table, and import constant data as a JSON file.";
 const HASHES = "Use crypto.getRandomValues or crypto.randomUUID, or a pure package such as @noble/hashes.";
-const BYTES = "Use Uint8Array, with TextEncoder, TextDecoder, toHex or toBase64.";
+const BYTES = "Use Uint8Array, with TextEncoder and TextDecoder, or btoa and atob.";
 const PURE = "Use a package from npm that is pure JavaScript.";
 
 const GLOBALS: Record<string, string> = {
@@ -23,6 +23,9 @@ const GLOBALS: Record<string, string> = {
   WebSocket: OUTSIDE,
   XMLHttpRequest: OUTSIDE,
   EventSource: OUTSIDE,
+  Headers: OUTSIDE,
+  Request: OUTSIDE,
+  Response: OUTSIDE,
   setTimeout: LATER,
   setInterval: LATER,
   clearTimeout: LATER,
@@ -30,6 +33,8 @@ const GLOBALS: Record<string, string> = {
   setImmediate: SYNCHRONOUS,
   queueMicrotask: SYNCHRONOUS,
   Worker: SYNCHRONOUS,
+  AbortController: SYNCHRONOUS,
+  EventTarget: PURE,
   localStorage: FILES,
   __dirname: FILES,
   __filename: FILES,
@@ -55,7 +60,9 @@ const NAMES = Object.keys(GLOBALS);
 
 /** For esbuild, which replaces a name only where no variable hides the global. */
 export const MARKERS = Object.fromEntries(
-  NAMES.flatMap((name, at) => [name, `globalThis.${name}`].map((form) => [form, `__zraft_missing_${at}`])),
+  NAMES.flatMap((name, at) =>
+    ["", "globalThis.", "global.", "self."].map((owner) => [owner + name, `__zraft_missing_${at}`]),
+  ),
 );
 
 /**

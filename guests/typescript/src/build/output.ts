@@ -60,16 +60,24 @@ export class Output {
     return places;
   }
 
-  /** The doc comments before the author's `export const`. */
+  /** The doc comments before the author's `export const`, or before a constant that is exported as another name. */
   docs(): Record<string, string> {
     const texts = this.#sources.filter((source) => source.owner === "author").map((source) => source.text);
-    const found = texts.flatMap((text) => [...text.matchAll(/\/\*\*((?:(?!\*\/).)*)\*\/\s*export\s+const\s+(\w+)/gs)]);
+    const found = texts.flatMap((text) => {
+      const constants = [...text.matchAll(/\/\*\*((?:(?!\*\/).)*)\*\/\s*(export\s+)?const\s+(\w+)/gs)];
+      const listed = [...text.matchAll(/\bexport\s*\{([^}]*)\}/g)].flatMap(([, list = ""]) => list.split(","));
+      const aliases = listed.map((item) => item.trim().split(/\s+as\s+/));
+      return constants.flatMap(([, comment, isExported, name]) => {
+        const names = aliases.filter(([local]) => local === name).map((alias) => alias.at(-1));
+        return (isExported ? [name, ...names] : names).map((exported) => [exported, comment]);
+      });
+    });
     const withoutStars = (comment = "") =>
       comment
         .replace(/\r/g, "")
         .replace(/^[ \t]*\* ?/gm, "")
         .trim();
-    return Object.fromEntries(found.map(([, comment, name]) => [name, withoutStars(comment)]));
+    return Object.fromEntries(found.map(([name, comment]) => [name, withoutStars(comment)]));
   }
 
   #origin(segment: SourceMapSegment | undefined): Origin | undefined {

@@ -15,6 +15,11 @@ const MAX_MESSAGE_LENGTH = 600;
 
 /** Returns a line such as `prices.ts:3: RangeError: no such currency (called from service.ts:12)`. */
 export function explain(thrown: unknown): string {
+  // The engine cannot pass on half of a surrogate pair.
+  return describe(thrown).toWellFormed();
+}
+
+function describe(thrown: unknown): string {
   if (!(thrown instanceof Error)) return `it threw ${inspect(thrown).slice(0, MAX_MESSAGE_LENGTH)}, which is no Error`;
   const message = `${thrown.name}: ${thrown.message}`.slice(0, MAX_MESSAGE_LENGTH);
   const [place, ...callers] = placesIn(String(thrown.stack)).slice(0, MAX_PLACES);

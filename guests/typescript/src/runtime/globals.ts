@@ -25,6 +25,10 @@ const console = {
   table: logAt("info"),
   warn: logAt("warn"),
   error: logAt("error"),
+  group: logAt("info"),
+  groupCollapsed: logAt("info"),
+  // The clock stands still during a call, and nothing is counted beyond it.
+  ...Object.fromEntries(["groupEnd", "time", "timeLog", "timeEnd", "count", "countReset"].map((it) => [it, () => {}])),
   assert(isTrue: unknown, ...values: unknown[]) {
     if (!isTrue) engine.log("error", `Assertion failed ${format(values)}`);
   },
@@ -50,7 +54,16 @@ class TextEncoder {
   readonly encoding = "utf-8";
 
   encode(text = ""): Uint8Array {
-    return engine.encodeText(String(text));
+    return engine.encodeText(String(text).toWellFormed());
+  }
+
+  encodeInto(text: string, target: Uint8Array): { read: number; written: number } {
+    const bytes = this.encode(text);
+    let written = Math.min(bytes.length, target.length);
+    // Only whole characters.
+    while (((bytes[written] ?? 0) & 0xc0) === 0x80) written--;
+    target.set(bytes.subarray(0, written));
+    return { read: engine.decodeText(bytes.subarray(0, written), false)?.length ?? 0, written };
   }
 }
 

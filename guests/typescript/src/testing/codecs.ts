@@ -6,7 +6,7 @@
 
 import type { Codec, Engine } from "../engine.js";
 import type { Shape } from "../shape.js";
-import { readKey, writeKey } from "./key-codec.js";
+import { encodeKey, readKey } from "./key-codec.js";
 import { readRow } from "./row-reader.js";
 import { RowWriter } from "./row-writer.js";
 import { Input, Mismatch } from "./values.js";
@@ -27,12 +27,7 @@ function using<T>(codec: Codec, convert: (shape: Shape) => T): T {
 
 export const codecs: Pick<Engine, "codec" | "encodeKey" | "decodeKey" | "encodeRow" | "decodeRow"> = {
   codec: (shape, label) => registered.push({ shape, label }) - 1,
-  encodeKey: (codec, value) =>
-    using(codec, (shape) => {
-      const out: number[] = [];
-      writeKey(value, shape, out);
-      return out.map((byte) => String.fromCharCode(byte)).join("");
-    }),
+  encodeKey: (codec, value) => using(codec, (shape) => encodeKey(value, shape)),
   decodeKey: (codec, key) =>
     using(codec, (shape) => {
       const input = new Input(Uint8Array.from(key, (character) => character.charCodeAt(0)));

@@ -7,7 +7,13 @@
 import type { IntegerShape, Shape } from "../shape.js";
 import * as values from "./values.js";
 
-export function writeKey(value: unknown, shape: Shape, out: number[]): void {
+export function encodeKey(value: unknown, shape: Shape): string {
+  const out: number[] = [];
+  writeKey(value, shape, out);
+  return out.map((byte) => String.fromCharCode(byte)).join("");
+}
+
+function writeKey(value: unknown, shape: Shape, out: number[]): void {
   switch (shape.kind) {
     case "bool":
       out.push(Number(values.bool(value)));

@@ -4,7 +4,8 @@
  * @module
  */
 
-import type { Shape } from "../shape.js";
+import { isKeyShape, type Shape } from "../shape.js";
+import { encodeKey } from "./key-codec.js";
 import * as values from "./values.js";
 
 /** The first byte of a value. Those of wider unsigned integers follow `u8`, and the integers up to 127 follow `small`. */
@@ -48,9 +49,12 @@ export class RowWriter {
       case "tuple":
         return this.#list(() => values.eachPart(value, shape.items, (item, part) => this.write(item, part)));
       case "map":
-        return this.#map(() =>
-          values.map(value).forEach((item, key) => [this.write(key, shape.key), this.write(item, shape.value)]),
-        );
+        return this.#map(() => {
+          for (const [key, item] of sortedEntries(values.map(value), shape.key)) {
+            this.write(key, shape.key);
+            this.write(item, shape.value);
+          }
+        });
       case "record":
         return this.#map(() =>
           values.eachField(value, shape.fields, (member, it) => this.#named(it.stored, member, it.shape)),
@@ -74,13 +78,17 @@ export class RowWriter {
     if (values.isNone(value)) return this.out.push(TAG.unit);
     if (typeof value === "boolean") return this.write(value, { kind: "bool" });
     if (typeof value === "string") return this.write(value, { kind: "string" });
-    if (Number.isSafeInteger(value) || (typeof value === "bigint" && -(1n << 127n) <= value && value < 1n << 128n)) {
+    // Only what comes back as it was: a small bigint would be read as a number, and a map of strings as an object.
+    const isWide = typeof value === "bigint" && !Number.isSafeInteger(Number(value));
+    if (isWide ? -(1n << 127n) <= value && value < 1n << 128n : Number.isSafeInteger(value) && !Object.is(value, -0)) {
       return this.out.push(...integer(BigInt(value as bigint)));
     }
     if (typeof value === "number") return this.write(value, { kind: "f64" });
     if (Array.isArray(value)) return this.#list(() => values.eachItem(value, inner));
     if (value instanceof Uint8Array) return this.#withLength(TAG.bytes, value);
-    if (value instanceof Map) return this.#map(() => [...value].flat().forEach(inner));
+    if (value instanceof Map && [...value.keys()].some((key) => typeof key !== "string")) {
+      return this.#map(() => [...value].flat().forEach(inner));
+    }
     if (typeof value !== "object" || Object.getPrototypeOf(Object.getPrototypeOf(value) ?? Object.prototype) !== null) {
       throw values.expected("plain data, as in JSON", value);
     }
@@ -125,6 +133,14 @@ export class RowWriter {
       this.#withLength(TAG.packed, packed);
     }
   }
+}
+
+/** Sorts as Rust's B-trees do, if the keys of the map could be those of a table. */
+function sortedEntries(map: Map<unknown, unknown>, shape: Shape): [unknown, unknown][] {
+  if (!isKeyShape(shape)) return [...map];
+  const byKey = new Map([...map].map((entry) => [encodeKey(entry[0], shape), entry]));
+  if (byKey.size < map.size) throw new values.Mismatch("two keys of the Map are equal");
+  return [...byKey].sort(([one], [other]) => (one < other ? -1 : 1)).map(([, entry]) => entry);
 }
 
 function small(byte: number): number[] {

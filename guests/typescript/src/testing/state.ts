@@ -96,7 +96,7 @@ export class State {
     for (const { entry } of table ? entriesOf(table, key, this.rows.get(key)) : []) this.entries.set(entry, undefined);
     this.rows.set(key, stored);
     for (const { index, start, entry, isUnique } of table ? entriesOf(table, key, stored) : []) {
-      if (entry.length > MAX_KEY_BYTES) {
+      if (entry.length - index.keys.prefix.length > MAX_KEY_BYTES) {
         throw new Refusal("limit", `an entry of the index "${index.name}" takes more than ${MAX_KEY_BYTES} bytes`);
       }
       if (isUnique && this.entries.entries([start, undefined], 1)[0]?.[0].startsWith(start)) {

@@ -116,9 +116,9 @@ def key_reader(ty: Type) -> ReadKey:
         case model.Tuple():
             return _parts_reader(ty.items)
         case model.Record():
-            attributes = [field.attribute for field in ty.fields]
+            attributes, restore = [field.attribute for field in ty.fields], ty.restorer()
             read_parts = _parts_reader([field.type for field in ty.fields])
-            return _then(read_parts, lambda parts: ty.cls(**dict(zip(attributes, parts, strict=True))))
+            return _then(read_parts, lambda parts: restore(**dict(zip(attributes, parts, strict=True))))
         case model.Enumeration():
             return lambda data, at: (ty.members[data[at]].value, at + 1)
     raise AssertionError(f"{ty} is no type of keys")

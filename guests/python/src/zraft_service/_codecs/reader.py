@@ -231,7 +231,7 @@ def _map(read_key: Read, read_value: Read) -> Read:
 
 
 def _record(ty: model.Record) -> Read:
-    cls = ty.cls
+    cls, restore = ty.cls, ty.restorer()
     fields = {field.stored_name: (field.attribute, reader(field.type)) for field in ty.fields}
 
     def read(data: bytes, at: int, names: list[str]) -> tuple[object, int]:
@@ -251,7 +251,7 @@ def _record(ty: model.Record) -> Read:
                 raise
         if len(values) < len(fields):
             _add_defaults(ty, values)
-        return cls(**values), at + 1
+        return restore(**values), at + 1
 
     return read
 

@@ -82,6 +82,19 @@ class Record:
     cls: type
     fields: tuple[Field, ...]
 
+    def restorer(self) -> Callable[..., object]:
+        """Returns the constructor of stored values. `__post_init__` has run when they were new, and may change them."""
+        if not hasattr(self.cls, "__post_init__"):
+            return self.cls
+
+        def restore(**values: object) -> object:
+            restored: object = object.__new__(self.cls)
+            for attribute, value in values.items():
+                object.__setattr__(restored, attribute, value)
+            return restored
+
+        return restore
+
 
 @dataclass(frozen=True, eq=False)
 class Member:

@@ -23,6 +23,7 @@ _PLAIN: dict[type, Type] = {
     bytes: Scalar.BYTES,
 }
 _CONTAINERS: dict[object, type] = {list: list, collections.abc.Sequence: list, set: set, frozenset: frozenset}
+_EMPTY_FACTORIES = (list, dict, set, frozenset, tuple, str, bytes)
 _MAPS = (dict, collections.abc.Mapping)
 UNIONS = (typing.Union, types.UnionType)
 
@@ -154,11 +155,7 @@ def _default(field: "dataclasses.Field[Any]") -> Callable[[], object] | None:
     """A factory such as `uuid4` or `context.now_ms` is for new rows. Only a constant can stand in for stored data."""
     if field.default is not dataclasses.MISSING:
         return lambda: field.default
-    factory = field.default_factory
-    try:
-        return factory if factory is not dataclasses.MISSING and factory() == factory() else None
-    except RuntimeError:
-        return None
+    return field.default_factory if field.default_factory in _EMPTY_FACTORIES else None
 
 
 def _members(cls: type, members: Sequence[enum.Enum]) -> tuple[model.Member, ...]:

@@ -96,8 +96,8 @@ class State:
     def put(self, key: bytes, stored: Stored) -> None:
         self.remove(key)
         for index, index_key, entry, is_exempt in self._entries(key, stored.value):
-            if len(index.keys.prefix + entry) > MAX_KEY_BYTES:
-                raise Aborted(str(key_too_long(index.keys, index.keys.prefix + entry)))
+            if len(entry) > MAX_KEY_BYTES:
+                raise Aborted(str(key_too_long(index.keys, entry)))
             entries = self.indexes[index.name]
             is_checked = index.is_unique and not is_exempt and self.checks_duplicates
             if is_checked and entries.items((index_key, prefix_end(index_key))):
