@@ -27,14 +27,14 @@ test("notes are written, moved and deleted within limits", () => {
   assert.deepEqual(notes(ann), [`green tea 30 ${service.MAX_Y}`]);
   ann.call(service.write, { id, text: "🍵".repeat(service.MAX_CHARS) });
   assert.throws(() => ann.call(service.write, { id, text: "x".repeat(service.MAX_CHARS + 1) }), /at most/);
-  ann.call(service.remove, { id });
+  ann.call(service.delete, { id });
   assert.throws(() => ann.call(service.move, { id, x: 0, y: 0 }), /deleted/);
   assert.deepEqual(notes(ann), []);
 });
 
 test("a full board takes neither a new note nor a restored one", () => {
   const { ann, bob } = start();
-  bob.call(service.remove, { id: add(bob, "milk") });
+  bob.call(service.delete, { id: add(bob, "milk") });
   for (let count = 0; count < service.MAX_NOTES; count++) add(ann, "");
   assert.throws(() => add(ann, ""), /delete some/);
   assert.throws(() => bob.call(service.undo), /delete some/);
@@ -44,7 +44,7 @@ test("users undo their own changes", () => {
   const { ann, bob } = start();
   const [tea, milk] = [add(ann, "tea"), add(bob, "milk")];
   ann.call(service.move, { id: tea, x: 5, y: 5 });
-  ann.call(service.remove, { id: milk });
+  ann.call(service.delete, { id: milk });
   ann.call(service.undo);
   assert.deepEqual(notes(ann), ["tea 5 5", "milk 10 20"]);
   ann.call(service.undo);

@@ -63,9 +63,11 @@ export const write = command(
 );
 
 /** Deletes a note. */
-export const remove = command({ callers: "users", args: { id: t.uint }, errors: t.string }, ({ id }) => {
+const remove = command({ callers: "users", args: { id: t.uint }, errors: t.string }, ({ id }) => {
   change(id, find(id), null);
 });
+
+export { remove as delete };
 
 /** Undoes the caller's last change of a note that nobody has changed since. It remembers 50 changes, for a day. */
 export const undo = command({ callers: "users", errors: t.string }, () => {

@@ -31,6 +31,17 @@ impl Api {
         format!("http_addr = \"{}\"\nhttp_token_keys = \"certs/token.pem\"\n{more}", nodes.address(number))
     }
 
+    /// Returns the path of the example `board`, as a component.
+    pub fn board(&self) -> String {
+        let engine = include_bytes!("../../guests/dist/quickjs.wasm");
+        let (component, path) = (
+            zraft::wasm::with_script(engine, include_str!("../components/board.js")),
+            self.nodes.folder().join("board.wasm"),
+        );
+        std::fs::write(&path, component).unwrap();
+        path.display().to_string()
+    }
+
     pub fn with_seats(count: usize, settings: &str) -> Self {
         let api = Self::start(count, settings);
         let peers: Vec<_> = api.nodes.peers("seats").iter().map(ToString::to_string).collect();

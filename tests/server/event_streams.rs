@@ -145,7 +145,7 @@ fn a_stream_ends_when_its_node_loses_the_cluster() {
 fn a_slow_reader_skips_old_answers() {
     const CHANGES: usize = 40;
     let api = Api::start(1, "");
-    let board = concat!(env!("CARGO_MANIFEST_DIR"), "/guests/dist/board.wasm");
+    let board = &api.board();
     api.nodes.run_ok(&["create", "--service", board, &api.nodes.peers("board")[0].to_string()]);
     let token = api.token("alice");
     let call = |function: &str, arguments: Value| {

@@ -304,7 +304,8 @@ fn compiled(component: &[u8]) -> Option<(OsString, Arc<Vec<u8>>)> {
     let compile = || {
         let dir = tempfile::tempdir().unwrap();
         Wasm::in_process(dir.path()).unwrap().compile_component(component).ok()?;
-        let file = dir.path().read_dir().unwrap().next().unwrap().unwrap();
+        let mut files = dir.path().read_dir().unwrap().map(Result::unwrap);
+        let file = files.find(|file| file.path().extension().is_some_and(|it| it == "cwasm")).unwrap();
         Some((file.file_name(), Arc::new(std::fs::read(file.path()).unwrap())))
     };
     COMPILED.lock().unwrap().entry(Digest::of(component)).or_insert_with(compile).clone()

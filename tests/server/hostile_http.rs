@@ -215,7 +215,7 @@ fn a_socket_that_does_not_read_its_answers_is_closed() {
 fn unread_events_count_against_the_limit_of_their_caller() {
     let api = Api::start(1, "");
     let peer = api.nodes.peers("board")[0].to_string();
-    api.nodes.run_ok(&["create", "--service", concat!(env!("CARGO_MANIFEST_DIR"), "/guests/dist/board.wasm"), &peer]);
+    api.nodes.run_ok(&["create", "--service", &api.board(), &peer]);
     let token = api.token("alice");
     // Each character takes six bytes in JSON, so an event has 1.2 MB.
     let note = json!(["\u{1}".repeat(1_000), "blue", 0, 0]).to_string();
@@ -241,7 +241,7 @@ fn an_event_stream_that_is_not_read_is_closed() {
     const NOTES: usize = 100;
     let api = Api::start(1, "");
     let peer = api.nodes.peers("board")[0].to_string();
-    let board = concat!(env!("CARGO_MANIFEST_DIR"), "/guests/dist/board.wasm");
+    let board = &api.board();
     api.nodes.run_ok(&["create", "--service", board, &peer]);
     let (address, known) = (api.address(), bearer(&api.token("alice")));
     let call = |function: &str, arguments: &Value| {

@@ -37,7 +37,7 @@ fn a_subject_keeps_its_own_name_in_access_lists_request_ids_and_services() {
     let (nodes, peer) = (&api.nodes, api.nodes.peers("board")[0].to_string());
     let subject = format!("{:x<255}", "auth0|it's a=b#");
     let (name, grant) = (format!("login#{subject}"), format!("login#{subject}=write"));
-    let board = concat!(env!("CARGO_MANIFEST_DIR"), "/guests/dist/board.wasm");
+    let board = &api.board();
     nodes.run_ok(&["create", &peer, "--service", board, "--default-access", "read", "--grant", &grant]);
     let list: Value =
         serde_json::from_str(&nodes.run_ok(&["access", &peer, "--grant", "alice=write", "--json"])).unwrap();

@@ -64,7 +64,7 @@ function showNotes(notes: Note[], client: BoardClient): void {
       view = new NoteView(note, {
         move: (x, y) => attempt(client.move(note.id, x, y)),
         write: (text) => attempt(client.write(note.id, text)),
-        delete: () => attempt(client.remove(note.id)),
+        delete: () => attempt(client.delete(note.id)),
       });
       views.set(id, view);
       find("#notes").append(view.element);
