@@ -19,7 +19,7 @@ use crate::cli::dev::builder::Builder;
 use crate::cli::dev::client_file::ClientFile;
 use crate::cli::dev::deployment::Deployment;
 use crate::cli::dev::printer::Printer;
-use crate::cli::local::{ADMIN, LocalCluster, LocalHttp, bind};
+use crate::cli::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
 use crate::cli::logging::log;
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::runtime;
@@ -89,6 +89,9 @@ impl NamedComponent {
             return Err("it is not a directory; run a built component with --service FILE".to_owned());
         }
         let name = name.or_else(|| real.file_name()?.to_str()).unwrap_or_default();
+        if name == PEER_NAME {
+            return Err(format!("{name} is the cluster that `zraft dev` always runs; choose another name: NAME=DIR"));
+        }
         Self::new(name.to_owned(), dir.into(), "NAME=DIR")
     }
 
@@ -150,7 +153,7 @@ impl Dev {
                     return Ok::<_, Failure>(());
                 };
                 let follow = async {
-                    let mut deployment = Deployment::new(name, self.builder(project, &local).start()?);
+                    let mut deployment = self.deployment(name, project, &local)?;
                     deployment.next(&local, &client, output).await?;
                     kinds.push((name, deployment.is_service()));
                     self.explain(&local, &kinds, token.as_deref(), output);
@@ -175,11 +178,11 @@ impl Dev {
         runtime.block_on(local.stop())
     }
 
-    fn builder(&self, project: Project, local: &LocalCluster) -> Builder {
+    fn deployment<'a>(&self, name: &'a str, project: Project, local: &LocalCluster) -> Result<Deployment<'a>, Failure> {
         let default = project.client_file().and_then(|file| ClientFile::new(file).ok());
         let clients = if self.client.is_empty() { default.into_iter().collect() } else { self.client.clone() };
         let node_dirs = (0..local.addresses().len()).map(|number| local.node_dir(number)).collect();
-        Builder::new(project, clients, self.data.clone(), node_dirs)
+        Deployment::start(name, Builder::new(project, self.data.clone(), node_dirs), clients)
     }
 
     /// Prints how to use the clusters. `components` has their names, and whether they are services. `token` is for calls
@@ -197,17 +200,20 @@ impl Dev {
             ),
             None => "There is no HTTP, since another program has the TCP ports. ".to_owned(),
         };
+        let (first, last) = (&peers[0], &peers[peers.len() - 1]);
+        let (subject, kv_commands) = match self.project {
+            Some(_) => ("zraft", String::new()),
+            None => {
+                ("A kv cluster", format!("zraft kv put {first} greeting hello\n  zraft kv get {last} greeting\n  "))
+            }
+        };
         let text = format!(
-            "A kv cluster is running on {count} local nodes. Try it in another terminal:\n\n  \
+            "{subject} is running on {count} local nodes. Try it in another terminal:\n\n  \
              export ZRAFT_CERTS={certs}\n  \
-             zraft kv put {first} greeting hello\n  \
-             zraft kv get {last} greeting\n  \
-             zraft status {nodes}\n\n\
+             {kv_commands}zraft status {nodes}\n\n\
              {about_http}Files are in {data}. Ctrl-C stops the nodes; the data stays.",
             count = peers.len(),
             certs = certs.display(),
-            first = peers[0],
-            last = peers[peers.len() - 1],
             nodes = local.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
             data = self.data.display(),
         );
@@ -262,5 +268,13 @@ mod tests {
         assert_eq!(named("a/b.wasm"), Ok(("b".to_owned(), "a/b.wasm".into())));
         assert_eq!(named("shop=a/b.wasm"), Ok(("shop".to_owned(), "a/b.wasm".into())));
         assert!(named("").is_err() && named("a@b=c.wasm").is_err());
+    }
+
+    #[test]
+    fn a_project_is_named_after_its_directory() {
+        let named = |text: &str| NamedComponent::of_project(text).map(|project| project.name);
+        assert_eq!([named("src/.."), named("shop=src")], [named("."), Ok("shop".to_owned())]);
+        assert_eq!(named("src/cli/."), Ok("cli".to_owned()));
+        assert!(["kv=src", "Cargo.toml", "missing"].iter().all(|text| named(text).is_err()));
     }
 }

@@ -23,7 +23,7 @@ use crate::types::{ClusterId, NodeAddr, PeerId};
 /// The name of the admin's certificate.
 pub(super) const ADMIN: &str = "admin";
 /// The name of the peers of the first cluster.
-const PEER_NAME: &str = "kv";
+pub(super) const PEER_NAME: &str = "kv";
 const DAYS: u32 = 365;
 /// Timeout of an upgrade, which includes compiling the component on all nodes.
 pub(super) const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);

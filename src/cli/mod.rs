@@ -69,7 +69,7 @@ pub struct Arguments {
 enum Command {
     /// Take a guided tour of a three-node cluster.
     Demo(demo::Demo),
-    /// Run local nodes with your components, and show what they print.
+    /// Run local nodes with your project or components, and show what they print.
     Dev(dev::Dev),
     /// Run a node.
     Serve(Box<serve::Serve>),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
@@ -13,36 +14,39 @@ use super::client_file::ClientFile;
 use super::sources::{MAX_ENTRIES, Sources};
 use crate::cli::component::{FileName, Project};
 use crate::cli::output::{Failure, complain};
+use crate::interface::Interface;
 use crate::protocol::UpgradeTarget;
 use crate::store::COMPILED_FOLDER;
 use crate::types::Digest;
 use crate::wasm::{GUEST_THREAD_STACK_BYTES, Wasm, WasmComponent};
 
+/// The builder deletes what it does not need there, and `--data` can name any directory. So the name must be zraft's own.
+const CACHE_DIR: &str = "zraft-compiled";
+
 /// A component that nodes will accept.
 pub(super) struct Build {
     pub(super) component: Bytes,
-    /// What an upgrade to it must know, if it is a service.
-    pub(super) target: Option<UpgradeTarget>,
+    /// If it is a service: its functions, and what an upgrade to it must know.
+    pub(super) service: Option<(Arc<Interface>, UpgradeTarget)>,
     pub(super) started: Instant,
 }
 
 pub(super) struct Builder {
     project: Project,
-    clients: Vec<ClientFile>,
     /// The directory of `zraft dev`, and those of its nodes.
     data: PathBuf,
     node_dirs: Vec<PathBuf>,
 }
 
 impl Builder {
-    pub(super) fn new(project: Project, clients: Vec<ClientFile>, data: PathBuf, node_dirs: Vec<PathBuf>) -> Self {
-        Self { project, clients, data, node_dirs }
+    pub(super) fn new(project: Project, data: PathBuf, node_dirs: Vec<PathBuf>) -> Self {
+        Self { project, data, node_dirs }
     }
 
     /// Builds now, and after each change. The thread ends with the process.
-    pub(super) fn start(self) -> Result<mpsc::Receiver<Result<Build, Failure>>, Failure> {
+    pub(super) fn start(self, clients: &[ClientFile]) -> Result<mpsc::Receiver<Result<Build, Failure>>, Failure> {
         let wasm = Wasm::in_process(&self.cache()).map_err(|error| Failure::failed(error.to_string()))?;
-        let written = self.clients.iter().map(ClientFile::path).chain([self.data.as_path()]);
+        let written = clients.iter().map(ClientFile::path).chain([self.data.as_path()]);
         let mut sources = Sources::new(canonical(self.project.dir()), written.map(canonical).collect());
         if sources.is_incomplete {
             complain(format_args!("warning: only the first {MAX_ENTRIES} files of the project are watched"));
@@ -66,19 +70,19 @@ impl Builder {
         // Both only save time or space.
         let _ = wasm.forget_all_but(&BTreeSet::from([Digest::of(&component)]));
         let _ = self.share_compiled_code();
-        let target = match compiled {
+        let service = match compiled {
             WasmComponent::Backend(_) => None,
             WasmComponent::Service(service) => {
-                self.clients.iter().try_for_each(|client| client.write(service.interface()))?;
                 let description = service.description().map(|description| description.to_json());
-                Some(UpgradeTarget { description, has_migration: service.has_migration(), drop: Vec::new() })
+                let target = UpgradeTarget { description, has_migration: service.has_migration(), drop: Vec::new() };
+                Some((Arc::clone(service.interface()), target))
             }
         };
-        Ok(Build { component: component.into(), target, started })
+        Ok(Build { component: component.into(), service, started })
     }
 
     fn cache(&self) -> PathBuf {
-        self.data.join(COMPILED_FOLDER)
+        self.data.join(CACHE_DIR)
     }
 
     /// Links the compiled code into the caches of the nodes, which would otherwise all compile it again.

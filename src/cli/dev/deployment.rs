@@ -3,7 +3,8 @@
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::builder::Build;
+use super::builder::{Build, Builder};
+use super::client_file::ClientFile;
 use crate::cli::local::{LocalCluster, UPGRADE_TIMEOUT};
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::upgrade::plan;
@@ -13,14 +14,15 @@ use crate::types::Digest;
 pub(super) struct Deployment<'a> {
     name: &'a str,
     builds: mpsc::Receiver<Result<Build, Failure>>,
+    clients: Vec<ClientFile>,
     /// The build that serves, unless a failure has been shown since.
     reported: Option<Digest>,
     is_service: bool,
 }
 
 impl<'a> Deployment<'a> {
-    pub(super) fn new(name: &'a str, builds: mpsc::Receiver<Result<Build, Failure>>) -> Self {
-        Self { name, builds, reported: None, is_service: true }
+    pub(super) fn start(name: &'a str, builder: Builder, clients: Vec<ClientFile>) -> Result<Self, Failure> {
+        Ok(Self { name, builds: builder.start(&clients)?, clients, reported: None, is_service: true })
     }
 
     /// False once a build has turned out to be a backend.
@@ -32,7 +34,7 @@ impl<'a> Deployment<'a> {
     pub(super) async fn next(&mut self, local: &LocalCluster, client: &Client, output: Output) -> Result<(), Failure> {
         let build = self.builds.recv().await.ok_or_else(|| Failure::failed("the thread that builds has ended"))?;
         let name = self.name;
-        self.is_service = build.as_ref().map_or(self.is_service, |build| build.target.is_some());
+        self.is_service = build.as_ref().map_or(self.is_service, |build| build.service.is_some());
         let digest = build.as_ref().ok().map(|build| Digest::of(&build.component));
         if digest.is_some() && digest == self.reported {
             return Ok(());
@@ -66,13 +68,18 @@ impl<'a> Deployment<'a> {
         output: Output,
     ) -> Result<(), Failure> {
         let peer = &local.peers_named(self.name)[0];
-        if let Some(target) = build.target.clone().filter(|_| exists) {
+        if let Some((_, target)) = build.service.clone().filter(|_| exists) {
             let plan = client.plan_upgrade(peer, target, UPGRADE_TIMEOUT).await?;
             plan::show(&plan, output).map_err(|refused| {
                 let upgrade = format!("`zraft upgrade {peer} --service service.wasm` takes --drop and --migrate");
                 Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {peer}` deletes all its data"))
             })?;
         }
-        local.run(client, self.name, build.component.clone(), exists).await
+        local.run(client, self.name, build.component.clone(), exists).await?;
+        if let Some((interface, _)) = &build.service {
+            let failures = self.clients.iter().filter_map(|file| file.write(interface).err());
+            failures.for_each(|failure| complain(format_args!("warning: {failure}")));
+        }
+        Ok(())
     }
 }

@@ -120,9 +120,10 @@ impl Shared {
 }
 
 impl Queue {
-    /// Queues or counts a line. Returns false for blank lines and replays, which are ignored.
+    /// Queues or counts a line. Returns false for those that are ignored: blank lines, replays, and the failures of
+    /// loading a component, which the builder reports.
     fn add(&mut self, line: &OutputLine<'_>) -> bool {
-        if line.text.is_empty() || !self.replays.is_new(line) {
+        if line.text.is_empty() || line.cluster == ClusterId(0) || !self.replays.is_new(line) {
             return false;
         }
         if self.lines.len() < MAX_LINES_PER_PERIOD {

@@ -19,6 +19,10 @@ fn finish(dir: &Path, command: &mut Command) -> Result<Vec<u8>, Failure> {
     let program = command.get_program().display().to_string();
     match command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
         Ok(output) if output.status.success() => Ok(output.stdout),
+        // Compilers exit with 1 once they have explained what is wrong.
+        Ok(output) if output.status.code() == Some(1) => {
+            Err(Failure::failed("the build failed; see the messages above"))
+        }
         Ok(output) => Err(Failure::failed(format!("{program} failed ({}); see its output above", output.status))),
         Err(error) => Err(Failure::failed(format!("cannot run {program}: {error}"))),
     }
