@@ -1,0 +1,37 @@
+//! The example services in each language.
+
+use std::path::Path;
+
+use zraft::wasm::with_script;
+
+pub const QUICKJS: &[u8] = include_bytes!("../../guests/dist/quickjs.wasm");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Language {
+    Rust,
+    TypeScript,
+    Python,
+}
+
+impl Language {
+    pub fn component(self, name: &str) -> Vec<u8> {
+        match self {
+            Self::Rust => read(&format!("tests/components/{name}.wasm")),
+            Self::TypeScript => with_script(QUICKJS, &script(name)),
+            Self::Python => {
+                let dir = std::env::var("ZRAFT_PYTHON_SERVICES").expect("tests/languages/run sets this");
+                read(&format!("{dir}/{name}.wasm"))
+            }
+        }
+    }
+}
+
+/// The bundle of an example in TypeScript.
+pub fn script(name: &str) -> String {
+    String::from_utf8(read(&format!("tests/components/{name}.js"))).unwrap()
+}
+
+/// Reads a file, relative to the repository.
+pub fn read(path: &str) -> Vec<u8> {
+    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
