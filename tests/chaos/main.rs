@@ -63,6 +63,10 @@ pub struct Options {
     /// Injects only these kinds of faults.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Kind>,
+    /// Runs the cluster `seats` on these components instead of the Rust builds, and upgrades it between them. They are
+    /// ports of `guests/seats`, such as the examples of the SDKs.
+    #[arg(long, value_name = "FILE", value_delimiter = ',')]
+    seats: Vec<PathBuf>,
     /// Enables this planted bug on all nodes. The binary must be built with the `planted` feature.
     #[arg(long)]
     planted: Option<String>,

@@ -79,8 +79,13 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         }
     }
     let start = Instant::now();
-    let target =
-        Target { addresses: nodes.addresses(), tls: nodes.client(), admin: nodes.admin(), token: nodes.token()? };
+    let target = Target {
+        addresses: nodes.addresses(),
+        tls: nodes.client(),
+        admin: nodes.admin(),
+        token: nodes.token()?,
+        seats: options.seats.clone(),
+    };
     let clients = Clients::start(target, seed, start).await?;
     let clusters = clients.clusters().iter().map(cluster).collect();
     let world = Rc::new(World::new(nodes, network, admin, clusters, scratch));
@@ -183,8 +188,11 @@ fn facts(options: &Options, nodes: &Nodes) -> Result<Vec<(String, String)>, Stri
 }
 
 fn cluster(info: &ClusterInfo) -> Cluster {
-    let other = info.other_backend.clone().unwrap_or_else(|| another_build(&info.backend).into());
-    Cluster { name: info.name.clone(), builds: vec![info.backend.clone(), other] }
+    let mut builds = [std::slice::from_ref(&info.backend), &info.other_backends].concat();
+    if info.other_backends.is_empty() {
+        builds.push(another_build(&info.backend).into());
+    }
+    Cluster { name: info.name.clone(), builds }
 }
 
 /// Appends an empty custom section to a component, which changes its digest and nothing else.

@@ -43,6 +43,7 @@ fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History,
     nodes.run_ok(&["cert", "token-key"]);
     (0..3).for_each(|number| start(nodes, number));
     let target = Target {
+        seats: Vec::new(),
         addresses: (0..3).map(|number| nodes.address(number).clone()).collect(),
         tls: TlsFiles::in_folder(&nodes.certs(), "alice"),
         admin: TlsFiles::in_folder(&nodes.certs(), "admin"),

@@ -29,7 +29,7 @@ mod socket;
 mod trigger;
 mod worker;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,6 +64,8 @@ pub struct Target {
     pub admin: TlsFiles,
     /// A client's token. Each node serves HTTP at its address.
     pub token: String,
+    /// Builds of `seats` that replace the Rust ones.
+    pub seats: Vec<PathBuf>,
 }
 
 /// A cluster that clients use.
@@ -75,8 +77,8 @@ pub struct ClusterInfo {
     pub peers: Vec<PeerId>,
     /// The initial component.
     pub backend: Bytes,
-    /// An alternative build. The cluster can be upgraded to it and back at any time.
-    pub other_backend: Option<Bytes>,
+    /// Alternative builds. The cluster can be upgraded to them and back at any time.
+    pub other_backends: Vec<Bytes>,
 }
 
 /// All clients.
@@ -166,21 +168,27 @@ impl Workloads {
 
 fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let read = |path: &str| std::fs::read(root.join(path)).map(Bytes::from).map_err(|error| format!("{path}: {error}"));
-    let cluster = |name: &str, backend, other_backend| ClusterInfo {
+    let read_file =
+        |path: &Path| std::fs::read(path).map(Bytes::from).map_err(|error| format!("{}: {error}", path.display()));
+    let read = |path: &str| read_file(&root.join(path));
+    let mut seats = target.seats.iter().map(|path| read_file(path)).collect::<Result<Vec<_>, _>>()?;
+    if seats.is_empty() {
+        seats = vec![read("guests/dist/seats.wasm")?, read("tests/components/seats-2.wasm")?];
+    }
+    let cluster = |name: &str, backend, other_backends| ClusterInfo {
         name: name.to_owned(),
         peers: target.peers(name).into_iter().take(MEMBERS).collect(),
         backend,
-        other_backend,
+        other_backends,
     };
     let (journal, other_journal) = journal::components().map_err(|error| format!("journal.wat: {error}"))?;
     Ok(vec![
-        cluster("kv", read("guests/dist/kv.wasm")?, None),
-        cluster("counter", read("guests/dist/counter.wasm")?, None),
-        cluster("bank", read("tests/components/bank.wasm")?, Some(read("tests/components/bank-2.wasm")?)),
-        cluster("seats", read("guests/dist/seats.wasm")?, Some(read("tests/components/seats-2.wasm")?)),
-        cluster(expiry::CLUSTER, expiry::component().map_err(|error| format!("expiry.wat: {error}"))?, None),
-        cluster(journal::CLUSTER, journal, Some(other_journal)),
+        cluster("kv", read("guests/dist/kv.wasm")?, vec![]),
+        cluster("counter", read("guests/dist/counter.wasm")?, vec![]),
+        cluster("bank", read("tests/components/bank.wasm")?, vec![read("tests/components/bank-2.wasm")?]),
+        cluster("seats", seats.remove(0), seats),
+        cluster(expiry::CLUSTER, expiry::component().map_err(|error| format!("expiry.wat: {error}"))?, vec![]),
+        cluster(journal::CLUSTER, journal, vec![other_journal]),
     ])
 }
 
