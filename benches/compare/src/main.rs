@@ -2,9 +2,10 @@
 //! same load generator.
 //!
 //! ```text
-//! cargo run --release --manifest-path benches/compare/Cargo.toml              # the next three; 35 minutes
+//! cargo run --release --manifest-path benches/compare/Cargo.toml              # the next four; 45 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- systems   # writes and reads; 20 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- services  # functions, kv and etcd; ten minutes
+//! cargo run --release --manifest-path benches/compare/Cargo.toml -- languages # TypeScript and Python; ten minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- http      # HTTP and etcd's gateway; 3 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --quick   # one short run of each
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --own sessions,lone,clusters,growth,memory
@@ -21,6 +22,7 @@ mod chart;
 mod comparison;
 mod etcd;
 mod http;
+mod languages;
 mod own;
 mod processes;
 mod services;
@@ -59,7 +61,7 @@ const CONNECTIONS: [usize; 3] = [1, 8, 16];
 #[derive(Parser)]
 struct Arguments {
     /// What to compare.
-    #[arg(value_enum, default_values = ["systems", "services", "http"])]
+    #[arg(value_enum, default_values = ["systems", "services", "languages", "http"])]
     subjects: Vec<Subject>,
     /// The number of runs of each scenario. Results are medians.
     #[arg(long, default_value = "5")]
@@ -96,6 +98,8 @@ enum Subject {
     Systems,
     /// Service calls compared with the kv backend and etcd, and queries on one CPU and on all CPUs.
     Services,
+    /// One service in TypeScript and in Python, compared with Rust and with etcd.
+    Languages,
     /// Calls over HTTP, and etcd's JSON gateway.
     Http,
 }
@@ -120,6 +124,7 @@ fn main() -> ExitCode {
     let compare = |subject: &Subject| match subject {
         Subject::Systems => arguments.compare_systems(&RunDir::new(), &binary),
         Subject::Services => services::compare(&arguments, &RunDir::new(), &binary),
+        Subject::Languages => languages::compare(&arguments, &RunDir::new(), &binary),
         Subject::Http => http::compare(&arguments, &RunDir::new(), &binary),
     };
     let tables = arguments.subjects.iter().map(compare).collect::<Vec<_>>().join("\n");

@@ -76,7 +76,7 @@ fn queries(arguments: &Arguments, binary: &Path) -> String {
 }
 
 /// A service on some nodes.
-struct Hosted<'a> {
+pub struct Hosted<'a> {
     zraft: &'a Zraft,
     cluster: &'static str,
     name: &'static str,
@@ -84,15 +84,25 @@ struct Hosted<'a> {
 }
 
 impl<'a> Hosted<'a> {
-    fn create(zraft: &'a Zraft, cluster: &'static str, name: &'static str, about: &str) -> Self {
+    pub fn create(zraft: &'a Zraft, cluster: &'static str, name: &'static str, about: &str) -> Self {
         create(zraft, cluster);
+        Self { zraft, cluster, name, about: format!("{cluster}, {about}") }
+    }
+
+    /// Creates a cluster of another build of the ledger.
+    pub fn ledger(zraft: &'a Zraft, cluster: &'static str, name: &'static str, about: &str, file: &str) -> Self {
+        create_from(zraft, cluster, file);
         Self { zraft, cluster, name, about: format!("{cluster}, {about}") }
     }
 }
 
 /// Creates the cluster [`SEATS`], with events that have enough seats, or [`LEDGER`], with accounts.
 pub fn create(zraft: &Zraft, cluster: &str) {
-    let (component, function) = if cluster == LEDGER { (LEDGER_FILE, "book") } else { (SEATS, "set-capacity") };
+    create_from(zraft, cluster, if cluster == SEATS { SEATS } else { LEDGER_FILE });
+}
+
+fn create_from(zraft: &Zraft, cluster: &str, component: &str) {
+    let function = if cluster == SEATS { "set-capacity" } else { "book" };
     zraft.create(cluster, component);
     let prepare = || {
         runtime().block_on(async {
@@ -175,7 +185,7 @@ struct ServiceClient {
 impl LoadClient for ServiceClient {
     async fn write(&mut self, key: u64, _value: &[u8]) -> Result<(), String> {
         let (function, arguments) = match self.held.take() {
-            _ if self.cluster == LEDGER => ("book", json!([key_name(key), 1])),
+            _ if self.cluster != SEATS => ("book", json!([key_name(key), 1])),
             Some(ticket) => ("confirm", json!([ticket["id"]])),
             None => ("hold", json!([key_name(key), 1])),
         };
@@ -187,7 +197,7 @@ impl LoadClient for ServiceClient {
 
     async fn read(&mut self, key: u64) -> Result<(), String> {
         let (function, arguments) =
-            if self.cluster == LEDGER { ("turnover", json!([QUERIED_ROWS])) } else { ("free", json!([key_name(key)])) };
+            if self.cluster != SEATS { ("turnover", json!([QUERIED_ROWS])) } else { ("free", json!([key_name(key)])) };
         self.service.query(function, &arguments).await.map(drop).map_err(|error| error.to_string())
     }
 }
