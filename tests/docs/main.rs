@@ -133,8 +133,10 @@ fn ci_runs_the_commands_that_are_left_to_it() {
 #[test]
 fn code_in_the_pages_is_code_that_is_tested() {
     let templates = "src/cli/component/templates";
-    let service = [&format!("{templates}/service/wit"), &format!("{templates}/service/src")].map(|path| sources(path));
-    check_code("README.md", &[service.concat(), sources("tests/docs/programs")].concat());
+    check_code(
+        "README.md",
+        &[sources(&format!("{templates}/service-typescript")), sources("tests/docs/programs")].concat(),
+    );
     check_code("docs/guides/rust-client.md", &sources("tests/docs/programs"));
     // The tests in `guests` run the code of `seats`, and the examples in the documentation of the SDKs.
     check_code(
@@ -164,7 +166,7 @@ fn plain(text: &str) -> String {
 
 fn check_code(page: &str, sources: &str) {
     let blocks = blocks(&root().join(page));
-    let is_code = |block: &&Block| (block.has("rust") || block.has("wit")) && !block.has("no-test");
+    let is_code = |block: &&Block| ["rust", "wit", "ts"].iter().any(|it| block.has(it)) && !block.has("no-test");
     let code: Vec<_> = blocks.iter().filter(is_code).map(|block| block.lines.join("\n")).collect();
     assert!(!code.is_empty(), "{page} has no code");
     for code in code {
