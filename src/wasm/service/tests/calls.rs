@@ -10,11 +10,11 @@ use crate::machine::{BackendCommand, Caller, Fault, GuestFault, Moment};
 use crate::service::{Service, ServiceFactory, State};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
+use crate::wasm::Meter;
 use crate::wasm::config::new_engine;
-use crate::wasm::service::Pooled;
+use crate::wasm::service::Instances;
 use crate::wasm::service::pool::Pool;
 use crate::wasm::watchdog::Watchdog;
-use crate::wasm::{Meter, interface_of};
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -165,9 +165,8 @@ fn fuel_is_the_same_with_and_without_the_pool_and_in_every_call() {
     on_guest_thread(|| {
         let engine = new_engine().unwrap();
         let component = wasmtime::component::Component::new(&engine, &COMPONENT[..]).unwrap();
-        let digest = Digest::of(&COMPONENT);
-        let interface = Arc::new(interface_of(&COMPONENT).unwrap());
-        let fresh = WasmService::new(&engine, &component, digest, interface, None, Watchdog::default()).unwrap();
+        let source = (&COMPONENT[..], Digest::of(&COMPONENT));
+        let fresh = WasmService::new(&engine, &component, source, Instances::default(), Watchdog::default()).unwrap();
         let used = [&fresh, &*SERVICE, &*SERVICE].map(|service| {
             let meter = Arc::default();
             let mut backend = start(service, &meter);
@@ -230,9 +229,9 @@ fn threads_wait_when_the_pool_has_no_free_slot() {
     let Some(pool) = Pool::new() else { return };
     let component = wasmtime::component::Component::new(&pool.engine, &COMPONENT[..]).unwrap();
     let digest = Digest::of(&COMPONENT);
-    let interface = Arc::new(interface_of(&COMPONENT).unwrap());
-    let pooled = Some(Pooled { slots: pool.slots, rollback: None });
-    let service = WasmService::new(&pool.engine, &component, digest, interface, pooled, Watchdog::default()).unwrap();
+    let pooled = Instances { slots: Some(pool.slots), rollback: None };
+    let service = WasmService::new(&pool.engine, &component, (&COMPONENT, digest), pooled, Watchdog::default());
+    let service = service.unwrap();
     let threads: Vec<_> = (0..100)
         .map(|_| {
             let service = service.clone();

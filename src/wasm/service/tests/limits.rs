@@ -11,8 +11,7 @@ use crate::service::{Service, ServiceFactory, State};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use crate::wasm::config::new_engine;
-use crate::wasm::interface_of;
-use crate::wasm::service::Pooled;
+use crate::wasm::service::Instances;
 use crate::wasm::service::pool::Pool;
 use crate::wasm::watchdog::Watchdog;
 
@@ -50,12 +49,10 @@ const PRESENT: FeatureLevel = FeatureLevel::SERVICE_LIMITS;
 /// Loads the service with these table limits, once outside the pool and once in it. `None` if this host has no pool.
 fn in_both_engines(table: &str) -> Option<[WasmService; 2]> {
     let (bytes, pool) = (component(WIT, &CODE.replace("TABLE", table)), Pool::new()?);
-    let pooled = Pooled { slots: pool.slots, rollback: None };
-    Some([(new_engine().unwrap(), None), (pool.engine, Some(pooled))].map(|(engine, pooled)| {
+    let pooled = Instances { slots: Some(pool.slots), rollback: None };
+    Some([(new_engine().unwrap(), Instances::default()), (pool.engine, pooled)].map(|(engine, instances)| {
         let component = wasmtime::component::Component::new(&engine, &bytes).unwrap();
-        let digest = Digest::of(&bytes);
-        let interface = Arc::new(interface_of(&bytes).unwrap());
-        WasmService::new(&engine, &component, digest, interface, pooled, Watchdog::default()).unwrap()
+        WasmService::new(&engine, &component, (&bytes, Digest::of(&bytes)), instances, Watchdog::default()).unwrap()
     }))
 }
 

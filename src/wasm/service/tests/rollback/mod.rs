@@ -18,10 +18,11 @@ use crate::machine::{Budget, Moment};
 use crate::service::{CallContext, Invocation, KeyRange, Order, Page, Returned, State, Transaction};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
+use crate::wasm::Meter;
 use crate::wasm::config::new_engine;
+use crate::wasm::service::Instances;
 use crate::wasm::service::rollback::{MAX_IDLE_INSTANCES, Obstacle, instrument};
 use crate::wasm::watchdog::Watchdog;
-use crate::wasm::{Meter, interface_of};
 
 static LEAKY: LazyLock<Vec<u8>> = LazyLock::new(|| component(include_str!("leaky.wit"), include_str!("leaky.wat")));
 
@@ -67,9 +68,9 @@ impl Pair {
     fn in_engine(wasm: &Wasm, bytes: &[u8]) -> Self {
         wasm.check_rollback().expect("these tests need a system that supports rollback");
         let Ok(WasmComponent::Service(rolled_back)) = wasm.compile_component(bytes) else { panic!("no service") };
-        let (engine, interface) = (new_engine().unwrap(), Arc::new(interface_of(bytes).unwrap()));
+        let (engine, fresh) = (new_engine().unwrap(), Instances::default());
         let component = wasmtime::component::Component::new(&engine, bytes).unwrap();
-        let original = WasmService::new(&engine, &component, Digest::of(bytes), interface, None, Watchdog::default());
+        let original = WasmService::new(&engine, &component, (bytes, Digest::of(bytes)), fresh, Watchdog::default());
         Self { rolled_back, original: original.unwrap(), meter: Arc::default(), index: 0, level: FeatureLevel::NEWEST }
     }
 
