@@ -17,10 +17,11 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum size of a header or a reply, in bytes.
 pub const MAX_BULK_HEADER_BYTES: usize = 144 << 10;
 
-/// Either side aborts a transfer that makes no progress for this long.
-pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
+/// A transfer is aborted if it makes no progress for this long.
+pub(in crate::transport) const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the receiver may take to reply after the last byte. It might have to sync a file or compile a component.
+/// It may also take this long to read on, since it reads a component only when it has finished with earlier ones.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Codes for ending a stream early: the receiver has replied and wants no more data; a side has given up.
@@ -117,7 +118,7 @@ async fn send_body(send: &mut SendStream, mut source: impl AsyncRead + Unpin, si
                 return Err(BulkError::SourceTooShort { expected: size, found: size - left + chunk.len() as u64 });
             }
         }
-        progress(CHUNK_TIMEOUT, send.write_chunk(chunk.freeze())).await?.map_err(FrameError::from)?;
+        progress(REPLY_TIMEOUT, send.write_chunk(chunk.freeze())).await?.map_err(FrameError::from)?;
         left -= want as u64;
     }
     Ok(())

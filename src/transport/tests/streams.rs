@@ -549,6 +549,19 @@ async fn a_bulk_transfer_arrives_and_is_answered() {
     }
 }
 
+/// A node reads a component only when it has compiled earlier ones, which can take minutes.
+#[tokio::test]
+async fn a_sender_waits_for_a_busy_receiver() {
+    let (dialed, accepted, _endpoints) = pair(Protocol::Bulk).await;
+    let content = megabytes(20);
+    let receiving = async {
+        tokio::time::sleep(crate::transport::streams::bulk::CHUNK_TIMEOUT.mul_f32(1.1)).await;
+        receive(&accepted).await.unwrap().2.send(b"thanks").await.unwrap();
+    };
+    let (sent, ()) = tokio::join!(send_bulk(&dialed, b"", content.as_slice(), content.len() as u64), receiving);
+    assert_eq!(sent.unwrap(), "thanks");
+}
+
 #[tokio::test]
 async fn a_source_shorter_than_announced_fails_on_both_sides() {
     let (dialed, accepted, _endpoints) = pair(Protocol::Bulk).await;
