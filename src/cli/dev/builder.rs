@@ -47,7 +47,10 @@ impl Builder {
     pub(super) fn start(self, clients: &[ClientFile]) -> Result<mpsc::Receiver<Result<Build, Failure>>, Failure> {
         let wasm = Wasm::in_process(&self.cache()).map_err(|error| Failure::failed(error.to_string()))?;
         let written = clients.iter().map(ClientFile::path).chain([self.data.as_path()]);
-        let mut sources = Sources::new(canonical(self.project.dir()), written.map(canonical).collect());
+        // The directory is scanned by the name that it was given, so that `.` is still found after it was moved.
+        let (dir, real) = (self.project.dir(), canonical(self.project.dir()));
+        let ignored = written.filter_map(|path| Some(dir.join(canonical(path).strip_prefix(&real).ok()?)));
+        let mut sources = Sources::new(dir.to_owned(), ignored.collect());
         if sources.is_incomplete {
             complain(format_args!("warning: only the first {MAX_ENTRIES} files of the project are watched"));
         }

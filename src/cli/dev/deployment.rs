@@ -1,5 +1,7 @@
 //! Deploys each build of a project to its local cluster, and reports the outcome.
 
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -8,8 +10,11 @@ use super::client_file::ClientFile;
 use crate::cli::local::{LocalCluster, UPGRADE_TIMEOUT};
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::upgrade::plan;
-use crate::client::Client;
-use crate::types::Digest;
+use crate::client::{Client, SessionError};
+use crate::protocol::{RequestError, UpgradePlan, UpgradeTarget};
+use crate::types::{Digest, PeerId};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Deployment<'a> {
     name: &'a str,
@@ -36,11 +41,12 @@ impl<'a> Deployment<'a> {
         let name = self.name;
         self.is_service = build.as_ref().map_or(self.is_service, |build| build.service.is_some());
         let digest = build.as_ref().ok().map(|build| Digest::of(&build.component));
-        if digest.is_some() && digest == self.reported {
-            return Ok(());
-        }
         let exists = client.status(&local.addresses()[0]).await?.peers.iter().any(|peer| peer.peer.name() == name);
         let deployed = match build {
+            Ok(build) if exists && digest == self.reported => {
+                self.write_clients(&build);
+                return Ok(());
+            }
             Ok(build) => self.deploy(&build, local, client, exists, output).await.map(|()| build.started.elapsed()),
             Err(failure) => Err(failure),
         };
@@ -68,18 +74,40 @@ impl<'a> Deployment<'a> {
         output: Output,
     ) -> Result<(), Failure> {
         let peer = &local.peers_named(self.name)[0];
-        if let Some((_, target)) = build.service.clone().filter(|_| exists) {
-            let plan = client.plan_upgrade(peer, target, UPGRADE_TIMEOUT).await?;
+        if let Some((_, target)) = build.service.as_ref().filter(|_| exists) {
+            let plan = plan_once_started(client, peer, target).await?;
             plan::show(&plan, output).map_err(|refused| {
                 let upgrade = format!("`zraft upgrade {peer} --service service.wasm` takes --drop and --migrate");
                 Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {peer}` deletes all its data"))
             })?;
         }
         local.run(client, self.name, build.component.clone(), exists).await?;
-        if let Some((interface, _)) = &build.service {
-            let failures = self.clients.iter().filter_map(|file| file.write(interface).err());
-            failures.for_each(|failure| complain(format_args!("warning: {failure}")));
-        }
+        self.write_clients(build);
         Ok(())
+    }
+
+    fn write_clients(&self, build: &Build) {
+        let Some((interface, _)) = &build.service else { return };
+        let failures = self.clients.iter().filter_map(|file| file.write(interface).err());
+        failures.for_each(|failure| complain(format_args!("warning: {failure}")));
+    }
+}
+
+/// The first build can be ready while the peers are still applying their logs.
+async fn plan_once_started(
+    client: &Client,
+    peer: &PeerId,
+    target: &UpgradeTarget,
+) -> Result<UpgradePlan, SessionError> {
+    let deadline = Instant::now() + UPGRADE_TIMEOUT;
+    loop {
+        match client.plan_upgrade(peer, target.clone(), UPGRADE_TIMEOUT).await {
+            Err(SessionError::Failed(RequestError::Overloaded | RequestError::NoLeader))
+                if Instant::now() < deadline =>
+            {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            planned => return planned,
+        }
     }
 }

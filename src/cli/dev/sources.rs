@@ -45,7 +45,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// All paths must be canonical.
+    /// The ignored paths must begin with `dir`.
     pub(super) fn new(dir: PathBuf, ignored: Vec<PathBuf>) -> Self {
         let mut sources = Self { dir, ignored, seen: BTreeMap::new(), pause: MIN_PAUSE, is_incomplete: false };
         sources.has_changed();
