@@ -16,8 +16,8 @@ fn replica(name: &str) -> Replica {
 
 /// Runs statements as a call, and returns why that has failed.
 fn failure_of(statements: &str) -> String {
-    let script =
-        format!("{}__zraft.handlers.call = () => {{ {statements}; return new Uint8Array() }}", script("unruly"));
+    let no_arguments = "__zraft.codec({ kind: 'record', fields: [] }, '')";
+    let script = format!("{}__zraft.offer('spin', {no_arguments}, null, () => {{ {statements} }})", script("unruly"));
     Replica::new(&compile(&with_script(QUICKJS, &script)).unwrap()).call("spin", &json!([])).unwrap_err()
 }
 
@@ -103,6 +103,7 @@ fn a_script_that_cannot_load_is_refused_with_the_reason() {
         (with_script(&Language::Rust.component("ledger"), ""), "does not export zraft:script/interpreter"),
         (with_script(QUICKJS, "let let"), "its script cannot be loaded: SyntaxError"),
         (with("throw new Error('two\\nlines')"), "its script cannot be loaded: Error: two lines"),
+        (with("for (;;);"), "its top level needs more than 10000000000 units of fuel"),
         (with("crypto.randomUUID()"), "only in a call, not while the service is loading"),
         (with("globalThis.kept = new Uint8Array(70 << 20)"), "more than 64 MiB of memory"),
         (with("__zraft.handlers.functions = () => '[]'"), "its functions cannot be read"),

@@ -107,8 +107,13 @@ fn try_call<R: FromJs<'static>>(handler: &str, arguments: impl IntoArgs<'static>
 
 /// Calls a handler of the script. An exception fails the call.
 fn call<R: FromJs<'static>>(handler: &str, arguments: impl IntoArgs<'static>) -> R {
+    finish(try_call(handler, arguments))
+}
+
+/// Returns the result of the script's code, or fails the call.
+fn finish<R>(result: rquickjs::Result<R>) -> R {
     let is_finished = || RUNTIME.with(|runtime| runtime.get().map_or(Ok(()), promises::check));
-    try_call(handler, arguments).and_then(|result| is_finished().map(|()| result)).unwrap_or_else(|error| fail(&error))
+    result.and_then(|result| is_finished().map(|()| result)).unwrap_or_else(|error| fail(&error))
 }
 
 fn fail(error: &rquickjs::Error) -> ! {
@@ -128,7 +133,7 @@ impl interpreter::Guest for Engine {
     }
 
     fn call(function: String, arguments: Vec<u8>) -> Vec<u8> {
-        call::<Bytes>("call", (function, Bytes(arguments))).0
+        finish(codec::functions::run(&function, &arguments))
     }
 }
 

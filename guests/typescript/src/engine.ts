@@ -24,6 +24,20 @@ export type KeyRange = readonly [start: Key, end: Key | undefined];
 
 export type RawEntry = readonly [key: Key, value: Uint8Array];
 
+/** How the rows of a table are encoded. */
+export interface TableLayout {
+  prefix: Key;
+  keys: Codec;
+  rows: Codec;
+  version: number;
+}
+
+/** Reads and writes the rows of a table. */
+export interface RowAccess {
+  get(key: unknown): unknown;
+  put(key: unknown, row: unknown): void;
+}
+
 export interface Engine {
   /** `label` begins the messages of errors in values of this type. */
   codec(shape: Shape, label: string): Codec;
@@ -31,6 +45,8 @@ export interface Engine {
   decodeKey(codec: Codec, key: Key): unknown;
   encodeRow(codec: Codec, value: unknown, version: number | undefined): Uint8Array;
   decodeRow(codec: Codec, row: Uint8Array, start: number): unknown;
+  /** Returns faster functions for a table without computed indexes. They leave rare cases to `general`. */
+  accelerate(layout: TableLayout, general: RowAccess): RowAccess;
 
   get(key: Key): Uint8Array | undefined;
   put(key: Key, value: Uint8Array): void;

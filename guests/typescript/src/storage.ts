@@ -5,7 +5,7 @@
  */
 
 import { engine } from "#engine";
-import type { Codec, Key, Lifetime } from "./engine.js";
+import type { Codec, Key, Lifetime, RowAccess } from "./engine.js";
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from "./limits.js";
 import { KeySpace } from "./ranges.js";
 import type { Shape } from "./shape.js";
@@ -42,6 +42,7 @@ export class TableStorage {
   readonly rowShape: Shape;
   readonly fieldIndexes: FieldIndex[] = [];
   readonly computedIndexes: ComputedIndex[] = [];
+  readonly access: RowAccess;
   readonly #rows: Codec;
   readonly #convert: ((version: number, row: Uint8Array) => unknown) | undefined;
 
@@ -57,7 +58,23 @@ export class TableStorage {
     this.rowShape = shapes.row;
     this.#rows = engine.codec(shapes.row, `a row of the table "${name}"`);
     this.#convert = convert;
+    const layout = { prefix: this.keys.prefix, keys: this.keys.codec, rows: this.#rows, version };
+    this.access = engine.accelerate(layout, { get: this.#get, put: this.#put });
   }
+
+  addComputedIndex(index: ComputedIndex): void {
+    this.computedIndexes.push(index);
+    this.access.put = this.#put;
+  }
+
+  readonly #get = (key: unknown): unknown => {
+    const bytes = this.read(this.keys.encode(key));
+    return bytes === undefined ? undefined : this.decodeRow(bytes);
+  };
+
+  readonly #put = (key: unknown, row: unknown): void => {
+    this.write(this.keys.encode(key), row, engine.put);
+  };
 
   decodeKey(key: Key): unknown {
     return engine.decodeKey(this.keys.codec, key.slice(this.keys.prefix.length));

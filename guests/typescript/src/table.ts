@@ -80,8 +80,7 @@ export class Table<K, V> {
   }
 
   get(key: Readonly<K>): V | undefined {
-    const bytes = this.#storage.read(this.#keys.encode(key));
-    return bytes === undefined ? undefined : (this.#storage.decodeRow(bytes) as V);
+    return this.#storage.access.get(key) as V | undefined;
   }
 
   has(key: Readonly<K>): boolean {
@@ -93,7 +92,7 @@ export class Table<K, V> {
    * and a row of a session stays with it. In a migration, the row keeps its lifetime.
    */
   put(key: Readonly<K>, row: V): void {
-    this.#storage.write(this.#keys.encode(key), row, engine.put);
+    this.#storage.access.put(key, row);
   }
 
   /** Writes a row that expires. Returns false, and writes nothing, if that time has passed or that session has ended. */
@@ -214,7 +213,7 @@ export class Table<K, V> {
     };
     const keys = new KeySpace(name, shapeOf(key, `the key of ${label}`), `a key of ${label}`);
     const index = { name, keys, version, keysOf: checkedKeysOf };
-    this.#storage.computedIndexes.push(index);
+    this.#storage.addComputedIndex(index);
     return new Index(this.#storage, index);
   }
 

@@ -6,7 +6,12 @@ use super::{Error, Input, Result, Value, text, value};
 use crate::native::Bytes;
 
 pub(super) fn encode(value: &Value, shape: &Shape) -> Result<Vec<u8>> {
-    let mut out = Vec::with_capacity(32);
+    encode_after(&[], value, shape)
+}
+
+pub(super) fn encode_after(prefix: &[u8], value: &Value, shape: &Shape) -> Result<Vec<u8>> {
+    let mut out = Vec::with_capacity(prefix.len() + 32);
+    out.extend_from_slice(prefix);
     write(value, shape, &mut out).map(|()| out)
 }
 

@@ -3,11 +3,13 @@
 //! `docs/reference/description.md` defines keys and rows, and `src/interface/encoding.rs` the values in calls.
 
 mod call;
+pub(crate) mod functions;
 mod integer;
 mod key;
 mod row_reader;
 mod row_writer;
 mod shape;
+mod tables;
 mod value;
 
 use std::cell::RefCell;
@@ -57,15 +59,24 @@ pub(crate) fn define(engine: &Object<'static>) -> rquickjs::Result<()> {
     native::define(engine, "decodeRow", |codec, Bytes(row), start: usize| {
         with(codec, |shape| row_reader::decode(row.get(start..).unwrap_or_default(), shape))
     })?;
-    native::define(engine, "encodeCall", |codec, value| with(codec, |shape| call::encode(&value, shape).map(Bytes)))?;
-    native::define(engine, "decodeCall", |codec, Bytes(bytes)| with(codec, |shape| call::decode(&bytes, shape)))
+    native::define(engine, "accelerate", tables::accelerate)?;
+    native::define(engine, "offer", functions::offer)
 }
 
 fn with<T>(codec: usize, convert: impl FnOnce(&Shape) -> Result<T>) -> rquickjs::Result<T> {
-    // A getter can register another codec, so the list must not stay borrowed.
-    let codec = CODECS.with_borrow(|codecs| codecs.get(codec).cloned());
-    let codec = codec.ok_or_else(|| rquickjs::Error::new_from_js("number", "codec"))?;
-    convert(&codec.shape).map_err(|error| error.throw(&codec.label))
+    Codec::find(codec)?.convert(convert)
+}
+
+impl Codec {
+    fn find(number: usize) -> rquickjs::Result<Rc<Self>> {
+        // A getter can register another codec, so the list must not stay borrowed.
+        let codec = CODECS.with_borrow(|codecs| codecs.get(number).cloned());
+        codec.ok_or_else(|| rquickjs::Error::new_from_js("number", "codec"))
+    }
+
+    fn convert<T>(&self, convert: impl FnOnce(&Shape) -> Result<T>) -> rquickjs::Result<T> {
+        convert(&self.shape).map_err(|error| error.throw(&self.label))
+    }
 }
 
 impl Error {

@@ -25,7 +25,6 @@ export interface Handlers {
   explain(thrown: unknown): string;
   functions(): string;
   describe(): string;
-  call(name: string, args: Uint8Array): Uint8Array;
   convert(table: string, row: Uint8Array): Uint8Array;
   indexKeys(index: string, key: Key, row: Uint8Array): Key[];
   timer(name: string, data: Uint8Array): void;
@@ -38,8 +37,8 @@ export type LogLevel = "debug" | "info" | "warn" | "error";
 interface NativeEngine extends Engine {
   build: BuildFacts;
   handlers: Partial<Handlers>;
-  encodeCall(codec: Codec, value: unknown): Uint8Array;
-  decodeCall(codec: Codec, bytes: Uint8Array): unknown;
+  /** Registers a function that clients can call. */
+  offer(name: string, args: Codec, result: Codec | undefined, run: (args: unknown) => unknown): void;
   log(level: LogLevel, message: string): void;
   randomBytes(length: number): Uint8Array;
   encodeText(text: string): Uint8Array;

@@ -20,16 +20,13 @@ import {
 import { inspect } from "./inspect.js";
 import { engine, type Handlers } from "./native.js";
 
-const NOTHING = new Uint8Array();
-
 export function serve(module: object): void {
   const functions = functionsOf(module);
-  const callers = new Map(functions.map((it) => [it.name, callerOf(it)]));
+  functions.forEach(offer);
   const { name, docs } = engine.build;
   const handlers: Partial<Handlers> = {
     functions: () => JSON.stringify({ package: `my:${name}`, functions: interfaceOf(module, functions, docs) }),
     describe: () => JSON.stringify(describe(functions)),
-    call: (called, args) => found(callers.get(called), "function", called)(args),
     convert,
     indexKeys,
   };
@@ -42,15 +39,15 @@ export function serve(module: object): void {
   declarations.isClosed = true;
 }
 
-function callerOf(called: ExportedFunction): (args: Uint8Array) => Uint8Array {
+function offer(called: ExportedFunction): void {
   const { exported, returns, errors } = called;
   const args = engine.codec(called.args, `the arguments of ${exported}`);
   const shape = errors ? outcomeShape(called) : returns;
   const result = shape && engine.codec(shape, `the result of ${exported}`);
-  return (bytes) => {
-    const outcome = runFunction(called, engine.decodeCall(args, bytes));
-    return result === undefined ? NOTHING : engine.encodeCall(result, errors ? outcome : outcome.value);
-  };
+  engine.offer(called.name, args, result, (given) => {
+    const outcome = runFunction(called, given);
+    return errors ? outcome : outcome.value;
+  });
 }
 
 function convert(name: string, row: Uint8Array): Uint8Array {

@@ -9,7 +9,7 @@ import { codecs } from "./codecs.js";
 import { Refusal } from "./refusal.js";
 
 /** The store and the context of a call. */
-export type Host = Omit<Engine, keyof typeof codecs>;
+export type Host = Omit<Engine, keyof typeof codecs | "accelerate">;
 
 interface Running {
   host: Host;
@@ -49,6 +49,7 @@ function forward<Name extends keyof Host>(name: Name): Host[Name] {
 
 export const engine: Engine = {
   ...codecs,
+  accelerate: (_, general) => general,
   get: forward("get"),
   put: forward("put"),
   delete: forward("delete"),
