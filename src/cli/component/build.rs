@@ -87,6 +87,9 @@ impl Project {
         let target = std::path::absolute(&provisional)
             .map_err(|error| Failure::usage(format!("cannot write {}: {error}", provisional.display())))?;
         let dir = &self.dir;
+        if let Some(missing) = self.service_file.map(|file| inside(dir, file)).filter(|file| !file.is_file()) {
+            return Err(Failure::failed(format!("{} is missing; it declares the service", missing.display())));
+        }
         let (built, component) = match (self.language, self.service_file) {
             (Language::Python, Some(file)) => read(python::build_service(dir, file, &target)?)?,
             (_, Some(file)) => (None, script::build(dir, file)?),

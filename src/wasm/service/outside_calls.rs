@@ -16,7 +16,7 @@ use crate::wasm::limits::InstanceLimits;
 use crate::wasm::watchdog::Watchdog;
 
 /// The fuel for loading a script, and for `describe`. It belongs to no cluster, so it cannot be a setting.
-const LOADING_FUEL: u64 = 10_000_000_000;
+pub(super) const LOADING_FUEL: u64 = 10_000_000_000;
 
 /// Starts an instance and calls it, on a thread whose stack is large enough for guests.
 pub(super) fn run<R: Send>(

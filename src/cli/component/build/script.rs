@@ -21,7 +21,7 @@ pub(super) fn build(dir: &Path, entry: &str) -> Result<Vec<u8>, Failure> {
     let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let bundler = real.ancestors().map(|dir| dir.join(BUNDLER)).find(|bundler| bundler.is_file());
     let bundler = bundler.ok_or_else(|| {
-        Failure::failed(format!("the package zraft-service is not installed; in {}: npm install", dir.display()))
+        Failure::failed(format!("the package zraft-service is not installed; run `npm install` in {}", real.display()))
     })?;
     Ok(with_script(ENGINE, &output_of(dir, Command::new("node").arg(bundler).arg(entry))?))
 }

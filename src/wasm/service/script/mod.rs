@@ -13,7 +13,7 @@ use super::rollback::{SharedMemory, WASM_PAGE_BYTES};
 use super::template::Template;
 use super::{CALL_MEMORY_BYTES, ExportedInterface, outside_calls, transfer};
 use crate::interface::{Function, Interface, Value, encode_arguments};
-use crate::machine::Fault;
+use crate::machine::{Fault, GuestFault};
 use crate::protocol::MAX_REPLY_BYTES;
 use crate::service::StoreError;
 use crate::wasm::error::ComponentError;
@@ -70,6 +70,10 @@ impl Script {
             Ok((offer, (memory.len() <= MAX_LOADED_BYTES).then(|| SharedMemory::of(memory))))
         });
         let (offer, memory) = loaded.map_err(|fault| match fault {
+            Fault::Guest { kind: GuestFault::OutOfFuel, .. } => ComponentError::Script(format!(
+                "its top level needs more than {} units of fuel; look for an endless loop, and keep large data in tables",
+                outside_calls::LOADING_FUEL
+            )),
             Fault::Guest { message, .. } => ComponentError::Script(message),
             Fault::Host(reason) => ComponentError::Host(reason),
         })?;
