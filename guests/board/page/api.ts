@@ -17,9 +17,9 @@ export interface Note {
 /** The error that each method can return. */
 export interface BoardErrors {
   add: string;
+  delete: string;
   here: string;
   move: string;
-  remove: string;
   undo: string;
   write: string;
 }
@@ -50,6 +50,17 @@ export class BoardClient<T extends zraft.Target = zraft.Target> {
    */
   add(text: string, color: Color, x: number, y: number, options?: zraft.CommandOptionsOf<T>): Promise<bigint> {
     return this.#service.call("add", [text, color, x, y], options);
+  }
+
+  /**
+   * Deletes a note.
+   *
+   * A command for users.
+   *
+   * @throws the function's error, for which `BoardClient.isError` is true
+   */
+  delete(id: bigint, options?: zraft.CommandOptionsOf<T>): Promise<void> {
+    return this.#service.call("delete", [id], options);
   }
 
   /**
@@ -90,17 +101,6 @@ export class BoardClient<T extends zraft.Target = zraft.Target> {
    */
   people(options?: zraft.QueryOptionsOf<T>): Promise<Array<string>> {
     return this.#service.query("people", [], options);
-  }
-
-  /**
-   * Deletes a note.
-   *
-   * A command for users.
-   *
-   * @throws the function's error, for which `BoardClient.isError` is true
-   */
-  remove(id: bigint, options?: zraft.CommandOptionsOf<T>): Promise<void> {
-    return this.#service.call("remove", [id], options);
   }
 
   /**
@@ -157,11 +157,11 @@ const $Color = zraft.codecs.string;
 const $Note = zraft.codecs.record(["id", "id", zraft.codecs.int64], ["text", "text", zraft.codecs.string], ["color", "color", $Color], ["x", "x", zraft.codecs.int], ["y", "y", zraft.codecs.int], ["author", "author", zraft.codecs.string]);
 const $signatures: zraft.Signatures = {
   add: { name: "add", params: [["text", zraft.codecs.string], ["color", $Color], ["x", zraft.codecs.int], ["y", zraft.codecs.int]], result: zraft.codecs.int64, error: zraft.codecs.string },
+  delete: { name: "delete", params: [["id", zraft.codecs.int64]], error: zraft.codecs.string },
   here: { name: "here", params: [], error: zraft.codecs.string },
   move: { name: "move", params: [["id", zraft.codecs.int64], ["x", zraft.codecs.int], ["y", zraft.codecs.int]], error: zraft.codecs.string },
   notes: { name: "notes", params: [], result: zraft.codecs.list($Note) },
   people: { name: "people", params: [], result: zraft.codecs.list(zraft.codecs.string) },
-  remove: { name: "remove", params: [["id", zraft.codecs.int64]], error: zraft.codecs.string },
   undo: { name: "undo", params: [], error: zraft.codecs.string },
   write: { name: "write", params: [["id", zraft.codecs.int64], ["text", zraft.codecs.string]], error: zraft.codecs.string },
 };
