@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use super::{Interface, MAX_FUNCTION_NAME_BYTES, MAX_TYPE_DEPTH, Type, ValueError, quoted};
 
 /// Maximum size of an interface in JSON, in bytes.
-const MAX_JSON_BYTES: usize = 512 << 10;
+const MAX_INTERFACE_BYTES: usize = 512 << 10;
 
 impl Interface {
     /// Reads the functions that a script declares. Their rules come from its description instead.
     pub(crate) fn parse(json: &str) -> Result<Self, ValueError> {
-        if json.len() > MAX_JSON_BYTES {
+        if json.len() > MAX_INTERFACE_BYTES {
             return Err(ValueError::new(format!(
-                "its functions and their types take more than {MAX_JSON_BYTES} bytes"
+                "its functions and their types take more than {MAX_INTERFACE_BYTES} bytes"
             )));
         }
         let unreadable = |error| ValueError::new(format!("its functions cannot be read: {error}"));
