@@ -10,7 +10,7 @@ use crate::interface::{Function, Interface, MAX_FUNCTION_NAME_BYTES, MAX_TYPE_DE
 use crate::wasm::core_module::{on_large_stack, to_component};
 use crate::wasm::error::ComponentError;
 use crate::wasm::kind::Kind;
-use crate::wasm::world::is_own;
+use crate::wasm::world::{INTERPRETER, is_own};
 
 /// Maximum number of types in an interface, counting every use. Real interfaces have a few hundred, but nested types
 /// can expand exponentially.
@@ -51,6 +51,10 @@ fn read(bytes: &[u8]) -> Result<Interface, ComponentError> {
     let InterfaceReader { mut interface, refused, .. } = reader;
     if !refused.is_empty() {
         return Err(ComponentError::NotCallable(refused));
+    }
+    if interface.functions.is_empty() && names.iter().any(|name| name == INTERPRETER) {
+        let reason = "it is an interpreter without one; `zraft component build` adds the script of a project";
+        return Err(ComponentError::Script(reason.to_owned()));
     }
     if interface.functions.is_empty() {
         return Err(ComponentError::MissingExports { missing: vec!["a function to call".to_owned()], found: names });
