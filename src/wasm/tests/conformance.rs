@@ -5,7 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
-use crate::wasm::WasmComponent;
+use crate::wasm::{WasmComponent, with_script};
+
+const SCRIPT: &str = include_str!("../../../tests/components/ledger.js");
 
 #[test]
 fn every_component_starts_writes_its_state_and_reads_it_back() {
@@ -15,7 +17,10 @@ fn every_component_starts_writes_its_state_and_reads_it_back() {
     let components: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|ext| ext == "wasm")).collect();
     assert!(!components.is_empty(), "no components in {}", dir.display());
     for path in components {
-        let (name, bytes) = (path.display().to_string(), fs::read(&path).unwrap());
+        let (name, mut bytes) = (path.display().to_string(), fs::read(&path).unwrap());
+        if path.ends_with("quickjs.wasm") {
+            bytes = with_script(&bytes, SCRIPT);
+        }
         match WASM.1.compile_component(&bytes).unwrap_or_else(|error| panic!("{name}: {error}")) {
             WasmComponent::Backend(_) => conforms(&name, &bytes),
             // The host writes and reads the state of a service.
