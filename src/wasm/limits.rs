@@ -5,6 +5,9 @@ use wasmtime::ResourceLimiter;
 /// Maximum size of a component, in bytes. Python and JavaScript components include an interpreter of about 20 MB.
 pub const MAX_COMPONENT_BYTES: usize = 64 << 20;
 
+/// Maximum linear memory of a call of a service, in bytes, including its arguments and results.
+pub const CALL_MEMORY_BYTES: u64 = 256 << 20;
+
 /// Maximum number of elements in all tables of an instance, which take 8 MiB. Compiled programs need a few thousand.
 pub(super) const MAX_TABLE_ELEMENTS: u64 = 1 << 20;
 

@@ -54,10 +54,10 @@ pub use imports::{Import, ImportSupport};
 pub use inspection::{Compiled, FirstCalls, InitialResources, Inspection};
 pub use instance::{MAX_BATCH_BYTES, MAX_BATCH_COMMANDS, MAX_RETURN_BYTES, WasmFactory};
 pub use kind::Kind;
-pub use limits::{MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
+pub use limits::{CALL_MEMORY_BYTES, MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
 pub use meter::{CallUse, Meter, Usage};
 pub(crate) use output::{InstanceId, OutputLine, observe_output};
-pub use service::{CALL_MEMORY_BYTES, WasmService, interface_of, with_docs, with_script};
+pub use service::{WasmService, interface_of, with_docs, with_script};
 pub use world::{MACHINE, is_description, is_machine};
 
 #[doc(hidden)]

@@ -22,13 +22,10 @@ use crate::settings::Budgets;
 use crate::types::ClusterId;
 use crate::wasm::call::{broken, fault, fault_and_cause, prepare};
 use crate::wasm::host_state::HostState;
-use crate::wasm::limits::InstanceLimits;
+use crate::wasm::limits::{CALL_MEMORY_BYTES, InstanceLimits};
 use crate::wasm::meter::{CallUse, Meter, Usage};
 use crate::wasm::output::InstanceId;
 use recording::Recording;
-
-/// Maximum linear memory of a call, in bytes, including its arguments and results.
-pub const CALL_MEMORY_BYTES: u64 = 256 << 20;
 
 /// What a caller who is not an administrator learns of a crash. It is replicated, so rewording it needs a feature level.
 const FUNCTION_FAILED: &str = "the function failed; operators find the details with `zraft logs`";

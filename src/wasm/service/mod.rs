@@ -18,6 +18,7 @@
 mod calls;
 mod description;
 mod docs;
+mod exported;
 pub(super) mod host;
 mod interface;
 mod outside_calls;
@@ -37,9 +38,9 @@ use std::sync::Arc;
 
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
-use wasmtime::component::{Component, ComponentExportIndex, ComponentNamedList, Lift, Lower};
+use wasmtime::component::{Component, ComponentExportIndex};
 
-use super::checks::{check_parts, check_type};
+use super::checks::check_parts;
 use super::error::ComponentError;
 use super::imports::{self, Import};
 use super::meter::Meter;
@@ -52,12 +53,12 @@ use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use calls::ServiceFunctions;
 use description::{ConvertParams, DescriptionExports, IndexKeysParams};
+use exported::ExportedInterface;
 use pool::Slots;
 use rollback::{Reuse, Rollback};
 use script::Script;
 use template::Template;
 
-pub use calls::CALL_MEMORY_BYTES;
 pub use docs::with_docs;
 pub use interface::interface_of;
 pub(super) use script::split_script;
@@ -256,31 +257,5 @@ impl Exports {
             }
         }
         Ok(exports)
-    }
-}
-
-/// An exported interface of the contract.
-struct ExportedInterface<'a> {
-    component: &'a Component,
-    name: &'a str,
-    index: ComponentExportIndex,
-}
-
-impl ExportedInterface<'_> {
-    /// Finds a function of the interface and checks its type.
-    fn function<Params, Return>(&self, function: &str) -> Result<ComponentExportIndex, ComponentError>
-    where
-        Params: ComponentNamedList + Lower,
-        Return: ComponentNamedList + Lift,
-    {
-        let Self { component, name, index } = self;
-        let full_name = format!("{name} {function}");
-        let found = component.get_export(Some(index), function);
-        let Some((ComponentItem::ComponentFunc(ty), index)) = found else {
-            return Err(ComponentError::MissingExports { missing: vec![full_name], found: Vec::new() });
-        };
-        let checked = check_type::<Params, Return>(&ty, &component.component_type());
-        checked.map_err(|error| ComponentError::WrongType(format!("{full_name}: {error:#}")))?;
-        Ok(index)
     }
 }

@@ -6,13 +6,13 @@ use wasmtime::Store;
 use wasmtime::component::Instance;
 
 use super::template::Template;
-use super::{CALL_MEMORY_BYTES, transfer};
+use super::transfer;
 use crate::machine::{Fault, Moment};
 use crate::types::ClusterId;
 use crate::wasm::call::{broken, fault, prepare};
 use crate::wasm::config::GUEST_THREAD_STACK_BYTES;
 use crate::wasm::host_state::HostState;
-use crate::wasm::limits::InstanceLimits;
+use crate::wasm::limits::{CALL_MEMORY_BYTES, InstanceLimits};
 use crate::wasm::watchdog::Watchdog;
 
 /// The fuel for loading a script, and for `describe`. It belongs to no cluster, so it cannot be a setting.

@@ -4,29 +4,26 @@
 //! mapping of that instance's memory, whether or not they are rolled back later. So loading costs no call any fuel, and
 //! a rollback copies only the pages that calls have written.
 
+mod load;
 mod section;
 
 use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lift, WasmList};
 use wasmtime::{OutOfMemory, Store, Trap};
 
+use super::exported::ExportedInterface;
 use super::rollback::{SharedMemory, WASM_PAGE_BYTES};
-use super::template::Template;
-use super::{CALL_MEMORY_BYTES, ExportedInterface, outside_calls, transfer};
-use crate::interface::{Function, Interface, Value, encode_arguments};
-use crate::machine::{Fault, GuestFault};
+use super::transfer;
+use crate::interface::{Function, Value, encode_arguments};
 use crate::protocol::MAX_REPLY_BYTES;
 use crate::service::StoreError;
 use crate::wasm::error::ComponentError;
 use crate::wasm::host_state::HostState;
+use crate::wasm::limits::CALL_MEMORY_BYTES;
 use crate::wasm::wasi::Forbidden;
-use crate::wasm::watchdog::Watchdog;
 use crate::wasm::world::INTERPRETER;
 
 pub(in crate::wasm) use section::split_script;
 pub use section::with_script;
-
-/// Maximum size of the memory after loading, in bytes. A node keeps up to two copies of it for each service.
-const MAX_LOADED_BYTES: usize = 64 << 20;
 
 /// A script that has been loaded.
 pub(super) struct Script {
@@ -54,37 +51,6 @@ struct Offer {
 }
 
 impl Script {
-    /// Runs the top level of a script, and returns its functions too. The interpreter must not run in the pool.
-    pub(super) fn load(
-        interpreter: &Template,
-        script: &[u8],
-        watchdog: &Watchdog,
-    ) -> Result<(Self, Interface), ComponentError> {
-        let exports = Exports::of(interpreter.pre.component())?;
-        let script = str::from_utf8(script).map_err(|_| ComponentError::Script("it is not UTF-8".to_owned()))?;
-        let loaded = outside_calls::run(interpreter, watchdog, "load", |store, instance| {
-            let load = instance.get_typed_func::<(&str,), (Offer,)>(&mut *store, exports.load)?;
-            let (offer,) = load.call(&mut *store, (script,))?;
-            let memory = exports.memory(store, instance, 0)?;
-            let memory = memory.as_le_slice(&*store);
-            Ok((offer, (memory.len() <= MAX_LOADED_BYTES).then(|| SharedMemory::of(memory))))
-        });
-        let (offer, memory) = loaded.map_err(|fault| match fault {
-            Fault::Guest { kind: GuestFault::OutOfFuel, .. } => ComponentError::Script(format!(
-                "its top level needs more than {} units of fuel; look for an endless loop, and keep large data in tables",
-                outside_calls::LOADING_FUEL
-            )),
-            Fault::Guest { message, .. } => ComponentError::Script(message),
-            Fault::Host(reason) => ComponentError::Host(reason),
-        })?;
-        let too_large = || format!("it takes more than {} MiB of memory", MAX_LOADED_BYTES >> 20);
-        let memory = memory.ok_or_else(|| ComponentError::Script(too_large()))?;
-        let memory = memory.map_err(|error| ComponentError::Host(format!("cannot keep a script's memory: {error}")))?;
-        let Offer { functions, has_events, has_migration } = offer;
-        let interface = Interface::parse(&functions).map_err(|error| ComponentError::Script(error.to_string()))?;
-        Ok((Self { exports, memory, has_events, has_migration }, interface))
-    }
-
     /// Gives a new instance the memory that loading has left.
     pub(super) fn resume(&self, store: &mut Store<HostState>, instance: &Instance) -> wasmtime::Result<()> {
         let memory = self.exports.memory(store, instance, self.memory.size_bytes() / WASM_PAGE_BYTES)?;
