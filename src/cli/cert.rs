@@ -197,7 +197,12 @@ pub(super) fn store(dir: &Path, name: &str, issued: &Issued, overwrite: Overwrit
     std::fs::create_dir_all(dir)
         .map_err(|error| Failure::usage(format!("cannot create the directory {}: {error}", dir.display())))?;
     write(&files.key, &issued.key_pem, 0o600, overwrite)?;
-    write(&files.cert, &issued.cert_pem, 0o644, overwrite)?;
+    write(&files.cert, &issued.cert_pem, 0o644, overwrite).inspect_err(|_| {
+        // A new key without its certificate would only be in the way of the next attempt.
+        if matches!(overwrite, OverwritePolicy::Keep) {
+            let _ = std::fs::remove_file(&files.key);
+        }
+    })?;
     Ok(files)
 }
 
@@ -215,7 +220,10 @@ fn write(path: &Path, text: &str, mode: u32, overwrite: OverwritePolicy) -> Resu
     };
     let result = options
         .open(&written)
-        .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
+        .and_then(|mut file| {
+            let synced = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+            synced.inspect_err(|_| drop(std::fs::remove_file(&written)))
+        })
         .and_then(|()| if written == path { Ok(()) } else { std::fs::rename(&written, path) });
     result.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {

@@ -116,7 +116,7 @@ impl LocalCluster {
         let files = TlsFiles::in_folder(&self.certs(), cert::TOKEN);
         if !files.cert.exists() {
             let pair = SigningKey::create().map_err(Failure::failed)?;
-            cert::store(&self.certs(), cert::TOKEN, &pair, OverwritePolicy::Keep)?;
+            cert::store(&self.certs(), cert::TOKEN, &pair, OverwritePolicy::Replace)?;
         }
         Ok(files)
     }
@@ -136,7 +136,7 @@ impl LocalCluster {
                 &certs,
                 &name,
                 &issued.map_err(|error| Failure::failed(error.to_string()))?,
-                OverwritePolicy::Keep,
+                OverwritePolicy::Replace,
             )?;
         }
         Ok(files)
@@ -187,7 +187,7 @@ impl LocalCluster {
                 &certs,
                 ADMIN,
                 &issued.map_err(|error| Failure::failed(error.to_string()))?,
-                OverwritePolicy::Keep,
+                OverwritePolicy::Replace,
             )?;
         }
         Ok(Client::new(Credentials::load(&files)?)?)
@@ -232,7 +232,7 @@ fn authority(certs: &Path) -> Result<CertificateAuthority, Failure> {
             .map_err(|error| failed(error.to_string()));
     }
     let authority = CertificateAuthority::create("zraft CA", 10 * DAYS).map_err(|error| failed(error.to_string()))?;
-    cert::store(certs, "ca", authority.pem(), OverwritePolicy::Keep)?;
+    cert::store(certs, "ca", authority.pem(), OverwritePolicy::Replace)?;
     Ok(authority)
 }
 
