@@ -29,12 +29,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// with a quarter more than `min_free_bytes`, so that the state does not flap.
 pub(in crate::node) async fn watch(store: Store, min_free_bytes: u64, events: mpsc::Sender<Event>) {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
-    let mut was_full = false;
+    let (mut was_full, mut has_warned) = (false, false);
     loop {
         checks.tick().await;
         let measured = store.clone();
         let is_full = match tokio::task::spawn_blocking(move || measured.space()).await {
             Ok(Ok(space)) => {
+                has_warned = false;
                 // The store's writer cannot release space while it is itself waiting for some.
                 if !space.is_exhausted && is_full(space, min_free_bytes, true) {
                     store.reclaim();
@@ -42,7 +43,9 @@ pub(in crate::node) async fn watch(store: Store, min_free_bytes: u64, events: mp
                 is_full(space, min_free_bytes, was_full)
             }
             Ok(Err(error)) => {
-                tracing::warn!(%error, "cannot tell how much space is left on the disk");
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!(%error, "cannot tell how much space is left on the disk");
+                }
                 continue;
             }
             Err(_) => return,
