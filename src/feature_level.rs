@@ -53,6 +53,8 @@ impl FeatureLevel {
     pub const ESCAPED_REFUSALS: Self = Self(6);
     /// Services can describe their tables and functions, and calls can be anonymous or have claims.
     pub const DESCRIPTIONS: Self = Self(6);
+    /// A cluster can keep an archive, and its timers can be off.
+    pub const ARCHIVES: Self = Self(6);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self::SETTINGS;
 

@@ -50,8 +50,8 @@ pub use session::{
     SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
 };
 pub use status::{
-    ComponentMemory, FollowerContact, FollowerStatus, MachineStatus, NodeReport, NodeStatus, PeerStatus, Sending,
-    ServiceUsage, SnapshotProgress,
+    ArchiveStatus, ComponentMemory, FollowerContact, FollowerStatus, MachineStatus, NodeReport, NodeStatus, PeerStatus,
+    Sending, ServiceUsage, SnapshotProgress,
 };
 pub use timers::{TimerAction, TimerFailure, TimerInfo, TimerPage};
 pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeCluster, UpgradeRefusal, UpgradeStatus};

@@ -2,10 +2,12 @@
 //! entry can later change any [`Setting`], and [`ClusterSettings`] holds the current values.
 
 mod change;
+mod target_name;
 
 use serde::{Deserialize, Serialize};
 
 pub use change::{ChangeError, ClusterSettings, ExtendedSettings, Setting};
+pub use target_name::TargetName;
 
 /// The settings that a cluster is created with, part of the machine's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,10 +33,11 @@ impl Postponed {
 
 impl Machine {
     /// When the leader should advance time, in milliseconds since the Unix epoch. Only entries change it. `None` if
-    /// nothing depends on time.
+    /// nothing depends on time, or the cluster's timers are off.
     #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.instance.next_deadline_ms().map(|deadline_ms| deadline_ms.max(self.postponed.until_ms))
+        let deadline_ms = self.instance.next_deadline_ms().filter(|_| self.extended.timers)?;
+        Some(deadline_ms.max(self.postponed.until_ms))
     }
 
     /// Runs the component's due work, and returns the changed keys.

@@ -13,6 +13,7 @@
 //! - `request_ids`: how a write without a session runs exactly once.
 //! - `signatures`: how such a write can be retried after an upgrade.
 //! - `upgrade`: switching to another component.
+//! - `fork`: machines that leave their cluster's history.
 //! - `settings`: changes of the cluster's settings.
 //! - `deadline`: how a component runs work at a given time.
 //! - `transactional`: why a service survives a fault, and where its batches end.
@@ -24,6 +25,7 @@ mod apply;
 mod chain;
 mod command;
 mod deadline;
+mod fork;
 mod genesis;
 mod instance;
 mod outcome;
@@ -325,6 +327,12 @@ impl Machine {
     #[must_use]
     pub fn sessions(&self) -> Vec<(SessionId, SessionTerms)> {
         self.sessions.iter().map(|(id, terms)| (id, terms.clone())).collect()
+    }
+
+    /// The terms of a session, if it is open.
+    #[must_use]
+    pub fn session(&self, session: SessionId) -> Option<&SessionTerms> {
+        self.sessions.terms(session)
     }
 
     /// How many sessions are open.

@@ -254,6 +254,10 @@ impl Sessions {
         self.open.contains(id)
     }
 
+    pub(super) fn terms(&self, id: SessionId) -> Option<&SessionTerms> {
+        self.open.get(id).map(|session| &*session.terms)
+    }
+
     /// The open sessions, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (SessionId, &SessionTerms)> {
         self.open.iter().map(|(id, session)| (id, &*session.terms))

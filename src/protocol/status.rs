@@ -134,6 +134,33 @@ pub struct NodeReport {
     pub omitted_functions: u64,
     /// The functions that have crashed in the last few minutes, by the peer's name.
     pub failing: BTreeMap<String, BTreeSet<String>>,
+    /// The locations of the node's archive targets, by name.
+    pub archive_targets: BTreeMap<String, String>,
+    /// The archives of the clusters that the node leads, by the peer's name.
+    pub archives: BTreeMap<String, ArchiveStatus>,
+}
+
+/// A cluster's archive, as the leader that writes it knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ArchiveStatus {
+    /// The name of the target.
+    pub target: String,
+    /// The archive's directory or URL; `None` if the leader's node lacks the target.
+    pub location: Option<String>,
+    /// The last entry in the archive; zero until the leader has reached the target.
+    pub index: Index,
+    /// The time of that entry, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// The SHA-256 that seals the archive up to that entry, in hex.
+    pub seal: Option<String>,
+    /// The entry of the latest base; `None` while the latest entries have none, and so cannot be restored.
+    pub base: Option<Index>,
+    /// For how long the cluster has had entries that cannot be restored from the archive, in milliseconds.
+    pub lag_ms: u64,
+    /// Why the latest upload has failed, if it has.
+    pub error: Option<String>,
 }
 
 /// The size of a service's state, as of the last entry that a peer has applied.

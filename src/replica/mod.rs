@@ -11,6 +11,7 @@
 //!   confirmation, and run once the machine has applied the confirmed index. A leader runs them during the
 //!   confirmation, and holds back their answers (`early_reads`).
 //! - `snapshots`: when the replica takes a snapshot of its machine.
+//! - `archive`: what the cluster's archive still needs of the log.
 //! - `apply_control`: the leader decides how far machines may apply the log, and how to handle entries that crash a
 //!   component. `apply_queue` holds committed entries until they are applied.
 //! - `quarantine`: replicas compare their hash chains (`chains`), and one that differs from the majority is replaced.
@@ -29,6 +30,7 @@
 mod apply_control;
 mod apply_queue;
 mod apply_state;
+mod archive;
 mod chains;
 mod clients;
 mod deadlines;
@@ -66,6 +68,7 @@ use crate::raft::{
 use crate::settings::{ClusterSettings, Settings};
 use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId, SessionId};
 
+pub use archive::SettledLog;
 pub use piggyback::{Directive, PeerMessage, Piggyback, Report};
 pub use work::{Answer, Effects, Job, Now, Query, QueryAnswer, QueryTime, Requester, SessionStreamId, Ticket, Wanted};
 
@@ -107,6 +110,8 @@ pub struct Replica {
     snapshots: Snapshots,
     /// Entries after this one are retained for a backup, subject to the same limit as those retained for followers.
     held_after: Option<Index>,
+    /// The last entry that is known to be in the cluster's archive.
+    archived: Index,
     upgrades: Upgrades,
     levels: FeatureLevels,
     deadlines: Deadlines,
@@ -163,6 +168,7 @@ impl Replica {
             divergence: Divergence::default(),
             snapshots,
             held_after: None,
+            archived: Index::ZERO,
             upgrades: Upgrades::default(),
             levels: FeatureLevels::new(),
             deadlines: Deadlines::default(),
@@ -252,7 +258,11 @@ impl Replica {
                 self.levels.cluster = *level;
             }
             if let Outcome::SettingsChanged(changes) = &outcome {
+                let target = self.settings.extended.archive_target;
                 changes.iter().for_each(|setting| self.settings.set(*setting));
+                if self.settings.extended.archive_target != target {
+                    self.archived = Index::ZERO;
+                }
             }
             self.writes.applied(position, outcome, &mut settled);
             self.settle(settled.drain(..));

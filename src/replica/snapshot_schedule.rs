@@ -268,6 +268,16 @@ impl Snapshots {
         settings.kept_log_count.min(Self::MAX_KEPT_BYTES / self.entry_bytes.max(1))
     }
 
+    /// How many of the entries up to `at` may be kept for the cluster's archive. After a restart, the marks do not cover
+    /// the oldest part of the log, so its size is estimated.
+    pub(super) fn max_unarchived_count(&self, at: Index) -> u64 {
+        match self.marks.0.front() {
+            _ if self.is_disk_full => 0,
+            Some((_, 0)) => Self::MAX_HELD_LOG_BYTES / self.entry_bytes.max(1),
+            _ => at.0.saturating_sub(self.floor().0),
+        }
+    }
+
     /// Entries after this one may be kept for followers.
     pub(super) fn floor(&self) -> Index {
         self.marks.floor()

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Settings, SettingsError};
+use super::{Settings, SettingsError, TargetName};
 
 /// All settings of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,12 @@ pub struct ExtendedSettings {
     pub request_id_ttl_ms: u64,
     /// Whether the cluster runs ephemeral calls, whose data is deleted with their session.
     pub ephemeral_calls: bool,
+    /// Whether timers run. Otherwise they wait, and so does the deletion of expired rows.
+    pub timers: bool,
+    /// Where the cluster keeps its archive, if it has one. The configuration of each node maps the name to a location.
+    pub archive_target: Option<TargetName>,
+    /// How far back the archive must reach, in milliseconds of log time.
+    pub archive_retention_ms: u64,
 }
 
 impl ExtendedSettings {
@@ -38,6 +44,12 @@ impl ExtendedSettings {
     pub const MIN_REQUEST_ID_TTL_MS: u64 = 120_000;
     /// The maximum request ID lifetime: one day.
     pub const MAX_REQUEST_ID_TTL_MS: u64 = 86_400_000;
+    /// The default of [`archive_retention_ms`](Self::archive_retention_ms): a week.
+    pub const DEFAULT_ARCHIVE_RETENTION_MS: u64 = 7 * 86_400_000;
+    /// The minimum retention of an archive: ten seconds.
+    pub const MIN_ARCHIVE_RETENTION_MS: u64 = 10_000;
+    /// The maximum retention of an archive: about a century.
+    pub const MAX_ARCHIVE_RETENTION_MS: u64 = 36_500 * 86_400_000;
 
     /// The settings that differ from their defaults.
     pub(crate) fn changes(self) -> Vec<Setting> {
@@ -45,14 +57,26 @@ impl ExtendedSettings {
         pairs.filter(|(own, default)| own != default).map(|(own, _)| own).collect()
     }
 
-    fn list(self) -> [Setting; 2] {
-        [Setting::RequestIdTtlMs(self.request_id_ttl_ms), Setting::EphemeralCalls(self.ephemeral_calls)]
+    fn list(self) -> [Setting; 5] {
+        [
+            Setting::RequestIdTtlMs(self.request_id_ttl_ms),
+            Setting::EphemeralCalls(self.ephemeral_calls),
+            Setting::Timers(self.timers),
+            Setting::ArchiveTarget(self.archive_target),
+            Setting::ArchiveRetentionMs(self.archive_retention_ms),
+        ]
     }
 }
 
 impl Default for ExtendedSettings {
     fn default() -> Self {
-        Self { request_id_ttl_ms: Self::DEFAULT_REQUEST_ID_TTL_MS, ephemeral_calls: true }
+        Self {
+            request_id_ttl_ms: Self::DEFAULT_REQUEST_ID_TTL_MS,
+            ephemeral_calls: true,
+            timers: true,
+            archive_target: None,
+            archive_retention_ms: Self::DEFAULT_ARCHIVE_RETENTION_MS,
+        }
     }
 }
 
@@ -84,6 +108,12 @@ pub enum Setting {
     RequestIdTtlMs(u64),
     /// [`ExtendedSettings::ephemeral_calls`].
     EphemeralCalls(bool),
+    /// [`ExtendedSettings::timers`].
+    Timers(bool),
+    /// [`ExtendedSettings::archive_target`].
+    ArchiveTarget(Option<TargetName>),
+    /// [`ExtendedSettings::archive_retention_ms`].
+    ArchiveRetentionMs(u64),
 }
 
 impl Setting {
@@ -103,10 +133,13 @@ impl Setting {
             Self::MaxUnacknowledged(_) => "max_unacknowledged",
             Self::RequestIdTtlMs(_) => "request_id_ttl_ms",
             Self::EphemeralCalls(_) => "ephemeral_calls",
+            Self::Timers(_) => "timers",
+            Self::ArchiveTarget(_) => "archive_target",
+            Self::ArchiveRetentionMs(_) => "archive_retention_ms",
         }
     }
 
-    /// The value, written as in JSON and TOML.
+    /// The value, written as in JSON.
     pub(crate) fn value(self) -> String {
         match self {
             Self::MemoryBytes(number)
@@ -119,8 +152,10 @@ impl Setting {
             | Self::MaxSessions(number)
             | Self::MaxSessionsPerIdentity(number)
             | Self::MaxUnacknowledged(number)
-            | Self::RequestIdTtlMs(number) => number.to_string(),
-            Self::EphemeralCalls(is_on) => is_on.to_string(),
+            | Self::RequestIdTtlMs(number)
+            | Self::ArchiveRetentionMs(number) => number.to_string(),
+            Self::EphemeralCalls(is_on) | Self::Timers(is_on) => is_on.to_string(),
+            Self::ArchiveTarget(name) => name.map_or("null".to_owned(), |name| format!("\"{name}\"")),
         }
     }
 }
@@ -195,15 +230,31 @@ impl ClusterSettings {
             Setting::MaxUnacknowledged(count) => base.max_unacknowledged = count,
             Setting::RequestIdTtlMs(ms) => extended.request_id_ttl_ms = ms,
             Setting::EphemeralCalls(is_on) => extended.ephemeral_calls = is_on,
+            Setting::Timers(is_on) => extended.timers = is_on,
+            Setting::ArchiveTarget(name) => extended.archive_target = name,
+            Setting::ArchiveRetentionMs(ms) => extended.archive_retention_ms = ms,
         }
     }
 
     /// Checks the bounds of all settings.
     pub(crate) fn check(&self) -> Result<(), SettingsError> {
+        use ExtendedSettings as Extended;
         self.base.check()?;
-        let (least, most) = (ExtendedSettings::MIN_REQUEST_ID_TTL_MS, ExtendedSettings::MAX_REQUEST_ID_TTL_MS);
-        let fits = (least..=most).contains(&self.extended.request_id_ttl_ms);
-        if fits { Ok(()) } else { Err(SettingsError { setting: "request_id_ttl_ms", least, most }) }
+        let Extended { request_id_ttl_ms, archive_retention_ms, .. } = self.extended;
+        for (setting, ms, least, most) in [
+            ("request_id_ttl_ms", request_id_ttl_ms, Extended::MIN_REQUEST_ID_TTL_MS, Extended::MAX_REQUEST_ID_TTL_MS),
+            (
+                "archive_retention_ms",
+                archive_retention_ms,
+                Extended::MIN_ARCHIVE_RETENTION_MS,
+                Extended::MAX_ARCHIVE_RETENTION_MS,
+            ),
+        ] {
+            if !(least..=most).contains(&ms) {
+                return Err(SettingsError { setting, least, most });
+            }
+        }
+        Ok(())
     }
 }
 
@@ -233,6 +284,9 @@ mod tests {
             Setting::MaxUnacknowledged(9),
             Setting::RequestIdTtlMs(200_010),
             Setting::EphemeralCalls(false),
+            Setting::Timers(false),
+            Setting::ArchiveTarget(Some("vault".parse().unwrap())),
+            Setting::ArchiveRetentionMs(200_011),
         ];
         let default = ClusterSettings::default();
         assert_eq!(default.with(&changes).unwrap().list(), changes);

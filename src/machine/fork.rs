@@ -1,0 +1,54 @@
+//! Machines that leave their cluster's history: to try another component, or to become a new cluster.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::feature_level::FeatureLevel;
+use crate::machine::deadline::Postponed;
+use crate::machine::{Budget, ComponentSource, Fault, Genesis, Machine};
+use crate::types::{Digest, Index};
+
+impl Machine {
+    /// Returns a second machine with this one's state, as an upgrade to `component` would leave it, or the reason why
+    /// the component refuses the state. For a service whose tables stay the same, no row is copied.
+    ///
+    /// # Errors
+    /// [`Fault`]: this machine might be dead.
+    pub fn fork(
+        &mut self,
+        component: Digest,
+        migration: Option<Bytes>,
+        components: &mut dyn ComponentSource,
+    ) -> Result<Result<Self, String>, Fault> {
+        let factory = components.factory(component, self.genesis.settings.budgets)?;
+        let migration = Some(migration.unwrap_or_default());
+        let mut instance = match self.hand_over(self.moment(), &factory, migration, Budget::Unlimited)? {
+            Ok(instance) => instance,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        let backend_version = instance.version()?;
+        instance.set_level(self.level);
+        Ok(Ok(Self {
+            genesis: Genesis { component, ..self.genesis.clone() },
+            sessions: self.sessions.clone(),
+            request_ids: self.request_ids.clone(),
+            access: Arc::clone(&self.access),
+            signatures: Arc::clone(&self.signatures),
+            backend_version,
+            instance,
+            postponed: Postponed::default(),
+            ..*self
+        }))
+    }
+
+    /// Prepares the state for a new cluster that might run beside the original. Its entries follow `after`, which must
+    /// not be before the last one applied. It has no archive, and its timers are off.
+    pub fn detach(&mut self, after: Index) {
+        self.applied.index = self.applied.index.max(after);
+        self.extended.archive_target = None;
+        self.extended.timers = false;
+        self.level = self.level.max(FeatureLevel::ARCHIVES);
+        self.instance.set_level(self.level);
+    }
+}

@@ -1,0 +1,65 @@
+//! The part of the log that the cluster's archive still needs.
+//!
+//! Only the leader uploads, but every replica keeps the entries that are not archived yet, because it might lead next.
+//! It keeps no more than it would for a follower, and none on a full disk. The archive then has a gap.
+
+use crate::codec::DecodeError;
+use crate::machine::Ruling;
+use crate::replica::Replica;
+use crate::settings::TargetName;
+use crate::types::{HashChain, Index, LogPosition};
+
+/// The entries that a replica has applied. They are committed and durable here, and so are the verdicts on them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettledLog {
+    /// The first entry that the log still holds.
+    pub first: Index,
+    /// The last entry applied.
+    pub last: LogPosition,
+    /// Its time.
+    pub time_ms: u64,
+    /// The hash chain there.
+    pub chain: HashChain,
+    /// The rulings on the entries from `first` to `last`.
+    pub rulings: Vec<(Index, Ruling)>,
+}
+
+impl Replica {
+    /// The target to which this replica should upload: the cluster has one, this replica leads, and its machine has
+    /// caught up.
+    #[must_use]
+    pub fn archive_duty(&self) -> Option<TargetName> {
+        self.settings.extended.archive_target.filter(|_| self.visible_index().is_some())
+    }
+
+    /// Reports that the archive has the entries up to `index`.
+    pub fn set_archived(&mut self, index: Index) {
+        self.archived = index;
+    }
+
+    /// The last entry that is known to be archived.
+    #[must_use]
+    pub fn archived(&self) -> Index {
+        self.archived
+    }
+
+    /// Describes the entries that can be archived.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if this version does not know one of the rulings.
+    pub fn settled_log(&self) -> Result<SettledLog, DecodeError> {
+        let (first, last) = (self.raft.status().first, self.apply_queue.reported());
+        let rulings = self.raft.rulings(first..=last.index).map(|(on, ruling)| Ok((on, Ruling::decode(ruling)?)));
+        let rulings = rulings.collect::<Result<_, _>>()?;
+        Ok(SettledLog { first, last, time_ms: self.apply_queue.reported_time_ms(), chain: self.chain, rulings })
+    }
+
+    /// The number of entries to retain for the archive before a snapshot at `at`. That includes the last archived one,
+    /// by which a new leader recognizes the archive as a part of its own history.
+    pub(super) fn kept_for_archive(&self, at: Index) -> u64 {
+        match self.settings.extended.archive_target {
+            Some(_) => at.0.saturating_sub(self.archived.prev().0).min(self.snapshots.max_unarchived_count(at)),
+            None => 0,
+        }
+    }
+}
