@@ -45,6 +45,9 @@ pub mod store;
 
 #[cfg(feature = "server")]
 #[doc(hidden)]
+pub mod archive;
+#[cfg(feature = "server")]
+#[doc(hidden)]
 pub mod cli;
 #[cfg(feature = "server")]
 mod comparison;

@@ -74,7 +74,8 @@ use std::thread::{self, JoinHandle};
 use bytes::Bytes;
 
 pub use backup::{
-    BackupError, BackupFile, BackupHeader, BackupLog, BackupPart, BackupReader, BackupSource, BackupWriteError, HeldLog,
+    BackupEncoder, BackupError, BackupFile, BackupHeader, BackupLog, BackupPart, BackupReader, BackupSource,
+    BackupWriteError, HeldLog,
 };
 pub use components::Components;
 pub use disk::file_system::{Disk, DiskFile, SystemDisk};

@@ -12,7 +12,7 @@ fn root() -> &'static Path {
 }
 
 /// The modules of `src` and `src/util`, and the layer of each. A module depends on lower layers only.
-const MODULES: [(&str, u32); 28] = [
+const MODULES: [(&str, u32); 30] = [
     ("types", 0),
     ("histogram", 0),
     ("log_rate_limit", 0),
@@ -37,11 +37,13 @@ const MODULES: [(&str, u32); 28] = [
     ("wasm", 8),
     ("transport", 8),
     ("load", 8),
+    ("archive", 9),
     ("client", 9),
     // Its HTTP listener is a client of the cluster.
     ("node", 10),
-    ("cli", 11),
-    ("main", 12),
+    ("history", 11),
+    ("cli", 12),
+    ("main", 13),
 ];
 
 fn layer(module: &str) -> Option<u32> {

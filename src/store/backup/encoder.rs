@@ -13,19 +13,24 @@ const CHUNK_BYTES: usize = 256 << 10;
 const MAX_CHUNK_BYTES: usize = 2 * CHUNK_BYTES;
 
 /// Encodes parts, and passes them on in large chunks.
-pub(super) struct BackupEncoder<'a> {
+pub struct BackupEncoder<'a> {
     sink: &'a mut dyn FnMut(Bytes) -> Result<(), String>,
     checksum: u32,
     collected: Vec<u8>,
 }
 
 impl<'a> BackupEncoder<'a> {
-    pub(super) fn begin(sink: &'a mut dyn FnMut(Bytes) -> Result<(), String>) -> Self {
+    /// Begins a backup. The caller must add the parts in their order.
+    pub fn begin(sink: &'a mut dyn FnMut(Bytes) -> Result<(), String>) -> Self {
         let start = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
         Self { sink, checksum: extend_checksum(0, &[&start]), collected: start }
     }
 
-    pub(super) fn add(&mut self, part: &BackupPart) -> Result<(), BackupWriteError> {
+    /// Adds a part.
+    ///
+    /// # Errors
+    /// [`BackupWriteError`].
+    pub fn add(&mut self, part: &BackupPart) -> Result<(), BackupWriteError> {
         let start = self.collected.len();
         self.collected.extend_from_slice(&[0; PREFIX_BYTES]);
         codec::encode_into(part, &mut self.collected);
@@ -40,7 +45,11 @@ impl<'a> BackupEncoder<'a> {
         if self.collected.len() >= CHUNK_BYTES { self.flush() } else { Ok(()) }
     }
 
-    pub(super) fn finish(mut self) -> Result<(), BackupWriteError> {
+    /// Adds the end.
+    ///
+    /// # Errors
+    /// [`BackupWriteError`].
+    pub fn finish(mut self) -> Result<(), BackupWriteError> {
         self.add(&BackupPart::End)?;
         self.flush()
     }

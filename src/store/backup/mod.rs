@@ -30,6 +30,7 @@ mod tests;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use encoder::BackupEncoder;
 pub use file::BackupFile;
 pub use held_log::HeldLog;
 pub use reader::BackupReader;

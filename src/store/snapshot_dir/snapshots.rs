@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::owner::OWNER_FILE_NAME;
 use super::reader::SnapshotReader;
-use crate::store::disk::file_system::Disk;
+use crate::store::disk::file_system::{Disk, SystemDisk};
 use crate::store::disk::{chunked_delete, files};
 use crate::store::snapshot::archive::Archive;
 use crate::store::snapshot::format::SnapshotIdentity;
@@ -70,6 +70,14 @@ impl Snapshots {
             }
         }
         Ok(snapshots)
+    }
+
+    /// Opens an empty directory that belongs to no node, for states that are only needed for a while.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`].
+    pub fn open_scratch(root: &Path) -> Result<Self, StoreError> {
+        Self::open_dir(Arc::new(SystemDisk), root, &[], 0)
     }
 
     /// Lists the files that might not have been synced, including the owner file. Complete snapshots are left out,

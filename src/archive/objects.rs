@@ -1,0 +1,165 @@
+//! Reads, writes and lists the objects of one cluster's archive.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::names::{BaseName, ComponentName, Name, Place, SegmentName};
+use super::segment::{Invalid, MAX_SEGMENT_BYTES, SealedBase, Segment, Sha256};
+use super::target::{Download, Target};
+use super::{ArchiveError, Location};
+use crate::protocol::MAX_COMPONENT_BYTES;
+use crate::types::{ClusterId, Digest, Index};
+
+pub(super) const HEAD: &str = "head";
+const MAX_HEAD_BYTES: u64 = 1 << 10;
+
+/// All places.
+pub(super) const EVERYWHERE: Range<Place> =
+    Place { timeline: 0, index: Index::ZERO }..Place { timeline: 9_999, index: Index::ZERO };
+
+/// A reader fetches up to this many segments at once, since each request to an object store takes a round trip.
+const MAX_FETCHED_SEGMENTS: usize = 32;
+/// It fetches fewer if they have more than this many bytes together.
+const MAX_FETCHED_BYTES: u64 = 32 << 20;
+
+/// The archive of one cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Archive {
+    pub(super) target: Target,
+}
+
+impl Archive {
+    /// The archive of a cluster in a target. It need not exist yet.
+    #[must_use]
+    pub fn of(target: &Target, cluster: ClusterId) -> Self {
+        Self { target: target.within(&cluster.to_string()) }
+    }
+
+    /// Finds the archives at a location, which is either one archive or a target with any number of them.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] if the location cannot be listed.
+    pub fn find(location: &Location) -> Result<Vec<Self>, ArchiveError> {
+        let target = Target::open(location)?;
+        let directories = target.directories()?;
+        if directories.iter().any(|name| [SegmentName::DIRECTORY, BaseName::DIRECTORY].contains(&name.as_str())) {
+            return Ok(vec![Self { target }]);
+        }
+        let is_cluster = |name: &&String| name.len() == 32 && u128::from_str_radix(name, 16).is_ok();
+        Ok(directories.iter().filter(is_cluster).map(|name| Self { target: target.within(name) }).collect())
+    }
+
+    /// Where the archive is.
+    #[must_use]
+    pub fn location(&self) -> Location {
+        self.target.location()
+    }
+
+    /// Lists the objects of a kind at these places, in order, each with its size in bytes. Other files are ignored.
+    pub(super) fn list<N: Name>(&self, places: Range<Place>) -> Result<Vec<(N, u64)>, ArchiveError> {
+        let mut found = Vec::new();
+        let names = places.start.to_string()..places.end.to_string();
+        self.target.list(N::DIRECTORY, &names, &mut |name, size_bytes| {
+            found.extend(N::parse(name).map(|name| (name, size_bytes)));
+        })?;
+        found.sort_unstable();
+        Ok(found)
+    }
+
+    /// Reads the name in the head.
+    pub(super) fn head(&self) -> Result<SegmentName, ArchiveError> {
+        let bytes = self.target.get(HEAD, MAX_HEAD_BYTES)?;
+        let name = str::from_utf8(&bytes).ok().and_then(|text| SegmentName::parse(text.strip_suffix('\n')?));
+        name.ok_or_else(|| self.damaged(HEAD, "it does not name a segment"))
+    }
+
+    pub(super) fn put_head(&self, latest: &SegmentName) -> Result<(), ArchiveError> {
+        self.target.put(HEAD, format!("{latest}\n").into())
+    }
+
+    /// Reads a segment, and checks its seal.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub fn segment(&self, name: &SegmentName) -> Result<Segment, ArchiveError> {
+        self.decode(name, &self.target.get(&name.path(), MAX_SEGMENT_BYTES)?)
+    }
+
+    /// Reads segments in order, several at a time. Each name comes with its size in bytes.
+    pub fn segments(
+        &self,
+        names: Vec<(SegmentName, u64)>,
+    ) -> impl Iterator<Item = (SegmentName, Result<Segment, ArchiveError>)> + use<> {
+        let (mut names, fetcher, decoder) = (names.into_iter().peekable(), self.clone(), self.clone());
+        let fetch = move || {
+            let (first, mut bytes) = names.next()?;
+            let mut group = vec![first];
+            while group.len() < MAX_FETCHED_SEGMENTS
+                && let Some((name, more)) = names.next_if(|(_, more)| bytes.saturating_add(*more) <= MAX_FETCHED_BYTES)
+            {
+                group.push(name);
+                bytes += more;
+            }
+            let paths: Vec<_> = group.iter().map(Name::path).collect();
+            Some(group.into_iter().zip(fetcher.target.get_all(&paths, MAX_SEGMENT_BYTES)))
+        };
+        let fetched = std::iter::from_fn(fetch).flatten();
+        fetched.map(move |(name, bytes)| (name, bytes.and_then(|bytes| decoder.decode(&name, &bytes))))
+    }
+
+    fn decode(&self, name: &SegmentName, bytes: &[u8]) -> Result<Segment, ArchiveError> {
+        Segment::decode(name, bytes).map_err(|invalid| match invalid {
+            Invalid::Damaged(reason) => self.damaged(&name.path(), reason),
+            Invalid::UnknownFormat => ArchiveError::UnknownFormat(self.target.url(&name.path())),
+        })
+    }
+
+    /// Reads the component of an upgrade, and checks its digest.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub fn component(&self, name: &ComponentName) -> Result<Bytes, ArchiveError> {
+        let bytes = self.target.get(&name.path(), MAX_COMPONENT_BYTES)?;
+        match Digest::of(&bytes) == name.digest {
+            true => Ok(bytes),
+            false => Err(self.damaged(&name.path(), "its SHA-256 is not the one in its name")),
+        }
+    }
+
+    /// Begins to read a base. Also returns its path or URL, for errors in its content.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub fn base(&self, name: &BaseName) -> Result<(Download, String), ArchiveError> {
+        Ok((self.target.download(&name.path())?, self.target.url(&name.path())))
+    }
+
+    /// Uploads the backup that `write` passes to its sink, as a base of roughly `size_hint_bytes`. The base appears only
+    /// if all of it was written.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Target`], also with an error of `write`.
+    pub fn put_base(
+        &self,
+        name: BaseName,
+        size_hint_bytes: u64,
+        write: impl FnOnce(&mut dyn FnMut(Bytes) -> Result<(), String>) -> Result<(), String>,
+    ) -> Result<SealedBase, ArchiveError> {
+        let mut upload = self.target.upload(&name.path(), size_hint_bytes)?;
+        let (mut hash, mut size_bytes, mut failure) = (Sha256::new(), 0, None);
+        let written = write(&mut |chunk| {
+            hash.update(&chunk);
+            size_bytes += chunk.len() as u64;
+            upload.write(chunk).map_err(|error| failure.insert(error).to_string())
+        });
+        let failed = |reason| ArchiveError::Target { action: "write", object: self.target.url(&name.path()), reason };
+        written.map_err(|reason| failure.unwrap_or_else(|| failed(reason)))?;
+        upload.finish()?;
+        Ok(SealedBase { name, digest: hash.finish(), size_bytes })
+    }
+
+    pub(super) fn damaged(&self, path: &str, reason: &str) -> ArchiveError {
+        ArchiveError::Damaged { object: self.target.url(path), reason: reason.to_owned() }
+    }
+}

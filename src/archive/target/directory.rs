@@ -1,0 +1,169 @@
+//! A target in the file system. object_store has one too, but its listings walk whole trees and it would create a
+//! missing root, which hides a file system that is not mounted.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::ops::Range;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tempfile::NamedTempFile;
+
+use super::store::{Chunks, Failure, ObjectWriter, Store};
+use crate::util::permission;
+
+/// The beginning of the name of an unfinished file.
+const UNFINISHED: &str = ".unfinished-";
+
+/// An unfinished file that has not been written for this long was left by a crash.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
+
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// Like those of the log, the files have all of a cluster's data. The group can read them, so that operators can.
+const MODE: u32 = 0o640;
+
+pub(super) struct Directory {
+    root: PathBuf,
+}
+
+struct FileWriter {
+    file: NamedTempFile,
+    path: PathBuf,
+}
+
+impl Directory {
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self { root }
+    }
+
+    fn failure(&self, path: &Path, error: io::Error) -> Failure {
+        match error.kind() {
+            ErrorKind::NotFound if self.root.is_dir() => Failure::Missing,
+            ErrorKind::NotFound => Failure::Other(format!("there is no directory {}", self.root.display())),
+            _ => Failure::Other(permission::explain(path, error).to_string()),
+        }
+    }
+
+    /// Creates the directories between the root and a file.
+    fn create_parents(&self, key: &str) -> io::Result<()> {
+        let mut parent = self.root.clone();
+        for name in Path::new(key).parent().into_iter().flatten() {
+            match fs::create_dir(parent.join(name)) {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                created => created.and_then(|()| sync(&parent))?,
+            }
+            parent.push(name);
+        }
+        Ok(())
+    }
+
+    fn create(&self, key: &str) -> io::Result<FileWriter> {
+        self.create_parents(key)?;
+        let path = self.root.join(key);
+        // Unfinished files are at the top of their archive, where it is cheap to look for abandoned ones.
+        let top = self.root.join(key.split_once('/').map_or("", |(top, _)| top));
+        let mut builder = tempfile::Builder::new();
+        let file = builder.prefix(UNFINISHED).permissions(fs::Permissions::from_mode(MODE)).tempfile_in(top)?;
+        Ok(FileWriter { file, path })
+    }
+
+    fn entries(&self, directory: &str) -> Result<impl Iterator<Item = io::Result<fs::DirEntry>>, Failure> {
+        let path = self.root.join(directory);
+        match fs::read_dir(&path).map_err(|error| self.failure(&path, error)) {
+            Err(Failure::Missing) => Ok(None.into_iter().flatten()),
+            entries => Ok(Some(entries?).into_iter().flatten()),
+        }
+    }
+}
+
+impl Store for Directory {
+    fn put(&self, key: &str, bytes: Bytes) -> Result<(), Failure> {
+        let mut writer = Box::new(self.create(key).map_err(|error| self.failure(&self.root.join(key), error))?);
+        writer.write(bytes)?;
+        writer.finish()
+    }
+
+    fn upload(&self, key: &str, _size_hint_bytes: u64) -> Result<Box<dyn ObjectWriter>, Failure> {
+        let writer = self.create(key).map_err(|error| self.failure(&self.root.join(key), error))?;
+        remove_abandoned(writer.file.path().parent().unwrap_or(&self.root));
+        Ok(Box::new(writer))
+    }
+
+    fn get_all(&self, keys: &[String], max_bytes: u64) -> Vec<Result<Bytes, Failure>> {
+        let get = |key: &String| {
+            let (path, mut bytes) = (self.root.join(key), Vec::new());
+            let read = File::open(&path).and_then(|file| file.take(max_bytes + 1).read_to_end(&mut bytes));
+            let is_within = read.map_err(|error| self.failure(&path, error))? as u64 <= max_bytes;
+            if is_within { Ok(bytes.into()) } else { Err(Failure::TooLarge) }
+        };
+        keys.iter().map(get).collect()
+    }
+
+    fn download(&self, key: &str) -> Result<Chunks, Failure> {
+        let path = self.root.join(key);
+        let file = File::open(&path).map_err(|error| self.failure(&path, error))?;
+        Ok(Box::new(std::iter::from_fn(move || {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
+            let read = (&file).take(CHUNK_BYTES).read_to_end(&mut chunk).map_err(other);
+            read.map(|length| (length > 0).then(|| chunk.into())).transpose()
+        })))
+    }
+
+    fn list(&self, directory: &str, names: &Range<String>, found: &mut dyn FnMut(&str, u64)) -> Result<(), Failure> {
+        for entry in self.entries(directory)? {
+            let entry = entry.map_err(other)?;
+            let Some(name) = entry.file_name().into_string().ok().filter(|name| names.contains(name)) else { continue };
+            match entry.metadata() {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                metadata => found(&name, metadata.map_err(other)?.len()),
+            }
+        }
+        Ok(())
+    }
+
+    fn directories(&self, directory: &str) -> Result<Vec<String>, Failure> {
+        let entries: Vec<_> = self.entries(directory)?.collect::<Result<_, _>>().map_err(other)?;
+        let directories = entries.into_iter().filter(|entry| entry.path().is_dir());
+        Ok(directories.filter_map(|entry| entry.file_name().into_string().ok()).collect())
+    }
+
+    fn delete(&self, keys: Vec<String>) -> Result<(), Failure> {
+        keys.into_iter().map(|key| self.root.join(key)).try_for_each(|path| match fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(self.failure(&path, error)),
+            _ => Ok(()),
+        })
+    }
+}
+
+impl ObjectWriter for FileWriter {
+    fn write(&mut self, chunk: Bytes) -> Result<(), Failure> {
+        self.file.as_file_mut().write_all(&chunk).map_err(other)
+    }
+
+    fn finish(self: Box<Self>) -> Result<(), Failure> {
+        self.file.as_file().sync_data().map_err(other)?;
+        self.file.persist(&self.path).map_err(|error| other(error.error))?;
+        self.path.parent().map_or(Ok(()), sync).map_err(other)
+    }
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+/// Errors do not matter: the next upload tries again.
+fn remove_abandoned(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+        if entry.file_name().to_string_lossy().starts_with(UNFINISHED) && age() > Some(ABANDONED_AFTER) {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+fn other(error: io::Error) -> Failure {
+    Failure::Other(error.to_string())
+}

@@ -1,0 +1,178 @@
+//! Reads a whole archive, and names each object that is damaged or missing. A leader can keep writing meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::names::{BaseName, ComponentName, Name as _, Place, SegmentName};
+use super::objects::{EVERYWHERE, HEAD};
+use super::segment::{SealedBase, Segment, Sha256};
+use super::{Archive, ArchiveError, Catalog};
+use crate::store::{BackupError, BackupReader};
+use crate::types::Digest;
+
+/// The result of [`verify`].
+#[derive(Clone, Debug, Default)]
+pub struct Verification {
+    /// What was found.
+    pub catalog: Catalog,
+    /// The objects that are damaged or missing.
+    pub problems: Vec<ArchiveError>,
+    /// The intact bases that no segment vouches for, because their leader was replaced just after the upload.
+    pub unsealed: Vec<BaseName>,
+    /// The number of objects that were read.
+    pub objects: u64,
+}
+
+/// Verifies an archive. Calls `progress` with the bytes that it has read, and their total.
+///
+/// # Errors
+/// [`ArchiveError`] if the target fails, in which case nothing is known.
+pub fn verify(archive: &Archive, progress: &mut dyn FnMut(u64, u64)) -> Result<Verification, ArchiveError> {
+    // Whatever an object names was uploaded before it, so each listing has all that the earlier ones need.
+    let head = archive.head();
+    let segments = archive.list(EVERYWHERE)?;
+    let catalog = Catalog { segments, bases: archive.list(EVERYWHERE)?, head: head.clone().ok() };
+    let sizes = catalog.segments.iter().map(|(_, size)| size).chain(catalog.bases.iter().map(|(_, size)| size));
+    let (total_bytes, mut done_bytes) = (sizes.sum(), 0);
+    let mut advance = |bytes| {
+        done_bytes += bytes;
+        progress(done_bytes, total_bytes);
+    };
+    let mut verifier = Verifier { archive, findings: Vec::new(), needed: Needed::default(), objects: 1 };
+    if let Some(head) = verifier.note(EVERYWHERE.end, head)? {
+        verifier.needed.segments.insert(head, HEAD.to_owned());
+    }
+    verifier.read_segments(&catalog.segments, &mut advance)?;
+    let unsealed = verifier.read_bases(&catalog.bases, &mut advance)?;
+    let listed = archive.list::<ComponentName>(EVERYWHERE)?.into_iter().map(|(name, _)| name);
+    for name in listed.chain(std::mem::take(&mut verifier.needed.components)).collect::<BTreeSet<_>>() {
+        verifier.objects += 1;
+        verifier.note(name.place, archive.component(&name))?;
+    }
+    // Objects can have expired since the listing.
+    let latest = archive.head().and_then(|head| archive.segment(&head));
+    let expired_before = verifier.needed.from.max(latest.map(|it| it.header.expired_before).unwrap_or_default());
+    let is_needed =
+        |(place, error): &(Place, _)| *place >= expired_before || !matches!(error, ArchiveError::Missing(_));
+    let problems = verifier.findings.into_iter().filter(is_needed).map(|(_, error)| error).collect();
+    Ok(Verification { catalog, problems, unsealed, objects: verifier.objects })
+}
+
+struct Verifier<'a> {
+    archive: &'a Archive,
+    findings: Vec<(Place, ArchiveError)>,
+    needed: Needed,
+    objects: u64,
+}
+
+/// What the objects that were read say must exist.
+#[derive(Default)]
+struct Needed {
+    /// Segments that the listing lacks, each with the path of an object that names it.
+    segments: BTreeMap<SegmentName, String>,
+    bases: BTreeSet<SealedBase>,
+    components: BTreeSet<ComponentName>,
+    /// Objects before this place have expired.
+    from: Place,
+}
+
+impl Verifier<'_> {
+    /// Records a damaged or missing object, and passes other errors on.
+    fn note<T>(&mut self, place: Place, result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+        match result {
+            Err(error @ (ArchiveError::Missing(_) | ArchiveError::Damaged { .. })) => {
+                self.findings.push((place, error));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    fn read_segments(
+        &mut self,
+        names: &[(SegmentName, u64)],
+        advance: &mut dyn FnMut(u64),
+    ) -> Result<(), ArchiveError> {
+        let is_listed = |name: &SegmentName| names.binary_search_by(|(listed, _)| listed.cmp(name)).is_ok();
+        self.needed.segments.retain(|name, _| !is_listed(name));
+        for (position, (name, segment)) in self.archive.segments(names.to_vec()).enumerate() {
+            self.objects += 1;
+            advance(names[position].1);
+            let Some(segment) = self.note(name.last, segment)? else { continue };
+            self.compare_with_earlier(&name, &segment, &names[..position]);
+            let needed = &mut self.needed;
+            needed.segments.extend(segment.header.previous.filter(|it| !is_listed(it)).map(|it| (it, name.path())));
+            needed.bases.extend(segment.header.base);
+            needed.components.extend(segment.upgrades().map(|(place, digest)| ComponentName { place, digest }));
+            needed.from = needed.from.max(segment.header.expired_before);
+        }
+        for (name, by) in std::mem::take(&mut self.needed.segments) {
+            // A listing of a directory can skip a file that is added during it.
+            let found = self.archive.segment(&name).map_err(|error| match error {
+                ArchiveError::Missing(object) => ArchiveError::Missing(format!("{object}, which {by} names,")),
+                error => error,
+            });
+            self.note(if by == HEAD { EVERYWHERE.end } else { name.last }, found)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a segment agrees with those that it overlaps. A reader can use any of them, whichever is sealed.
+    fn compare_with_earlier(&mut self, name: &SegmentName, segment: &Segment, earlier: &[(SegmentName, u64)]) {
+        let start = Place { index: name.after, ..name.last };
+        for (other, _) in earlier.iter().rev().take_while(|(other, _)| other.last > start) {
+            // One that cannot be read was reported in its turn.
+            let Ok(theirs) = self.archive.segment(other) else { continue };
+            let shared = name.after.max(other.after).next()..=other.last.index;
+            let [ours, theirs] = [segment, &theirs].map(|it| it.entries.iter().filter(|it| shared.contains(&it.index)));
+            if ours.ne(theirs) {
+                let reason = format!("its entries differ from those in {}", other.path());
+                self.findings.push((name.last, self.archive.damaged(&name.path(), &reason)));
+            }
+        }
+    }
+
+    /// Returns the intact bases that are not sealed.
+    fn read_bases(
+        &mut self,
+        listed: &[(BaseName, u64)],
+        advance: &mut dyn FnMut(u64),
+    ) -> Result<Vec<BaseName>, ArchiveError> {
+        let mut bases: BTreeMap<_, _> = listed.iter().map(|(name, _)| (*name, None)).collect();
+        bases.extend(self.needed.bases.iter().map(|base| (base.name, Some(base.digest))));
+        let mut unsealed = Vec::new();
+        for (name, sealed) in bases {
+            self.objects += 1;
+            let checked = self.read_base(&name, advance).and_then(|digest| match sealed {
+                Some(sealed) if sealed != digest => {
+                    Err(self.archive.damaged(&name.path(), "its SHA-256 is not the one that the segments have"))
+                }
+                _ => Ok(()),
+            });
+            if self.note(name.place, checked)?.is_some() && sealed.is_none() {
+                unsealed.push(name);
+            }
+        }
+        Ok(unsealed)
+    }
+
+    /// Checks a base as a backup, and returns its SHA-256.
+    fn read_base(&self, name: &BaseName, advance: &mut dyn FnMut(u64)) -> Result<Digest, ArchiveError> {
+        let (mut download, _) = self.archive.base(name)?;
+        let (mut hash, mut failure) = (Sha256::new(), None);
+        let mut backup = BackupReader::new(|| {
+            let chunk = download.next().transpose().map_err(|error| failure.insert(error).to_string())?;
+            if let Some(chunk) = &chunk {
+                hash.update(chunk);
+                advance(chunk.len() as u64);
+            }
+            Ok(chunk)
+        });
+        let read: Result<(), BackupError> =
+            std::iter::from_fn(|| backup.next().transpose()).try_for_each(|it| it.map(drop));
+        read.map_err(|error| match error {
+            BackupError::Damaged(reason) => self.archive.damaged(&name.path(), &reason),
+            error => failure.unwrap_or_else(|| self.archive.damaged(&name.path(), &error.to_string())),
+        })?;
+        Ok(hash.finish())
+    }
+}

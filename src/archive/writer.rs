@@ -1,0 +1,175 @@
+//! Appends to an archive.
+
+use bytes::Bytes;
+
+use super::error::unless_lost;
+use super::names::{BaseName, ComponentName, Name as _, SegmentName};
+use super::objects::EVERYWHERE;
+use super::segment::{SealedBase, Segment, SegmentHeader};
+use super::{Archive, ArchiveError};
+use crate::machine::Ruling;
+use crate::raft::Entry;
+use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition};
+
+/// A new base is due after this much log, in bytes, which takes a minute or two to replay. For a larger state, the log
+/// must be as large as the last base, so that bases take at most half of the archive.
+const BASE_LOG_BYTES: u64 = 256 << 20;
+
+/// A new base is also due once the last one is this old, or half as old as the retention, so that objects can expire.
+const MAX_BASE_AGE_MS: u64 = 86_400_000;
+
+/// The entries for a segment.
+#[derive(Clone, Debug)]
+pub struct Batch {
+    /// The entries that follow the last archived one. There can be none.
+    pub entries: Vec<Entry>,
+    /// The rulings on them.
+    pub rulings: Vec<(Index, Ruling)>,
+    /// The hash chain at the last of them, if it is known.
+    pub chain: Option<HashChain>,
+}
+
+/// Appends segments to the archive of a cluster. After an error, it must be opened again.
+pub struct Writer {
+    archive: Archive,
+    cluster: ClusterId,
+    peer: String,
+    /// The latest segment.
+    latest: Option<SegmentName>,
+    /// Its header, with the changes that the next one will record. `None` if there is no segment, or it is damaged.
+    header: Option<SegmentHeader>,
+    /// Whether there are such changes.
+    has_news: bool,
+}
+
+impl Writer {
+    /// Finds the end of an archive. `peer` is the name of the peer that writes.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] if the target fails, or a later release has written the archive.
+    pub fn open(archive: Archive, cluster: ClusterId, peer: String) -> Result<Self, ArchiveError> {
+        let head = unless_lost(archive.head())?;
+        let last_from = |from| Ok(archive.list::<SegmentName>(from..EVERYWHERE.end)?.pop().map(|(name, _)| name));
+        let latest = match last_from(head.map_or(EVERYWHERE.start, |head| head.last))? {
+            Some(latest) => Some(latest),
+            // The segment of the head is lost. Naming it keeps that visible.
+            None => head,
+        };
+        let segment = latest.map(|name| unless_lost(archive.segment(&name))).transpose()?.flatten();
+        if let Some(latest) = latest.filter(|_| latest != head) {
+            archive.put_head(&latest)?;
+        }
+        let header = segment.map(|segment| segment.header);
+        Ok(Self { archive, cluster, peer, latest, header, has_news: false })
+    }
+
+    /// The latest segment.
+    #[must_use]
+    pub fn latest(&self) -> Option<SegmentName> {
+        self.latest
+    }
+
+    /// The header of the latest segment. Without one, the archive can only be continued by [`begin`](Self::begin).
+    #[must_use]
+    pub fn header(&self) -> Option<&SegmentHeader> {
+        self.header.as_ref()
+    }
+
+    /// Whether a segment is needed even if there are no new entries.
+    #[must_use]
+    pub fn has_news(&self) -> bool {
+        self.has_news
+    }
+
+    /// Continues at an entry that does not follow the archived ones. It takes a base to restore the entries from there.
+    /// If `is_fork`, the archive has entries that the cluster lacks, so a new timeline begins.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub fn begin(&mut self, last: LogPosition, time_ms: u64, is_fork: bool) -> Result<(), ArchiveError> {
+        self.header = Some(SegmentHeader {
+            cluster: self.cluster,
+            peer: self.peer.clone(),
+            timeline: self.latest.map_or(1, |latest| latest.last.timeline + u64::from(is_fork)),
+            previous: None,
+            last,
+            time_ms,
+            chain: None,
+            rulings: Vec::new(),
+            base: None,
+            log_bytes: 0,
+            expired_before: self.header.as_ref().map(|header| header.expired_before).unwrap_or_default(),
+        });
+        self.append(Batch { entries: Vec::new(), rulings: Vec::new(), chain: None }, &|_| Err(String::new()))
+    }
+
+    /// Uploads a segment, and before it the components of its upgrades, which `component` reads.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    ///
+    /// # Panics
+    /// If there is no [header](Self::header), or the entries do not follow it.
+    pub fn append(
+        &mut self,
+        Batch { entries, rulings, chain }: Batch,
+        component: &dyn Fn(Digest) -> Result<Bytes, String>,
+    ) -> Result<(), ArchiveError> {
+        let before = self.header.clone().expect("the archive has begun");
+        assert!(entries.first().is_none_or(|first| first.index == before.last.index.next()), "entries have no gaps");
+        let (last, time_ms) = entries.last().map_or((before.last, before.time_ms), |it| (it.position(), it.time_ms));
+        let log_bytes = before.log_bytes.saturating_add(entries.iter().map(|entry| entry.size_bytes() as u64).sum());
+        let (peer, previous) = (self.peer.clone(), self.latest);
+        let header = SegmentHeader { peer, previous, last, time_ms, chain, rulings, log_bytes, ..before };
+        let (segment, target) = (Segment { header, entries }, &self.archive.target);
+        for (place, digest) in segment.upgrades() {
+            let path = ComponentName { place, digest }.path();
+            let unreadable = |reason| ArchiveError::Target { action: "write", object: target.url(&path), reason };
+            target.put(&path, component(digest).map_err(unreadable)?)?;
+        }
+        let (name, bytes) = segment.encode();
+        target.put(&name.path(), bytes)?;
+        self.archive.put_head(&name)?;
+        (self.latest, self.header, self.has_news) = (Some(name), Some(segment.header), false);
+        Ok(())
+    }
+
+    /// Whether the archive needs a new base.
+    #[must_use]
+    pub fn needs_base(&self, retention_ms: u64) -> bool {
+        let Some(SegmentHeader { base: Some(base), log_bytes, time_ms, .. }) = &self.header else { return true };
+        let is_old = time_ms.saturating_sub(base.name.time_ms) >= MAX_BASE_AGE_MS.min(retention_ms / 2);
+        is_old || *log_bytes >= BASE_LOG_BYTES.max(base.size_bytes)
+    }
+
+    /// Has the next segment seal a base of this timeline. Returns false if the segments do not reach it yet.
+    pub fn seal(&mut self, base: SealedBase) -> bool {
+        let Some(header) = self.header.as_mut().filter(|header| header.last.index >= base.name.place.index) else {
+            return false;
+        };
+        (header.base, header.log_bytes, self.has_news) = (Some(base), 0, true);
+        true
+    }
+
+    /// Forgets the latest base, because the entries from here on can no longer be restored from it.
+    pub fn forget_base(&mut self) {
+        if let Some(header) = &mut self.header {
+            header.base = None;
+        }
+    }
+
+    /// Has the next segment record which objects have expired, given the archive's `bases`. The retention counts back
+    /// from the last entry, so a node's wrong clock deletes nothing.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] if the target cannot be listed.
+    pub fn expire(&mut self, bases: &[BaseName], retention_ms: u64) -> Result<(), ArchiveError> {
+        let Some(header) = &mut self.header else { return Ok(()) };
+        let Some(sealed) = header.base else { return Ok(()) };
+        let bases = &bases[..bases.partition_point(|base| *base <= sealed.name)];
+        let boundary =
+            self.archive.expiry(bases, header.time_ms.saturating_sub(retention_ms), header.expired_before)?;
+        self.has_news |= std::mem::replace(&mut header.expired_before, boundary) != boundary;
+        Ok(())
+    }
+}
