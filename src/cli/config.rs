@@ -44,11 +44,13 @@ impl ConfigCommand {
                 let is_running = Node::check(&config).map_err(|error| Failure::usage(error.to_string()))?;
                 let warnings = config.credentials.warnings(SystemTime::now());
                 warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
-                let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
+                let Config { node, http, log_dir, snapshot_dir, archive_targets, tuning, .. } = config;
+                let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
+                let targets: String = archive_targets.into_iter().map(target).collect();
                 let running = if is_running { "\nthe node runs now, so its log was not checked" } else { "" };
                 let http = http.map(|http| format!("{http}\n")).unwrap_or_default();
                 let text = format!(
-                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{http}{tuning}",
+                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{targets}{http}{tuning}",
                     path.display(),
                     log_dir.display(),
                     snapshot_dir.display(),

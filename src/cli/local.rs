@@ -13,8 +13,8 @@ use crate::cli::compile;
 use crate::cli::component_file::BUNDLED_KV;
 use crate::cli::output::Failure;
 use crate::client::{Client, NewCluster};
-use crate::node::{Config, HttpConfig, HttpTls, Listen, Node, Tuning, possible_connections};
-use crate::settings::Settings;
+use crate::node::{ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, Tuning, possible_connections};
+use crate::settings::{Settings, TargetName};
 use crate::transport::issue::CertificateAuthority;
 use crate::transport::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
 use crate::transport::{self, Credentials, TlsFiles};
@@ -84,6 +84,7 @@ impl LocalCluster {
             http: self.http_config(number)?,
             snapshot_dir: data.join("snapshots"),
             log_dir: data,
+            archive_targets: self.archive_targets()?,
             tuning: Tuning {
                 guest_threads: 1,
                 // All nodes compile a component at the same time on the same CPUs.
@@ -97,6 +98,14 @@ impl LocalCluster {
         };
         self.nodes[number] = Some(Node::start(config)?);
         Ok(())
+    }
+
+    /// One target, which all nodes share.
+    fn archive_targets(&self) -> Result<BTreeMap<TargetName, ArchiveLocation>, Failure> {
+        let dir = self.dir.join("archive");
+        let created = std::fs::create_dir_all(&dir).and_then(|()| std::path::absolute(&dir));
+        let dir = created.map_err(|error| Failure::failed(format!("cannot create {}: {error}", dir.display())))?;
+        Ok([("local".parse().expect("the name is valid"), ArchiveLocation::Directory(dir))].into())
     }
 
     fn http_config(&self, number: usize) -> Result<Option<HttpConfig>, Failure> {

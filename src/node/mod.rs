@@ -16,7 +16,7 @@
 //! | `zraft-guest-N` | applies entries and runs queries, taking the peers in turn (`workers::pool`) |
 //! | `zraft-snapshot` | writes the snapshots of backends, at low priority (`workers::pool`) |
 //! | `zraft-commit-N` | commits the states of services to their databases (`workers::pool`) |
-//! | tokio's blocking pool | reads old log entries, and does other file I/O |
+//! | tokio's blocking pool | reads old log entries, uploads to archives, and does other file I/O |
 //!
 //! Other threads exist only for the duration of one task:
 //!
@@ -49,6 +49,8 @@
 //! | `event_loop`, `peer` | the event loop, with one file per subject, and its state for each peer |
 //! | `workers` | the machines of backends and services, and the threads that run them |
 //! | `coordinator` | operations that span nodes: creating, restoring, changing, upgrading and deleting clusters |
+//! | `backup`, `restoration` | a backup from the files of a running peer, and a machine from a backup |
+//! | `archiving` | the tasks with which leaders upload to the archives of their clusters |
 //! | `snapshot_transfer` | sending snapshots to other nodes |
 //! | `safety` | guards against wrong clocks, full disks, rolled-back files and damaged data |
 //! | `telemetry` | latencies, recent events and traces |
@@ -57,6 +59,8 @@
 //! A subject that spans directories usually has a file of the same name in each: an upgrade, for example, is in
 //! `coordinator::upgrade` and `event_loop::upgrade`.
 
+mod archiving;
+mod backup;
 mod components;
 mod config;
 mod coordinator;
@@ -83,7 +87,8 @@ use std::thread::JoinHandle;
 
 use tokio::sync::mpsc;
 
-pub use config::settings::{Issuers, Origins, Settings};
+pub use crate::archive::Location as ArchiveLocation;
+pub use config::settings::{ArchiveTargets, Issuers, Origins, Settings};
 pub(crate) use config::settings::{parse_millis, parse_size, parse_switch, path_parser};
 pub use config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 pub use error::NodeError;
@@ -91,6 +96,7 @@ pub(crate) use http::possible_connections;
 pub use messages::wire::{Introduction, PeerRecord};
 pub use offline::inspect::{NodeCheck, NodeLog, default_snapshot_dir};
 pub use offline::{LostPeers, Readdressed, Recovery, StoppedNode, WrongAddresses};
+pub(crate) use restoration::machine::{RestoredMachine, Storage};
 pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
 
 use crate::node::messages::event::{Event, MAX_EVENTS};

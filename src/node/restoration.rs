@@ -4,9 +4,8 @@
 //! cluster's ID, because the ID determines the random numbers that the component gets. The result must match the
 //! backup's hash chain. The state is then written as a snapshot of the new cluster, at the same entry and with the same
 //! hash chain, and the new cluster's log starts after it.
-//!
-//! A service's state is streamed directly into the new peer's database, since it can be larger than memory.
 
+pub(super) mod machine;
 #[cfg(test)]
 mod tests;
 
@@ -16,20 +15,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use crate::machine::{
-    Budget, ComponentSource, Factory, Fault, Genesis, HostPart, Kind, Machine, Rulings, SnapshotHead, StartError,
-};
+use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Kind, Machine, Rulings, StartError};
 use crate::node::components::{ComponentRegistry, RegistryError};
-use crate::node::service_state;
+use crate::node::restoration::machine::{RestoredMachine, Storage};
 use crate::node::workers::backend::snapshot::{SnapshotFailure, write_machine};
 use crate::node::workers::rebuild::snapshot_header;
-use crate::node::workers::service::checkpoints::MAX_CHANGES_BYTES;
 use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
 use crate::settings::Budgets;
-use crate::store::{
-    BackupError, BackupHeader, BackupPart, BackupReader, Checkpoint, SnapshotHeader, Snapshots, StoreError,
-};
+use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader, SnapshotHeader, Snapshots, StoreError};
 use crate::types::{ClusterId, Digest, Incarnation, Index};
 
 /// Maximum total size of a backup's components, in bytes. They stay in memory until the state is restored. Each has at
@@ -81,15 +75,6 @@ pub(super) enum RestorationError {
     Store(#[from] StoreError),
 }
 
-/// The machine at the start of the backup's log.
-struct ReplayStart {
-    machine: Machine,
-    /// The state on disk, if the machine runs a service and was restored from a snapshot.
-    checkpoint: Option<Arc<Checkpoint>>,
-    /// The first part of the backup that has not been consumed.
-    next: Option<BackupPart>,
-}
-
 impl Restoration {
     /// Restores the state from a backup as it is uploaded, and writes it to disk. This runs components, so the calling
     /// thread needs a stack that is large enough for guests.
@@ -99,18 +84,20 @@ impl Restoration {
         self.check(&header)?;
         let mut components =
             Components { registry: &self.registry, genesis: &header.genesis, uploaded: BTreeMap::new() };
-        let ReplayStart { mut machine, mut checkpoint, mut next } = self.begin(&mut components, &mut backup)?;
+        let storage = Storage { snapshots: self.snapshots.clone(), peer: self.first };
+        let add = |component, budgets| components.add(component, budgets);
+        let (mut restored, mut next) = RestoredMachine::open(&mut backup, &header.genesis, storage, add)?;
         let rulings = Rulings { budget: Budget::Unlimited, rulings: header.rulings.clone() };
         while let Some(part) = next {
             match part {
-                BackupPart::Component(component) => drop(components.add(component, machine.settings().base.budgets)?),
+                BackupPart::Component(component) => {
+                    drop(components.add(component, restored.machine.settings().base.budgets)?);
+                }
                 BackupPart::Entries(entries) => {
-                    // A single small entry can change a large part of a service's state.
-                    let step = if machine.kind() == Kind::Service { 1 } else { entries.len().max(1) };
-                    for entries in entries.chunks(step) {
-                        apply(&mut machine, entries, &rulings, &mut components)?;
-                        if machine.service_state().is_some_and(|state| state.written_bytes() > MAX_CHANGES_BYTES) {
-                            checkpoint = Some(self.commit(&mut machine, checkpoint)?);
+                    for entries in entries.chunks(restored.max_batch_entries()) {
+                        apply(&mut restored.machine, entries, &rulings, &mut components)?;
+                        if restored.has_many_changes() {
+                            restored.commit(self.cluster, self.configuration.clone())?;
                         }
                     }
                 }
@@ -119,13 +106,14 @@ impl Restoration {
             }
             next = backup.next()?;
         }
+        let machine = &restored.machine;
         if header.chain.is_some_and(|chain| chain != machine.chain()) {
             return Err(RestorationError::Diverged(header.position.index));
         }
         let (component, settings) = (machine.component(), machine.settings().base);
         let genesis = Genesis { cluster: self.cluster, component, settings, config: header.genesis.config.clone() };
         let component = components.bytes(genesis.component)?;
-        Ok(RestoredCluster { meta: self.write(&mut machine, checkpoint)?, genesis, component })
+        Ok(RestoredCluster { meta: self.write(restored)?, genesis, component })
     }
 
     fn check(&self, header: &BackupHeader) -> Result<(), RestorationError> {
@@ -139,88 +127,15 @@ impl Restoration {
     }
 
     /// Writes the first snapshot of the new cluster.
-    fn write(
-        &self,
-        machine: &mut Machine,
-        checkpoint: Option<Arc<Checkpoint>>,
-    ) -> Result<SnapshotMeta, RestorationError> {
-        let meta = self.meta(machine);
-        if machine.kind() == Kind::Service {
-            self.commit(machine, checkpoint)?;
+    fn write(&self, mut restored: RestoredMachine) -> Result<SnapshotMeta, RestorationError> {
+        let meta = restored.meta(self.configuration.clone());
+        if restored.machine.kind() == Kind::Service {
+            restored.commit(self.cluster, self.configuration.clone())?;
         } else {
-            let header = SnapshotHeader { cluster: self.cluster, ..snapshot_header(machine, &meta) };
-            write_machine(machine, self.snapshots.create(self.first, &header)?, &|| {})?;
+            let header = SnapshotHeader { cluster: self.cluster, ..snapshot_header(&restored.machine, &meta) };
+            write_machine(&mut restored.machine, self.snapshots.create(self.first, &header)?, &|| {})?;
         }
         Ok(meta)
-    }
-
-    /// Returns Raft's metadata for a snapshot of the current state.
-    fn meta(&self, machine: &Machine) -> SnapshotMeta {
-        let (position, time_ms) = (machine.applied(), machine.time_ms());
-        SnapshotMeta { position, time_ms, configuration: self.configuration.clone() }
-    }
-
-    /// Commits a service's current state to the new peer's database, creating the database if necessary.
-    fn commit(
-        &self,
-        machine: &mut Machine,
-        checkpoint: Option<Arc<Checkpoint>>,
-    ) -> Result<Arc<Checkpoint>, RestorationError> {
-        let before = match checkpoint {
-            Some(checkpoint) => Some(checkpoint),
-            None => service_state::create(&self.snapshots, self.first, machine)?,
-        };
-        let before =
-            before.ok_or_else(|| RestorationError::Invalid("its state is not that of a service".to_owned()))?;
-        Ok(service_state::commit(&before, machine, self.cluster, self.meta(machine))?)
-    }
-
-    /// Restores the machine from the backup's snapshot, or starts a new one if the backup has no snapshot.
-    fn begin<S: FnMut() -> Result<Option<Bytes>, String>>(
-        &self,
-        components: &mut Components<'_>,
-        backup: &mut BackupReader<S>,
-    ) -> Result<ReplayStart, RestorationError> {
-        let Some(BackupPart::Component(component)) = backup.next()? else {
-            return Err(RestorationError::Invalid("it has no component".to_owned()));
-        };
-        let digest = Digest::of(&component);
-        let snapshot = match backup.next()? {
-            Some(BackupPart::Snapshot(snapshot)) => *snapshot,
-            next => {
-                let factory = components.add(component, components.genesis.settings.budgets)?;
-                let genesis = Genesis { component: digest, ..components.genesis.clone() };
-                return Ok(ReplayStart { machine: Machine::start(genesis, &factory)?, checkpoint: None, next });
-            }
-        };
-        let head = components.head(snapshot, digest)?;
-        let factory = components.add(component, head.host.settings.budgets)?;
-        let (mut after_state, mut failure, mut is_over) = (None, None, false);
-        let mut chunks = || match is_over {
-            true => Ok(None),
-            false => match backup.next() {
-                Ok(Some(BackupPart::State(chunk))) => Ok(Some(chunk)),
-                Ok(next) => {
-                    after_state = next;
-                    is_over = true;
-                    Ok(None)
-                }
-                Err(error) => Err(failure.insert(error).to_string()),
-            },
-        };
-        let restored = if head.host.kind() == Kind::Service {
-            let imported = service_state::import(&self.snapshots, self.first, &head, &mut chunks);
-            let imported = imported.map_err(StartError::from);
-            imported.and_then(|state| Ok((service_state::machine_at(&state, head, &factory)?, Some(state))))
-        } else {
-            Machine::restore(head, &factory, &mut chunks).map(|machine| (machine, None))
-        };
-        if let Some(error) = failure {
-            return Err(error.into());
-        }
-        let (machine, checkpoint) = restored?;
-        let next = if is_over { after_state } else { backup.next()? };
-        Ok(ReplayStart { machine, checkpoint, next })
     }
 }
 
@@ -259,17 +174,6 @@ impl Components<'_> {
     fn bytes(&self, digest: Digest) -> Result<Bytes, RestorationError> {
         let missing = || RestorationError::Invalid(format!("it lacks component {digest}"));
         self.uploaded.get(&digest).cloned().ok_or_else(missing)
-    }
-
-    /// Decodes the head of the backup's snapshot, and checks that it belongs to the cluster in the backup's header.
-    fn head(&self, snapshot: SnapshotHeader, component: Digest) -> Result<SnapshotHead, RestorationError> {
-        let SnapshotHeader { cluster, meta, backend, chain, host } = snapshot;
-        let host = HostPart::decode(&host).map_err(|error| RestorationError::Invalid(error.to_string()))?;
-        let head = SnapshotHead { meta, cluster, backend, chain, host };
-        if backend != component || !head.belongs_to(self.genesis) {
-            return Err(RestorationError::Invalid("its parts belong to different clusters".to_owned()));
-        }
-        Ok(head)
     }
 }
 

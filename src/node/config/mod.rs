@@ -1,5 +1,6 @@
 //! A node's configuration. `settings` builds it from a file, the environment and flags.
 
+mod archive_targets;
 mod issuers;
 mod origins;
 pub(super) mod settings;
@@ -14,8 +15,10 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
+use crate::archive::Location;
 use crate::feature_level::FeatureLevel;
 use crate::machine::BackendFactory;
+use crate::settings::TargetName;
 use crate::store::StoreOptions;
 use crate::transport::token::{DEFAULT_ISSUER, TokenKeys, TokenKeysError, TokenRules};
 use crate::transport::{Credentials, Limits, TlsError};
@@ -39,6 +42,8 @@ pub struct Config {
     pub log_dir: PathBuf,
     /// The directory for the snapshots of all peers.
     pub snapshot_dir: PathBuf,
+    /// The places where clusters can keep their archives, by name.
+    pub archive_targets: BTreeMap<TargetName, Location>,
     /// Certificate, key and trusted CAs.
     pub credentials: Credentials,
     /// Timeouts and sizes.

@@ -1,5 +1,5 @@
 //! Starts backups: authorizes the client, and makes the peer retain the log entries that the backup needs.
-//! `server::backups` sends the backup. Reads of a service's data begin alike, but need only a view.
+//! `node::backup` writes the backup. Reads of a service's data begin alike, but need only a view.
 
 use std::sync::Arc;
 

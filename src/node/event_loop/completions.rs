@@ -5,6 +5,7 @@ use std::time::Instant;
 use crate::machine::{Applied, Outcome};
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
+use crate::node::peer::archive::PeerArchive;
 use crate::node::telemetry::recent::{Recent, Severity};
 use crate::node::workers::job::MachineEvent;
 use crate::protocol::{CommandError, RequestError};
@@ -145,6 +146,7 @@ impl EventLoop {
             format!("the peer has stopped: {reason}"),
         );
         peer.stopped = Some(reason.to_owned());
+        peer.archive = PeerArchive::default();
         self.parts.workers.remove(incarnation);
         self.startup_progress.done(incarnation, Instant::now());
         self.fail_clients(incarnation, &RequestError::PeerStopped { reason: reason.to_owned() });

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use crate::node::event_loop::state::{EventLoop, StartingPeers};
 use crate::node::messages::wire::{ClusterSpec, PeerRecord};
 use crate::node::peer::HostedPeer;
+use crate::node::peer::archive::PeerArchive;
 use crate::node::peer::contacts::Contacts;
 use crate::node::peer::directory::PeerDirectory;
 use crate::node::peer::live_clients::LiveClients;
@@ -77,6 +78,7 @@ impl EventLoop {
             directory,
             contacts: Contacts::default(),
             log_holds: LogHolds::default(),
+            archive: PeerArchive::default(),
             live_clients: LiveClients::default(),
             membership_change: MembershipChangeState::default(),
             leader_transfer: None,

@@ -16,7 +16,7 @@ impl EventLoop {
         let peers = self.by_name.values().filter_map(|incarnation| Some((incarnation, self.peers.get(incarnation)?)));
         let of_peer = |(incarnation, peer): (&Incarnation, &HostedPeer)| {
             let not_ready = peer.not_ready(self.startup_progress.is_waiting(*incarnation), &self.full_disks);
-            peer.metrics(not_ready, |node| self.quiescence.is_alive(node))
+            peer.metrics(not_ready, |node| self.quiescence.is_alive(node), self.now().monotonic_ms)
         };
         NodeMetrics {
             clusters: peers.map(of_peer).collect(),

@@ -15,13 +15,14 @@
 //!   messages
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
-//!   `backup`
+//!   `backup`, `archive`
 //! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `store_histories`, `shutdown`
 //!
 //! `busy_poll`, `liveness`, `reservations` and `wakes` are self-contained data structures that the loop uses.
 
 pub(super) mod abandoned_queries;
 mod admissions;
+mod archive;
 mod backup;
 pub(super) mod busy_poll;
 pub(super) mod canary;
@@ -190,6 +191,7 @@ impl EventLoop {
                 // If the transfer fails, the next tick begins another.
                 let _ = peer.replica.transfer(successor);
             }
+            peer.tick_archive(*incarnation, &self.parts.archiving, now.monotonic_ms);
             self.touched.insert(*incarnation);
         }
         self.tick_live_queries();
@@ -301,6 +303,7 @@ impl EventLoop {
             Event::Upgrade(event) => self.handle_upgrade_event(*event),
             Event::Canary(event) => self.handle_canary_event(event),
             Event::Backup(event) => self.handle_backup_event(event),
+            Event::Archive(event) => self.handle_archive_event(*event),
 
             // From this node's other threads.
             Event::Durable(completions) => {

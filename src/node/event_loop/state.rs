@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::feature_level::FeatureLevel;
+use crate::node::archiving::Archiving;
 use crate::node::components::ComponentRegistry;
 use crate::node::config::Isolation;
 use crate::node::coordinator::Coordinator;
@@ -66,6 +67,7 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) store_histories: StoreHistories,
     pub(in crate::node) snapshot_transfers: SnapshotTransfers,
     pub(in crate::node) coordinator: Coordinator,
+    pub(in crate::node) archiving: Arc<Archiving>,
     pub(in crate::node) drain: ConnectionDrain,
     pub(in crate::node) refusal_log: RefusalLog,
     pub(in crate::node) latencies: Latencies,

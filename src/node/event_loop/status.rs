@@ -55,6 +55,7 @@ impl EventLoop {
         let memory = |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.memory()));
         let service =
             |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.service_usage()?));
+        let archive = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.archive_status(now_ms)?));
         let no_rollback_reason = self.parts.registry.check_rollback().err();
         NodeReport {
             rollback: no_rollback_reason.is_none(),
@@ -68,6 +69,8 @@ impl EventLoop {
             functions,
             omitted_functions,
             failing,
+            archive_targets: self.parts.archiving.locations(),
+            archives: named().filter_map(archive).collect(),
         }
     }
 

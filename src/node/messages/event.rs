@@ -11,7 +11,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Command, MachineView};
 use crate::node::messages::admissions::Admissions;
 use crate::node::messages::plan::{
-    BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, UpgradePlan,
+    ArchivePlan, ArchiveProgress, BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, UpgradePlan,
 };
 use crate::node::messages::replies::ReplyTo;
 use crate::node::messages::session_events::SessionSender;
@@ -30,7 +30,7 @@ use crate::raft::{Entry, Envelope, LogRead};
 use crate::replica::SessionStreamId;
 use crate::store::{Completion, SeenOpening, StoreError};
 use crate::transport::Role;
-use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId};
+use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId, Term};
 
 pub(in crate::node) use crate::node::workers::service::live_queries::LiveUpdate;
 
@@ -192,6 +192,8 @@ pub(in crate::node) enum Event {
     Canary(CanaryEvent),
     /// A backup.
     Backup(BackupEvent),
+    /// An event about an archive.
+    Archive(Box<ArchiveEvent>),
 
     // From this node's other threads.
     /// Writes are durable.
@@ -296,6 +298,16 @@ pub(in crate::node) enum CanaryEvent {
     Plan { peer: String, reply: oneshot::Sender<Result<CanaryPlan, RequestError>> },
     /// Starts the canary.
     Begin { peer: String, order: CanaryOrder },
+}
+
+/// An event about the archive of a cluster.
+pub(in crate::node) enum ArchiveEvent {
+    /// A leader's archiver asks what it can upload. It gets no reply if it is no longer that peer's.
+    Plan { peer: Incarnation, term: Term, reply: oneshot::Sender<Result<ArchivePlan, String>> },
+    /// It has uploaded a segment, or has failed to.
+    Progress { peer: Incarnation, term: Term, progress: Result<ArchiveProgress, String> },
+    /// The leader on another node has archived the entries up to `index`.
+    Archived { from: NodeAddr, to: Incarnation, index: Index },
 }
 
 /// An event about a backup.

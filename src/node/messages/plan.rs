@@ -9,10 +9,12 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+use crate::archive::SegmentName;
 use crate::machine::Genesis;
 use crate::node::workers::backup::BackupState;
 use crate::protocol::PeerFailure;
 use crate::raft::{Configuration, Upgrade};
+use crate::replica::SettledLog;
 use crate::store::{Store, StoreError};
 use crate::types::{Digest, Incarnation, Index, PeerId, Term};
 
@@ -90,6 +92,27 @@ pub(in crate::node) struct BackupPlan {
     pub(in crate::node) state: oneshot::Receiver<Result<BackupState, StoreError>>,
     /// While this exists, the peer retains the log entries after its snapshot.
     pub(in crate::node) log_hold: Arc<()>,
+}
+
+/// What a leader's archiver can upload.
+pub(in crate::node) struct ArchivePlan {
+    pub(in crate::node) log: SettledLog,
+    pub(in crate::node) retention_ms: u64,
+    /// The last entry that any leader is known to have archived.
+    pub(in crate::node) archived: Index,
+    /// When the plan was made, by the event loop's monotonic clock.
+    pub(in crate::node) made_ms: u64,
+}
+
+/// The end of an archive.
+pub(in crate::node) struct ArchiveProgress {
+    pub(in crate::node) latest: SegmentName,
+    /// The base from which it can be restored.
+    pub(in crate::node) base: Option<Index>,
+    /// When the plan was made that it completes, if it completes one.
+    pub(in crate::node) complete_ms: Option<u64>,
+    /// Why the latest base or deletion has failed, if it has.
+    pub(in crate::node) failure: Option<String>,
 }
 
 /// What the coordinator of a canary needs to know.

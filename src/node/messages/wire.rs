@@ -51,6 +51,14 @@ pub(in crate::node) enum NodeFrame {
     },
     /// The sender's CPU architecture: see `telemetry::architectures`.
     Architecture(String),
+    /// The sender's peer leads the cluster of `to`, and has archived its log up to `index`. Only sent in clusters with an
+    /// archive, whose feature level ensures that the receiver knows it.
+    Archived {
+        /// The receiving peer.
+        to: Incarnation,
+        /// The last archived entry.
+        index: Index,
+    },
 }
 
 impl NodeFrame {
@@ -59,7 +67,7 @@ impl NodeFrame {
         match self {
             Self::RemovalCheck(RemovalCheckFrame { content: RemovalCheck::Recovered { .. }, .. }) => Protocol::Peer,
             Self::Peer(_) | Self::RemovalCheck(_) | Self::Alive { .. } => Protocol::PeerV1,
-            Self::Outdated(_) | Self::Clock { .. } | Self::Architecture(_) => Protocol::Peer,
+            Self::Outdated(_) | Self::Clock { .. } | Self::Architecture(_) | Self::Archived { .. } => Protocol::Peer,
         }
     }
 }

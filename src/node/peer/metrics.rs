@@ -13,6 +13,7 @@ impl HostedPeer {
         &self,
         not_ready: Option<String>,
         is_alive: impl Fn(&NodeAddr) -> bool,
+        now_ms: u64,
     ) -> ClusterMetrics {
         let (replica, usage) = (&self.replica, &self.usage);
         let raft = replica.raft().status();
@@ -37,6 +38,7 @@ impl HostedPeer {
             fresh_calls: usage.meter.fresh_calls(),
             rolled_back_calls: usage.meter.rolled_back_calls(),
             service: self.service_usage(),
+            archive_lag_ms: self.archive_status(now_ms).map(|status| status.lag_ms),
         }
     }
 

@@ -10,8 +10,10 @@
 //! - `contacts`: when the other members were last heard from.
 //! - `metrics`: the peer's metrics, including the counters in `usage`.
 //! - `log_holds`: backups that need the peer's log.
+//! - `archive`: the leader's archiver, and how far it has come.
 //! - `live_clients`: the clients of its live queries.
 
+pub(super) mod archive;
 pub(super) mod components;
 pub(super) mod contacts;
 pub(super) mod directory;
@@ -32,6 +34,7 @@ use tokio::sync::oneshot;
 
 use crate::node::components::MissingComponent;
 use crate::node::messages::wire::PeerRecord;
+use crate::node::peer::archive::PeerArchive;
 use crate::node::peer::contacts::Contacts;
 use crate::node::peer::directory::PeerDirectory;
 use crate::node::peer::live_clients::LiveClients;
@@ -75,6 +78,7 @@ pub(in crate::node) struct HostedPeer {
     pub(in crate::node) contacts: Contacts,
     /// The backups for which the peer keeps its log.
     pub(in crate::node) log_holds: LogHolds,
+    pub(in crate::node) archive: PeerArchive,
     pub(in crate::node) live_clients: LiveClients,
     /// The membership change that this peer performs as leader.
     pub(in crate::node) membership_change: MembershipChangeState,

@@ -120,7 +120,12 @@ impl HostedPeer {
         let level = self.state_usage.get().and_then(|_| self.replica.missing_level(FeatureLevel::SERVICES));
         let level = level
             .map(|reason| format!("the timers of {peer} do not run, and its rows do not expire on time; {reason}"));
-        snapshot.into_iter().chain(stalled).chain(quarantine).chain(of_service).chain(level).collect()
+        let has_timers_off = self.replica.raft().is_leader() && !self.replica.settings().extended.timers;
+        let timers = has_timers_off.then(|| {
+            format!("the timers of {peer} are off, and its expired rows stay: `zraft settings {peer} --timers on`")
+        });
+        let of_peer = [snapshot, stalled, quarantine, level, timers, self.archive_warning(now_ms)];
+        of_peer.into_iter().flatten().chain(of_service).collect()
     }
 
     /// Returns the other members as this leader sees them, with their lag in entries. Empty unless the peer leads. A

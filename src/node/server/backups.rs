@@ -1,7 +1,6 @@
 //! Sends backups to clients, and receives backups to restore.
 //!
-//! A blocking thread reads a backup ahead of the network. `backup_space` monitors the disk space that a slow backup
-//! pins.
+//! A blocking thread reads a backup ahead of the network.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,16 +11,15 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 
 use crate::codec;
+use crate::node::backup::PeerBackup;
 use crate::node::messages::event::{BackupEvent, Event};
 use crate::node::messages::plan::BackupPlan;
 use crate::node::server::limits::invalid;
-use crate::node::server::{Listener, MAX_BACKUPS, backup_space};
-use crate::node::timing::wall_clock_ms;
+use crate::node::server::{Listener, MAX_BACKUPS};
 use crate::node::workers::backup::BackupState;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::store::{BackupHeader, BackupSource, HeldLog};
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
-use crate::types::{Index, PeerId};
+use crate::types::PeerId;
 
 /// How many chunks of half a megabyte are buffered, for the network or for the machine that is being restored.
 const CHUNKS_AHEAD: usize = 4;
@@ -42,17 +40,12 @@ impl Listener {
             Err(error) => return finish(writer, Reply::Failed(error)).await,
         };
         writer.write(&codec::encode(&Reply::BackupFollows)).await?;
-        let (store, incarnation, header) = (plan.store.clone(), plan.incarnation, header(&plan, &state));
-        let first =
-            state.snapshot.as_ref().map_or(Index::ZERO, |snapshot| snapshot.header().meta.position.index).next();
-        let log = Arc::new(HeldLog::new(plan.store, incarnation, (first, header.position.index), plan.log_hold));
-        let mut watching =
-            Some(Box::pin(backup_space::watch(store, Arc::clone(&log), self.coordinator.min_free_bytes)));
+        let backup = PeerBackup::new(plan, state);
+        let mut watching = Some(Box::pin(backup.watch_space(self.coordinator.min_free_bytes)));
         let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
         let reading = tokio::task::spawn_blocking(move || {
             let _slot = slot;
-            let source = BackupSource { header, incarnation, snapshot: state.snapshot, log: &*log };
-            source.write(&mut |chunk| sender.blocking_send(chunk).map_err(|_| "the client stopped reading".to_owned()))
+            backup.write(&mut |chunk| sender.blocking_send(chunk).map_err(|_| "the client stopped reading".to_owned()))
         });
         let mut lack_of_space = None;
         while let Some(chunk) = chunks.recv().await {
@@ -140,21 +133,6 @@ impl Listener {
         drop(sender);
         let restored = restoring.await.unwrap_or(Err(RequestError::Stopping));
         Ok(restored.map(|cluster| Reply::Created { cluster }))
-    }
-}
-
-fn header(plan: &BackupPlan, state: &BackupState) -> BackupHeader {
-    BackupHeader {
-        peer: Some(plan.peer.clone()),
-        made_ms: wall_clock_ms(),
-        members: plan.members.clone(),
-        genesis: plan.genesis.clone(),
-        component: state.component,
-        position: state.position,
-        chain: Some(state.chain),
-        sessions: Some(state.session_count as u64),
-        rulings: state.rulings.clone(),
-        size_hint_bytes: 0,
     }
 }
 

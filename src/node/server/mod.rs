@@ -12,7 +12,6 @@
 //! Such requests have the client's rights and quota.
 
 pub(super) mod administration;
-pub(super) mod backup_space;
 pub(super) mod backups;
 pub(super) mod clients;
 mod data_requests;

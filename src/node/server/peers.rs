@@ -1,7 +1,7 @@
 //! Serves the connections on which other nodes send Raft messages and the other frames of [`NodeFrame`].
 
 use crate::codec;
-use crate::node::messages::event::{Event, HistoryEvent};
+use crate::node::messages::event::{ArchiveEvent, Event, HistoryEvent};
 use crate::node::messages::wire::NodeFrame;
 use crate::node::safety::store_histories::Declined;
 use crate::node::server::Listener;
@@ -42,6 +42,9 @@ impl Listener {
                 }
                 Ok(NodeFrame::Clock { wall_ms }) => Event::Clock { node: from_node, wall_ms },
                 Ok(NodeFrame::Architecture(name)) => Event::Architecture { node: from_node, name },
+                Ok(NodeFrame::Archived { to, index }) => {
+                    Event::Archive(Box::new(ArchiveEvent::Archived { from: from_node, to, index }))
+                }
                 Ok(NodeFrame::Outdated(seen)) => Event::History(HistoryEvent::Outdated { by: from_node, seen }),
                 Err(error) => {
                     if let Some(unlogged) = self.refusal_log.admit(&from, Refused::Malformed) {

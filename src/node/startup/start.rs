@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::machine::Factory;
+use crate::node::archiving::Archiving;
 use crate::node::components::ComponentRegistry;
 use crate::node::config::{Config, Isolation, Listen};
 use crate::node::coordinator::Coordinator;
@@ -111,6 +112,7 @@ fn start_parts(
     let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER))?;
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
+    let archiving = Archiving::new(&config, store.clone(), events.clone());
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
     let native = native.into_iter().map(|(digest, factory)| (digest, Factory::Backend(factory))).collect();
     let registry = open_registry(ComponentRegistry::new(wasm, store.components()).with_native(native), peers);
@@ -160,6 +162,7 @@ fn start_parts(
         store_histories,
         snapshot_transfers,
         coordinator,
+        archiving,
         drain: ConnectionDrain::new(),
         refusal_log,
         events,

@@ -51,6 +51,8 @@ pub(in crate::node) struct ClusterMetrics {
     pub(in crate::node) rolled_back_calls: u64,
     /// `None` unless the cluster runs a service.
     pub(in crate::node) service: Option<ServiceUsage>,
+    /// Set only on the leader of a cluster with an archive.
+    pub(in crate::node) archive_lag_ms: Option<u64>,
 }
 
 /// A cluster as its leader knows it.

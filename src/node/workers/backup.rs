@@ -11,6 +11,8 @@ pub(in crate::node) struct BackupState {
     pub(in crate::node) snapshot: Option<SnapshotReader>,
     /// The last entry applied.
     pub(in crate::node) position: LogPosition,
+    /// Its time.
+    pub(in crate::node) time_ms: u64,
     pub(in crate::node) chain: HashChain,
     pub(in crate::node) component: Digest,
     pub(in crate::node) session_count: usize,
@@ -34,6 +36,7 @@ impl BackupState {
         Self {
             snapshot,
             position: machine.applied(),
+            time_ms: machine.time_ms(),
             chain: machine.chain(),
             component: machine.component(),
             session_count: machine.session_count(),

@@ -11,6 +11,7 @@ use clap::Args as _;
 use serde::Deserialize;
 
 use crate::feature_level::FeatureLevel;
+pub use crate::node::config::archive_targets::ArchiveTargets;
 pub use crate::node::config::issuers::Issuers;
 pub use crate::node::config::origins::Origins;
 use crate::node::config::written::{self, in_file};
@@ -50,6 +51,10 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_SNAPSHOT_DIR", value_name = "DIR", value_parser = path_parser())]
     #[serde(deserialize_with = "in_file::path")]
     pub snapshot_dir: Option<PathBuf>,
+    /// The places where clusters can keep their archives, as NAME=DIRECTORY, NAME=s3://BUCKET/PREFIX, or a TOML table of
+    /// several. All nodes of a cluster need the same [default: none].
+    #[arg(long, env = "ZRAFT_ARCHIVE_TARGETS", value_name = "TARGETS", value_parser = written::parsed::<ArchiveTargets>)]
+    pub archive_targets: Option<ArchiveTargets>,
     /// The address to listen on for snapshot transfers [default: the IP of `listen`, any port].
     #[arg(long, env = "ZRAFT_SNAPSHOT_LISTENER_ADDR", value_name = "IP:PORT", value_parser = written::parsed::<String>)]
     #[serde(deserialize_with = "in_file::parsed")]
@@ -234,6 +239,9 @@ impl Settings {
         if let Some(issuers) = &mut settings.http_issuers {
             issuers.resolve_paths(dir).map_err(|reason| invalid(format!("http_issuers: {reason}")))?;
         }
+        if let Some(targets) = &mut settings.archive_targets {
+            targets.resolve_paths(dir).map_err(|reason| invalid(format!("archive_targets: {reason}")))?;
+        }
         Ok(settings)
     }
 
@@ -252,6 +260,7 @@ impl Settings {
             listen: self.listen.or(fallback.listen),
             log_dir: self.log_dir.or(fallback.log_dir),
             snapshot_dir: self.snapshot_dir.or(fallback.snapshot_dir),
+            archive_targets: self.archive_targets.or(fallback.archive_targets),
             snapshot_listener_addr: self.snapshot_listener_addr.or(fallback.snapshot_listener_addr),
             snapshot_advertised_addr: self.snapshot_advertised_addr.or(fallback.snapshot_advertised_addr),
             http_addr: self.http_addr.or(fallback.http_addr),
@@ -358,6 +367,7 @@ impl Settings {
             http,
             snapshot_dir: self.snapshot_dir.unwrap_or_else(|| default_snapshot_dir(&log_dir)),
             log_dir,
+            archive_targets: self.archive_targets.unwrap_or_default().into_locations()?,
             credentials: Credentials::load(&files)?,
             tuning,
             compiler,

@@ -83,7 +83,7 @@ const INSTANCES: Family = counter(
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
-const BY_CLUSTER: [(Family, ClusterValue); 22] = [
+const BY_CLUSTER: [(Family, ClusterValue); 23] = [
     (gauge("zraft_cluster_ready", "1 if this node serves the cluster, as in `/readyz`."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
     }),
@@ -138,6 +138,10 @@ const BY_CLUSTER: [(Family, ClusterValue); 22] = [
     (
         gauge("zraft_cluster_failing_timers", "Services only: timers that have failed and wait for a retry."),
         |cluster| number(cluster.service?.failing_timers),
+    ),
+    (
+        gauge("zraft_cluster_archive_lag_seconds", "Leaders only: age of the oldest entry that the archive lacks."),
+        |cluster| cluster.archive_lag_ms.map(seconds),
     ),
 ];
 
@@ -315,6 +319,7 @@ pub(in crate::node::http) mod tests {
             fuel: 123_456_789_012_345,
             fresh_calls: 12,
             rolled_back_calls: 98_765_420,
+            archive_lag_ms: Some(1_250),
             service: Some(ServiceUsage {
                 state_bytes: 123_456_789,
                 quota_bytes: 1 << 30,

@@ -1,0 +1,123 @@
+//! What the archivers of a node share, and how they reach the event loop.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use crate::archive::{Archive, Location, Target};
+use crate::node::config::Config;
+use crate::node::messages::event::{ArchiveEvent, Event};
+use crate::node::messages::plan::{ArchivePlan, ArchiveProgress};
+use crate::settings::TargetName;
+use crate::store::Store;
+use crate::types::{ClusterId, Incarnation, PeerId, Term};
+
+/// How many threads work with one target at a time, for segments and for all else. Each can hold a segment or a part of
+/// a base in memory. A target that hangs blocks no more than these, and delays no other target.
+const MAX_SEGMENT_THREADS: usize = 16;
+const MAX_BACKGROUND_THREADS: usize = 2;
+
+/// The archive targets of a node.
+pub(in crate::node) struct Archiving {
+    targets: BTreeMap<TargetName, SharedTarget>,
+    pub(super) store: Store,
+    pub(super) min_free_bytes: u64,
+    events: mpsc::Sender<Event>,
+}
+
+pub(super) struct SharedTarget {
+    location: Location,
+    /// Opened on first use. All archivers share its connections.
+    opened: OnceLock<Target>,
+    pub(super) segment_slots: Arc<Semaphore>,
+    pub(super) background_slots: Arc<Semaphore>,
+}
+
+/// What one archiver works for.
+#[derive(Clone)]
+pub(super) struct Context {
+    pub(super) node: Arc<Archiving>,
+    pub(super) incarnation: Incarnation,
+    pub(super) peer: PeerId,
+    pub(super) cluster: ClusterId,
+    pub(super) target: TargetName,
+    pub(super) term: Term,
+}
+
+impl Archiving {
+    pub(in crate::node) fn new(config: &Config, store: Store, events: mpsc::Sender<Event>) -> Arc<Self> {
+        let shared = |location: &Location| SharedTarget {
+            location: location.clone(),
+            opened: OnceLock::new(),
+            segment_slots: Arc::new(Semaphore::new(MAX_SEGMENT_THREADS)),
+            background_slots: Arc::new(Semaphore::new(MAX_BACKGROUND_THREADS)),
+        };
+        let targets = config.archive_targets.iter().map(|(name, location)| (*name, shared(location))).collect();
+        Arc::new(Self { targets, store, min_free_bytes: config.tuning.min_free_bytes, events })
+    }
+
+    /// The locations of all targets, by name.
+    pub(in crate::node) fn locations(&self) -> BTreeMap<String, String> {
+        self.targets.iter().map(|(name, target)| (name.to_string(), target.location.to_string())).collect()
+    }
+
+    /// The location of a cluster's archive, if this node has the target.
+    pub(in crate::node) fn location(&self, target: TargetName, cluster: ClusterId) -> Option<String> {
+        Some(self.targets.get(&target)?.location.join(&cluster.to_string()).to_string())
+    }
+}
+
+impl Context {
+    pub(super) fn shared(&self) -> Result<&SharedTarget, String> {
+        let (node, target) = (self.peer.node(), self.target);
+        let missing = || format!("node {node} has no target '{target}': add it to the node's archive_targets");
+        self.node.targets.get(&target).ok_or_else(missing)
+    }
+
+    /// The cluster's archive. Blocks on the file system.
+    pub(super) fn archive(&self) -> Result<Archive, String> {
+        let SharedTarget { location, opened, .. } = self.shared()?;
+        if let Some(target) = opened.get() {
+            return Ok(Archive::of(target, self.cluster));
+        }
+        let target = Target::open(location).map_err(|error| error.to_string())?;
+        Ok(Archive::of(opened.get_or_init(|| target), self.cluster))
+    }
+
+    /// Sends the event loop a request, and waits for the reply. If there is none, this archiver is about to be stopped.
+    pub(super) async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> T {
+        let (reply, answer) = oneshot::channel();
+        let _ = self.node.events.send(event(reply)).await;
+        match answer.await {
+            Ok(answer) => answer,
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    pub(super) async fn plan(&self) -> Result<ArchivePlan, String> {
+        let (peer, term) = (self.incarnation, self.term);
+        self.ask(|reply| Event::Archive(Box::new(ArchiveEvent::Plan { peer, term, reply }))).await
+    }
+
+    pub(super) async fn report(&self, progress: Result<ArchiveProgress, String>) {
+        let event = ArchiveEvent::Progress { peer: self.incarnation, term: self.term, progress };
+        // Sending only fails if the event loop has ended.
+        let _ = self.node.events.send(Event::Archive(Box::new(event))).await;
+    }
+}
+
+/// Runs blocking work once there is a slot for it.
+pub(super) async fn blocking<T: Send + 'static>(
+    slots: &Arc<Semaphore>,
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let slot = Arc::clone(slots).acquire_owned().await.expect("the semaphore is never closed");
+    let work = move || {
+        let _slot = slot;
+        work()
+    };
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| Err(PANICKED.to_owned()))
+}
+
+pub(super) const PANICKED: &str = "archiving has panicked: this is a bug in zraft";
