@@ -52,6 +52,8 @@ pub mod cli;
 #[cfg(feature = "server")]
 mod comparison;
 #[cfg(feature = "server")]
+mod history;
+#[cfg(feature = "server")]
 pub mod node;
 #[cfg(feature = "server")]
 #[doc(hidden)]

@@ -11,7 +11,7 @@ use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
 use crate::client::{LiveAnswer, Service};
-use crate::interface::Type;
+use crate::interface::{Interface, Type};
 
 #[derive(Debug, Args)]
 pub(super) struct Call {
@@ -35,7 +35,7 @@ impl Call {
         let arguments = read(self.arguments)?;
         block_on(async {
             let service = Service::new(self.cluster.session_as(&self.caller)?).await?;
-            let arguments = parse(&service, &self.function, arguments)?;
+            let arguments = parse(&service.interface(), &self.function, arguments)?;
             let called = service.call(&self.function, &arguments, self.request_id.as_deref()).await?;
             output.result(&called.result, &json!({ "index": called.index.0, "result": called.result }));
             Ok(())
@@ -82,8 +82,7 @@ pub(super) fn read(arguments: Vec<OsString>) -> Result<Vec<String>, Failure> {
 }
 
 /// Converts the arguments of a function to a JSON array. The call checks them against the function's types.
-pub(super) fn parse(service: &Service, function: &str, arguments: Vec<String>) -> Result<Value, Failure> {
-    let interface = service.interface();
+pub(super) fn parse(interface: &Interface, function: &str, arguments: Vec<String>) -> Result<Value, Failure> {
     let mut types = interface.find(function).into_iter().flat_map(|function| &function.params).map(|(_, ty)| ty);
     let parsed = arguments.into_iter().map(|text| parse_as(text, types.next()).map_err(Failure::usage));
     parsed.collect::<Result<_, _>>().map(Value::Array)

@@ -1,4 +1,4 @@
-//! `zraft create`: creates a cluster from a component or from a backup.
+//! `zraft create`: creates a cluster from a component, a backup or an archive.
 
 use std::path::PathBuf;
 
@@ -11,12 +11,14 @@ use crate::cli::access::{DefaultAccess, Grant, complete_list, first_list};
 use crate::cli::backup::restore::Restore;
 use crate::cli::component_file::{COMPILING, component_progress, read_component};
 use crate::cli::connect::Identity;
+use crate::cli::history::{ReadingFlags, Restored, is_archive, parse_moment, with_moment};
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
 use crate::cli::runtime::block_on;
 use crate::cli::settings::{SettingFlags, change_after_creation};
 use crate::client::{Created, NewCluster};
-use crate::settings::ClusterSettings;
+use crate::history::Point;
+use crate::settings::{ClusterSettings, Setting};
 use crate::types::PeerId;
 
 #[derive(Debug, Args)]
@@ -28,10 +30,18 @@ pub(super) struct Create {
     /// `counter`; the bundled service is `seats`.
     #[arg(long, visible_alias = "service", value_name = "FILE", required_unless_present = "from")]
     backend: Option<PathBuf>,
-    /// Restore a backup with its state, sessions, access list, settings and component; `-` reads standard input. Flags
-    /// for settings override those of the backup. A snapshot from a node's archive also needs --service or --backend.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "grant", "default_access", "anonymous"])]
+    /// Restore a backup or an archive, with its state, sessions, access list, settings and component; `-` reads a backup
+    /// from standard input. Flags for settings override the restored ones. A copy of a node's snapshot also needs
+    /// --service or --backend.
+    #[arg(long, value_name = "SOURCE", conflicts_with_all = ["config", "grant", "default_access", "anonymous"])]
     from: Option<PathBuf>,
+    /// Restore the state as of this moment: an entry's index, a time such as "2026-03-01 14:30 +01:00" or "10 minutes
+    /// ago", or `latest`. The new cluster's indexes continue above the original's, and its timers and its archive are
+    /// off. [default for an archive: latest]
+    #[arg(long, value_name = "MOMENT", requires = "from", conflicts_with = "backend", value_parser = parse_moment)]
+    at: Option<Point>,
+    #[command(flatten)]
+    reading: ReadingFlags,
     /// Configuration string for a backend.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
@@ -56,9 +66,19 @@ impl Create {
         let (peers, identity, changes) = (self.peers, self.identity, self.settings.changes()?);
         let backend = match (self.from, self.backend) {
             (Some(from), backend) => {
-                let count = peers.len();
-                let created = Restore { peers, from, backend, changes, identity }.run()?;
-                report_created(&created, count, output);
+                let (first, count) = (peers[0].clone(), peers.len());
+                let has_timers = changes.contains(&Setting::Timers(true));
+                let restore = move |from| Restore { peers, from, backend, changes, identity }.run();
+                if self.at.is_none() && !is_archive(&from) {
+                    report_created(&restore(from)?, count, None, output);
+                    return Ok(());
+                }
+                let (created, moment) = with_moment(from, self.at.unwrap_or(Point::Latest), self.reading, restore)?;
+                report_created(&created, count, Some(&moment), output);
+                if !has_timers {
+                    output.say(format_args!("its timers wait for `zraft settings {first} --timers on`"));
+                }
+                output.say(format_args!("it has no archive until `zraft archive on {first}`"));
                 return Ok(());
             }
             (None, Some(backend)) => backend,
@@ -83,17 +103,23 @@ impl Create {
             let created = progress::during(client.create(new), waiting).await?;
             change_after_creation(&client, &first, &settings.extended.changes()).await?;
             complete_list(&client, &first, &list).await?;
-            report_created(&created, count, output);
+            report_created(&created, count, None, output);
             Ok(())
         })
     }
 }
 
 /// Prints what was created.
-fn report_created(created: &Created, peer_count: usize, output: Output) {
+fn report_created(created: &Created, peer_count: usize, moment: Option<&Restored>, output: Output) {
     let Created { cluster, leader } = created;
     let leader = leader.as_ref().map(ToString::to_string);
     let led_by = leader.as_ref().map_or("no leader yet".to_owned(), |leader| format!("leader {leader}"));
-    let text = format!("created cluster {cluster} with {peer_count} peers, {led_by}");
-    output.result(text, &json!({ "cluster": cluster.to_string(), "leader": leader }));
+    let mut text = format!("created cluster {cluster} with {peer_count} peers, {led_by}");
+    let mut json = json!({ "cluster": cluster.to_string(), "leader": leader });
+    if let Some(Restored { moment, continues_after }) = moment {
+        text.push_str(&format!("\nits state is that at {moment}\nits own entries follow index {continues_after}"));
+        json["restored"] = moment.to_json();
+        json["continues_after"] = json!(continues_after.0);
+    }
+    output.result(text, &json);
 }

@@ -88,7 +88,7 @@ impl Query {
         let arguments = call::read(self.arguments)?;
         block_on(async {
             let service = Service::new(self.cluster.session_as(&self.caller)?).await?;
-            let arguments = call::parse(&service, &function, arguments)?;
+            let arguments = call::parse(&service.interface(), &function, arguments)?;
             if self.live {
                 return call::live(&service, &function, &arguments, output).await;
             }

@@ -21,10 +21,11 @@ Exit codes:
   2  Invalid usage or configuration
   3  The outcome is unknown, or a change is still in progress
   4  No node could be reached
-  5  Not found";
+  5  Not found
+  6  `zraft replay --with` has found differences";
 
 /// The headings of the help, each with its commands. Every visible command is in exactly one group.
-pub(super) const GROUPS: [(&str, &[&str]); 4] = [
+pub(super) const GROUPS: [(&str, &[&str]); 5] = [
     ("Develop", &["demo", "dev", "component", "generate", "completions"]),
     ("Use", &["call", "query", "write", "session", "kv", "data", "timers", "bench"]),
     (
@@ -34,6 +35,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
             "members", "transfer", "access", "settings", "backup",
         ],
     ),
+    ("History", &["archive", "replay", "bisect"]),
     ("Repair", &["replace", "store"]),
 ];
 

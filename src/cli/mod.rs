@@ -1,6 +1,7 @@
 //! The command line. Each family of commands has its own file. `main` parses the arguments, runs one command and exits.
 
 mod access;
+mod archive;
 mod backup;
 mod bench;
 mod call;
@@ -19,6 +20,7 @@ mod dev;
 mod generate;
 mod health;
 mod help;
+mod history;
 mod input;
 mod kv;
 mod lifecycle;
@@ -89,10 +91,17 @@ enum Command {
     Backend(component::Component),
     /// Generate a typed client for a service, or its OpenAPI document.
     Generate(generate::Generate),
-    /// Create a cluster from a component or a backup.
-    Create(create::Create),
+    /// Create a cluster from a component, a backup or an archive.
+    Create(Box<create::Create>),
     /// Back up a cluster to a file, or verify a backup.
     Backup(backup::Backup),
+    /// Keep a continuous backup of a cluster, or list and verify one.
+    #[command(subcommand)]
+    Archive(archive::ArchiveCommand),
+    /// List past calls, ask the state of a past moment, or run past calls against a new build.
+    Replay(Box<history::ReplayCommand>),
+    /// Find the entry at which the answer of a query changed, or a script began to fail.
+    Bisect(Box<history::Bisect>),
     /// Show the status of nodes and their peers.
     Status(status::Status),
     /// Show what a service or a backend logs, and why its calls fail.
@@ -103,7 +112,7 @@ enum Command {
     Members(members::Members),
     /// Show or change the access list of a cluster.
     Access(access::AccessCommand),
-    /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs.
+    /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs, timers.
     Settings(settings::SettingsCommand),
     /// Show, export or import the rows and timers of a service.
     #[command(subcommand)]
@@ -170,6 +179,9 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Generate(generate) => generate.run(output),
         Command::Create(create) => create.run(output),
         Command::Backup(backup) => backup.run(output),
+        Command::Archive(archive) => archive.run(output),
+        Command::Replay(replay) => replay.run(output),
+        Command::Bisect(bisect) => bisect.run(output),
         Command::Status(status) => status.run(output),
         Command::Logs(logs) => logs.run(output),
         Command::Health(health) => health.run(output),

@@ -6,8 +6,10 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
+use crate::archive::ArchiveError;
 use crate::cli::printable;
 use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
+use crate::history::HistoryError;
 use crate::node::{ConfigError, NodeError};
 use crate::protocol::RequestError;
 use crate::transport::{TlsError, TransportError};
@@ -133,6 +135,7 @@ impl Failure {
     const UNKNOWN: u8 = 3;
     const UNREACHABLE: u8 = 4;
     const ABSENT: u8 = 5;
+    const DIFFERENT: u8 = 6;
 
     fn new(code: u8, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), is_shown: false }
@@ -161,6 +164,11 @@ impl Failure {
     /// The peer, key or file does not exist.
     pub(super) fn absent(message: impl Into<String>) -> Self {
         Self::new(Self::ABSENT, message)
+    }
+
+    /// Two builds were compared, and differ.
+    pub(super) fn different(message: impl Into<String>) -> Self {
+        Self::new(Self::DIFFERENT, message)
     }
 
     /// Adds what to do about the failure.
@@ -283,6 +291,30 @@ impl From<ServiceError> for Failure {
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         Self::new(Self::UNREACHABLE, error.to_string())
+    }
+}
+
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
+impl From<HistoryError> for Failure {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::NotCovered(reason) => Self::absent(reason),
+            HistoryError::Archive(error) => {
+                Self::failed(error.to_string()).with_advice("`zraft archive verify` checks the whole archive")
+            }
+            error @ HistoryError::Diverged { .. } => {
+                Self::failed(error.to_string()).with_advice("--ignore-chain continues regardless")
+            }
+            error @ HistoryError::Refused { .. } => Self::failed(error.to_string()).with_advice(
+                "pass --migrate or --drop as for an upgrade, or begin after an earlier upgrade with --from",
+            ),
+            error => Self::failed(error.to_string()),
+        }
     }
 }
 

@@ -75,6 +75,9 @@ pub(super) struct SettingFlags {
     /// Whether clients may make ephemeral calls, whose data ends with their session. [initially: on]
     #[arg(long, value_name = "on|off", value_parser = parse_switch)]
     ephemeral_calls: Option<bool>,
+    /// Whether timers run and expired rows are deleted. [initially: on, but off in a cluster from a past moment]
+    #[arg(long, value_name = "on|off", value_parser = parse_switch)]
+    timers: Option<bool>,
 }
 
 impl SettingFlags {
@@ -93,6 +96,7 @@ impl SettingFlags {
             self.max_unacknowledged.map(Setting::MaxUnacknowledged),
             self.request_id_ttl.map(Setting::RequestIdTtlMs),
             self.ephemeral_calls.map(Setting::EphemeralCalls),
+            self.timers.map(Setting::Timers),
         ];
         let changes: Vec<_> = given.into_iter().flatten().collect();
         // The same exit code as if the node had refused them.
@@ -132,7 +136,11 @@ fn as_text(setting: Setting) -> String {
     let (flag, value) = match setting {
         Setting::MemoryBytes(bytes) => ("quota, memory-bytes".to_owned(), units::size(bytes)),
         Setting::RequestIdTtlMs(ms) => ("request-id-ttl".to_owned(), units::exact_time(ms)),
-        Setting::EphemeralCalls(is_on) => ("ephemeral-calls".to_owned(), if is_on { "on" } else { "off" }.to_owned()),
+        Setting::EphemeralCalls(is_on) | Setting::Timers(is_on) => {
+            (setting.name().replace('_', "-"), if is_on { "on" } else { "off" }.to_owned())
+        }
+        Setting::ArchiveTarget(name) => ("archive-target".to_owned(), name.map_or("none".to_owned(), String::from)),
+        Setting::ArchiveRetentionMs(ms) => ("archive-retention".to_owned(), units::exact_time(ms)),
         _ => (setting.name().replace('_', "-"), setting.value()),
     };
     format!("{flag:<27}{value}")

@@ -1,6 +1,6 @@
 //! `zraft store`: examines and saves the files of a stopped node, and changes them after a disaster.
 
-mod backup;
+pub(super) mod backup;
 mod check;
 mod dump;
 mod readdress;

@@ -19,8 +19,9 @@ pub(super) fn size(bytes: u64) -> String {
 
 /// Formats milliseconds in the syntax of flags, using the largest unit that is exact.
 pub(super) fn exact_time(ms: u64) -> String {
-    let units = [("h", 3_600_000), ("min", 60_000), ("s", 1_000)];
-    let (unit, unit_ms) = units.into_iter().find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms)).unwrap_or(("ms", 1));
+    let days = (ms > 86_400_000).then_some(("d", 86_400_000));
+    let mut units = days.into_iter().chain([("h", 3_600_000), ("min", 60_000), ("s", 1_000)]);
+    let (unit, unit_ms) = units.find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms)).unwrap_or(("ms", 1));
     format!("{}{unit}", ms / unit_ms)
 }
 

@@ -8,9 +8,9 @@ use crate::protocol::{BackendFault, CommandError, CommandReply, GuestFault};
 
 /// A call of a function.
 pub(crate) struct JsonCall<'a> {
-    pub(super) call: Call,
+    pub(crate) call: Call,
     pub(crate) function: &'a Function,
-    pub(super) arguments: Vec<Json>,
+    pub(crate) arguments: Vec<Json>,
 }
 
 impl<'a> JsonCall<'a> {
@@ -34,7 +34,7 @@ impl<'a> JsonCall<'a> {
 
     /// Returns the function in another version of the service, and the arguments in its types. They are matched by
     /// name, or by position if parameters were only renamed.
-    pub(super) fn fit<'b>(&self, other: &'b Interface) -> Result<(&'b Function, Vec<Value>), String> {
+    pub(crate) fn fit<'b>(&self, other: &'b Interface) -> Result<(&'b Function, Vec<Value>), String> {
         let function = other.find(&self.call.function).ok_or("there is no such function")?;
         let (old, new) = (&self.function.params, &function.params);
         let is_moved = |name: &String| old.iter().any(|(known, _)| known == name);

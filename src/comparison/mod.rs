@@ -1,4 +1,5 @@
-//! Compares how two versions of a service answer the same calls, for canaries and for `zraft component check --from`.
+//! Compares how two versions of a service answer the same calls, for canaries, `zraft component check --from` and
+//! `zraft replay --with`.
 //!
 //! The encoding of a call depends on its function's signature, which an upgrade can change. So calls are converted
 //! through JSON, and answers are compared as JSON.

@@ -2,6 +2,7 @@
 
 mod cells;
 mod csv;
+pub(super) mod export;
 mod import;
 mod lines;
 mod read;
@@ -12,7 +13,9 @@ mod writer;
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
+use serde_json::{Value, json};
 
 use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
@@ -99,6 +102,21 @@ impl Source {
 
 fn find_table<'a>(description: &'a Description, name: &str) -> Result<&'a Table, Failure> {
     description.known_table(name).map_err(|error| Failure::absent(error.to_string()))
+}
+
+/// Encodes a key from the command line: JSON, or else text, or else the first part of a tuple.
+pub(super) fn encode_key<E: ToString>(
+    table: &Table,
+    key: &str,
+    encode: fn(&Table, &Value) -> Result<Vec<u8>, E>,
+) -> Result<Bytes, Failure> {
+    let text = json!(key);
+    let given = serde_json::from_str(key).unwrap_or_else(|_| text.clone());
+    let others = [text.clone(), json!([given]), json!([text])];
+    let encoded = encode(table, &given).or_else(|error| {
+        others.iter().filter(|_| !given.is_array()).find_map(|key| encode(table, key).ok()).ok_or(error)
+    });
+    encoded.map(Bytes::from).map_err(|error| Failure::usage(format!("the key {key}: {}", error.to_string())))
 }
 
 /// A number of rows and timers, in words.

@@ -1,23 +1,23 @@
 //! The commands that read data.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use bytes::Bytes;
 use clap::Args;
 use futures_util::future::OptionFuture;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::cells::Columns;
+use super::export::{CSV_NEEDS_TABLE, Exporter};
 use super::writer::Writer;
-use super::{Format, STANDARD, Source, counted, find_table};
-use crate::cli::output::{Failure, Output, complain};
+use super::{Format, STANDARD, Source, encode_key, find_table};
+use crate::cli::output::{Failure, Output};
 use crate::cli::printable::in_line;
 use crate::cli::progress::Progress;
 use crate::cli::signals::Signals;
 use crate::cli::units::size;
 use crate::client::{Client, DataDownload};
-use crate::description::{DataType, Description, Table, prefix_of};
-use crate::protocol::{DataItem, DataRead, Lifetime, TableSize};
+use crate::description::{DataType, Table, prefix_of};
+use crate::protocol::{DataItem, DataRead, TableSize};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Tables {
@@ -79,13 +79,13 @@ impl Get {
     pub(super) async fn run(self) -> Result<(), Failure> {
         let client = self.source.identity.client()?;
         let selection = Selection::of(&self.source, &client, &self.table).await?;
-        let start = selection.encode(&self.key, Table::store_key)?;
+        let start = encode_key(selection.table()?, &self.key, Table::store_key)?;
         let end = Some([&start[..], &[0]].concat().into());
         let read = DataRead::Keys { start, end, is_reversed: false, limit: 1 };
         let mut writer = Writer::to_standard_output(selection.columns(self.format)?);
-        let copied = copy(selection.read(&self.source, &client, read).await?, &mut writer, false).await?;
+        let copied = copy(selection.read(&self.source, &client, read).await?, &mut writer).await?;
         writer.finish()?;
-        match copied.items {
+        match copied {
             0 => Err(Failure::absent(format!("the table {} has no row {}", self.table, self.key))),
             _ => Ok(()),
         }
@@ -122,14 +122,15 @@ impl Scan {
     pub(super) async fn run(self) -> Result<(), Failure> {
         let client = self.source.identity.client()?;
         let selection = Selection::of(&self.source, &client, &self.table).await?;
-        let encode =
-            |key: &Option<String>| key.as_ref().map(|key| selection.encode(key, Table::store_prefix)).transpose();
+        let encode = |key: &Option<String>| {
+            key.as_ref().map(|key| encode_key(selection.table()?, key, Table::store_prefix)).transpose()
+        };
         let prefix = encode(&self.prefix)?.unwrap_or_else(|| prefix_of(&self.table).into());
         let end = encode(&self.to)?.or_else(|| DataRead::end_of(&prefix));
         let (start, limit) = (encode(&self.from)?.unwrap_or(prefix), self.limit.unwrap_or(u64::MAX));
         let read = DataRead::Keys { start, end, is_reversed: self.reverse, limit };
         let mut writer = Writer::to_standard_output(selection.columns(self.format)?);
-        copy(selection.read(&self.source, &client, read).await?, &mut writer, false).await?;
+        copy(selection.read(&self.source, &client, read).await?, &mut writer).await?;
         writer.finish()
     }
 }
@@ -155,7 +156,7 @@ impl Timers {
         let read = DataRead::Timers { after: self.after, limit: self.limit.unwrap_or(u64::MAX) };
         let download = self.source.read(&client, read).await?;
         let mut writer = Writer::to_standard_output((self.format == Format::Csv).then(Columns::of_timers));
-        copy(download, &mut writer, false).await?;
+        copy(download, &mut writer).await?;
         writer.finish()
     }
 }
@@ -178,37 +179,34 @@ pub(in crate::cli) struct Export {
 impl Export {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let client = self.source.identity.client()?;
-        let (columns, download) = match (&self.table, self.format.unwrap_or_else(|| Format::of_file(&self.file))) {
+        let (columns, mut download) = match (&self.table, self.format.unwrap_or_else(|| Format::of_file(&self.file))) {
             (Some(table), format) => {
                 let selection = Selection::of(&self.source, &client, table).await?;
                 let read = DataRead::prefix(&prefix_of(table), u64::MAX);
                 (selection.columns(format)?, selection.read(&self.source, &client, read).await?)
             }
             (None, Format::Jsonl) => (None, self.source.read(&client, DataRead::All).await?),
-            (None, Format::Csv) => return Err(Failure::usage("a CSV file holds one table: name it with --table")),
+            (None, Format::Csv) => return Err(Failure::usage(CSV_NEEDS_TABLE)),
         };
-        let is_file = self.file != Path::new(STANDARD);
-        let mut writer =
-            if is_file { Writer::to_file(&self.file, columns)? } else { Writer::to_standard_output(columns) };
-        let index = download.index();
+        let mut exporter = Exporter::new(&self.file, columns)?;
+        let (index, mut progress) = (download.index(), Progress::begin());
         // Returning removes the unfinished file. Standard output can block, so signals must stay able to end that.
-        let mut signals = is_file.then(Signals::listen).transpose()?;
-        let Copied { items, of_sessions } = tokio::select! {
-            copied = copy(download, &mut writer, true) => copied?,
+        let mut signals = exporter.writer.is_file().then(Signals::listen).transpose()?;
+        let copying = async {
+            while let Some(items) = next_items(&mut download, &exporter.writer).await? {
+                items.iter().try_for_each(|item| exporter.write(download.description(), item))?;
+                exporter.show(&mut progress);
+            }
+            Ok::<(), Failure>(())
+        };
+        tokio::select! {
+            copied = copying => copied?,
             Some(()) = OptionFuture::from(signals.as_mut().map(Signals::received)) => {
                 return Err(Failure::failed("interrupted: nothing was saved"));
             }
         };
-        writer.finish()?;
-        let mut text = format!("exported {} as of entry {index}", counted(items));
-        if of_sessions > 0 {
-            text.push_str(&format!(", and left out {of_sessions} that would end with a session"));
-        }
-        match is_file {
-            true => output.result(text, &json!({ "items": items, "index": index.0, "of_sessions": of_sessions })),
-            false => complain(text),
-        }
-        Ok(())
+        drop(progress);
+        exporter.finish(index, output)
     }
 }
 
@@ -235,21 +233,6 @@ impl Selection {
         (format == Format::Csv).then(|| self.table().map(Columns::of_table)).transpose()
     }
 
-    /// Encodes a key from the command line: JSON, or else text, or else the first part of a tuple.
-    fn encode<E: ToString>(
-        &self,
-        key: &str,
-        encode: fn(&Table, &Value) -> Result<Vec<u8>, E>,
-    ) -> Result<Bytes, Failure> {
-        let (table, text) = (self.table()?, json!(key));
-        let given = serde_json::from_str(key).unwrap_or_else(|_| text.clone());
-        let others = [text.clone(), json!([given]), json!([text])];
-        let encoded = encode(table, &given).or_else(|error| {
-            others.iter().filter(|_| !given.is_array()).find_map(|key| encode(table, key).ok()).ok_or(error)
-        });
-        encoded.map(Bytes::from).map_err(|error| Failure::usage(format!("the key {key}: {}", error.to_string())))
-    }
-
     async fn read(&self, source: &Source, client: &Client, read: DataRead) -> Result<DataDownload, Failure> {
         let download = source.read(client, read).await?;
         match &self.0 {
@@ -261,33 +244,23 @@ impl Selection {
     }
 }
 
-#[derive(Default)]
-struct Copied {
-    items: u64,
-    /// The rows that an export has left out, because their sessions mean nothing elsewhere.
-    of_sessions: u64,
+/// Returns the next items, unless the reader of the output has left.
+async fn next_items(download: &mut DataDownload, writer: &Writer) -> Result<Option<Vec<DataItem>>, Failure> {
+    // The connection must stay alive, although a fast node always has the next part ready.
+    tokio::task::yield_now().await;
+    let advice = if writer.is_file() { "nothing was saved" } else { "the output is incomplete" };
+    if writer.is_open() { download.next().await.map_err(|it| Failure::from(it).with_advice(advice)) } else { Ok(None) }
 }
 
-async fn copy(mut download: DataDownload, writer: &mut Writer, is_export: bool) -> Result<Copied, Failure> {
-    let (mut copied, mut progress) = (Copied::default(), Progress::begin());
-    let advice = if writer.is_file() { "nothing was saved" } else { "the output is incomplete" };
-    while writer.is_open()
-        && let Some(items) = download.next().await.map_err(|it| Failure::from(it).with_advice(advice))?
-    {
-        for item in &items {
-            if is_export && matches!(item, DataItem::Key { lifetime: Some(Lifetime::Session(_)), .. }) {
-                copied.of_sessions += 1;
-                continue;
-            }
-            let is_raw = is_export && download.description().is_none();
-            writer.write(&if is_raw { Description::default().item_to_json(item) } else { download.to_json(item) })?;
-            copied.items += 1;
-        }
+/// Prints all items, and returns their number.
+async fn copy(mut download: DataDownload, writer: &mut Writer) -> Result<usize, Failure> {
+    let (mut count, mut progress) = (0, Progress::begin());
+    while let Some(items) = next_items(&mut download, writer).await? {
+        items.iter().try_for_each(|item| writer.write(&download.to_json(item)))?;
+        count += items.len();
         if !writer.is_terminal() {
-            progress.show(|| format!("{} rows and timers", copied.items));
+            progress.show(|| format!("{count} rows and timers"));
         }
-        // The connection must stay alive, although a fast node always has the next part ready.
-        tokio::task::yield_now().await;
     }
-    Ok(copied)
+    Ok(count)
 }

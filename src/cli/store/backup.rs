@@ -1,11 +1,12 @@
 //! `zraft store backup`: creates a backup from the files of a stopped node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use tokio::sync::mpsc;
 
+use crate::cli::backup::contents::Contents;
 use crate::cli::backup::files::{CHUNKS_AHEAD, Target};
 use crate::cli::backup::report;
 use crate::cli::output::{Failure, Output, complain};
@@ -35,20 +36,48 @@ pub(in crate::cli) struct Backup {
 
 impl Backup {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+        let Self { log_dir, peer, file, snapshots, to } = self;
+        let stopped = StoppedPeer { log_dir, peer: Some(peer), snapshots };
+        report(&stopped.save(&file, to.map(Index), warn)?, &file, output);
+        Ok(())
+    }
+}
+
+/// A peer in the files of a stopped node.
+pub(in crate::cli) struct StoppedPeer {
+    pub(in crate::cli) log_dir: PathBuf,
+    /// Its name or its incarnation. It can be left out if the node has no other peer.
+    pub(in crate::cli) peer: Option<String>,
+    pub(in crate::cli) snapshots: Option<PathBuf>,
+}
+
+impl StoppedPeer {
+    /// Writes a backup up to an entry, or of the whole log. Calls `warn` with the peer's state and that entry.
+    pub(in crate::cli) fn save(
+        self,
+        file: &Path,
+        to: Option<Index>,
+        warn: fn(&PersistentState, Index),
+    ) -> Result<Contents, Failure> {
         let mut node = NodeLog::open(&self.log_dir)?;
-        keep_peer(&mut node, &self.peer, &self.log_dir)?;
+        self.peer.iter().try_for_each(|peer| keep_peer(&mut node, peer, &self.log_dir))?;
         let [(peer, record)] = &node.peers[..] else {
-            return Err(Failure::usage(format!("several peers are '{}': specify an incarnation", self.peer)));
+            let names: Vec<_> = node.peers.iter().map(|(_, record)| record.peer.name()).collect();
+            return Err(Failure::usage(match self.peer {
+                Some(peer) => format!("several peers are '{peer}': specify an incarnation"),
+                None if names.is_empty() => format!("the node of {} has no peers", self.log_dir.display()),
+                None => format!("specify one of the node's peers with --peer: {}", names.join(", ")),
+            }));
         };
         let state = &peer.restored;
         let snapshot_dir = self.snapshots.unwrap_or_else(|| default_snapshot_dir(&self.log_dir));
         let open = |position| SnapshotReader::open_in(&snapshot_dir, peer.incarnation, position);
         let snapshot = state.snapshot.as_ref().map(|meta| open(meta.position)).transpose()?;
-        let header = header(record, state, snapshot.as_ref(), self.to.map_or(state.last, Index))?;
+        let header = header(record, state, snapshot.as_ref(), to.unwrap_or(state.last))?;
         warn(state, header.position.index);
-        let target = Target::open(&self.file)?;
+        let target = Target::open(file)?;
         let source = BackupSource { header, incarnation: peer.incarnation, snapshot, log: &node.log };
-        let contents = std::thread::scope(|scope| {
+        std::thread::scope(|scope| {
             let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
             let writing = scope.spawn(move || target.receive(chunks));
             let sent = source.write(&mut |chunk| sender.blocking_send(chunk).map_err(|error| error.to_string()));
@@ -60,9 +89,7 @@ impl Backup {
                 Err(BackupWriteError::Store(error)) => Err(error.into()),
                 Err(error) => Err(Failure::failed(error.to_string())),
             }
-        })?;
-        report(&contents, &self.file, output);
-        Ok(())
+        })
     }
 }
 

@@ -1,0 +1,35 @@
+//! `zraft archive`: turns the archive of a cluster on or off (`control`), and reads archives (`inspect`).
+
+mod control;
+mod inspect;
+
+use clap::Subcommand;
+
+use crate::cli::output::{Failure, Output};
+use crate::cli::runtime::block_on;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ArchiveCommand {
+    /// Begin to archive a cluster, or change its target or retention. Waits until the archive can be restored.
+    On(control::On),
+    /// Stop archiving a cluster, once its last entries are uploaded. The archive stays as it is.
+    Off(control::Off),
+    /// Show where a cluster's archive is, and how far it has come.
+    Status(control::Status),
+    /// List the moments that can be restored from an archive, or from all archives in a target.
+    List(inspect::List),
+    /// Read all of an archive, and name each object that is damaged or missing. Exits 1 if there are any.
+    Verify(inspect::Verify),
+}
+
+impl ArchiveCommand {
+    pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+        match self {
+            Self::On(on) => block_on(on.run(output)),
+            Self::Off(off) => block_on(off.run(output)),
+            Self::Status(status) => block_on(status.run(output)),
+            Self::List(list) => list.run(output),
+            Self::Verify(verify) => verify.run(output),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! `zraft replay --with`: prints where a new build differs from the one that ran, and a summary by function.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::moment::progress;
+use super::records;
+use super::text::{call_as_text, effect_as_text};
+use crate::cli::output::{Failure, Output};
+use crate::cli::printable::in_line;
+use crate::history::{Candidate, Difference, FunctionSummary, Replay, Span};
+
+/// Compares the rest of a replay, or up to `max_differences`.
+pub(super) fn run(
+    mut replay: Replay,
+    mut candidate: Candidate,
+    span: &Span,
+    max_differences: u64,
+    output: Output,
+) -> Result<(), Failure> {
+    let (first, mut differences, mut earliest) = (replay.index().next(), 0, None);
+    while differences < max_differences {
+        let mut progress = progress(span);
+        let Some(difference) = candidate.next_difference(&mut replay, &mut |it| progress(it.index()))? else { break };
+        drop(progress);
+        differences += 1;
+        earliest.get_or_insert(difference.invocation.index);
+        let json = as_json(&difference)?;
+        if !output.next_result(as_text(&json), &json) {
+            break;
+        }
+    }
+    let (last, is_complete, summary) = (replay.index(), replay.peek()?.is_none(), &candidate.summary);
+    let calls: u64 = summary.values().map(|function| function.calls).sum();
+    if calls == 0 {
+        return Err(Failure::absent("the range has no calls, so nothing was compared"));
+    }
+    let functions: Value = summary.iter().map(|(name, it)| (name, summary_as_json(it))).collect();
+    let json = json!({ "summary": {
+        "from": first.0, "to": last.0, "complete": is_complete, "calls": calls, "differences": differences,
+        "functions": functions,
+    } });
+    let mut verdict = format!("{differences} of {calls} calls in entries {first} to {last} differ");
+    if !is_complete {
+        verdict.push_str("; --max-differences ended the comparison there");
+    }
+    output.result(format_args!("{}\n{verdict}", table(summary)), &json);
+    match earliest {
+        Some(index) => Err(Failure::different(format!("the builds differ, first at entry {index}")).shown()),
+        None => Ok(()),
+    }
+}
+
+fn as_json(Difference { invocation, old, new }: &Difference) -> Result<Value, Failure> {
+    let mut json = records::invocation(invocation);
+    for (build, effect) in [("old", old), ("new", new)] {
+        json.insert(build.to_owned(), records::effect(invocation, effect, &|_| true)?.into());
+    }
+    Ok(json.into())
+}
+
+fn as_text(json: &Value) -> String {
+    let mut lines = vec![call_as_text(json)];
+    for build in ["old", "new"] {
+        lines.push(format!("  {build}: {}", effect_as_text(&json[build], "       ")));
+    }
+    if json["old"] == json["new"] {
+        lines.push("  the builds have set other timers, or written a row that keeps its value".to_owned());
+    }
+    lines.join("\n") + "\n"
+}
+
+fn summary_as_json(&FunctionSummary { calls, differences, old_fuel, new_fuel }: &FunctionSummary) -> Value {
+    json!({ "calls": calls, "differences": differences, "old_fuel": old_fuel, "new_fuel": new_fuel })
+}
+
+fn table(summary: &BTreeMap<String, FunctionSummary>) -> String {
+    let rows: Vec<_> = summary.iter().map(|(name, summary)| (in_line(name.as_bytes()), summary)).collect();
+    let width = rows.iter().map(|(name, _)| name.chars().count()).fold("function".len(), usize::max);
+    let mut text = format!(
+        "{:width$} {:>10} {:>10} {:>14} {:>14}",
+        "function", "calls", "differ", "old fuel/call", "new fuel/call"
+    );
+    for (name, &FunctionSummary { calls, differences, old_fuel, new_fuel }) in rows {
+        text +=
+            &format!("\n{name:width$} {calls:>10} {differences:>10} {:>14} {:>14}", old_fuel / calls, new_fuel / calls);
+        if old_fuel > 0 {
+            text += &format!("  {:+.1}%", (new_fuel as f64 / old_fuel as f64 - 1.0) * 100.0);
+        }
+    }
+    text
+}

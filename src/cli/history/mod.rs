@@ -1,0 +1,27 @@
+//! The commands that run a cluster's past: `zraft replay`, `zraft bisect` and `zraft create --at`.
+//!
+//! - `source` opens what the user has named, and `workspace` has the thread and the temporary files.
+//! - `times` parses moments, and `moment` reports the entry that was chosen.
+//! - `replay` has the flags. `calls`, `state` and `compare` are its three uses, and `records` and `text` format their
+//!   output.
+
+mod bisect;
+mod calls;
+mod compare;
+mod filter;
+mod moment;
+mod query;
+mod records;
+mod replay;
+mod restore;
+mod source;
+mod state;
+mod text;
+mod times;
+mod workspace;
+
+pub(super) use bisect::Bisect;
+pub(super) use replay::ReplayCommand;
+pub(super) use restore::{Restored, with_moment};
+pub(super) use source::{ReadingFlags, find_archives, is_archive, summarize};
+pub(super) use times::{parse_duration, parse_moment};

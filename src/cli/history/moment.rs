@@ -1,0 +1,69 @@
+//! Reaches a moment, and says which entry that is.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+
+use super::workspace::Workspace;
+use crate::cli::output::{Failure, complain};
+use crate::cli::progress::Progress;
+use crate::cli::units::utc;
+use crate::history::{Point, Replay, Span};
+use crate::types::{HashChain, Index};
+
+/// The last entry that a state has.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cli) struct Moment {
+    pub(super) index: Index,
+    pub(super) time_ms: u64,
+    chain: HashChain,
+}
+
+impl Moment {
+    pub(super) fn of(replay: &Replay) -> Self {
+        Self { index: replay.index(), time_ms: replay.machine().time_ms(), chain: replay.machine().chain() }
+    }
+
+    pub(in crate::cli) fn to_json(self) -> Value {
+        json!({ "index": self.index.0, "time": utc(self.time_ms), "chain": self.chain.to_string() })
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "entry {} of {}, with the hash chain {}", self.index, utc(self.time_ms), self.chain)
+    }
+}
+
+/// Returns a function that shows how far a replay has come.
+pub(super) fn progress(span: &Span) -> impl FnMut(Index) + use<> {
+    let (mut progress, last) = (Progress::begin(), span.last);
+    move |index| progress.show(|| format!("replaying entry {index} of {last}"))
+}
+
+/// Restores the state at the end of a span.
+pub(super) fn state_at_end(workspace: &Workspace, span: &Span) -> Result<Replay, Failure> {
+    let replay = Replay::open(&workspace.engine, span, span.to, &mut progress(span))?;
+    let Moment { index, time_ms, .. } = Moment::of(&replay);
+    if index == Index::ZERO || !span.to.covers(index, time_ms) {
+        let first =
+            if index == Index::ZERO { "a later one".to_owned() } else { format!("entry {index} of {}", utc(time_ms)) };
+        return Err(Failure::absent(format!("the source does not have {}: it begins with {first}", span.to)));
+    }
+    if index == span.last && matches!(span.to, Point::Time(_)) && span.to.is_after(index, time_ms) {
+        complain(format_args!("note: the source ends before {}, so this is its last entry", span.to));
+    }
+    Ok(replay)
+}
+
+/// Restores the state before the first entry of a range, which begins with the span if `from` is earlier or not given.
+pub(super) fn state_before(workspace: &Workspace, span: &Span, from: Option<Point>) -> Result<Replay, Failure> {
+    let before = from.map_or(Point::Index(Index::ZERO), Point::before);
+    let replay = Replay::open(&workspace.engine, span, before, &mut progress(span))?;
+    let Moment { index, time_ms, .. } = Moment::of(&replay);
+    if !before.covers(index, time_ms) && (from.is_some() || span.follows_gap()) {
+        let reason = if span.follows_gap() { "a gap or a recovery before that" } else { "nothing earlier" };
+        complain(format_args!("note: beginning after entry {index} of {}: the source has {reason}", utc(time_ms)));
+    }
+    Ok(replay)
+}

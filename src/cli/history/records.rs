@@ -1,0 +1,126 @@
+//! Formats calls, outcomes and changed rows as JSON.
+
+use serde_json::{Map, Value, json};
+
+use crate::cli::output::{Failure, bytes_as_json};
+use crate::cli::units::utc;
+use crate::comparison::{JsonAnswer, reply_of};
+use crate::description::guess_json;
+use crate::history::{Change, Effect, Invocation, Step};
+use crate::machine::{Caller, CallerKind, Outcome};
+use crate::protocol::{CommandError, DataItem};
+use crate::service::View;
+
+pub(super) fn caller_kind(caller: &Caller) -> &'static str {
+    match caller.kind() {
+        CallerKind::Anonymous => "anonymous",
+        CallerKind::User => "user",
+        CallerKind::Administrator => "administrator",
+        CallerKind::Host => "host",
+    }
+}
+
+/// A call with its outcome, and its changes among the keys that `is_wanted` selects.
+pub(super) fn step(Step { invocation, effect }: &Step, is_wanted: &dyn Fn(&[u8]) -> bool) -> Result<Value, Failure> {
+    let mut json = self::invocation(invocation);
+    json.extend(self::effect(invocation, effect, is_wanted)?);
+    Ok(json.into())
+}
+
+pub(super) fn invocation(invocation: &Invocation) -> Map<String, Value> {
+    let Invocation { index, time_ms, function, caller, request_id, data, .. } = invocation;
+    let mut who = json!({ "kind": caller_kind(caller), "name": caller.user() });
+    if let Some(claims) = Some(json!(caller.claims)).filter(|claims| claims != &json!({})) {
+        who["claims"] = claims;
+    }
+    let input = match (invocation.call(), data) {
+        (Some(call), _) => {
+            let names = call.function.params.iter().map(|(name, _)| name.clone());
+            Some(("arguments", names.zip(call.arguments).collect()))
+        }
+        (None, data) => data.as_ref().map(|data| ("command", bytes_as_json(data))),
+    };
+    let always =
+        [("index", json!(index.0)), ("time", json!(utc(*time_ms))), ("function", json!(function)), ("caller", who)];
+    let session = caller.session.map(|session| ("session", json!(session)));
+    let request_id = request_id.as_ref().map(|id| ("request_id", json!(id)));
+    always
+        .into_iter()
+        .chain(input)
+        .chain(session)
+        .chain(request_id)
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
+}
+
+pub(super) fn effect(
+    invocation: &Invocation,
+    effect: &Effect,
+    is_wanted: &dyn Fn(&[u8]) -> bool,
+) -> Result<Map<String, Value>, Failure> {
+    let changes = match &effect.views {
+        Some(views) => effect.changes(is_wanted)?.iter().map(|it| change(it, (&views.0, &views.1))).collect(),
+        None => effect
+            .keys()
+            .into_iter()
+            .filter(|key| is_wanted(key))
+            .map(|key| json!({ "key": bytes_as_json(key) }))
+            .collect(),
+    };
+    Ok([("outcome".to_owned(), outcome(invocation, effect)), ("changes".to_owned(), changes)].into_iter().collect())
+}
+
+fn outcome(invocation: &Invocation, effect: &Effect) -> Value {
+    if let Some(answer) = effect.answer(invocation) {
+        return self::answer(answer);
+    }
+    let outcome = &effect.applied.outcome;
+    match (reply_of(outcome), outcome) {
+        (Some(Ok(reply)), _) if invocation.data.is_some() => json!({ "result": bytes_as_json(reply) }),
+        (Some(Err(CommandError::Fault(fault))), _) | (_, Outcome::Orphaned { fault, .. }) => {
+            json!({ "failed": fault.to_string() })
+        }
+        (Some(Err(CommandError::Refused(reason))), _) | (_, Outcome::SettingsNotChanged(reason)) => {
+            json!({ "refused": reason })
+        }
+        (Some(Err(CommandError::Denied(denied))), _) | (_, Outcome::Denied(denied)) => {
+            json!({ "refused": denied.to_string() })
+        }
+        (_, Outcome::NotUpgraded(refusal)) => json!({ "refused": refusal.to_string() }),
+        (_, Outcome::AccessNotSet(refusal)) => json!({ "refused": refusal.to_string() }),
+        (_, Outcome::NoSuchTimer) => json!({ "refused": "there is no such timer" }),
+        (_, Outcome::Upgraded { component, .. }) => json!({ "result": component.to_string() }),
+        (_, Outcome::SettingsChanged(changes)) => {
+            json!({ "result": changes.iter().map(ToString::to_string).collect::<Vec<_>>() })
+        }
+        _ => json!({ "result": null }),
+    }
+}
+
+pub(super) fn answer(answer: JsonAnswer) -> Value {
+    match answer {
+        JsonAnswer::Value(value) => json!({ "result": value }),
+        JsonAnswer::Error(error) => json!({ "error": error }),
+        JsonAnswer::Refused(reason) | JsonAnswer::NotCalled(reason) => json!({ "refused": reason }),
+        JsonAnswer::Failed(fault) => json!({ "failed": fault.to_string() }),
+    }
+}
+
+/// The table and the key as in an export, with the row `before` and `after`, which is null if there was none.
+fn change(change: &Change, (before, after): (&View, &View)) -> Value {
+    let to_json =
+        |view: &View, item: &DataItem| view.description().map_or_else(|| guess_json(item), |it| it.item_to_json(item));
+    let mut json = json!({});
+    for (name, view, item) in [("before", before, &change.before), ("after", after, &change.after)] {
+        json[name] = Value::Null;
+        let Some(Value::Object(item)) = item.as_ref().map(|item| to_json(view, item)) else { continue };
+        for (field, value) in item {
+            match &*field {
+                "row" | "raw_value" => json[name] = value,
+                "expires_ms" | "session" => json[format!("{field}_{name}")] = value,
+                _ => json[field] = value,
+            }
+        }
+    }
+    json
+}

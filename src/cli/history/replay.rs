@@ -1,0 +1,129 @@
+//! `zraft replay`: its flags, and which of its uses they select.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use clap::{ArgGroup, Args};
+
+use super::filter::Filter;
+use super::moment::{Moment, state_at_end, state_before};
+use super::source::SourceArguments;
+use super::times::parse_moment;
+use super::workspace::{self, Workspace};
+use super::{calls, compare, state};
+use crate::cli::component_file::read_component;
+use crate::cli::input::bytes_of;
+use crate::cli::output::{Failure, Output};
+use crate::description::UpgradeArgument;
+use crate::history::{Candidate, HistoryError, Point};
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("of_moment").args(["query", "export", "save"]).conflicts_with_all(["from", "to", "with", "deleted", "function", "caller"]))]
+#[command(
+    after_help = "A MOMENT is an entry's index, a time such as \"2026-03-01 14:30 +01:00\" or \"10 minutes ago\", or `latest`."
+)]
+pub(in crate::cli) struct ReplayCommand {
+    #[command(flatten)]
+    source: SourceArguments,
+    /// Begin with the calls at this moment. [default: the earliest]
+    #[arg(long, value_name = "MOMENT", value_parser = parse_moment)]
+    from: Option<Point>,
+    /// End with the calls at this moment. [default: latest]
+    #[arg(long, value_name = "MOMENT", value_parser = parse_moment)]
+    to: Option<Point>,
+    /// Instead of listing the calls, save the rows that they deleted and that nothing has written since, for `zraft data
+    /// import`; `-` is standard output.
+    #[arg(long, value_name = "FILE")]
+    deleted: Option<PathBuf>,
+
+    /// Use the state as of this moment. Alone, it prints which entry that is. [default: latest]
+    #[arg(long, value_name = "MOMENT", value_parser = parse_moment, conflicts_with_all = ["from", "to", "with", "deleted"],
+        help_heading = "The state of a moment")]
+    at: Option<Point>,
+    /// Print the answer of a query: a function with its arguments, or the request for a backend.
+    #[arg(long, value_name = "WORD", num_args = 1.., allow_negative_numbers = true, help_heading = "The state of a moment")]
+    query: Option<Vec<String>>,
+    /// Save the rows and timers as `zraft data export` does; `-` is standard output.
+    #[arg(long, value_name = "FILE", help_heading = "The state of a moment")]
+    export: Option<PathBuf>,
+    /// Save the state as a backup.
+    #[arg(long, value_name = "FILE", help_heading = "The state of a moment")]
+    save: Option<PathBuf>,
+
+    /// Run each call against this build too, on the state that the original had, and print those that differ. Exits 6 if
+    /// any do.
+    #[arg(long, value_name = "FILE", conflicts_with = "deleted", help_heading = "A new build")]
+    with: Option<PathBuf>,
+    /// Argument for the new build's migration, as for `zraft upgrade`.
+    #[arg(long, value_name = "DATA", allow_hyphen_values = true, requires = "with", help_heading = "A new build")]
+    migrate: Option<OsString>,
+    /// Allow the loss of this data, as for `zraft upgrade`. Can be repeated.
+    #[arg(long, value_name = "NAME", requires = "with", help_heading = "A new build")]
+    drop: Vec<String>,
+    /// Stop after this many differences; 0 for no limit. Each costs an upgrade of the state.
+    #[arg(long, value_name = "N", default_value_t = 100, requires = "with", help_heading = "A new build")]
+    max_differences: u64,
+
+    #[command(flatten)]
+    filter: Filter,
+}
+
+impl ReplayCommand {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        let directory = workspace::private_directory()?;
+        workspace::run(directory.path(), move |workspace| {
+            if self.at.is_some() || self.query.is_some() || self.export.is_some() || self.save.is_some() {
+                self.use_state(workspace, output)
+            } else {
+                self.use_calls(workspace, output)
+            }
+        })
+    }
+
+    fn use_state(self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
+        if self.filter.is_by_key() && self.export.is_none() {
+            return Err(Failure::usage("with --at, --table and --key select the rows for --export: add `--export -`"));
+        }
+        if self.save.as_ref().is_some_and(|file| file.as_os_str() == "-" || file.exists() && !file.is_file()) {
+            return Err(Failure::usage("--save needs the name of a file"));
+        }
+        let (_, span) = self.source.open(workspace, self.at.unwrap_or(Point::Latest))?;
+        let mut replay = state_at_end(workspace, &span)?;
+        if let Some(words) = &self.query {
+            return state::print_answer(replay, words, output);
+        }
+        if let Some(file) = &self.export {
+            return state::export(&replay, &self.filter, file, output);
+        }
+        let moment = Moment::of(&replay);
+        if let Some(file) = &self.save {
+            // A later restore takes this as the time by which the cluster had reached the entry.
+            replay.save(file, moment.time_ms).map_err(|error| match error {
+                HistoryError::Store(error) => Failure::from(error),
+                error => error.into(),
+            })?;
+        }
+        let saved = self.save.map(|file| format!("\nsaved as {}", file.display())).unwrap_or_default();
+        output.result(format_args!("{moment}{saved}"), &moment.to_json());
+        Ok(())
+    }
+
+    fn use_calls(self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
+        let component = self.with.as_deref().map(read_component).transpose()?;
+        let to = self.to.unwrap_or(Point::Latest);
+        let (_, mut span) = self.source.open(workspace, to)?;
+        if let Some(file) = &self.deleted {
+            span.to = Point::Latest;
+            let replay = state_before(workspace, &span, self.from)?;
+            return calls::export_deleted(replay, (&span, to), &self.filter, file, output);
+        }
+        let mut replay = state_before(workspace, &span, self.from)?;
+        let Some(component) = component else { return calls::list(replay, &span, &self.filter, output) };
+        let migration = self.migrate.map(bytes_of).transpose()?.map(Bytes::from);
+        let migration = UpgradeArgument { drop: self.drop, migration }.encode();
+        let candidate = Candidate::new(&workspace.engine, &mut replay, component, migration)?;
+        let max_differences = if self.max_differences == 0 { u64::MAX } else { self.max_differences };
+        compare::run(replay, candidate, &span, max_differences, output)
+    }
+}

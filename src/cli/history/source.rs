@@ -1,0 +1,149 @@
+//! Opens the archive, the backup or the stopped node that a command names.
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use clap::Args;
+
+use super::workspace::Workspace;
+use crate::archive::{Archive, Catalog, Location, Place};
+use crate::cli::output::{Failure, complain};
+use crate::cli::printable::in_line;
+use crate::cli::store::backup::StoppedPeer;
+use crate::history::{Point, Source, Span};
+use crate::raft::PersistentState;
+use crate::types::Index;
+
+/// The file by which a node's log_dir is recognized.
+const LOG_FILE: &str = "log.redb";
+
+// How to read a source.
+#[derive(Debug, Default, Args)]
+pub(in crate::cli) struct ReadingFlags {
+    /// The cluster, if the source has several: the name of its peers. A cluster's ID selects an archive too.
+    #[arg(long, value_name = "NAME")]
+    peer: Option<String>,
+    /// The timeline of an archive. A forced recovery begins a new one. [default: the latest that has the moment]
+    #[arg(long, value_name = "N")]
+    timeline: Option<u64>,
+    /// Continue if the replayed state does not have the hash chain that the cluster recorded.
+    #[arg(long)]
+    ignore_chain: bool,
+}
+
+// The past of a cluster.
+#[derive(Debug, Args)]
+pub(super) struct SourceArguments {
+    /// An archive (a directory or s3://BUCKET/PREFIX), a backup, or the log_dir of a stopped node.
+    pub(super) source: PathBuf,
+    /// The snapshot_dir of a stopped node. [default: `snapshots` in its log_dir]
+    #[arg(long, value_name = "DIR")]
+    pub(super) snapshots: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) reading: ReadingFlags,
+}
+
+/// Whether a source is neither a backup nor a node's directory.
+pub(in crate::cli) fn is_archive(source: &Path) -> bool {
+    source.to_string_lossy().contains("://") || source.is_dir() && !source.join(LOG_FILE).exists()
+}
+
+/// Finds the archives at a location. There is at least one.
+pub(in crate::cli) fn find_archives(source: &Path) -> Result<Vec<Archive>, Failure> {
+    let location = match source.to_str() {
+        Some(text) => {
+            text.parse().map_err(|reason| Failure::usage(format!("the archive's location is invalid: {reason}")))?
+        }
+        None => Location::Directory(source.to_owned()),
+    };
+    if matches!(&location, Location::Directory(path) if !path.is_dir()) {
+        return Err(Failure::absent(format!("there is no directory {location}")));
+    }
+    let found = Archive::find(&location)?;
+    if found.is_empty() {
+        return Err(Failure::absent(format!(
+            "there is no archive in {location}: name the location of a target, or that of a cluster in it, which `zraft \
+             archive status` shows"
+        )));
+    }
+    Ok(found)
+}
+
+/// Lists an archive, and finds the name of its cluster's peers in one of the last segments that is intact.
+pub(in crate::cli) fn summarize(archive: &Archive) -> Result<(Catalog, Option<String>), Failure> {
+    const MAX_TRIED_SEGMENTS: usize = 8;
+    let catalog = Catalog::read(archive)?;
+    let mut last = catalog.segments.iter().rev().take(MAX_TRIED_SEGMENTS);
+    let name = last.find_map(|(name, _)| archive.segment(name).ok()).map(|it| in_line(it.header.peer.as_bytes()));
+    Ok((catalog, name))
+}
+
+impl SourceArguments {
+    /// Opens the source, and selects the entries up to a moment.
+    pub(super) fn open(&self, workspace: &Workspace, to: Point) -> Result<(Source, Span), Failure> {
+        let source = self.open_source(workspace)?;
+        if self.reading.timeline.is_some() && matches!(source, Source::Backup(_)) {
+            return Err(Failure::usage("only an archive has timelines"));
+        }
+        let mut span = source.span(to, self.reading.timeline)?;
+        span.checks_chain = !self.reading.ignore_chain;
+        if let Some(Place { timeline, index }) =
+            span.cut_off().filter(|_| to == Point::Latest && self.reading.timeline.is_none())
+        {
+            return Err(Failure::failed(format!(
+                "the archive ends at entry {index} of timeline {timeline}, but can only be replayed up to entry {0}: \
+                 `zraft archive verify` tells whether objects were lost. To use what is left, give {0} as the moment",
+                span.last
+            )));
+        }
+        Ok((source, span))
+    }
+
+    fn open_source(&self, workspace: &Workspace) -> Result<Source, Failure> {
+        let path = &self.source;
+        if is_archive(path) {
+            self.select(find_archives(path)?)
+        } else if path.is_dir() {
+            let (log_dir, peer, snapshots) = (path.clone(), self.reading.peer.clone(), self.snapshots.clone());
+            let file = workspace.directory.join("node.backup");
+            StoppedPeer { log_dir, peer, snapshots }.save(&file, None, warn_of_uncommitted)?;
+            Ok(Source::Backup(file))
+        } else if path.is_file() {
+            Ok(Source::Backup(path.clone()))
+        } else if path.exists() || path == Path::new("-") {
+            Err(Failure::usage("a backup is read more than once, so it cannot come from a pipe: save it as a file"))
+        } else {
+            Err(Failure::absent(format!("there is no file or directory {}", path.display())))
+        }
+    }
+
+    fn select(&self, archives: Vec<Archive>) -> Result<Source, Failure> {
+        let (mut selected, mut all) = (Vec::new(), String::new());
+        for archive in archives {
+            let ((catalog, name), location) = (summarize(&archive)?, archive.location().to_string());
+            let is_id = |wanted: &str| wanted.len() == 32 && location.contains(wanted);
+            let until = catalog.segments.last().map(|(last, _)| format!(", until {}", Point::Time(last.time_ms)));
+            all += &format!("\n  {location}  ({}{})", name.as_deref().unwrap_or("?"), until.unwrap_or_default());
+            if self.reading.peer.as_deref().is_none_or(|wanted| name.as_deref() == Some(wanted) || is_id(wanted)) {
+                selected.push(Source::Archive(archive, Rc::new(catalog)));
+            }
+        }
+        match (selected.pop(), selected.is_empty()) {
+            (Some(only), true) => Ok(only),
+            (Some(_), false) => {
+                Err(Failure::usage(format!("specify one of these archives, or select it with --peer:{all}")))
+            }
+            (None, _) => Err(Failure::absent(format!("--peer selects none of these archives:{all}"))),
+        }
+    }
+}
+
+fn warn_of_uncommitted(state: &PersistentState, end: Index) {
+    let committed = state.committed();
+    if end > committed {
+        complain(format_args!(
+            "note: when the node stopped, it had not recorded that entries {} to {end} were committed",
+            committed.next()
+        ));
+    }
+}

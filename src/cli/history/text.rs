@@ -1,0 +1,48 @@
+//! Formats the JSON of `records` for people.
+
+use serde_json::Value;
+
+use crate::cli::printable::in_line;
+
+/// Maximum number of characters of a value, and number of changed rows, in the text for people. JSON has all.
+const MAX_SHOWN_CHARS: usize = 300;
+const MAX_SHOWN_CHANGES: usize = 10;
+
+/// The first line of a call's record.
+pub(super) fn call_as_text(json: &Value) -> String {
+    let text = |value: &Value| in_line(value.as_str().unwrap_or_default().as_bytes());
+    let caller = &json["caller"];
+    let who = text(if caller["name"].is_null() { &caller["kind"] } else { &caller["name"] });
+    let input = json.get("arguments").or(json.get("command")).map(|it| format!(" {}", shown(it))).unwrap_or_default();
+    format!("entry {} of {}: {}{input} by {who}", json["index"], text(&json["time"]), text(&json["function"]))
+}
+
+/// The outcome of a record, and a line for each of its changes.
+pub(super) fn effect_as_text(json: &Value, indent: &str) -> String {
+    let outcome = json["outcome"].as_object().into_iter().flatten();
+    let mut lines: Vec<_> = outcome.map(|(kind, value)| format!("{kind} {}", shown(value))).collect();
+    let changes = json["changes"].as_array().map_or(&[][..], Vec::as_slice);
+    for change in changes.iter().take(MAX_SHOWN_CHANGES) {
+        let table = change["table"].as_str().map(|table| in_line(table.as_bytes()) + " ").unwrap_or_default();
+        let key =
+            ["key", "key_base64", "raw_key"].iter().find_map(|name| change.get(name)).map(shown).unwrap_or_default();
+        let row = |when: &str| match change.get(format!("expires_ms_{when}")) {
+            Some(expires_ms) => format!("{} until {expires_ms}", shown(&change[when])),
+            None => shown(&change[when]),
+        };
+        lines.push(match change.get("after") {
+            Some(_) => format!("{indent}{table}{key}: {} -> {}", row("before"), row("after")),
+            None => format!("{indent}changed {key}"),
+        });
+    }
+    if changes.len() > MAX_SHOWN_CHANGES {
+        lines.push(format!("{indent}and {} more, which --json shows", changes.len() - MAX_SHOWN_CHANGES));
+    }
+    lines.join("\n")
+}
+
+pub(super) fn shown(value: &Value) -> String {
+    let text = value.to_string();
+    let end = if text.chars().nth(MAX_SHOWN_CHARS).is_some() { "…" } else { "" };
+    text.chars().take(MAX_SHOWN_CHARS).chain(end.chars()).collect()
+}

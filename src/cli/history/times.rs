@@ -1,0 +1,176 @@
+//! Parses moments and durations as people write them.
+
+use chrono::{DateTime, Days, FixedOffset, Local, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
+
+use crate::history::Point;
+use crate::types::Index;
+
+const FORMS: &str = "write an entry's index (1234), a time (\"2026-03-01 14:30 +01:00\", \"14:30 UTC\", \"yesterday \
+                     14:30\", @1772371800), \"10 minutes ago\" or latest";
+
+/// How far a time may be ahead of this computer's clock, which can differ from the cluster's.
+const MAX_AHEAD_MS: i64 = 60_000;
+
+const UNITS: [(&[&str], u64); 6] = [
+    (&["ms", "millisecond", "milliseconds"], 1),
+    (&["s", "sec", "secs", "second", "seconds"], 1_000),
+    (&["m", "min", "mins", "minute", "minutes"], 60_000),
+    (&["h", "hr", "hrs", "hour", "hours"], 3_600_000),
+    (&["d", "day", "days"], 86_400_000),
+    (&["w", "week", "weeks"], 604_800_000),
+];
+
+/// Parses a moment. A time without a zone is local.
+pub(in crate::cli) fn parse_moment(text: &str) -> Result<Point, String> {
+    moment(text, Utc::now(), &Local)
+}
+
+/// Parses a duration such as `7d`, `90 minutes`, `1.5h` or `1 day and 2 hours` into milliseconds.
+pub(in crate::cli) fn parse_duration(text: &str) -> Result<u64, String> {
+    duration(&normalized(text)).ok_or_else(|| "write a number with a unit, such as 90min, 12h, 7d or 4w".to_owned())
+}
+
+/// Undoes what word processors and chat programs do to spaces and hyphens.
+fn normalized(text: &str) -> String {
+    let text = text.to_lowercase().replace(['\u{2010}', '\u{2011}', '\u{2013}', '\u{2212}'], "-").replace(',', " ");
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn moment<Z: TimeZone>(text: &str, now: DateTime<Utc>, local: &Z) -> Result<Point, String> {
+    let (text, now_ms) = (normalized(text), now.timestamp_millis());
+    let time_ms = if matches!(&*text, "latest" | "now") {
+        return Ok(Point::Latest);
+    } else if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return text.parse().map(|index| Point::Index(Index(index))).map_err(|_| "no entry has that index".to_owned());
+    } else if let Some(since) = text.strip_suffix(" ago") {
+        now_ms.saturating_sub_unsigned(duration(since).ok_or(FORMS)?)
+    } else if let Some(seconds) = text.strip_prefix('@') {
+        duration(&format!("{seconds}s")).and_then(|ms| ms.try_into().ok()).ok_or(FORMS)?
+    } else {
+        match split_zone(&text)? {
+            (rest, Some(zone)) => date_and_time(rest, now, &zone)?,
+            (rest, None) => date_and_time(rest, now, local)?,
+        }
+    };
+    if time_ms > now_ms + MAX_AHEAD_MS {
+        return Err(format!("that is {}, which is in the future: check the zone", Point::Time(time_ms.unsigned_abs())));
+    }
+    Ok(Point::Time(time_ms.max(0).unsigned_abs()))
+}
+
+fn duration(text: &str) -> Option<u64> {
+    let words =
+        text.split(' ').filter(|word| *word != "and").map(|word| if matches!(word, "a" | "an") { "1" } else { word });
+    let (text, mut total_ms) = (words.collect::<String>(), 0.0);
+    let mut rest = Some(text.as_str()).filter(|text| !text.is_empty())?;
+    while !rest.is_empty() {
+        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
+        let (_, unit_ms) = UNITS.iter().find(|(names, _)| names.contains(&unit))?;
+        total_ms += number.parse::<f64>().ok()? * *unit_ms as f64;
+        rest = after;
+    }
+    Some(total_ms.round() as u64)
+}
+
+/// Splits off `Z`, `UTC`, `GMT`, or an offset such as `+01:00`, `-0500` or `UTC+1`.
+fn split_zone(text: &str) -> Result<(&str, Option<FixedOffset>), String> {
+    fn without_utc(text: &str) -> Option<&str> {
+        let after_digit =
+            text.strip_suffix('z').filter(|rest| rest.ends_with(|c: char| c.is_ascii_digit() || c == ' '));
+        ["utc", "gmt"].iter().find_map(|name| text.strip_suffix(name)).or(after_digit).map(str::trim_end)
+    }
+    if let Some(rest) = without_utc(text) {
+        return Ok((rest, FixedOffset::east_opt(0)));
+    }
+    // The hyphens of a date come before the first colon.
+    let Some(sign) =
+        text.rfind(['+', '-']).filter(|sign| text[..*sign].contains(':') || text[*sign..].starts_with('+'))
+    else {
+        return Ok((text, None));
+    };
+    let (rest, digits) = (text[..sign].trim_end(), text[sign + 1..].replace(':', ""));
+    let number: u16 = digits.parse().map_err(|_| FORMS)?;
+    let (hours, minutes) = if digits.len() <= 2 { (number, 0) } else { (number / 100, number % 100) };
+    let seconds = (i32::from(hours) * 60 + i32::from(minutes)) * if text[sign..].starts_with('-') { -60 } else { 60 };
+    let zone = FixedOffset::east_opt(seconds).filter(|_| minutes < 60).ok_or("there is no such offset")?;
+    Ok((without_utc(rest).unwrap_or(rest), Some(zone)))
+}
+
+fn date_and_time<Z: TimeZone>(text: &str, now: DateTime<Utc>, zone: &Z) -> Result<i64, String> {
+    let today = now.with_timezone(zone).date_naive();
+    let (date, rest) = match (text.strip_prefix("today"), text.strip_prefix("yesterday")) {
+        (Some(rest), _) => (today, rest),
+        (_, Some(rest)) => (today - Days::new(1), rest),
+        _ => NaiveDate::parse_and_remainder(text, "%Y-%m-%d")
+            .ok()
+            .filter(|_| text.find('-') == Some(4))
+            .unwrap_or((today, text)),
+    };
+    let clock = rest.trim_start_matches([' ', 't', '_']).trim_start_matches("at ");
+    let formats = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+    let time = match formats.iter().find_map(|format| NaiveTime::parse_from_str(clock, format).ok()) {
+        Some(time) => time,
+        None if clock.is_empty() && !text.is_empty() => NaiveTime::MIN,
+        None if clock.contains(':') && clock.ends_with(char::is_alphabetic) => {
+            return Err(format!("give a zone as UTC or as an offset, or set TZ, as in TZ=Europe/Berlin; {FORMS}"));
+        }
+        None => return Err(FORMS.to_owned()),
+    };
+    match zone.from_local_datetime(&NaiveDateTime::new(date, time)) {
+        MappedLocalTime::Single(time) => Ok(time.timestamp_millis()),
+        _ => Err("the clocks were changed around that local time: add an offset, such as +01:00".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It is 00:30 on 2 March where the user is, and still 1 March in UTC.
+    fn parsed(text: &str) -> Result<String, String> {
+        let now = "2026-03-01T22:30:00Z".parse().unwrap();
+        moment(text, now, &FixedOffset::east_opt(2 * 3_600).unwrap()).map(|point| point.to_string())
+    }
+
+    #[test]
+    fn times_are_taken_as_people_write_them() {
+        for text in [
+            "2026-03-01T13:30:00Z",
+            "2026-03-01t13:30:00.000z",
+            "2026-03-01 13:30 UTC",
+            "2026-03-01 14:30 +01:00",
+            "2026-03-01T08:30:00-0500",
+            "2026-03-01 19:00 GMT+5:30",
+            "2026\u{2011}03\u{2011}01,\u{a0}08:30 \u{2212}05",
+            "2026-03-01 15:30",
+            "2026-3-1 3:30 PM",
+            "yesterday 15:30",
+            "Yesterday at 3:30pm",
+            "13:30 UTC",
+            "today 13:30Z",
+            "9 hours ago",
+            "8h 60min ago",
+            "8.5 hours and 30 minutes ago",
+            "@1772371800",
+        ] {
+            assert_eq!(parsed(text).as_deref(), Ok("2026-03-01T13:30:00.000Z"), "{text}");
+        }
+        assert_eq!(parsed("an hour ago").unwrap(), "2026-03-01T21:30:00.000Z");
+        assert_eq!(parsed("2026-03-01").unwrap(), "2026-02-28T22:00:00.000Z");
+        assert_eq!([parsed("1234").unwrap(), parsed("Latest").unwrap()], ["entry 1234", "the latest entry"]);
+    }
+
+    #[test]
+    fn what_could_mean_two_things_is_refused() {
+        for text in
+            ["", "03/01/2026", "01-03-26 10:00", "10 minutes", "10 ago", "2 months ago", "2026-02-30", "-5", "é+é"]
+        {
+            assert!(parsed(text).unwrap_err().starts_with("write an entry's index"), "{text}");
+        }
+        assert!(parsed("2026-03-01 10:00 CST").unwrap_err().contains("set TZ"));
+        assert!(parsed("15:30").unwrap_err().contains("in the future"));
+        assert_eq!(["7d", "90 Minutes", "1h30m"].map(parse_duration), [604_800_000, 5_400_000, 5_400_000].map(Ok));
+        assert!(parse_duration("7").is_err());
+    }
+}

@@ -1,0 +1,65 @@
+//! The thread and the temporary files of a command that runs components.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use tempfile::TempDir;
+use tokio::sync::oneshot;
+
+use crate::cli::compile;
+use crate::cli::output::Failure;
+use crate::cli::runtime::block_on;
+use crate::cli::signals::Signals;
+use crate::history::Engine;
+use crate::wasm::GUEST_THREAD_STACK_BYTES;
+
+/// Set for the scripts of `zraft bisect`, so that the replays in them need not compile anything again.
+pub(super) const COMPILED_VARIABLE: &str = "ZRAFT_BISECT_COMPILED";
+
+/// An engine, and a directory that is removed when the command ends.
+pub(super) struct Workspace {
+    pub(super) engine: Rc<Engine>,
+    pub(super) directory: PathBuf,
+    pub(super) compiled: PathBuf,
+}
+
+/// Creates a directory that only this user can read, since it gets a cluster's data.
+pub(super) fn private_directory() -> Result<TempDir, Failure> {
+    let created = tempfile::Builder::new().prefix("zraft-").permissions(Permissions::from_mode(0o700)).tempdir();
+    created
+        .map_err(|error| Failure::failed(format!("cannot create a temporary directory, which TMPDIR selects: {error}")))
+}
+
+/// Runs `work` in a workspace, until it ends or a signal arrives.
+pub(super) fn run<T: Send + 'static>(
+    directory: &Path,
+    work: impl FnOnce(&Workspace) -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let directory = directory.to_owned();
+    let in_workspace = move || {
+        let compiled = std::env::var_os(COMPILED_VARIABLE).map_or_else(|| directory.join("compiled"), PathBuf::from);
+        let engine = Engine::start(compile::compiler()?, &compiled, &directory)?;
+        work(&Workspace { engine, directory, compiled })
+    };
+    until_signal(in_workspace, Failure::failed("interrupted"))
+}
+
+/// Runs `work` on a thread with a stack for guests. At a signal it returns without waiting for that thread, so that the
+/// caller can remove the temporary files.
+pub(super) fn until_signal<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+    interrupted: Failure,
+) -> Result<T, Failure> {
+    block_on(async {
+        let (mut signals, (done, result)) = (Signals::listen()?, oneshot::channel());
+        let thread = std::thread::Builder::new().name("zraft-replay".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
+        let spawned = thread.spawn(move || drop(done.send(work())));
+        spawned.map_err(|error| Failure::failed(format!("the system refused a thread: {error}")))?;
+        tokio::select! {
+            result = result => result.unwrap_or_else(|_| Err(Failure::failed("the replay panicked: this is a bug in zraft"))),
+            () = signals.received() => Err(interrupted),
+        }
+    })
+}

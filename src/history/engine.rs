@@ -1,0 +1,96 @@
+//! Compiles the components of a replay.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tempfile::TempDir;
+
+use super::HistoryError;
+use crate::machine::{ComponentSource, Factory, Fault};
+use crate::settings::Budgets;
+use crate::types::{ClusterId, Digest};
+use crate::wasm::{CompileLimits, Compiler, Meter, Wasm, WasmComponent};
+
+/// Maximum number of components that stay loaded. A long history can have thousands.
+const MAX_LOADED: usize = 4;
+
+/// What the replays of one command share.
+pub(crate) struct Engine {
+    wasm: Wasm,
+    scratch: PathBuf,
+    /// The most recently used is last.
+    loaded: RefCell<Vec<(Digest, WasmComponent)>>,
+}
+
+/// The components that a machine might need.
+pub(super) struct Components {
+    engine: Rc<Engine>,
+    cluster: ClusterId,
+    pub(super) meter: Arc<Meter>,
+    /// They are compiled only when they are needed: a cluster can have refused an upgrade without running it.
+    known: BTreeMap<Digest, Bytes>,
+}
+
+impl Engine {
+    /// Starts an engine that keeps compiled code in the directory `compiled`, and states in `scratch`.
+    pub(crate) fn start(compiler: Compiler, compiled: &Path, scratch: &Path) -> Result<Rc<Self>, HistoryError> {
+        let wasm = Wasm::new(compiled, compiler, CompileLimits::default());
+        let wasm = wasm.map_err(|error| HistoryError::Engine(error.to_string()))?;
+        Ok(Rc::new(Self { wasm, scratch: scratch.to_owned(), loaded: RefCell::default() }))
+    }
+
+    /// Creates a directory that is removed when it is dropped.
+    pub(crate) fn directory(&self) -> Result<TempDir, HistoryError> {
+        let failed = |error| HistoryError::Engine(format!("cannot create a temporary directory: {error}"));
+        tempfile::tempdir_in(&self.scratch).map_err(failed)
+    }
+
+    fn compile(&self, digest: Digest, bytes: &[u8]) -> Result<WasmComponent, String> {
+        let mut loaded = self.loaded.borrow_mut();
+        let component = match loaded.iter().position(|(known, _)| *known == digest) {
+            Some(position) => loaded.remove(position).1,
+            None => {
+                self.wasm.compile_again(bytes).map_err(|error| format!("component {digest} cannot run: {error}"))?
+            }
+        };
+        let surplus = (loaded.len() + 1).saturating_sub(MAX_LOADED);
+        loaded.drain(..surplus);
+        loaded.push((digest, component.clone()));
+        Ok(component)
+    }
+}
+
+impl Components {
+    pub(super) fn new(engine: &Rc<Engine>, cluster: ClusterId) -> Self {
+        Self { engine: Rc::clone(engine), cluster, meter: Arc::default(), known: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, component: Bytes) -> Digest {
+        let digest = Digest::of(&component);
+        self.known.insert(digest, component);
+        digest
+    }
+
+    pub(super) fn bytes(&self, component: Digest) -> Option<&Bytes> {
+        self.known.get(&component)
+    }
+
+    pub(super) fn keep_only(&mut self, component: Digest) {
+        self.known.retain(|digest, _| *digest == component);
+    }
+
+    pub(super) fn load(&self, component: Digest, budgets: Budgets) -> Result<Factory, String> {
+        let bytes = self.bytes(component).ok_or_else(|| format!("the source lacks component {component}"))?;
+        Ok(self.engine.compile(component, bytes)?.factory(self.cluster, budgets, Arc::clone(&self.meter)))
+    }
+}
+
+impl ComponentSource for Components {
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
+        self.load(component, budgets).map_err(Fault::Host)
+    }
+}

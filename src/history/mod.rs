@@ -1,0 +1,28 @@
+//! Runs the past of a cluster again, without a node.
+//!
+//! - [`Source`]: an archive or a backup, and the part of it that a command needs ([`Span`]).
+//! - [`Replay`]: a machine that applies the entries of a span, and must reach the hash chains that were recorded.
+//! - [`Engine`]: compiles the components, and has the directory for states that do not fit in memory.
+//! - [`Step`]: one applied entry, as a call with its outcome and its changed rows.
+//! - [`Candidate`]: another build, which runs each call on the same state.
+//! - [`bisect`]: a binary search over the entries.
+//!
+//! All of it blocks, and needs a thread with a stack for guests.
+
+mod bisect;
+mod candidate;
+mod engine;
+mod error;
+mod point;
+mod replay;
+mod source;
+mod step;
+
+pub(crate) use bisect::{Bisection, bisect};
+pub(crate) use candidate::{Candidate, Difference, FunctionSummary};
+pub(crate) use engine::Engine;
+pub(crate) use error::HistoryError;
+pub(crate) use point::{Point, first_unused_index};
+pub(crate) use replay::Replay;
+pub(crate) use source::{Source, Span};
+pub(crate) use step::{Change, Effect, Invocation, Step};

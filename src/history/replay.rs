@@ -1,0 +1,231 @@
+//! A machine that applies the entries of a span.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use tempfile::TempDir;
+
+use super::engine::Components;
+use super::source::{OpenBackup, Piece, Pieces};
+use super::{Engine, HistoryError, Point, Span};
+use crate::machine::{Applied, Budget, Machine, Rulings};
+use crate::node::{RestoredMachine, Storage};
+use crate::raft::{Configuration, Entry, Payload};
+use crate::store::{BackupEncoder, BackupError, BackupFile, BackupHeader, BackupPart, SnapshotHeader, Snapshots};
+use crate::types::{Digest, HashChain, Incarnation, Index};
+
+/// The state of a cluster as of an entry, and the entries that follow.
+pub(crate) struct Replay {
+    restored: RestoredMachine,
+    pub(super) components: Components,
+    span: Span,
+    /// What is left of the backup that the machine was restored from, or of the span.
+    pieces: Pieces,
+    /// Whether `pieces` are the span's.
+    is_in_span: bool,
+    /// The entries of the current piece that are not applied yet.
+    entries: VecDeque<Entry>,
+    /// The cluster has applied these entries before, so they need no limit.
+    pub(super) rulings: Rulings,
+    /// The hash chain after the last of `entries`.
+    chain: Option<HashChain>,
+    /// The components of the backup's upgrades, each of which it has only once.
+    of_backup: BTreeMap<Digest, Bytes>,
+    /// How often the state of a service has moved to its database.
+    pub(super) commits: u64,
+    /// Has that database. It is last, so that it outlives the machine.
+    _directory: TempDir,
+}
+
+impl Replay {
+    /// Restores the state at a moment, or the earliest state of the span if that is later. Calls `progress` with the
+    /// entries that it reaches.
+    pub(crate) fn open(
+        engine: &Rc<Engine>,
+        span: &Span,
+        at: Point,
+        progress: &mut dyn FnMut(Index),
+    ) -> Result<Self, HistoryError> {
+        let backup = span.open(at)?;
+        let end = backup.header.position.index;
+        let mut replay = Self::of(engine, span, backup)?;
+        if span.begins_at_base() {
+            replay.advance_within(Point::Index(end), Point::Latest, progress)?;
+        }
+        replay.advance(at, progress)?;
+        Ok(replay)
+    }
+
+    /// Restores a state of the span that was [saved](Self::save).
+    pub(super) fn open_saved(engine: &Rc<Engine>, span: &Span, file: &Path) -> Result<Self, HistoryError> {
+        Self::of(engine, span, OpenBackup::of_file(file)?)
+    }
+
+    fn of(engine: &Rc<Engine>, span: &Span, mut backup: OpenBackup) -> Result<Self, HistoryError> {
+        let directory = engine.directory()?;
+        let storage = Storage { snapshots: Snapshots::open_scratch(directory.path())?, peer: Incarnation(1) };
+        let mut components = Components::new(engine, backup.header.genesis.cluster);
+        let mut of_backup = BTreeMap::new();
+        let load = |component: Bytes, budgets| {
+            let digest = components.add(component.clone());
+            of_backup.insert(digest, component);
+            components.load(digest, budgets).map_err(HistoryError::Engine)
+        };
+        let opened = RestoredMachine::open(&mut backup.reader, &backup.header.genesis, storage, load);
+        let (restored, next) = opened.map_err(|error| error.in_backup(&backup.name))?;
+        Ok(Self {
+            restored,
+            components,
+            span: span.clone(),
+            pieces: backup.into_pieces(next),
+            is_in_span: false,
+            entries: VecDeque::new(),
+            rulings: Rulings { budget: Budget::Unlimited, rulings: Vec::new() },
+            chain: None,
+            of_backup,
+            commits: 0,
+            _directory: directory,
+        })
+    }
+
+    pub(crate) fn machine(&self) -> &Machine {
+        &self.restored.machine
+    }
+
+    /// The machine, for queries.
+    pub(crate) fn machine_mut(&mut self) -> &mut Machine {
+        &mut self.restored.machine
+    }
+
+    /// The last entry applied.
+    pub(crate) fn index(&self) -> Index {
+        self.machine().applied().index
+    }
+
+    /// The next entry, unless the span has ended.
+    pub(crate) fn peek(&mut self) -> Result<Option<&Entry>, HistoryError> {
+        self.fill()?;
+        Ok(self.entries.front().filter(|entry| self.span.to.covers(entry.index, entry.time_ms)))
+    }
+
+    /// Applies the entry that [`peek`](Self::peek) has returned.
+    pub(super) fn apply_next(&mut self) -> Result<Applied, HistoryError> {
+        Ok(self.apply(1)?.pop().expect("an entry has an outcome"))
+    }
+
+    /// Applies the entries up to a moment, or to the end of the span.
+    pub(crate) fn advance(&mut self, to: Point, progress: &mut dyn FnMut(Index)) -> Result<(), HistoryError> {
+        self.advance_within(to, self.span.to, progress)
+    }
+
+    fn advance_within(&mut self, to: Point, end: Point, progress: &mut dyn FnMut(Index)) -> Result<(), HistoryError> {
+        // The entries after the moment can be damaged or missing, so they are not read unless it takes them to tell.
+        while ![to, end].contains(&Point::Index(self.index())) {
+            self.fill()?;
+            let is_covered = |entry: &&Entry| [to, end].iter().all(|point| point.covers(entry.index, entry.time_ms));
+            let count = self.entries.iter().take(self.restored.max_batch_entries()).take_while(is_covered).count();
+            if count == 0 {
+                break;
+            }
+            self.apply(count)?;
+            progress(self.index());
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, count: usize) -> Result<Vec<Applied>, HistoryError> {
+        let entries = &self.entries.make_contiguous()[..count];
+        let failed = |fault| HistoryError::Apply { from: entries[0].index, to: entries[count - 1].index, fault };
+        let applied = self.restored.machine.apply(entries, &self.rulings, &mut self.components).map_err(failed)?;
+        self.entries.drain(..count);
+        let is_other = self.chain.is_some_and(|chain| chain != self.machine().chain());
+        if self.entries.is_empty() && is_other && self.span.checks_chain {
+            return Err(HistoryError::Diverged { at: self.index() });
+        }
+        if self.restored.has_many_changes() {
+            self.restored.commit(self.machine().cluster(), Configuration::default())?;
+            self.commits += 1;
+        }
+        Ok(applied)
+    }
+
+    /// Reads pieces until there is an entry to apply, if any is left.
+    fn fill(&mut self) -> Result<(), HistoryError> {
+        while self.entries.is_empty() {
+            match self.pieces.next().transpose()? {
+                Some(piece) => self.begin(piece)?,
+                None if self.is_in_span => break,
+                None => {
+                    (self.pieces, self.is_in_span) = (self.span.after(self.index())?, true);
+                    self.of_backup.clear();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, Piece { components, mut entries, rulings, chain }: Piece) -> Result<(), HistoryError> {
+        let applied = self.index();
+        entries.retain(|entry| entry.index > applied);
+        if entries.first().is_some_and(|first| first.index != applied.next()) {
+            let error = BackupError::Damaged(format!("the entries after {applied} are missing"));
+            return Err(HistoryError::Backup { name: "the source".to_owned(), error });
+        }
+        self.components.keep_only(self.restored.machine.component());
+        for component in components {
+            let digest = self.components.add(component.clone());
+            if !self.is_in_span || !self.span.begins_at_base() {
+                self.of_backup.insert(digest, component);
+            }
+        }
+        for entry in &entries {
+            if let Payload::Upgrade(upgrade) = &entry.payload
+                && let Some(component) = self.of_backup.get(&upgrade.to)
+            {
+                self.components.add(component.clone());
+            }
+        }
+        (self.entries, self.rulings.rulings, self.chain) = (entries.into(), rulings, chain);
+        Ok(())
+    }
+
+    /// Writes the current state as a backup, which appears only once it is complete.
+    pub(crate) fn save(&mut self, path: &Path, made_ms: u64) -> Result<(), HistoryError> {
+        let (mut file, mut failure) = (BackupFile::create(path)?, None);
+        let mut sink = |chunk: Bytes| file.write(&chunk).map_err(|error| failure.insert(error).to_string());
+        let written = self.write_backup(made_ms, BackupEncoder::begin(&mut sink));
+        written.map_err(|reason| failure.map_or(HistoryError::Engine(reason), HistoryError::Store))?;
+        Ok(file.publish()?)
+    }
+
+    fn write_backup(&mut self, made_ms: u64, mut encoder: BackupEncoder<'_>) -> Result<(), String> {
+        let head = self.machine().snapshot_head(self.restored.meta(Configuration::default()));
+        let component = self.components.bytes(head.backend).expect("the machine runs it").clone();
+        let machine = &mut self.restored.machine;
+        let state_bytes = machine.service().map(|service| service.usage().bytes);
+        let state_bytes = state_bytes.or(machine.memory().map(|memory| memory.used_bytes)).unwrap_or(0);
+        let header = BackupHeader {
+            peer: None,
+            made_ms,
+            members: Vec::new(),
+            genesis: head.genesis(),
+            component: head.backend,
+            position: head.meta.position,
+            chain: Some(head.chain),
+            sessions: Some(machine.session_count() as u64),
+            rulings: Vec::new(),
+            size_hint_bytes: state_bytes + component.len() as u64,
+        };
+        let (cluster, backend, chain, host) = (head.cluster, head.backend, head.chain, head.host.encode());
+        let snapshot = SnapshotHeader { cluster, meta: head.meta, backend, chain, host };
+        let mut add = |part: BackupPart| encoder.add(&part).map_err(|error| error.to_string());
+        add(BackupPart::Header(header.into()))?;
+        add(BackupPart::Component(component))?;
+        add(BackupPart::Snapshot(snapshot.into()))?;
+        let written = machine.write_snapshot(&mut |chunk| add(BackupPart::State(chunk)));
+        written.map_err(|error| format!("the state cannot be saved: {error}"))?;
+        encoder.finish().map_err(|error| error.to_string())
+    }
+}

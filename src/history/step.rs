@@ -1,0 +1,190 @@
+//! An applied entry, as people think of it: who called what, with which outcome, and which rows changed.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{HistoryError, Replay};
+use crate::access::client_of;
+use crate::comparison::{JsonAnswer, JsonCall, call_of, reply_of};
+use crate::interface::{Call, Interface};
+use crate::machine::{Applied, Caller, Command, Machine, Outcome};
+use crate::protocol::{DataItem, DataPart, DataRead, DataWrite};
+use crate::raft::{Entry, Payload};
+use crate::service::{View, split_changes};
+use crate::types::Index;
+
+/// What an entry asks for.
+pub(crate) struct Invocation {
+    pub(crate) index: Index,
+    pub(crate) time_ms: u64,
+    /// The function of a service. Anything else has a name in parentheses, which no function can have.
+    pub(crate) function: String,
+    pub(crate) caller: Caller,
+    pub(crate) request_id: Option<String>,
+    /// The command for the component, if it is a call.
+    pub(crate) data: Option<Bytes>,
+    /// That of the service which gets the call.
+    pub(crate) interface: Option<Arc<Interface>>,
+}
+
+/// What a machine has made of an entry.
+pub(crate) struct Effect {
+    pub(crate) applied: Applied,
+    /// The state of a service before and after the entry. While it exists, the next entry has to copy what it changes.
+    pub(crate) views: Option<(Arc<View>, View)>,
+    /// The interface by which the reply is encoded.
+    pub(crate) interface: Option<Arc<Interface>>,
+}
+
+/// An entry that does something which people might look for.
+pub(crate) struct Step {
+    pub(crate) invocation: Invocation,
+    pub(crate) effect: Effect,
+}
+
+/// A key of a service before and after an entry.
+pub(crate) struct Change {
+    pub(crate) key: Bytes,
+    pub(crate) before: Option<DataItem>,
+    pub(crate) after: Option<DataItem>,
+}
+
+impl Invocation {
+    /// Describes the next entry of a machine. `None` for those that only concern Raft or the opening of a session.
+    pub(super) fn of(entry: &Entry, machine: &Machine) -> Option<Self> {
+        let interface = machine.service().map(|service| Arc::clone(service.interface()));
+        let (index, time_ms) = (entry.index, entry.time_ms);
+        let (function, caller) = ("(upgrade)".to_owned(), Caller::default());
+        let mut invocation = Self { index, time_ms, function, caller, request_id: None, data: None, interface };
+        let mut command = match &entry.payload {
+            Payload::Data(data) => Command::decode(data).ok()?,
+            Payload::Upgrade(_) => return Some(invocation),
+            Payload::Noop | Payload::Membership(_) | Payload::Verdict(_) => return None,
+        };
+        invocation.data = call_of(&mut command).cloned();
+        if let Command::WithClaims { claims, write } = command {
+            (invocation.caller.claims, command) = (claims, *write);
+        }
+        let (name, client) = match command {
+            Command::Write { .. } => ("command", None),
+            Command::WriteBy { client, .. } => ("command", Some(client)),
+            Command::WriteOnce { identity, id, .. } => {
+                invocation.request_id = Some(id);
+                ("command", client_of(&identity).map(str::to_owned))
+            }
+            Command::SessionWrite { session, .. } => {
+                invocation.caller.session = Some(session.0);
+                ("command", client_of(&machine.session(session)?.identity).map(str::to_owned))
+            }
+            Command::CloseSession { session } | Command::ExpireSession { session } => {
+                invocation.caller = Caller { session: Some(session.0), ..Caller::host() };
+                ("session-end", None)
+            }
+            Command::AdvanceTime => {
+                invocation.caller = Caller::host();
+                ("timers", None)
+            }
+            Command::SetAccess { by, .. } => ("access", by),
+            Command::ChangeSettings { by, .. } => ("settings", by),
+            Command::ChangeTimer { by, .. } => ("change-timer", by),
+            Command::WriteData { by, write: DataWrite::Import(_) } => ("import", by),
+            Command::WriteData { write: DataWrite::Prepare(_), .. }
+            | Command::OpenSession(_)
+            | Command::RaiseLevel { .. }
+            | Command::WithClaims { .. } => return None,
+        };
+        let call =
+            invocation.data.as_ref().filter(|_| invocation.interface.is_some()).and_then(|it| Call::decode(it).ok());
+        invocation.function = call.map_or_else(|| format!("({name})"), |call| call.function);
+        invocation.caller.client = client;
+        Some(invocation)
+    }
+
+    /// The call with its arguments, if it fits the service.
+    pub(crate) fn call(&self) -> Option<JsonCall<'_>> {
+        JsonCall::decode(self.interface.as_ref()?, self.data.as_ref()?)
+    }
+}
+
+impl Effect {
+    /// `before` is the view from before `machine` has applied the entry.
+    pub(super) fn of(applied: Applied, before: Option<Arc<View>>, machine: &Machine) -> Self {
+        let views = before.zip(machine.service()).map(|(before, service)| (before, service.view()));
+        Self { applied, views, interface: machine.service().map(|service| Arc::clone(service.interface())) }
+    }
+
+    /// Whether the entry is only the retry of a call, which got the first one's reply.
+    pub(super) fn is_retry(&self) -> bool {
+        match self.applied.outcome {
+            Outcome::Answered { index, .. } | Outcome::WrittenBefore { index, .. } => {
+                index != self.applied.position.index
+            }
+            Outcome::Refused(_) => true,
+            _ => false,
+        }
+    }
+
+    /// The answer of a service to a call, which was made for an interface that can differ from this service's.
+    pub(crate) fn answer(&self, invocation: &Invocation) -> Option<JsonAnswer> {
+        let reply = reply_of(&self.applied.outcome)?;
+        Some(match invocation.call()?.fit(self.interface.as_ref()?) {
+            Ok((function, _)) => JsonAnswer::of(function, reply),
+            Err(reason) => JsonAnswer::NotCalled(reason),
+        })
+    }
+
+    /// The keys that the entry has written. Those of a service are the keys of its store.
+    pub(crate) fn keys(&self) -> Vec<&[u8]> {
+        match self.interface {
+            Some(_) => split_changes(&self.applied.changed).into_iter().flat_map(|(keys, _)| keys).collect(),
+            None => self.applied.changed.iter().map(|key| &key[..]).collect(),
+        }
+    }
+
+    /// The rows of a service that are different after the entry, among the keys that `is_wanted` selects.
+    pub(crate) fn changes(&self, is_wanted: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Change>, HistoryError> {
+        let Some((before, after)) = &self.views else { return Ok(Vec::new()) };
+        let mut changes = Vec::new();
+        for key in self.keys().into_iter().filter(|key| is_wanted(key)).map(Bytes::copy_from_slice) {
+            let change = Change { before: item(before, &key)?, after: item(after, &key)?, key };
+            if change.before != change.after {
+                changes.push(change);
+            }
+        }
+        Ok(changes)
+    }
+}
+
+/// Reads a key, even if it has expired: deleting it is then the change.
+fn item(view: &View, key: &Bytes) -> Result<Option<DataItem>, HistoryError> {
+    let end = Some([&key[..], &[0]].concat().into());
+    let mut found = None;
+    let read =
+        view.read_data(0, &DataRead::Keys { start: key.clone(), end, is_reversed: false, limit: 1 }, &mut |part| {
+            if let DataPart::Items(mut items) = part {
+                found = items.pop();
+            }
+            Ok(())
+        });
+    read.map(|()| found).map_err(|error| HistoryError::Engine(format!("a row cannot be read: {error}")))
+}
+
+impl Replay {
+    /// Describes the next entry. The outer `None` means that the span has ended.
+    pub(crate) fn upcoming(&mut self) -> Result<Option<Option<Invocation>>, HistoryError> {
+        let Some(entry) = self.peek()?.cloned() else { return Ok(None) };
+        Ok(Some(Invocation::of(&entry, self.machine())))
+    }
+
+    /// Applies the [upcoming](Self::upcoming) entry, and returns what it did if `invocation` is given. Retries, and
+    /// entries of the host that change nothing, are left out.
+    pub(crate) fn step(&mut self, invocation: Option<Invocation>) -> Result<Option<Step>, HistoryError> {
+        let before = self.machine().service().filter(|_| invocation.is_some()).map(|it| Arc::new(it.view()));
+        let applied = self.apply_next()?;
+        let Some(invocation) = invocation else { return Ok(None) };
+        let effect = Effect::of(applied, before, self.machine());
+        let is_idle = invocation.caller.is_host && effect.applied.changed.is_empty();
+        Ok((!is_idle && !effect.is_retry()).then_some(Step { invocation, effect }))
+    }
+}
