@@ -4,7 +4,7 @@ use super::error::unless_lost;
 use super::names::{BaseName, Place, SegmentName};
 use super::objects::EVERYWHERE;
 use super::{Archive, ArchiveError};
-use crate::types::Index;
+use crate::types::{Digest, Index};
 
 /// A listing of an archive's bases and segments. Both lists are in order, and have each object's size in bytes.
 #[derive(Clone, Debug, Default)]
@@ -70,6 +70,22 @@ impl Catalog {
             }
         }
         windows
+    }
+
+    /// Finds the SHA-256 by which a segment vouches for a base. That is one without entries, soon after the base.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] if the target fails.
+    pub fn seal_of(&self, archive: &Archive, base: &BaseName) -> Result<Option<Digest>, ArchiveError> {
+        const MAX_TRIED_SEGMENTS: usize = 16;
+        let later = &self.segments[self.segments.partition_point(|(name, _)| name.last < base.place)..];
+        for (name, _) in later.iter().filter(|(name, _)| name.after == name.last.index).take(MAX_TRIED_SEGMENTS) {
+            let sealed = unless_lost(archive.segment(name))?.and_then(|segment| segment.header.base);
+            if let Some(sealed) = sealed.filter(|sealed| sealed.name == *base) {
+                return Ok(Some(sealed.digest));
+            }
+        }
+        Ok(None)
     }
 
     /// The segments that have the entries after a place, up to the first gap. Each ends later than the one before.

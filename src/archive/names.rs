@@ -12,7 +12,8 @@ use std::str::FromStr;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Digest, Index};
+use crate::store::{BackupError, BackupHeader};
+use crate::types::{ClusterId, Digest, Index};
 
 /// No cluster reaches this number, and arithmetic below it cannot overflow.
 const MAX_NUMBER: u64 = u64::MAX / 2;
@@ -79,6 +80,20 @@ pub struct ComponentName {
     pub place: Place,
     /// The component's SHA-256.
     pub digest: Digest,
+}
+
+impl BaseName {
+    /// Checks that a backup is the base of this name, and of the archive's cluster if that is known.
+    ///
+    /// # Errors
+    /// [`BackupError::Damaged`].
+    pub fn check(&self, header: &BackupHeader, cluster: Option<ClusterId>) -> Result<(), BackupError> {
+        let is_named = header.position.index == self.place.index && header.made_ms == self.made_ms;
+        if is_named && cluster.is_none_or(|cluster| cluster == header.genesis.cluster) {
+            return Ok(());
+        }
+        Err(BackupError::Damaged("it is another backup than its name says".to_owned()))
+    }
 }
 
 impl Name for BaseName {

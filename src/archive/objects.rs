@@ -127,12 +127,26 @@ impl Archive {
         }
     }
 
-    /// Begins to read a base. Also returns its path or URL, for errors in its content.
+    /// Begins to read a base. If its SHA-256 is not the `sealed` one, the download ends with an error.
     ///
     /// # Errors
     /// [`ArchiveError`].
-    pub fn base(&self, name: &BaseName) -> Result<(Download, String), ArchiveError> {
-        Ok((self.target.download(&name.path())?, self.target.url(&name.path())))
+    pub fn base(&self, name: &BaseName, sealed: Option<Digest>) -> Result<Download, ArchiveError> {
+        let (mut chunks, mut hash) = (self.target.download(&name.path())?, Some(Sha256::new()));
+        let altered = self.damaged(&name.path(), "its SHA-256 is not the one that the segments have");
+        Ok(Box::new(std::iter::from_fn(move || {
+            let Some(chunk) = chunks.next() else {
+                let digest = hash.take()?.finish();
+                return sealed.filter(|sealed| *sealed != digest).map(|_| Err(altered.clone()));
+            };
+            Some(chunk.inspect(|chunk| hash.iter_mut().for_each(|hash| hash.update(chunk))))
+        })))
+    }
+
+    /// The path or URL of a base.
+    #[must_use]
+    pub fn base_url(&self, name: &BaseName) -> String {
+        self.target.url(&name.path())
     }
 
     /// Uploads the backup that `write` passes to its sink, as a base of roughly `size_hint_bytes`. The base appears only

@@ -1,7 +1,7 @@
 //! Deletes what no moment within the retention needs.
 //!
 //! A writer first records the new boundary in a segment, and deletes only then. So verification can tell an expired
-//! object from a lost one, and the seal covers that too.
+//! object from a lost one, and the seal covers that too. Only on a target that takes no segment does it delete first.
 
 use super::names::{BaseName, ComponentName, Name, Place, SegmentName};
 use super::objects::EVERYWHERE;
@@ -24,7 +24,7 @@ impl Archive {
             if base.place.timeline != boundary.timeline {
                 // Former members of a recovered cluster can have continued the earlier timeline for a while.
                 let earlier = self.list::<SegmentName>(boundary..base.place)?;
-                if earlier.iter().any(|(segment, _)| segment.time_ms > oldest_ms) {
+                if earlier.iter().any(|(segment, _)| segment.time_ms >= oldest_ms) {
                     break;
                 }
             }

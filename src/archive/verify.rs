@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::{BaseName, ComponentName, Name as _, Place, SegmentName};
 use super::objects::{EVERYWHERE, HEAD};
-use super::segment::{SealedBase, Segment, Sha256};
+use super::segment::{SealedBase, Segment};
 use super::{Archive, ArchiveError, Catalog};
+use crate::machine::Ruling;
 use crate::store::{BackupError, BackupReader};
-use crate::types::Digest;
+use crate::types::{ClusterId, Digest};
 
 /// The result of [`verify`].
 #[derive(Clone, Debug, Default)]
@@ -18,15 +19,21 @@ pub struct Verification {
     pub problems: Vec<ArchiveError>,
     /// The intact bases that no segment vouches for, because their leader was replaced just after the upload.
     pub unsealed: Vec<BaseName>,
+    /// The segment with the given seal, and the paths of objects up to its entry for which that seal does not vouch.
+    pub sealed: Option<(SegmentName, Vec<String>)>,
     /// The number of objects that were read.
     pub objects: u64,
 }
 
-/// Verifies an archive. Calls `progress` with the bytes that it has read, and their total.
+/// Verifies an archive, also against a seal that was kept elsewhere. Calls `progress` with the bytes that it has read, and their total.
 ///
 /// # Errors
 /// [`ArchiveError`] if the target fails, in which case nothing is known.
-pub fn verify(archive: &Archive, progress: &mut dyn FnMut(u64, u64)) -> Result<Verification, ArchiveError> {
+pub fn verify(
+    archive: &Archive,
+    seal: Option<Digest>,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Verification, ArchiveError> {
     // Whatever an object names was uploaded before it, so each listing has all that the earlier ones need.
     let head = archive.head();
     let segments = archive.list(EVERYWHERE)?;
@@ -37,7 +44,14 @@ pub fn verify(archive: &Archive, progress: &mut dyn FnMut(u64, u64)) -> Result<V
         done_bytes += bytes;
         progress(done_bytes, total_bytes);
     };
-    let mut verifier = Verifier { archive, findings: Vec::new(), needed: Needed::default(), objects: 1 };
+    let mut verifier = Verifier {
+        archive,
+        findings: Vec::new(),
+        needed: Needed::default(),
+        links: BTreeMap::new(),
+        cluster: None,
+        objects: 1,
+    };
     if let Some(head) = verifier.note(EVERYWHERE.end, head)? {
         verifier.needed.segments.insert(head, HEAD.to_owned());
     }
@@ -53,14 +67,19 @@ pub fn verify(archive: &Archive, progress: &mut dyn FnMut(u64, u64)) -> Result<V
     let expired_before = verifier.needed.from.max(latest.map(|it| it.header.expired_before).unwrap_or_default());
     let is_needed =
         |(place, error): &(Place, _)| *place >= expired_before || !matches!(error, ArchiveError::Missing(_));
+    let sealed = catalog.segments.iter().map(|(name, _)| *name).find(|name| Some(name.seal) == seal);
+    let sealed = sealed.map(|name| (name, verifier.unproven(&catalog, &name)));
     let problems = verifier.findings.into_iter().filter(is_needed).map(|(_, error)| error).collect();
-    Ok(Verification { catalog, problems, unsealed, objects: verifier.objects })
+    Ok(Verification { catalog, problems, unsealed, sealed, objects: verifier.objects })
 }
 
 struct Verifier<'a> {
     archive: &'a Archive,
     findings: Vec<(Place, ArchiveError)>,
     needed: Needed,
+    /// For each segment, the one before it and the base that it vouches for.
+    links: BTreeMap<SegmentName, (Option<SegmentName>, Option<BaseName>)>,
+    cluster: Option<ClusterId>,
     objects: u64,
 }
 
@@ -99,6 +118,8 @@ impl Verifier<'_> {
             advance(names[position].1);
             let Some(segment) = self.note(name.last, segment)? else { continue };
             self.compare_with_earlier(&name, &segment, &names[..position]);
+            self.links.insert(name, (segment.header.previous, segment.header.base.map(|base| base.name)));
+            self.cluster = Some(segment.header.cluster);
             let needed = &mut self.needed;
             needed.segments.extend(segment.header.previous.filter(|it| !is_listed(it)).map(|it| (it, name.path())));
             needed.bases.extend(segment.header.base);
@@ -123,8 +144,10 @@ impl Verifier<'_> {
             // One that cannot be read was reported in its turn.
             let Ok(theirs) = self.archive.segment(other) else { continue };
             let shared = name.after.max(other.after).next()..=other.last.index;
+            let is_skip = |(on, ruling): &&(_, _)| shared.contains(on) && matches!(ruling, Ruling::Skip(_));
+            let [our_skips, their_skips] = [segment, &theirs].map(|it| it.header.rulings.iter().filter(is_skip));
             let [ours, theirs] = [segment, &theirs].map(|it| it.entries.iter().filter(|it| shared.contains(&it.index)));
-            if ours.ne(theirs) {
+            if ours.ne(theirs) || our_skips.ne(their_skips) {
                 let reason = format!("its entries differ from those in {}", other.path());
                 self.findings.push((name.last, self.archive.damaged(&name.path(), &reason)));
             }
@@ -142,12 +165,7 @@ impl Verifier<'_> {
         let mut unsealed = Vec::new();
         for (name, sealed) in bases {
             self.objects += 1;
-            let checked = self.read_base(&name, advance).and_then(|digest| match sealed {
-                Some(sealed) if sealed != digest => {
-                    Err(self.archive.damaged(&name.path(), "its SHA-256 is not the one that the segments have"))
-                }
-                _ => Ok(()),
-            });
+            let checked = self.read_base(&name, sealed, advance);
             if self.note(name.place, checked)?.is_some() && sealed.is_none() {
                 unsealed.push(name);
             }
@@ -155,24 +173,44 @@ impl Verifier<'_> {
         Ok(unsealed)
     }
 
-    /// Checks a base as a backup, and returns its SHA-256.
-    fn read_base(&self, name: &BaseName, advance: &mut dyn FnMut(u64)) -> Result<Digest, ArchiveError> {
-        let (mut download, _) = self.archive.base(name)?;
-        let (mut hash, mut failure) = (Sha256::new(), None);
+    /// Checks a base as a backup, and against its name and its seal.
+    fn read_base(
+        &self,
+        name: &BaseName,
+        sealed: Option<Digest>,
+        advance: &mut dyn FnMut(u64),
+    ) -> Result<(), ArchiveError> {
+        let (mut download, mut failure) = (self.archive.base(name, sealed)?, None);
         let mut backup = BackupReader::new(|| {
             let chunk = download.next().transpose().map_err(|error| failure.insert(error).to_string())?;
-            if let Some(chunk) = &chunk {
-                hash.update(chunk);
-                advance(chunk.len() as u64);
-            }
+            advance(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
             Ok(chunk)
         });
-        let read: Result<(), BackupError> =
-            std::iter::from_fn(|| backup.next().transpose()).try_for_each(|it| it.map(drop));
-        read.map_err(|error| match error {
+        let mut read = || {
+            name.check(&backup.header()?, self.cluster)?;
+            while backup.next()?.is_some() {}
+            Ok(())
+        };
+        read().map_err(|error: BackupError| match error {
             BackupError::Damaged(reason) => self.archive.damaged(&name.path(), &reason),
             error => failure.unwrap_or_else(|| self.archive.damaged(&name.path(), &error.to_string())),
-        })?;
-        Ok(hash.finish())
+        })
+    }
+
+    /// Follows the segments back from a seal. Returns the objects up to its entry that it does not vouch for, although a
+    /// reader might use them. Segments that only repeat entries of the chain were compared with it.
+    fn unproven(&self, catalog: &Catalog, sealed: &SegmentName) -> Vec<String> {
+        let chain: BTreeSet<_> = std::iter::successors(Some(*sealed), |name| self.links.get(name)?.0).collect();
+        let bases: BTreeSet<_> = chain.iter().filter_map(|name| self.links.get(name)?.1).collect();
+        let is_repeated = |name: &SegmentName| {
+            let mut reaching = chain.range(SegmentName { sequence: 0, ..*name }..);
+            reaching.next().is_some_and(|it| it.last.timeline == name.last.timeline && it.after < name.last.index)
+        };
+        let segments = catalog.segments.iter().map(|(name, _)| name).filter(|name| name.last <= sealed.last);
+        let segments =
+            segments.filter(|name| name.after < name.last.index && !chain.contains(name) && !is_repeated(name));
+        let others =
+            catalog.bases.iter().map(|(name, _)| name).filter(|it| it.place <= sealed.last && !bases.contains(it));
+        segments.map(|name| name.path()).chain(others.map(|name| name.path())).collect()
     }
 }

@@ -38,7 +38,7 @@ pub struct Writer {
     latest: Option<SegmentName>,
     /// Its header, with the changes that the next one will record. `None` if there is no segment, or it is damaged.
     header: Option<SegmentHeader>,
-    /// Whether there are such changes.
+    /// Whether there are such changes, or the head is out of date.
     has_news: bool,
 }
 
@@ -56,11 +56,8 @@ impl Writer {
             None => head,
         };
         let segment = latest.map(|name| unless_lost(archive.segment(&name))).transpose()?.flatten();
-        if let Some(latest) = latest.filter(|_| latest != head) {
-            archive.put_head(&latest)?;
-        }
         let header = segment.map(|segment| segment.header);
-        Ok(Self { archive, cluster, peer, latest, header, has_news: false })
+        Ok(Self { archive, cluster, peer, latest, header, has_news: latest != head })
     }
 
     /// The latest segment.
@@ -73,12 +70,6 @@ impl Writer {
     #[must_use]
     pub fn header(&self) -> Option<&SegmentHeader> {
         self.header.as_ref()
-    }
-
-    /// Whether a segment is needed even if there are no new entries.
-    #[must_use]
-    pub fn has_news(&self) -> bool {
-        self.has_news
     }
 
     /// Continues at an entry that does not follow the archived ones. It takes a base to restore the entries from there.
@@ -100,7 +91,22 @@ impl Writer {
             log_bytes: 0,
             expired_before: self.header.as_ref().map(|header| header.expired_before).unwrap_or_default(),
         });
-        self.append(Batch { entries: Vec::new(), rulings: Vec::new(), chain: None }, &|_| Err(String::new()))
+        self.has_news = true;
+        self.record()
+    }
+
+    /// Uploads what [`seal`](Self::seal) and [`expire`](Self::expire) have changed, if anything. It goes into a segment
+    /// without entries, so that readers can find the seals of bases by name.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub fn record(&mut self) -> Result<(), ArchiveError> {
+        let Some(expired_before) = self.header.as_ref().filter(|_| self.has_news).map(|it| it.expired_before) else {
+            return Ok(());
+        };
+        let empty = Batch { entries: Vec::new(), rulings: Vec::new(), chain: None };
+        // A full target has room for the segment only once the expired objects are gone.
+        self.append(empty, &|_| Err(String::new())).inspect_err(|_| drop(self.archive.delete_before(expired_before)))
     }
 
     /// Uploads a segment, and before it the components of its upgrades, which `component` reads.
@@ -142,9 +148,13 @@ impl Writer {
         is_old || *log_bytes >= BASE_LOG_BYTES.max(base.size_bytes)
     }
 
-    /// Has the next segment seal a base of this timeline. Returns false if the segments do not reach it yet.
+    /// Prepares to seal a base. Returns false if the segments of its timeline do not reach it yet.
     pub fn seal(&mut self, base: SealedBase) -> bool {
-        let Some(header) = self.header.as_mut().filter(|header| header.last.index >= base.name.place.index) else {
+        let Some(header) = self
+            .header
+            .as_mut()
+            .filter(|header| header.timeline == base.name.place.timeline && header.last.index >= base.name.place.index)
+        else {
             return false;
         };
         (header.base, header.log_bytes, self.has_news) = (Some(base), 0, true);
@@ -158,17 +168,15 @@ impl Writer {
         }
     }
 
-    /// Has the next segment record which objects have expired, given the archive's `bases`. The retention counts back
-    /// from the last entry, so a node's wrong clock deletes nothing.
+    /// Prepares to record which objects no moment from `oldest_ms` on needs, given the archive's `bases`.
     ///
     /// # Errors
     /// [`ArchiveError`] if the target cannot be listed.
-    pub fn expire(&mut self, bases: &[BaseName], retention_ms: u64) -> Result<(), ArchiveError> {
+    pub fn expire(&mut self, bases: &[BaseName], oldest_ms: u64) -> Result<(), ArchiveError> {
         let Some(header) = &mut self.header else { return Ok(()) };
         let Some(sealed) = header.base else { return Ok(()) };
         let bases = &bases[..bases.partition_point(|base| *base <= sealed.name)];
-        let boundary =
-            self.archive.expiry(bases, header.time_ms.saturating_sub(retention_ms), header.expired_before)?;
+        let boundary = self.archive.expiry(bases, oldest_ms, header.expired_before)?;
         self.has_news |= std::mem::replace(&mut header.expired_before, boundary) != boundary;
         Ok(())
     }

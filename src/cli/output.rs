@@ -41,10 +41,7 @@ impl Output {
 
     /// Prints one of many results. Returns false if the reader has closed the pipe.
     pub(super) fn next_result(self, text: impl Display, json: &Value) -> bool {
-        match self.is_json {
-            true => try_print_line(json).is_ok(),
-            false => try_print_line(text).is_ok(),
-        }
+        if self.is_json { print_next(json) } else { print_next(text) }
     }
 
     /// Prints text for people. Prints nothing if results are printed as JSON.
@@ -78,6 +75,11 @@ impl Output {
 fn print_line(text: impl Display) {
     // Errors do not matter: the reader, such as `head`, may have closed the pipe.
     let _ = try_print_line(text);
+}
+
+/// Prints one of many lines. Returns false if the reader has closed the pipe.
+pub(super) fn print_next(line: impl Display) -> bool {
+    try_print_line(line).is_ok()
 }
 
 fn try_print_line(text: impl Display) -> std::io::Result<()> {
@@ -309,6 +311,9 @@ impl From<HistoryError> for Failure {
             }
             error @ HistoryError::Diverged { .. } => {
                 Self::failed(error.to_string()).with_advice("--ignore-chain continues regardless")
+            }
+            error @ HistoryError::Apply { .. } => {
+                Self::failed(error.to_string()).with_advice("an earlier moment for --to or --at avoids that")
             }
             error @ HistoryError::Refused { .. } => Self::failed(error.to_string()).with_advice(
                 "pass --migrate or --drop as for an upgrade, or begin after an earlier upgrade with --from",

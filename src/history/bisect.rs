@@ -20,17 +20,16 @@ pub(crate) enum Bisection {
     Found(Box<Replay>),
 }
 
-/// Searches the entries after a moment. `is_good` must leave the state as it is.
+/// Searches the entries after the state of `replay`. `is_good` must leave the state as it is.
 pub(crate) fn bisect<E: From<HistoryError>>(
     engine: &Rc<Engine>,
     span: &Span,
-    from: Point,
+    mut replay: Replay,
     is_good: &mut dyn FnMut(&mut Replay) -> Result<bool, E>,
     progress: &mut dyn FnMut(Index),
 ) -> Result<Bisection, E> {
     let directory = engine.directory()?;
     let (file, mut saved) = (directory.path().join("good.backup"), None);
-    let mut replay = Replay::open(engine, span, from, progress)?;
     let mut good = replay.index();
     if !is_good(&mut replay)? {
         return Ok(Bisection::FailsAtStart(good));

@@ -13,16 +13,14 @@ use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::Value as Json;
 
 use super::engine::Components;
-use super::{Change, Effect, Engine, HistoryError, Invocation, Replay};
+use super::writes::{Writes, compare_writes};
+use super::{Effect, Engine, HistoryError, Invocation, Replay};
 use crate::comparison::{Comparison, JsonAnswer, reply_of};
-use crate::description::Description;
 use crate::machine::{Applied, Budget, Fault, Machine, Outcome, Ruling, Rulings};
-use crate::protocol::{BackendFault, CommandError, DataItem};
+use crate::protocol::{BackendFault, CommandError};
 use crate::raft::{Entry, Payload};
-use crate::service::{View, is_of_indexes};
 use crate::types::Digest;
 
 /// Maximum number of functions in the summary. Clients can name functions that do not exist.
@@ -51,6 +49,8 @@ struct Fork {
 pub(crate) struct FunctionSummary {
     pub(crate) calls: u64,
     pub(crate) differences: u64,
+    /// The calls without a difference whose rows could not be compared, because a migration converts their table.
+    pub(crate) unchecked: u64,
     pub(crate) old_fuel: u64,
     pub(crate) new_fuel: u64,
 }
@@ -114,6 +114,9 @@ impl Candidate {
         let invocation = Invocation::of(entry, replay.machine());
         let view = |machine: &Machine| machine.service().map(|service| Arc::new(service.view()));
         let (old_before, new_before) = (view(replay.machine()), view(&fork.machine));
+        // Where the rows have other types, only the number of timers can be compared.
+        let timers = |machine: &Machine| i128::from(machine.service().map_or(0, |service| service.usage().timers));
+        let timers_ahead = timers(replay.machine()) - timers(&fork.machine);
         let meters = [&replay.components.meter, &self.components.meter].map(Arc::clone);
         let fuel_before = meters.each_ref().map(|meter| meter.total_fuel());
         // The new build gets the configured fuel, and its own chance at an entry that crashed the old one.
@@ -136,10 +139,11 @@ impl Candidate {
         let (old, new) = (Effect::of(old, old_before, replay.machine()), Effect::of(new, new_before, &fork.machine));
         // Only the component's own work is compared. The rest can differ as the descriptions do.
         let invocation = invocation.filter(|it| (it.data.is_some() || it.caller.is_host) && !old.is_retry());
-        let is_same = match &invocation {
-            Some(invocation) => has_same_reply(invocation, &old, &new) && has_same_writes(&old, &new)?,
-            None => has_same_writes(&old, &new)?,
-        };
+        let writes = compare_writes(&old, &new)?;
+        let has_same_timers = timers(replay.machine()) - timers(&fork.machine) == timers_ahead;
+        let is_same = writes != Writes::Different
+            && has_same_timers
+            && invocation.as_ref().is_none_or(|it| has_same_reply(it, &old, &new));
         self.fork = (is_same && is_alive).then_some(fork);
         let Some(invocation) = invocation else { return Ok(None) };
         let [old_fuel, new_fuel] = [0, 1].map(|build| meters[build].total_fuel() - fuel_before[build]);
@@ -147,6 +151,7 @@ impl Candidate {
             let summary = self.summary_of(&invocation.function);
             summary.calls += 1;
             summary.differences += u64::from(!is_same);
+            summary.unchecked += u64::from(is_same && writes == Writes::SameKeys);
             summary.old_fuel += old_fuel;
             summary.new_fuel += new_fuel;
         }
@@ -174,57 +179,5 @@ fn has_same_reply(invocation: &Invocation, old: &Effect, new: &Effect) -> bool {
         (Some(old), Some(new), ..) => old == new,
         (.., Err(CommandError::Fault(old)), Err(CommandError::Fault(new))) => old.kind == new.kind,
         _ => false,
-    }
-}
-
-fn has_same_writes(old: &Effect, new: &Effect) -> Result<bool, HistoryError> {
-    let Some(((_, old_view), (_, new_view))) = old.views.as_ref().zip(new.views.as_ref()) else {
-        return Ok(old.applied.changed == new.applied.changed);
-    };
-    // The host's indexes follow from the rows. The last key is a digest of all other writes, including timers.
-    let [old_keys, new_keys] = [old, new].map(|it| it.applied.changed.iter().filter(|key| !is_of_indexes(key)));
-    if old_keys.eq(new_keys) {
-        return Ok(true);
-    }
-    let Some((old_schema, new_schema)) = old_view.description().zip(new_view.description()) else { return Ok(false) };
-    let stored = |schema: &'_ Description, key: &[u8]| {
-        schema.table_of(key).map(|(table, _)| (table.version, table.row.clone(), table.computed_indexes.clone()))
-    };
-    if old.keys().into_iter().chain(new.keys()).all(|key| stored(old_schema, key) == stored(new_schema, key)) {
-        return Ok(false);
-    }
-    // The same row has other bytes in the new build, so the digests cannot be equal.
-    let in_both = |key: &[u8]| old_schema.table_of(key).is_some() == new_schema.table_of(key).is_some();
-    let [old_changes, new_changes] = [old.changes(&in_both)?, new.changes(&in_both)?];
-    let is_same = |(old, new): (&Change, &Change)| old.key == new.key && is_same_row((old_view, old), (new_view, new));
-    Ok(old_changes.len() == new_changes.len() && old_changes.iter().zip(&new_changes).all(is_same))
-}
-
-/// Compares the fields that a row has in both builds. After a migration, rows are not comparable.
-fn is_same_row(old: (&View, &Change), new: (&View, &Change)) -> bool {
-    let [old, new] = [old, new].map(|(view, change)| {
-        let (schema, item @ DataItem::Key { .. }) = (view.description()?, change.after.as_ref()?) else { return None };
-        Some((schema.table_of(&change.key).map(|(table, _)| table.version), schema.item_to_json(item)))
-    });
-    match (old, new) {
-        (Some((old_version, old)), Some((new_version, new))) => {
-            let has_same_lifetime = ["expires_ms", "session"].iter().all(|name| old[name] == new[name]);
-            has_same_lifetime && (old_version != new_version || agree(&old, &new))
-        }
-        (old, new) => old.is_none() && new.is_none(),
-    }
-}
-
-/// Whether two values are equal, apart from fields that only one of them has.
-fn agree(old: &Json, new: &Json) -> bool {
-    match (old, new) {
-        (Json::Object(old), Json::Object(new)) => {
-            let shared: Vec<_> = old.iter().filter_map(|(name, old)| Some((old, new.get(name)?))).collect();
-            (!shared.is_empty() || old.is_empty() || new.is_empty()) && shared.iter().all(|(old, new)| agree(old, new))
-        }
-        (Json::Array(old), Json::Array(new)) => {
-            old.len() == new.len() && old.iter().zip(new).all(|(old, new)| agree(old, new))
-        }
-        _ => old == new,
     }
 }

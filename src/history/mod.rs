@@ -17,6 +17,7 @@ mod point;
 mod replay;
 mod source;
 mod step;
+mod writes;
 
 pub(crate) use bisect::{Bisection, bisect};
 pub(crate) use candidate::{Candidate, Difference, FunctionSummary};
@@ -25,4 +26,4 @@ pub(crate) use error::HistoryError;
 pub(crate) use point::{Point, first_unused_index};
 pub(crate) use replay::Replay;
 pub(crate) use source::{Source, Span};
-pub(crate) use step::{Change, Effect, Invocation, Step};
+pub(crate) use step::{Change, Effect, Invocation, Step, read_item};

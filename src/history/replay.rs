@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use super::engine::Components;
 use super::source::{OpenBackup, Piece, Pieces};
 use super::{Engine, HistoryError, Point, Span};
-use crate::machine::{Applied, Budget, Machine, Rulings};
+use crate::machine::{Applied, Machine, Rulings};
 use crate::node::{RestoredMachine, Storage};
 use crate::raft::{Configuration, Entry, Payload};
 use crate::store::{BackupEncoder, BackupError, BackupFile, BackupHeader, BackupPart, SnapshotHeader, Snapshots};
@@ -27,7 +27,6 @@ pub(crate) struct Replay {
     is_in_span: bool,
     /// The entries of the current piece that are not applied yet.
     entries: VecDeque<Entry>,
-    /// The cluster has applied these entries before, so they need no limit.
     pub(super) rulings: Rulings,
     /// The hash chain after the last of `entries`.
     chain: Option<HashChain>,
@@ -48,13 +47,35 @@ impl Replay {
         at: Point,
         progress: &mut dyn FnMut(Index),
     ) -> Result<Self, HistoryError> {
-        let backup = span.open(at)?;
-        let end = backup.header.position.index;
+        let mut backups = span.backups(at);
+        let mut backup = backups.next().expect("a span has a backup");
+        let mut replay = loop {
+            let error = match backup.and_then(|backup| Self::at_start(engine, span, backup, progress)) {
+                Ok(replay) => break replay,
+                Err(error @ (HistoryError::Backup { .. } | HistoryError::Archive(_))) => error,
+                Err(error) => return Err(error),
+            };
+            let warning = format!("{error}; beginning at an earlier base");
+            backup = backups.next().ok_or(error)?;
+            (span.warn)(&warning);
+        };
+        replay.advance(at, progress)?;
+        Ok(replay)
+    }
+
+    /// Restores the first state of the span that a backup has. A base is read to its end, where its seal is checked.
+    fn at_start(
+        engine: &Rc<Engine>,
+        span: &Span,
+        backup: OpenBackup,
+        progress: &mut dyn FnMut(Index),
+    ) -> Result<Self, HistoryError> {
+        let end = Point::Index(backup.header.position.index);
         let mut replay = Self::of(engine, span, backup)?;
         if span.begins_at_base() {
-            replay.advance_within(Point::Index(end), Point::Latest, progress)?;
+            replay.advance_within(end, Point::Latest, progress)?;
+            replay.pieces.next().transpose()?;
         }
-        replay.advance(at, progress)?;
         Ok(replay)
     }
 
@@ -82,7 +103,7 @@ impl Replay {
             pieces: backup.into_pieces(next),
             is_in_span: false,
             entries: VecDeque::new(),
-            rulings: Rulings { budget: Budget::Unlimited, rulings: Vec::new() },
+            rulings: Rulings::default(),
             chain: None,
             of_backup,
             commits: 0,
@@ -187,7 +208,7 @@ impl Replay {
                 self.components.add(component.clone());
             }
         }
-        (self.entries, self.rulings.rulings, self.chain) = (entries.into(), rulings, chain);
+        (self.entries, self.rulings, self.chain) = (entries.into(), rulings, chain);
         Ok(())
     }
 

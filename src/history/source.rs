@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{HistoryError, Point};
 use crate::archive::{Archive, BaseName, Catalog, ComponentName, Place, Segment, Window};
-use crate::machine::Ruling;
+use crate::machine::{Budget, Rulings};
 use crate::raft::Entry;
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader};
 use crate::types::{HashChain, Index};
@@ -36,6 +36,8 @@ pub(crate) struct Span {
     pub(crate) to: Point,
     /// Whether a replay fails if it does not reach a recorded hash chain.
     pub(crate) checks_chain: bool,
+    /// Reports a problem that a replay can work around.
+    pub(super) warn: fn(&str),
 }
 
 /// A backup that is being read.
@@ -48,11 +50,10 @@ pub(super) struct OpenBackup {
 type Chunks = Box<dyn FnMut() -> Result<Option<Bytes>, String>>;
 
 /// Entries, with all that it takes to apply and check them.
-#[derive(Default)]
 pub(super) struct Piece {
     pub(super) components: Vec<Bytes>,
     pub(super) entries: Vec<Entry>,
-    pub(super) rulings: Vec<(Index, Ruling)>,
+    pub(super) rulings: Rulings,
     /// The hash chain at the last entry.
     pub(super) chain: Option<HashChain>,
 }
@@ -61,7 +62,7 @@ pub(super) type Pieces = Box<dyn Iterator<Item = Result<Piece, HistoryError>>>;
 
 impl Source {
     /// Selects the entries that lead to a moment. If several timelines have it, the latest is used.
-    pub(crate) fn span(&self, to: Point, timeline: Option<u64>) -> Result<Span, HistoryError> {
+    pub(crate) fn span(&self, to: Point, timeline: Option<u64>, warn: fn(&str)) -> Result<Span, HistoryError> {
         let (window, last) = match self {
             Self::Archive(_, catalog) => window_of(catalog, to, timeline).map(|it| (Some(it.clone()), it.last))?,
             Self::Backup(path) => (None, OpenBackup::of_file(path)?.header.position.index),
@@ -69,7 +70,7 @@ impl Source {
         if matches!(to, Point::Index(index) if index > last) {
             return Err(HistoryError::NotCovered(format!("there is no {to}: the source ends at entry {last}")));
         }
-        Ok(Span { source: self.clone(), window, last, to, checks_chain: true })
+        Ok(Span { source: self.clone(), window, last, to, checks_chain: true, warn })
     }
 
     /// Entries of the cluster with their times, or with earlier times. The highest of each timeline is among them.
@@ -137,26 +138,36 @@ impl Span {
 
     /// The entry of the last base that a moment covers, or else of the first base. Zero for a backup.
     pub(super) fn base_before(&self, point: Point) -> Index {
-        self.base(point).map_or(Index::ZERO, |base| base.place.index)
+        self.bases(point).last().map_or(Index::ZERO, |base| base.place.index)
     }
 
-    fn base(&self, point: Point) -> Option<BaseName> {
-        let window = self.window.as_ref()?;
-        let is_covered = |base: &&BaseName| [point, self.to].iter().all(|it| it.covers(base.place.index, base.time_ms));
-        let covered = window.bases.iter().rev().find(is_covered);
-        Some(covered.copied().unwrap_or(window.first()))
+    /// The bases that a moment covers, or else the first one. None for a backup.
+    fn bases(&self, point: Point) -> &[BaseName] {
+        let Some(Window { bases, .. }) = &self.window else { return &[] };
+        let is_covered = |base: &BaseName| [point, self.to].iter().all(|it| it.covers(base.place.index, base.time_ms));
+        &bases[..bases.partition_point(is_covered).max(1)]
     }
 
-    /// Opens the backup from which to reach a moment.
-    pub(super) fn open(&self, point: Point) -> Result<OpenBackup, HistoryError> {
-        match (&self.source, self.base(point)) {
-            (Source::Archive(archive, _), Some(base)) => {
-                let (mut download, name) = archive.base(&base)?;
-                OpenBackup::new(name, Box::new(move || download.next().transpose().map_err(|error| error.to_string())))
+    /// Opens the backups from which a moment can be reached, the best first. A base without a seal is the last resort.
+    pub(super) fn backups(&self, point: Point) -> Box<dyn Iterator<Item = Result<OpenBackup, HistoryError>> + '_> {
+        let (archive, catalog) = match &self.source {
+            Source::Archive(archive, catalog) => (archive, catalog),
+            Source::Backup(path) => return Box::new(std::iter::once_with(|| OpenBackup::of_file(path))),
+        };
+        let open = move |(position, base): (usize, &BaseName)| {
+            let (sealed, name) = (catalog.seal_of(archive, base)?, archive.base_url(base));
+            match sealed {
+                None if position > 0 => return Ok(None),
+                None => (self.warn)(&format!("no segment seals {name}, and there is no earlier base")),
+                Some(_) => {}
             }
-            (Source::Archive(..), None) => unreachable!("the span of an archive has a window"),
-            (Source::Backup(path), _) => OpenBackup::of_file(path),
-        }
+            let mut download = archive.base(base, sealed)?;
+            let chunks = move || download.next().transpose().map_err(|error| error.to_string());
+            let backup = OpenBackup::new(name, Box::new(chunks))?;
+            base.check(&backup.header, None).map_err(|error| HistoryError::from(error).in_backup(&backup.name))?;
+            Ok(Some(backup))
+        };
+        Box::new(self.bases(point).iter().enumerate().rev().filter_map(move |base| open(base).transpose()))
     }
 
     /// Whether the entries in a base come before the span. Those of a backup are the span.
@@ -167,11 +178,8 @@ impl Span {
     /// The entries after one of the span. The first piece can begin earlier.
     pub(super) fn after(&self, index: Index) -> Result<Pieces, HistoryError> {
         let (Source::Archive(archive, catalog), Some(window)) = (&self.source, &self.window) else {
-            return Ok(if index < self.last {
-                self.open(Point::Latest)?.into_pieces(None)
-            } else {
-                Box::new(std::iter::empty())
-            });
+            let backup = self.backups(Point::Latest).next().filter(|_| index < self.last).transpose()?;
+            return Ok(Box::new(backup.into_iter().flat_map(|backup| backup.into_pieces(None))));
         };
         let names = catalog.segments_after(Place { index, ..window.first().place });
         let (segments, archive) = (archive.segments(names), archive.clone());
@@ -181,7 +189,8 @@ impl Span {
             let components = upgrades.map(|(place, digest)| archive.component(&ComponentName { place, digest }));
             let components = components.collect::<Result<_, _>>()?;
             let Segment { header, entries } = segment;
-            Ok(Piece { components, entries, rulings: header.rulings, chain: header.chain })
+            let rulings = Rulings { budget: Budget::Unlimited, rulings: header.rulings };
+            Ok(Piece { components, entries, rulings, chain: header.chain })
         })))
     }
 }
@@ -209,6 +218,8 @@ impl OpenBackup {
     /// The rest of the backup's log, beginning with a part that was already read.
     pub(super) fn into_pieces(self, mut next: Option<BackupPart>) -> Pieces {
         let Self { name, header, mut reader } = self;
+        // Entries that the cluster has applied need no limit. A stopped node can also have one that never ends.
+        let budget = if header.chain.is_some() { Budget::Unlimited } else { Budget::Relaxed };
         let mut next_piece = move || {
             let mut components = Vec::new();
             while let Some(part) = next.take().map_or_else(|| reader.next(), |part| Ok(Some(part)))? {
@@ -217,7 +228,8 @@ impl OpenBackup {
                     BackupPart::Entries(entries) => {
                         let is_last = entries.last().is_some_and(|last| last.index == header.position.index);
                         let chain = header.chain.filter(|_| is_last);
-                        return Ok(Some(Piece { components, entries, rulings: header.rulings.clone(), chain }));
+                        let rulings = Rulings { budget, rulings: header.rulings.clone() };
+                        return Ok(Some(Piece { components, entries, rulings, chain }));
                     }
                     BackupPart::Header(_) | BackupPart::Snapshot(_) | BackupPart::State(_) | BackupPart::End => {}
                 }

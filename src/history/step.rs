@@ -147,7 +147,7 @@ impl Effect {
         let Some((before, after)) = &self.views else { return Ok(Vec::new()) };
         let mut changes = Vec::new();
         for key in self.keys().into_iter().filter(|key| is_wanted(key)).map(Bytes::copy_from_slice) {
-            let change = Change { before: item(before, &key)?, after: item(after, &key)?, key };
+            let change = Change { before: read_item(before, &key)?, after: read_item(after, &key)?, key };
             if change.before != change.after {
                 changes.push(change);
             }
@@ -157,7 +157,7 @@ impl Effect {
 }
 
 /// Reads a key, even if it has expired: deleting it is then the change.
-fn item(view: &View, key: &Bytes) -> Result<Option<DataItem>, HistoryError> {
+pub(crate) fn read_item(view: &View, key: &Bytes) -> Result<Option<DataItem>, HistoryError> {
     let end = Some([&key[..], &[0]].concat().into());
     let mut found = None;
     let read =

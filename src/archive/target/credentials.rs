@@ -80,7 +80,12 @@ pub(super) fn configure(
         );
     }
     let builder = region.into_iter().fold(builder, AmazonS3Builder::with_region);
-    Ok(endpoint.into_iter().fold(builder, AmazonS3Builder::with_endpoint))
+    // The host is signed in lowercase, and must be sent as it is signed.
+    let with_lowercase_host = |url: String| {
+        let (origin, path) = url.split_at(url.match_indices('/').nth(2).map_or(url.len(), |(at, _)| at));
+        origin.to_ascii_lowercase() + path
+    };
+    Ok(endpoint.into_iter().map(with_lowercase_host).fold(builder, AmazonS3Builder::with_endpoint))
 }
 
 /// The values of the selected profile in `~/.aws/config` and `~/.aws/credentials`. Unreadable files count as empty.
@@ -126,7 +131,7 @@ mod tests {
         assert_eq!(configured(None, &[home]).unwrap(), ["A", "", "", ""]);
         assert_eq!(configured(None, &[home, ops]).unwrap(), ["B", "T==", "eu-1", "https://p"]);
         let variables = [home, ops, ("AWS_ACCESS_KEY_ID", "C\n"), ("AWS_REGION", "us-2")];
-        assert_eq!(configured(Some("http://e"), &variables).unwrap(), ["C", "", "us-2", "http://e"]);
+        assert_eq!(configured(Some("http://E/P"), &variables).unwrap(), ["C", "", "us-2", "http://e/P"]);
     }
 
     #[test]

@@ -49,24 +49,30 @@ impl Verify {
         let (mut problem_count, mut is_seal_found) = (0, false);
         for archive in find_archives(&self.location)? {
             let mut progress = Progress::begin();
-            let verification =
-                verify(&archive, &mut |done, total| progress.show(|| format!("verifying: {}", amount(done, total))))?;
+            let verification = verify(&archive, self.seal, &mut |done, total| {
+                progress.show(|| format!("verifying: {}", amount(done, total)))
+            })?;
             drop(progress);
-            let Verification { catalog, problems, unsealed, objects } = verification;
+            let Verification { catalog, problems, unsealed, sealed, objects } = verification;
             let (mut lines, mut json) = describe(&archive, &catalog);
-            let sealed = catalog.segments.iter().map(|(name, _)| name).find(|name| Some(name.seal) == self.seal);
             lines.extend(unsealed.iter().map(|base| format!("bases/{base} is intact, but no segment seals it")));
+            let unproven = sealed.iter().flat_map(|(_, unproven)| unproven).map(|path| {
+                format!(
+                    "the seal does not vouch for {path}: it was uploaded later, or by a leader that had been replaced"
+                )
+            });
+            let problems: Vec<_> = problems.iter().map(ToString::to_string).chain(unproven).collect();
             lines.extend(problems.iter().map(|problem| format!("ERROR: {problem}")));
-            if problems.is_empty() {
-                lines.push(format!("all {objects} objects are intact"));
-                let proven = sealed.map(|name| {
-                    format!("the seal proves the archive up to entry {} of {}", name.last.index, utc(name.time_ms))
-                });
-                lines.extend(proven);
-            }
-            json["problems"] = problems.iter().map(ToString::to_string).collect();
+            let proven = sealed.as_ref().map(|(name, _)| name).filter(|_| problems.is_empty());
+            lines.extend(problems.is_empty().then(|| format!("all {objects} objects are intact")));
+            lines.extend(
+                proven.map(|it| {
+                    format!("the seal proves the archive up to entry {} of {}", it.last.index, utc(it.time_ms))
+                }),
+            );
+            json["problems"] = json!(problems);
             json["unsealed_bases"] = unsealed.iter().map(ToString::to_string).collect();
-            json["proven_index"] = json!(sealed.filter(|_| problems.is_empty()).map(|name| name.last.index.0));
+            json["proven_index"] = json!(proven.map(|name| name.last.index.0));
             output.result(format_args!("{}\n  {}", archive.location(), lines.join("\n  ")), &json);
             problem_count += problems.len();
             is_seal_found |= sealed.is_some();
@@ -76,7 +82,7 @@ impl Verify {
             (0, true) => Err(Failure::failed(
                 "no segment has that seal: the archive was replaced or cut short, or the segment has expired",
             )),
-            (count, _) => Err(Failure::failed(format!("objects that are damaged or missing: {count}"))),
+            (count, _) => Err(Failure::failed(format!("objects with errors: {count}"))),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 
-use super::moment::{Moment, progress};
+use super::moment::{Moment, progress, state_at_start};
 use super::source::SourceArguments;
 use super::text::{call_as_text, effect_as_text, shown};
 use super::times::parse_moment;
@@ -15,7 +15,6 @@ use super::{query, records};
 use crate::cli::output::{Failure, Output};
 use crate::cli::units::utc;
 use crate::history::{Bisection, Point, Replay, bisect};
-use crate::types::Index;
 
 /// Shells exit with this code or a higher one if a command cannot be run or was killed.
 const FIRST_FATAL_CODE: i32 = 126;
@@ -54,7 +53,7 @@ impl Bisect {
             (answer, Some(script)) => passes(script, workspace, replay, answer),
             (answer, None) => Ok(*first_answer.get_or_insert(answer.clone()) == answer),
         };
-        let from = self.from.unwrap_or(Point::Index(Index::ZERO));
+        let from = state_at_start(workspace, &span, self.from)?;
         let found = bisect(&workspace.engine, &span, from, &mut is_good, &mut progress(&span))?;
         let mut replay = match (found, first_answer.flatten()) {
             (Bisection::Found(replay), _) => replay,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::moment::progress;
 use super::records;
 use super::text::{call_as_text, effect_as_text};
-use crate::cli::output::{Failure, Output};
+use crate::cli::output::{Failure, Output, print_next};
 use crate::cli::printable::in_line;
 use crate::history::{Candidate, Difference, FunctionSummary, Replay, Span};
 
@@ -27,7 +27,7 @@ pub(super) fn run(
         differences += 1;
         earliest.get_or_insert(difference.invocation.index);
         let json = as_json(&difference)?;
-        if !output.next_result(as_text(&json), &json) {
+        if !print_next(if output.is_json() { records::line(&json) } else { as_text(&json) }) {
             break;
         }
     }
@@ -71,8 +71,8 @@ fn as_text(json: &Value) -> String {
     lines.join("\n") + "\n"
 }
 
-fn summary_as_json(&FunctionSummary { calls, differences, old_fuel, new_fuel }: &FunctionSummary) -> Value {
-    json!({ "calls": calls, "differences": differences, "old_fuel": old_fuel, "new_fuel": new_fuel })
+fn summary_as_json(&FunctionSummary { calls, differences, unchecked, old_fuel, new_fuel }: &FunctionSummary) -> Value {
+    json!({ "calls": calls, "differences": differences, "rows_not_compared": unchecked, "old_fuel": old_fuel, "new_fuel": new_fuel })
 }
 
 fn table(summary: &BTreeMap<String, FunctionSummary>) -> String {
@@ -82,11 +82,14 @@ fn table(summary: &BTreeMap<String, FunctionSummary>) -> String {
         "{:width$} {:>10} {:>10} {:>14} {:>14}",
         "function", "calls", "differ", "old fuel/call", "new fuel/call"
     );
-    for (name, &FunctionSummary { calls, differences, old_fuel, new_fuel }) in rows {
+    for (name, &FunctionSummary { calls, differences, unchecked, old_fuel, new_fuel }) in rows {
         text +=
             &format!("\n{name:width$} {calls:>10} {differences:>10} {:>14} {:>14}", old_fuel / calls, new_fuel / calls);
         if old_fuel > 0 {
             text += &format!("  {:+.1}%", (new_fuel as f64 / old_fuel as f64 - 1.0) * 100.0);
+        }
+        if unchecked > 0 {
+            text += &format!("  the rows of {unchecked} could not be compared: a migration converts their table");
         }
     }
     text

@@ -2,12 +2,13 @@
 //!
 //! - `source` opens what the user has named, and `workspace` has the thread and the temporary files.
 //! - `times` parses moments, and `moment` reports the entry that was chosen.
-//! - `replay` has the flags. `calls`, `state` and `compare` are its three uses, and `records` and `text` format their
+//! - `replay` has the flags. `calls`, `deleted`, `state` and `compare` are its uses, and `records` and `text` format their
 //!   output.
 
 mod bisect;
 mod calls;
 mod compare;
+mod deleted;
 mod filter;
 mod moment;
 mod query;

@@ -56,9 +56,9 @@ pub(super) fn state_at_end(workspace: &Workspace, span: &Span) -> Result<Replay,
     Ok(replay)
 }
 
-/// Restores the state before the first entry of a range, which begins with the span if `from` is earlier or not given.
-pub(super) fn state_before(workspace: &Workspace, span: &Span, from: Option<Point>) -> Result<Replay, Failure> {
-    let before = from.map_or(Point::Index(Index::ZERO), Point::before);
+/// Restores the state at a moment, or the first of the span if the moment is earlier or not given.
+pub(super) fn state_at_start(workspace: &Workspace, span: &Span, from: Option<Point>) -> Result<Replay, Failure> {
+    let before = from.unwrap_or(Point::Index(Index::ZERO));
     let replay = Replay::open(&workspace.engine, span, before, &mut progress(span))?;
     let Moment { index, time_ms, .. } = Moment::of(&replay);
     if !before.covers(index, time_ms) && (from.is_some() || span.follows_gap()) {

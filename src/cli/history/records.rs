@@ -11,6 +11,40 @@ use crate::machine::{Caller, CallerKind, Outcome};
 use crate::protocol::{CommandError, DataItem};
 use crate::service::View;
 
+/// The keys of a record and of its changes, as people read them. JSON objects are otherwise printed in alphabetical order.
+const ORDER: [&str; 13] = [
+    "index",
+    "time",
+    "function",
+    "caller",
+    "arguments",
+    "command",
+    "outcome",
+    "changes",
+    "old",
+    "table",
+    "key",
+    "before",
+    "after",
+];
+
+/// Formats a record as one line.
+pub(super) fn line(record: &Value) -> String {
+    let field = |(name, value): (&String, &Value)| match &**name {
+        "changes" | "old" | "new" => format!("{}:{}", json!(name), line(value)),
+        _ => format!("{}:{value}", json!(name)),
+    };
+    match record {
+        Value::Array(changes) => format!("[{}]", changes.iter().map(line).collect::<Vec<_>>().join(",")),
+        Value::Object(fields) => {
+            let mut fields: Vec<_> = fields.iter().collect();
+            fields.sort_by_key(|(name, _)| ORDER.iter().position(|known| known == name).unwrap_or(ORDER.len()));
+            format!("{{{}}}", fields.into_iter().map(field).collect::<Vec<_>>().join(","))
+        }
+        other => other.to_string(),
+    }
+}
+
 pub(super) fn caller_kind(caller: &Caller) -> &'static str {
     match caller.kind() {
         CallerKind::Anonymous => "anonymous",

@@ -6,15 +6,16 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 
+use super::deleted::DeletedRows;
 use super::filter::Filter;
-use super::moment::{Moment, state_at_end, state_before};
-use super::source::SourceArguments;
+use super::moment::{Moment, state_at_end, state_at_start};
+use super::source::{SourceArguments, latest_span};
 use super::times::parse_moment;
 use super::workspace::{self, Workspace};
 use super::{calls, compare, state};
 use crate::cli::component_file::read_component;
 use crate::cli::input::bytes_of;
-use crate::cli::output::{Failure, Output};
+use crate::cli::output::{Failure, Output, complain};
 use crate::description::UpgradeArgument;
 use crate::history::{Candidate, HistoryError, Point};
 
@@ -104,7 +105,15 @@ impl ReplayCommand {
                 error => error.into(),
             })?;
         }
-        let saved = self.save.map(|file| format!("\nsaved as {}", file.display())).unwrap_or_default();
+        let saved = self
+            .save
+            .map(|file| {
+                format!(
+                    "\nsaved as {0}: restore it with `zraft create --from {0} --at latest`, so that no index repeats",
+                    file.display()
+                )
+            })
+            .unwrap_or_default();
         output.result(format_args!("{moment}{saved}"), &moment.to_json());
         Ok(())
     }
@@ -112,14 +121,19 @@ impl ReplayCommand {
     fn use_calls(self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
         let component = self.with.as_deref().map(read_component).transpose()?;
         let to = self.to.unwrap_or(Point::Latest);
-        let (_, mut span) = self.source.open(workspace, to)?;
+        let ((source, mut span), before) = (self.source.open(workspace, to)?, self.from.map(Point::before));
         if let Some(file) = &self.deleted {
             span.to = Point::Latest;
-            let replay = state_before(workspace, &span, self.from)?;
-            return calls::export_deleted(replay, (&span, to), &self.filter, file, output);
+            let replay = state_at_start(workspace, &span, before)?;
+            let mut deleted = DeletedRows::collect(replay, (&span, to), &self.filter)?;
+            if span.cut_off().is_some() {
+                complain("note: a gap or a recovery follows, after which only the latest state can be checked");
+                deleted.leave_out_existing(&state_at_end(workspace, &latest_span(&source)?)?)?;
+            }
+            return deleted.export(file, self.filter.table.as_deref(), output);
         }
-        let mut replay = state_before(workspace, &span, self.from)?;
-        let Some(component) = component else { return calls::list(replay, &span, &self.filter, output) };
+        let mut replay = state_at_start(workspace, &span, before)?;
+        let Some(component) = component else { return calls::list(replay, &span, &self.filter) };
         let migration = self.migrate.map(bytes_of).transpose()?.map(Bytes::from);
         let migration = UpgradeArgument { drop: self.drop, migration }.encode();
         let candidate = Candidate::new(&workspace.engine, &mut replay, component, migration)?;

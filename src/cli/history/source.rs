@@ -85,17 +85,11 @@ impl SourceArguments {
         if self.reading.timeline.is_some() && matches!(source, Source::Backup(_)) {
             return Err(Failure::usage("only an archive has timelines"));
         }
-        let mut span = source.span(to, self.reading.timeline)?;
+        let mut span = match (to, self.reading.timeline) {
+            (Point::Latest, None) => latest_span(&source)?,
+            (to, timeline) => source.span(to, timeline, warn)?,
+        };
         span.checks_chain = !self.reading.ignore_chain;
-        if let Some(Place { timeline, index }) =
-            span.cut_off().filter(|_| to == Point::Latest && self.reading.timeline.is_none())
-        {
-            return Err(Failure::failed(format!(
-                "the archive ends at entry {index} of timeline {timeline}, but can only be replayed up to entry {0}: \
-                 `zraft archive verify` tells whether objects were lost. To use what is left, give {0} as the moment",
-                span.last
-            )));
-        }
         Ok((source, span))
     }
 
@@ -136,6 +130,21 @@ impl SourceArguments {
             (None, _) => Err(Failure::absent(format!("--peer selects none of these archives:{all}"))),
         }
     }
+}
+
+/// Selects the entries up to the end of a source. An earlier state must not pass for the latest.
+pub(super) fn latest_span(source: &Source) -> Result<Span, Failure> {
+    let span = source.span(Point::Latest, None, warn)?;
+    let Some(Place { timeline, index }) = span.cut_off() else { return Ok(span) };
+    Err(Failure::failed(format!(
+        "the archive ends at entry {index} of timeline {timeline}, but can only be replayed up to entry {0}: `zraft \
+         archive verify` tells whether objects were lost. To use what is left, give {0} as the moment",
+        span.last
+    )))
+}
+
+fn warn(problem: &str) {
+    complain(format_args!("warning: {problem}"));
 }
 
 fn warn_of_uncommitted(state: &PersistentState, end: Index) {

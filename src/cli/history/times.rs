@@ -59,6 +59,11 @@ fn moment<Z: TimeZone>(text: &str, now: DateTime<Utc>, local: &Z) -> Result<Poin
 }
 
 fn duration(text: &str) -> Option<u64> {
+    // A comma has become a space, and it could have been a decimal one or a separator of thousands.
+    let is_split_number = |three: &[u8]| three[0].is_ascii_digit() && three[1] == b' ' && three[2].is_ascii_digit();
+    if text.as_bytes().windows(3).any(is_split_number) {
+        return None;
+    }
     let words =
         text.split(' ').filter(|word| *word != "and").map(|word| if matches!(word, "a" | "an") { "1" } else { word });
     let (text, mut total_ms) = (words.collect::<String>(), 0.0);
@@ -163,9 +168,19 @@ mod tests {
 
     #[test]
     fn what_could_mean_two_things_is_refused() {
-        for text in
-            ["", "03/01/2026", "01-03-26 10:00", "10 minutes", "10 ago", "2 months ago", "2026-02-30", "-5", "é+é"]
-        {
+        for text in [
+            "",
+            "03/01/2026",
+            "01-03-26 10:00",
+            "10 minutes",
+            "10 ago",
+            "1,5 hours ago",
+            "1 30 min ago",
+            "2 months ago",
+            "2026-02-30",
+            "-5",
+            "é+é",
+        ] {
             assert!(parsed(text).unwrap_err().starts_with("write an entry's index"), "{text}");
         }
         assert!(parsed("2026-03-01 10:00 CST").unwrap_err().contains("set TZ"));

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::archive::{Archive, Batch, Place, SealedBase, SegmentHeader, Writer};
+use crate::archive::{Archive, Batch, SegmentHeader, Writer};
 use crate::machine::Ruling;
-use crate::node::archiving::base;
-use crate::node::archiving::context::{Context, PANICKED, blocking};
+use crate::node::archiving::context::{Context, blocking};
+use crate::node::archiving::jobs::Jobs;
 use crate::node::archiving::resumption::{ArchiveEnd, Resumption, resumption};
 use crate::node::messages::event::Event;
 use crate::node::messages::plan::{ArchivePlan, ArchiveProgress};
@@ -32,11 +31,6 @@ const SEGMENT_BYTES: usize = 4 << 20;
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 const MAX_RETRY: Duration = Duration::from_secs(4);
 
-/// The pause after a base or a deletion has failed while segments succeed. It doubles likewise, since a base that does
-/// not fit is expensive to try.
-const FIRST_JOB_RETRY: Duration = Duration::from_secs(1);
-const MAX_JOB_RETRY: Duration = Duration::from_secs(300);
-
 /// How often the bases of a busy cluster are listed, to find those that have expired or vanished.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -46,8 +40,10 @@ const BARRIER_TIMEOUT_MS: u64 = 10_000;
 /// Runs until it is aborted.
 pub(super) async fn run(context: Context, wakeup: Arc<Notify>) {
     let mut health = Health { context: context.clone(), is_failing: false, pause: FIRST_RETRY };
+    let mut jobs = Jobs::default();
     loop {
-        let Err(error) = async { Archiver::open(context.clone()).await?.run(&wakeup, &mut health).await }.await;
+        let Err(error) =
+            async { Archiver::open(context.clone(), &mut jobs).await?.run(&wakeup, &mut health).await }.await;
         health.report(Err(error)).await;
         sleep(health.pause).await;
         health.pause = MAX_RETRY.min(2 * health.pause);
@@ -74,32 +70,19 @@ impl Health {
 }
 
 /// An archiver, from the time at which it has read the end of the archive until a segment fails.
-struct Archiver {
+struct Archiver<'a> {
     context: Context,
     archive: Archive,
     /// `None` while a thread works with it.
     writer: Option<Writer>,
     /// The last entry that an earlier archiver has uploaded.
     inherited: Index,
-    /// At most one base or deletion, which runs beside the segments.
-    job: JoinSet<Result<Done, String>>,
-    /// Why the last job has failed, and when the next one may begin.
-    job_failure: Option<(String, Instant)>,
-    job_pause: Duration,
-    /// A base that is uploaded, but not sealed yet.
-    unsealed: Option<SealedBase>,
-    /// The boundary of the latest deletion.
-    deleted_before: Place,
+    jobs: &'a mut Jobs,
     next_inspection: Instant,
 }
 
-enum Done {
-    Base(SealedBase),
-    Deletion,
-}
-
-impl Archiver {
-    async fn open(context: Context) -> Result<Self, String> {
+impl<'a> Archiver<'a> {
+    async fn open(context: Context, jobs: &'a mut Jobs) -> Result<Self, String> {
         let opener = context.clone();
         let open = move || {
             let archive = opener.archive()?;
@@ -112,31 +95,28 @@ impl Archiver {
             archive,
             inherited: writer.latest().map_or(Index::ZERO, |latest| latest.last.index),
             writer: Some(writer),
-            job: JoinSet::new(),
-            job_failure: None,
-            job_pause: FIRST_JOB_RETRY,
-            unsealed: None,
-            deleted_before: Place::default(),
+            jobs,
             next_inspection: Instant::now(),
         })
     }
 
     async fn run(mut self, wakeup: &Notify, health: &mut Health) -> Result<Infallible, String> {
+        // Expired objects must go even if no segment fits on the target.
+        self.inspect(&self.context.plan().await?).await?;
         self.resume().await?;
         loop {
             let next_round = Instant::now() + SEGMENT_INTERVAL;
             let plan = self.context.plan().await?;
             self.upload(&plan, health).await?;
             health.pause = FIRST_RETRY;
-            self.start_job(plan.retention_ms)?;
-            let retry_at = self.job_failure.as_ref().map(|(_, at)| *at).filter(|_| self.job.is_empty());
+            let (header, needs_base) = (self.header().clone(), self.writer().needs_base(plan.retention_ms));
+            self.jobs.start(&self.context, &self.archive, &header, needs_base)?;
             let entries = async {
                 sleep_until(next_round).await;
                 wakeup.notified().await;
             };
             tokio::select! {
-                Some(done) = self.job.join_next() => self.job_ended(done.unwrap_or_else(|_| Err(PANICKED.to_owned()))),
-                () = sleep_until(retry_at.unwrap_or(next_round)), if retry_at.is_some() => {}
+                () = self.jobs.changed() => {}
                 () = entries => {}
             }
         }
@@ -175,84 +155,52 @@ impl Archiver {
                 }
                 Resumption::Gap | Resumption::Continue => {}
             }
-            Ok(())
+            Ok(resumption)
         };
-        self.with_writer(resume).await
+        if self.with_writer(resume).await? != Resumption::Continue {
+            // A base from before is of no use for the entries from here on.
+            *self.jobs = Jobs::default();
+        }
+        Ok(())
     }
 
     /// Uploads the planned entries, with the news about bases and retention.
     async fn upload(&mut self, plan: &ArchivePlan, health: &mut Health) -> Result<(), String> {
+        let mut has_appended = false;
         loop {
-            let is_complete = self.header().last.index >= plan.log.last.index;
-            if let Some(base) = self.unsealed
-                && self.writer.as_mut().is_some_and(|writer| writer.seal(base))
+            let writer = self.writer.as_mut().expect("no thread has the writer");
+            if self.jobs.unsealed.take_if(|base| writer.seal(*base)).is_some() || self.next_inspection <= Instant::now()
             {
-                (self.unsealed, self.next_inspection) = (None, Instant::now());
+                self.inspect(plan).await?;
             }
-            if self.next_inspection <= Instant::now() {
-                self.inspect(plan.retention_ms).await?;
+            let is_complete = self.header().last.index >= plan.log.last.index;
+            // Only an upload shows that an earlier failure is over.
+            if is_complete || has_appended {
+                health.report(Ok(self.progress(is_complete.then_some(plan.made_ms)))).await;
             }
-            if is_complete && !self.writer().has_news() {
-                health.report(Ok(self.progress(Some(plan.made_ms)))).await;
+            if is_complete {
                 return Ok(());
             }
             let (log, inherited) = (plan.log.clone(), self.inherited);
             self.with_writer(move |context, writer| append(context, writer, &log, inherited)).await?;
-            health.report(Ok(self.progress(None))).await;
+            has_appended = true;
         }
     }
 
-    /// Checks that the latest base is still there, and finds out what has expired.
-    async fn inspect(&mut self, retention_ms: u64) -> Result<(), String> {
+    /// Checks that the latest base is still there, and records what is sealed and what has expired. The retention counts
+    /// back from the time of the log, so a node's wrong clock deletes nothing.
+    async fn inspect(&mut self, plan: &ArchivePlan) -> Result<(), String> {
         self.next_inspection = Instant::now() + INSPECTION_INTERVAL;
-        let archive = self.archive.clone();
+        let (archive, oldest_ms) = (self.archive.clone(), plan.log.time_ms.saturating_sub(plan.retention_ms));
         let inspect = move |context: &Context, writer: &mut Writer| {
             let bases = archive.bases().map_err(|error| error.to_string())?;
             if let Some(base) = writer.header().and_then(|it| it.base).filter(|base| !bases.contains(&base.name)) {
                 tracing::warn!(peer = %context.peer, base = %base.name, "the archive has lost its base: taking another");
                 writer.forget_base();
             }
-            writer.expire(&bases, retention_ms).map_err(|error| error.to_string())
+            writer.expire(&bases, oldest_ms).and_then(|()| writer.record()).map_err(|error| error.to_string())
         };
         self.with_writer(inspect).await
-    }
-
-    /// Deletion comes first, because it can make room for a base.
-    fn start_job(&mut self, retention_ms: u64) -> Result<(), String> {
-        let is_paused = self.job_failure.as_ref().is_some_and(|(_, retry_at)| *retry_at > Instant::now());
-        if !self.job.is_empty() || is_paused {
-            return Ok(());
-        }
-        let (archive, &SegmentHeader { timeline, expired_before, .. }) = (self.archive.clone(), self.header());
-        if expired_before > self.deleted_before {
-            self.deleted_before = expired_before;
-            let slots = Arc::clone(&self.context.shared()?.background_slots);
-            let delete = move || archive.delete_before(expired_before).map_err(|error| error.to_string());
-            self.job.spawn(async move { blocking(&slots, delete).await.map(|()| Done::Deletion) });
-        } else if self.unsealed.is_none() && self.writer().needs_base(retention_ms) {
-            let uploading = base::upload(self.context.clone(), archive, timeline);
-            self.job.spawn(async move { uploading.await.map(Done::Base) });
-        } else if self.job_failure.is_some() {
-            // A failed deletion is retried only now, so that it does not hold up bases.
-            self.deleted_before = Place::default();
-            self.job_failure.take_if(|_| expired_before == Place::default());
-        }
-        Ok(())
-    }
-
-    fn job_ended(&mut self, done: Result<Done, String>) {
-        match done {
-            Ok(done) => {
-                (self.job_failure, self.job_pause) = (None, FIRST_JOB_RETRY);
-                if let Done::Base(base) = done {
-                    self.unsealed = Some(base);
-                }
-            }
-            Err(error) => {
-                self.job_failure = Some((error, Instant::now() + self.job_pause));
-                self.job_pause = MAX_JOB_RETRY.min(2 * self.job_pause);
-            }
-        }
     }
 
     fn progress(&self, complete_ms: Option<u64>) -> ArchiveProgress {
@@ -260,7 +208,7 @@ impl Archiver {
             latest: self.writer().latest().expect("the archive has begun"),
             base: self.header().base.map(|base| base.name.place.index),
             complete_ms,
-            failure: self.job_failure.as_ref().map(|(error, _)| error.clone()),
+            failure: self.jobs.failure(),
         }
     }
 
@@ -273,23 +221,24 @@ impl Archiver {
     }
 
     /// Lends the writer to a blocking thread. After an error, the archiver must be dropped.
-    async fn with_writer(
+    async fn with_writer<T: Send + 'static>(
         &mut self,
-        work: impl FnOnce(&Context, &mut Writer) -> Result<(), String> + Send + 'static,
-    ) -> Result<(), String> {
+        work: impl FnOnce(&Context, &mut Writer) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
         let (context, mut writer) = (self.context.clone(), self.writer.take().expect("no thread has the writer"));
-        let work = move || work(&context, &mut writer).map(|()| writer);
-        self.writer = Some(blocking(&self.context.shared()?.segment_slots, work).await?);
-        Ok(())
+        let work = move || work(&context, &mut writer).map(|result| (writer, result));
+        let (writer, result) = blocking(&self.context.shared()?.segment_slots, work).await?;
+        self.writer = Some(writer);
+        Ok(result)
     }
 }
 
-/// Uploads the next segment of the settled log, which can be empty.
+/// Uploads the next segment of the settled log.
 fn append(context: &Context, writer: &mut Writer, log: &SettledLog, inherited: Index) -> Result<(), String> {
     let after = writer.header().map_or(Index::ZERO, |header| header.last.index);
     let entries = read(context, after.next(), log.last.index)?;
     let last = entries.last().map_or(after, |entry| entry.index);
-    if last == after && after < log.last.index {
+    if last == after {
         return Err(format!("the log no longer has entry {}", after.next()));
     }
     let rulings = log.rulings.iter().filter(|(on, _)| (after.next()..=last).contains(on)).cloned().collect();

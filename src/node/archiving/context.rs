@@ -1,7 +1,8 @@
 //! What the archivers of a node share, and how they reach the event loop.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -18,6 +19,9 @@ use crate::types::{ClusterId, Incarnation, PeerId, Term};
 const MAX_SEGMENT_THREADS: usize = 16;
 const MAX_BACKGROUND_THREADS: usize = 2;
 
+/// An archiver that starts, or starts over after a failure, reads the credentials again if they are older than this.
+const REOPEN_AFTER: Duration = Duration::from_secs(10);
+
 /// The archive targets of a node.
 pub(in crate::node) struct Archiving {
     targets: BTreeMap<TargetName, SharedTarget>,
@@ -28,8 +32,8 @@ pub(in crate::node) struct Archiving {
 
 pub(super) struct SharedTarget {
     location: Location,
-    /// Opened on first use. All archivers share its connections.
-    opened: OnceLock<Target>,
+    /// The archivers that start at about the same time share its connections.
+    opened: Mutex<Option<(Target, Instant)>>,
     pub(super) segment_slots: Arc<Semaphore>,
     pub(super) background_slots: Arc<Semaphore>,
 }
@@ -49,7 +53,7 @@ impl Archiving {
     pub(in crate::node) fn new(config: &Config, store: Store, events: mpsc::Sender<Event>) -> Arc<Self> {
         let shared = |location: &Location| SharedTarget {
             location: location.clone(),
-            opened: OnceLock::new(),
+            opened: Mutex::default(),
             segment_slots: Arc::new(Semaphore::new(MAX_SEGMENT_THREADS)),
             background_slots: Arc::new(Semaphore::new(MAX_BACKGROUND_THREADS)),
         };
@@ -78,11 +82,12 @@ impl Context {
     /// The cluster's archive. Blocks on the file system.
     pub(super) fn archive(&self) -> Result<Archive, String> {
         let SharedTarget { location, opened, .. } = self.shared()?;
-        if let Some(target) = opened.get() {
-            return Ok(Archive::of(target, self.cluster));
-        }
-        let target = Target::open(location).map_err(|error| error.to_string())?;
-        Ok(Archive::of(opened.get_or_init(|| target), self.cluster))
+        let mut opened = opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = match opened.take().filter(|(_, at)| at.elapsed() < REOPEN_AFTER) {
+            Some(recent) => recent,
+            None => (Target::open(location).map_err(|error| error.to_string())?, Instant::now()),
+        };
+        Ok(Archive::of(&opened.insert(recent).0, self.cluster))
     }
 
     /// Sends the event loop a request, and waits for the reply. If there is none, this archiver is about to be stopped.

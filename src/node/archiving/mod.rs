@@ -6,11 +6,12 @@
 //! - `context`: what the archivers of a node share, and how they reach the event loop.
 //! - `archiver`: the loop of segments. After any failure it starts over from what the target has.
 //! - `resumption`: how the archive relates to the log of a new leader.
-//! - `base`: takes and uploads a base, while segments continue.
+//! - `jobs`: what runs beside the segments, which is a deletion or the upload of a `base`.
 
 mod archiver;
 mod base;
 mod context;
+mod jobs;
 mod resumption;
 
 use std::sync::Arc;
