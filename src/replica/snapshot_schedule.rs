@@ -342,6 +342,19 @@ mod tests {
     }
 
     #[test]
+    fn the_log_is_kept_for_an_archive_up_to_the_same_bound() {
+        let mut snapshots = Snapshots::new(None);
+        let mut kept_at = |at: u64| {
+            snapshots.begin(Index(at), at << 20);
+            snapshots.taken(Index(at), 0);
+            snapshots.max_unarchived_count(Index(at)) << 20
+        };
+        for at in (1..50).map(|count| count * 64) {
+            assert_eq!(kept_at(at), Snapshots::MAX_HELD_LOG_BYTES, "entries have 1 MiB");
+        }
+    }
+
+    #[test]
     fn few_large_entries_stay_behind_a_snapshot() {
         let settings = Settings { kept_log_count: 1_000, ..Settings::default() };
         let kept_of = |entry_bytes: u64| {

@@ -39,6 +39,8 @@ pub struct Nodes {
     addresses: Vec<NodeAddr>,
     /// `None` while a node is down.
     processes: Vec<Option<Child>>,
+    /// Added to the environment of nodes and commands.
+    variables: Vec<(&'static str, &'static str)>,
 }
 
 impl Nodes {
@@ -55,7 +57,8 @@ impl Nodes {
         let data_dir = dir.path().to_owned();
         let address = |port: u16| format!("127.0.0.1:{port}").parse().unwrap();
         let addresses: Vec<NodeAddr> = (0..count).map(|_| address(free_port())).collect();
-        let nodes = Self { dir, data_dir, addresses, processes: (0..count).map(|_| None).collect() };
+        let nodes =
+            Self { dir, data_dir, addresses, processes: (0..count).map(|_| None).collect(), variables: Vec::new() };
         nodes.run_ok(&["cert", "ca"]);
         nodes.run_ok(&["cert", "client", "admin", "--admin"]);
         nodes.run_ok(&["cert", "client", "alice"]);
@@ -69,6 +72,12 @@ impl Nodes {
     #[allow(dead_code, reason = "it is for tests/disk, which shares this harness")]
     pub fn keep_data_in(&mut self, dir: &Path) {
         self.data_dir = dir.to_owned();
+    }
+
+    /// Sets environment variables for the nodes and commands that start from now on.
+    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
+    pub fn set_variables(&mut self, variables: &[(&'static str, &'static str)]) {
+        self.variables = variables.to_vec();
     }
 
     /// Starts a node and waits until it responds.
@@ -101,6 +110,7 @@ impl Nodes {
             .args(&words[1..])
             .arg(&config)
             .env("ZRAFT_CERTS", &certs)
+            .envs(self.variables.clone())
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
@@ -196,6 +206,9 @@ impl Nodes {
             .args(arguments)
             .env("ZRAFT_CERTS", self.certs())
             .env_remove("ZRAFT_IDENTITY")
+            // Replays then compile each component only once, as they do in the scripts of `zraft bisect`.
+            .env("ZRAFT_BISECT_COMPILED", self.dir.path().join("compiled"))
+            .envs(self.variables.clone())
             .output()
             .unwrap()
     }
@@ -237,7 +250,9 @@ impl Nodes {
     pub fn provide_compiled(&self, component: &[u8]) {
         let Some((file, compiled)) = compiled(component) else { return };
         let dirs = (0..self.addresses.len()).map(|number| self.data(number).join("compiled"));
-        for dir in dirs.filter(|dir| dir.is_dir()) {
+        let of_replays = self.dir.path().join("compiled");
+        std::fs::create_dir_all(&of_replays).unwrap();
+        for dir in dirs.filter(|dir| dir.is_dir()).chain([of_replays]) {
             std::fs::write(dir.join(&file), &*compiled).unwrap();
         }
     }

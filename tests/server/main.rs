@@ -3,6 +3,7 @@
 
 mod access;
 mod api;
+mod archive;
 mod backend;
 mod backend_check;
 mod backup;
@@ -42,8 +43,10 @@ mod load;
 mod logs;
 mod membership;
 mod memory_budget;
+mod object_store;
 mod poison;
 mod quiescence;
+mod replay;
 mod request_trace;
 mod rolled_back;
 mod security;

@@ -2,6 +2,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::machine::{Command, NoOtherBackends, SessionTerms};
+use crate::machine::{HostPart, SnapshotHead};
 use crate::raft::{LogRead, Payload};
 use crate::settings::Settings;
 use crate::store::{BackupLog, BackupSource, Completion, DurableSink, Store, StoreOptions};

@@ -378,6 +378,7 @@ fn formats_between_nodes_have_not_changed() {
     golden.add("NodeFrame.outdated", &NodeFrame::Outdated(SeenOpening::default()));
     golden.add("NodeFrame.clock", &NodeFrame::Clock { wall_ms: 1_000 });
     golden.add("NodeFrame.architecture", &NodeFrame::Architecture(name("a")));
+    golden.add("NodeFrame.archived", &NodeFrame::Archived { to: Incarnation(1), index: Index(2) });
     let spec = ClusterSpec {
         cluster: CLUSTER,
         peers: vec![(ONE, peer())],

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::feature_level::FeatureLevel;
+use crate::settings::Setting;
 
 const EVERY: u64 = 5;
 
@@ -311,4 +312,23 @@ fn the_next_snapshot_depends_on_the_size_of_the_restored_one() {
     assert_eq!(snapshots(&harness), []);
     harness.receive_entries(TWO, 2, (2, 26), noops(27, 27), 27);
     assert_eq!(snapshots(&harness), [meta(2, 27)]);
+}
+
+#[test]
+fn unarchived_entries_are_kept_within_a_bound() {
+    let mut harness = Harness::alone(often());
+    let mut settings = *harness.replica.settings();
+    settings.set(Setting::ArchiveTarget("vault".parse().ok()));
+    harness.replica.settings_restored(settings);
+    let mut base_after_snapshot = |prepare: &dyn Fn(&mut Replica)| {
+        let count = snapshots(&harness).len();
+        write_up_to(&mut harness, (count as u64 + 1) * EVERY);
+        prepare(&mut harness.replica);
+        harness.replica.snapshot_taken(snapshots(&harness)[count].clone(), 0);
+        harness.settle();
+        harness.disk.restored().base.index.0
+    };
+    assert_eq!(base_after_snapshot(&|_| {}), 0, "nothing is known to be archived");
+    assert_eq!(base_after_snapshot(&|replica| replica.set_archived(Index(3))), 2);
+    assert_eq!(base_after_snapshot(&|replica| replica.disk_full_changed(true)), 3 * EVERY);
 }
