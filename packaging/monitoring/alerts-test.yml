@@ -147,6 +147,19 @@ tests:
           - exp_labels: { severity: warning, cluster: prod, exported_cluster: seats, function: free }
             exp_annotations: { summary: "Function free of service seats is failing" }
 
+  - name: an archive that stays behind across a change of leaders, but none that catches up
+    interval: 15s
+    input_series:
+      - { series: 'zraft_cluster_archive_lag_seconds{cluster="shop",instance="a"}', values: '0+15x12 stale' }
+      - { series: 'zraft_cluster_archive_lag_seconds{cluster="shop",instance="b"}', values: '_x13 195+15x27' }
+      - { series: 'zraft_cluster_archive_lag_seconds{cluster="other",instance="a"}', values: '0+15x16 2x24' }
+    alert_rule_test:
+      - alertname: ZraftArchiveLags
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop }
+            exp_annotations: { summary: "The archive of cluster shop is 8m 0s behind" }
+
   - name: timers that keep failing, but none that succeed at a retry
     interval: 15s
     input_series:

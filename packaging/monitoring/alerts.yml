@@ -75,6 +75,14 @@ groups:
         annotations:
           summary: "Service {{ or $labels.exported_cluster $labels.cluster }} uses {{ $value | humanizePercentage }} of its quota"
 
+      - alert: ZraftArchiveLags
+        expr: max by (cluster, exported_cluster) (zraft_cluster_archive_lag_seconds) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive of cluster {{ or $labels.exported_cluster $labels.cluster }} is {{ $value | humanizeDuration }} behind"
+
       - alert: ZraftTimersFail
         expr: max by (cluster, exported_cluster) (zraft_cluster_failing_timers) > 0
         for: 5m
