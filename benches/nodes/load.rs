@@ -39,6 +39,10 @@ impl Latencies {
         self.0.len()
     }
 
+    pub fn add(&mut self, latency: Duration) {
+        self.0.push(latency);
+    }
+
     pub fn extend(&mut self, more: Self) {
         self.0.extend(more.0);
     }

@@ -26,6 +26,8 @@
 //! cargo bench --bench nodes -- rows          # 1,000,000 rows: a new index under load, export, import; three minutes
 //! cargo bench --bench nodes -- rows 50000    # with 50,000 rows
 //! cargo bench --bench nodes -- described     # calls of a service with a description, versus without; two minutes
+//! cargo bench --bench nodes -- archive       # writes of kv and ledger with an archive, versus without; seven minutes
+//! cargo bench --bench nodes -- history       # bisect and replay --with over 1,000,000 entries; five minutes
 //! ```
 //!
 //! Data goes to a new directory under `target/` or `ZRAFT_BENCH_DIR`, which must be on a real disk. A full kv (740 MB)
@@ -34,6 +36,7 @@
 //!
 //! The exit code is 1 if a target is missed.
 
+mod archive;
 mod backup;
 mod described;
 mod failover;
@@ -41,6 +44,7 @@ mod full;
 #[path = "../../tests/server/harness.rs"]
 #[expect(dead_code, reason = "the server tests use the rest")]
 mod harness;
+mod history;
 mod hostile;
 mod idle;
 mod in_place;
@@ -71,7 +75,7 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB] | rows [COUNT] | described";
+const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB] | rows [COUNT] | described | archive | history";
 
 fn main() -> ExitCode {
     // Cargo adds `--bench`.
@@ -102,6 +106,8 @@ fn main() -> ExitCode {
         ["rows"] => rows::measure(data_dir().path(), rows::ROWS),
         ["rows", count] => rows::measure(data_dir().path(), count.parse().expect(USAGE)),
         ["described"] => described::measure(data_dir().path()),
+        ["archive"] => archive::measure(data_dir().path()),
+        ["history"] => history::measure(data_dir().path()),
         ["native"] => in_place::measure(data_dir().path()),
         [in_place::NODE, kind, .., config] => in_place::serve(kind, Path::new(config)),
         // A plain `cargo bench` also runs this program, and should not spend half an hour on it.

@@ -1,0 +1,70 @@
+//! Measures `zraft bisect` and `zraft replay --with` on an archive of a million entries.
+
+use std::path::Path;
+use std::time::Instant;
+
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+use crate::archive::{CLIENTS, LEDGER, Writes, start};
+use crate::harness::{Nodes, runtime};
+use crate::judge::judge;
+
+const ENTRIES: u64 = 1_000_000;
+/// How many entries come before the wrong one.
+const BEFORE: u64 = 700_000;
+const MAX_BISECT_SECONDS: f64 = 120.0;
+
+/// Runs the benchmark, prints the results, and returns whether the targets are met.
+pub fn measure(dir: &Path) -> bool {
+    let (nodes, target) = start(dir);
+    let held = [("kv", "kv"), ("ledger", LEDGER)].map(|(name, component)| {
+        nodes.create(name, component, &[]);
+        let (peer, source) = (nodes.peers(name)[0].to_string(), [target.as_str(), "--peer", name]);
+        nodes.run_ok(&["archive", "on", &peer]);
+        let mut writing = write(&nodes, name, component, BEFORE);
+        let wrong = (component == LEDGER).then(|| timed(&nodes, &["call", &peer, "book", "victim", "1"]).0);
+        writing += write(&nodes, name, component, ENTRIES - BEFORE);
+        nodes.run_ok(&["archive", "status", "--wait", &peer]);
+        println!("{}", nodes.run_ok(&["archive", "list", &target]));
+
+        let (_, restoring) = timed(&nodes, &[&["replay", "--at", "latest"], &source[..]].concat());
+        let (compared, comparing) = timed(&nodes, &[&["replay", "--with", component], &source[..]].concat());
+        assert!(compared["summary"]["calls"].as_u64() >= Some(ENTRIES));
+        println!(
+            "{name}: written in {writing:.1} s, last state reached in {restoring:.1} s, compared in {comparing:.1} s"
+        );
+        let ratio = comparing / writing;
+        let is_compared = judge(&format!("{name}: time to compare versus to write: below 1"), ratio, "", ratio < 1.0);
+        let is_found = wrong.is_none_or(|wrong| {
+            let (found, seconds) =
+                timed(&nodes, &[&["bisect"], &source[..], &["--query", "balance", "victim"]].concat());
+            assert_eq!(found["index"], wrong["index"]);
+            judge("time of a bisection: at most 120", seconds, " s", seconds <= MAX_BISECT_SECONDS)
+        });
+        nodes.run_ok(&["delete", &peer, "--yes"]);
+        is_compared && is_found
+    });
+    held == [true; 2]
+}
+
+/// Writes as fast as possible, and returns the seconds that it took.
+fn write(nodes: &Nodes, name: &str, component: &str, count: u64) -> f64 {
+    runtime().block_on(async {
+        let (writes, begun) = (Writes::to(nodes, name, component).await, Instant::now());
+        let client = |writes: Writes, first: u64| async move {
+            for number in (first..count).step_by(CLIENTS as usize) {
+                writes.write(number).await;
+            }
+        };
+        (0..CLIENTS).map(|first| client(writes.clone(), first)).collect::<JoinSet<_>>().join_all().await;
+        begun.elapsed().as_secs_f64()
+    })
+}
+
+/// Runs a command, and returns its result and the seconds that it took.
+fn timed(nodes: &Nodes, words: &[&str]) -> (Value, f64) {
+    let begun = Instant::now();
+    let result = nodes.run_ok(&[&["--json"], words].concat());
+    (serde_json::from_str(&result).unwrap(), begun.elapsed().as_secs_f64())
+}
