@@ -1,6 +1,6 @@
 //! Fills `limits.template` with the numbers in the code.
 //!
-//! A placeholder is `{UNIT MODULE NAME}`. UNIT is `count`, `bytes`, `ms` or `s`. MODULE is a path below `src` that
+//! A placeholder is `{UNIT MODULE NAME}`. UNIT is `count`, `bytes`, `ms`, `s` or `days`. MODULE is a path below `src` that
 //! contains exactly one constant NAME, or `default` for the default value of a setting.
 
 use super::constants::Constants;
@@ -53,6 +53,7 @@ fn format_value(value: u64, unit: &str) -> String {
     let units: &[(u64, &str)] = match unit {
         "count" => return with_commas(value),
         "s" => return format_value(value * 1_000, "ms"),
+        "days" => &[(86_400_000, "days")],
         "ms" => &[(3_600_000, "h"), (60_000, "min"), (1_000, "s"), (1, "ms")],
         "bytes" => &[(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes")],
         _ => panic!("there is no unit {unit}"),
