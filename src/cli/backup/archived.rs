@@ -1,4 +1,4 @@
-//! Snapshots from a node's archive. Such a snapshot is a backup without the component, which the user must supply.
+//! The copies of snapshots that a node keeps. Such a snapshot is a backup without the component, which the user must supply.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::raft::{Entry, LogRead};
 use crate::store::{BackupHeader, BackupLog, BackupSource, SnapshotHeader, SnapshotReader, StoreError};
 use crate::types::{Digest, Incarnation};
 
-/// A snapshot file in an archive, or a copy of one.
+/// A snapshot file outside of a peer's directory.
 pub(super) struct ArchivedSnapshot {
     pub(super) snapshot: SnapshotReader,
     /// The header of the equivalent backup.

@@ -11,7 +11,7 @@ use crate::cli::output::{Failure, Output};
 
 #[derive(Debug, Args)]
 pub(super) struct Check {
-    /// The backup, or a snapshot from a node's archive. `-` is standard input.
+    /// The backup, or a copy of a node's snapshot. `-` is standard input.
     file: PathBuf,
 }
 

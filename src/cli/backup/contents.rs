@@ -92,7 +92,7 @@ impl Contents {
         checked.map(|()| behind).map_err(BackupError::Damaged)
     }
 
-    /// Reads and checks a snapshot of a node's archive, which is a backup without a component.
+    /// Reads and checks a copy of a snapshot, which is a backup without a component.
     pub(super) fn of_snapshot(archived: ArchivedSnapshot, size_bytes: u64) -> Result<Self, Failure> {
         let ArchivedSnapshot { mut snapshot, header } = archived;
         let at = header.position.index;

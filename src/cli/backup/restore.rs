@@ -1,4 +1,4 @@
-//! `zraft create --from`: creates a cluster from a backup, or from a snapshot of a node's archive.
+//! `zraft create --from`: creates a cluster from a backup, or from a copy of a snapshot.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::types::{ClusterId, Digest, PeerId};
 pub(in crate::cli) struct Restore {
     pub(in crate::cli) peers: Vec<PeerId>,
     pub(in crate::cli) from: PathBuf,
-    /// The component of an archived snapshot.
+    /// The component of a copied snapshot.
     pub(in crate::cli) backend: Option<PathBuf>,
     /// The settings that override those of the backup.
     pub(in crate::cli) changes: Vec<Setting>,
@@ -65,7 +65,7 @@ impl Saved {
         let wanted = archived.header.component;
         let Some(backend) = backend else {
             return Err(Failure::usage(format!(
-                "{} is a snapshot from an archive, which has no component: name it with --backend or --service; it is the file \
+                "{} is a copy of a snapshot, which has no component: name it with --backend or --service; it is the file \
                  components/{wanted}.wasm in the log_dir of a node that ran the cluster",
                 path.display()
             )));

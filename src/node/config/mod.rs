@@ -211,7 +211,7 @@ pub struct Tuning {
     pub snapshot_bytes_per_second: u64,
     /// Whether each snapshot is also copied to `archive` in the snapshot directory.
     pub snapshot_backup: bool,
-    /// How many snapshots of each peer the archive keeps.
+    /// How many of those copies are kept for each peer.
     pub snapshot_backup_count: usize,
     /// Maximum number of connections from all clients together.
     pub max_connections: usize,

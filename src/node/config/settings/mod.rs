@@ -174,7 +174,7 @@ pub struct Settings {
         value_parser = written::switch)]
     #[serde(deserialize_with = "in_file::switch")]
     pub snapshot_backup: Option<bool>,
-    /// How many snapshots of each peer the archive keeps [default: 10].
+    /// How many of those copies are kept for each peer [default: 10].
     #[arg(long, env = "ZRAFT_SNAPSHOT_BACKUP_COUNT", value_name = "N", value_parser = written::number::<usize>)]
     #[serde(deserialize_with = "in_file::number")]
     pub snapshot_backup_count: Option<usize>,
