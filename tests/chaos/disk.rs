@@ -23,7 +23,7 @@ const POOL_BYTES: u64 = DISK_BYTES + (1 << 20);
 /// the pool had room for only half of it.
 const BLOCK_BYTES: &str = "4096";
 const MAX_REQUEST_KIB: &str = "4";
-/// Maximum number of attempts to shrink a pool.
+/// Maximum number of attempts to shrink a tmpfs.
 const MAX_SHRINKS: usize = 10;
 /// How long to wait for killed processes to release the disk.
 const MAX_IN_USE: Duration = Duration::from_secs(10);
@@ -52,10 +52,8 @@ impl Disk {
     /// Creates and mounts a disk in `dir`. If loop devices are unavailable, the pool itself serves as the disk.
     pub fn mount_new(dir: &Path, node: usize) -> Result<Self, String> {
         let (pool, mounted) = (dir.join(format!("pool-{node}")), dir.join(format!("disk-{node}")));
-        for place in [&pool, &mounted] {
-            fs::create_dir_all(place).map_err(|error| format!("{}: {error}", place.display()))?;
-        }
-        mount(&["-t", "tmpfs", "-o", &size(POOL_BYTES), "tmpfs"], &pool)?;
+        fs::create_dir_all(&mounted).map_err(|error| format!("{}: {error}", mounted.display()))?;
+        mount_tmpfs(&pool, POOL_BYTES)?;
         let mut disk = Self { mounted, pool, device: None };
         let image = disk.pool.join("image");
         let sized = File::create(&image).and_then(|file| file.set_len(DISK_BYTES).map(|()| file));
@@ -101,12 +99,7 @@ impl Disk {
     /// space is used up.
     pub fn limit_capacity(&self, left_bytes: u64) -> Result<(), String> {
         self.release_unused()?;
-        let shrink = || {
-            let room = room(&self.pool)?;
-            self.resize_pool((room.f_blocks - room.f_bfree) * room.f_frsize + left_bytes)
-        };
-        // A pool cannot shrink below its contents, which might have grown in the meantime.
-        (1..MAX_SHRINKS).find_map(|_| shrink().ok()).map_or_else(shrink, Ok)
+        shrink_tmpfs(&self.pool, left_bytes)
     }
 
     /// Returns whether the pool is full.
@@ -116,11 +109,7 @@ impl Disk {
 
     /// Restores the pool to the size that the file system reports.
     pub fn restore_capacity(&self) -> Result<(), String> {
-        self.resize_pool(POOL_BYTES)
-    }
-
-    fn resize_pool(&self, bytes: u64) -> Result<(), String> {
-        mount(&["-o", &format!("remount,{}", size(bytes))], &self.pool)
+        resize_tmpfs(&self.pool, POOL_BYTES)
     }
 
     /// Returns whether files can be created. After a failed journal write, the file system rejects writes until it is
@@ -216,6 +205,26 @@ pub fn remove_leftovers(dir: &Path) -> Result<(), String> {
     places.filter(|place| place.starts_with(dir)).try_for_each(unmount)
 }
 
+/// Creates a directory and mounts a tmpfs on it.
+pub fn mount_tmpfs(place: &Path, bytes: u64) -> Result<(), String> {
+    fs::create_dir_all(place).map_err(|error| format!("{}: {error}", place.display()))?;
+    mount(&["-t", "tmpfs", "-o", &size(bytes), "tmpfs"], place)
+}
+
+pub fn resize_tmpfs(place: &Path, bytes: u64) -> Result<(), String> {
+    mount(&["-o", &format!("remount,{}", size(bytes))], place)
+}
+
+/// Shrinks a tmpfs to `left_bytes` of free space.
+pub fn shrink_tmpfs(place: &Path, left_bytes: u64) -> Result<(), String> {
+    let shrink = || {
+        let room = room(place)?;
+        resize_tmpfs(place, (room.f_blocks - room.f_bfree) * room.f_frsize + left_bytes)
+    };
+    // A tmpfs cannot shrink below its contents, which might have grown in the meantime.
+    (1..MAX_SHRINKS).find_map(|_| shrink().ok()).map_or_else(shrink, Ok)
+}
+
 fn size(bytes: u64) -> String {
     format!("size={bytes}")
 }
@@ -233,6 +242,6 @@ fn detach(device: &str) -> Result<(), String> {
 }
 
 /// Unmounts lazily, in case something still uses the file system.
-fn unmount(place: &Path) -> Result<(), String> {
+pub fn unmount(place: &Path) -> Result<(), String> {
     shell::run("umount", &["-l".as_ref(), place]).map(drop)
 }
