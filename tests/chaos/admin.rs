@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use zraft::client::{Client, LightSession, MembershipError, Service, SessionOptions};
-use zraft::protocol::{NodeStatus, PeerStatus, ServiceUsage, TimerInfo, TimerPage};
+use zraft::protocol::{NodeReport, NodeStatus, PeerStatus, ServiceUsage, TimerInfo, TimerPage};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{NodeAddr, PeerId, RoleName};
+
+use crate::work::{self, ClusterInfo};
 
 /// Timeout after which the harness considers an operation broken. It is generous because concurrent faults can delay an
 /// operation, and a node on a busy machine can take minutes to compile a component.
@@ -30,6 +32,11 @@ impl Admin {
     pub fn new(tls: &TlsFiles, nodes: Vec<NodeAddr>) -> Result<Self, String> {
         let credentials = Credentials::load(tls).map_err(|error| error.to_string())?;
         Ok(Self { client: Client::new(credentials).map_err(|error| error.to_string())?, nodes })
+    }
+
+    /// Creates a cluster with the same settings as those of the workloads.
+    pub async fn create(&self, cluster: &ClusterInfo) -> Result<(), String> {
+        work::create(&self.client, cluster).await
     }
 
     /// Returns the status of a node, or `None` if it does not respond.
@@ -83,21 +90,27 @@ impl Admin {
         until_some(&format!("the peer of {cluster} on node {node} {what}"), find).await
     }
 
+    /// Returns a light session with a cluster.
+    pub fn session(&self, cluster: &str) -> LightSession {
+        let options = SessionOptions { request_timeout: CALL_TIMEOUT, ..SessionOptions::default() };
+        let peers = (0..self.nodes.len()).map(|node| self.peer_on(cluster, node)).collect();
+        LightSession::with_options(self.client.clone(), peers, options)
+    }
+
     /// Connects to a service.
     pub async fn service(&self, cluster: &str) -> Result<Service, String> {
-        let options = SessionOptions { request_timeout: CALL_TIMEOUT, ..SessionOptions::default() };
-        let connect = async || {
-            let peers = (0..self.nodes.len()).map(|node| self.peer_on(cluster, node)).collect();
-            Service::new(LightSession::with_options(self.client.clone(), peers, options)).await.ok()
-        };
+        let connect = async || Service::new(self.session(cluster)).await.ok();
         until_some(&format!("service {cluster} answers"), connect).await
     }
 
     /// Returns the state and timer statistics that a service's leader reports.
     pub async fn usage(&self, cluster: &str) -> Option<ServiceUsage> {
+        self.report_of_leader(cluster).await?.services.remove(cluster)
+    }
+
+    async fn report_of_leader(&self, cluster: &str) -> Option<NodeReport> {
         let (leader, _) = self.leader(cluster).await?;
-        let report = tokio::time::timeout(STATUS_TIMEOUT, self.client.report(&self.nodes[leader])).await.ok()?.ok()?;
-        report.services.get(cluster).copied()
+        tokio::time::timeout(STATUS_TIMEOUT, self.client.report(&self.nodes[leader])).await.ok()?.ok()
     }
 
     /// Returns the timers that `zraft timers --failing` would list.

@@ -10,6 +10,8 @@
 //! `cargo test` skips it. docs/internals/testing.md describes the faults and the report.
 
 mod admin;
+mod archive;
+mod background;
 mod check;
 mod clients;
 mod clock;
@@ -22,6 +24,7 @@ mod nemesis;
 mod net;
 mod nodes;
 mod plan;
+mod poison;
 mod program;
 mod report;
 mod run;

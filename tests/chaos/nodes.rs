@@ -1,5 +1,5 @@
 //! The node processes. Each runs the real binary with its own namespace, disk and clock. The settings are the defaults,
-//! except that nodes have one wasm worker, serve HTTP, and get more time to compile.
+//! except that nodes have one wasm worker, serve HTTP, share an archive target, and get more time to compile.
 
 use std::cell::{RefCell, RefMut};
 use std::fs;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use zraft::transport::TlsFiles;
 use zraft::types::NodeAddr;
 
+use crate::archive::target::ArchiveTarget;
 use crate::clock::Clock;
 use crate::copies::{ClonedNode, FilesCopy};
 use crate::disk::Disk;
@@ -32,6 +33,7 @@ pub struct Nodes {
     dir: PathBuf,
     scratch: PathBuf,
     program: Program,
+    archive_target: ArchiveTarget,
 }
 
 struct Node {
@@ -68,7 +70,8 @@ impl Nodes {
                 state: RefCell::default(),
             });
         }
-        let nodes = Self { nodes, dir: dir.to_owned(), scratch: scratch.to_owned(), program };
+        let archive_target = ArchiveTarget::mount_new(scratch)?;
+        let nodes = Self { nodes, dir: dir.to_owned(), scratch: scratch.to_owned(), program, archive_target };
         nodes.make_certificates()?;
         nodes.set("")?;
         Ok(nodes)
@@ -109,8 +112,10 @@ impl Nodes {
         let stem = address.as_str().replace(':', "-");
         let text = format!(
             "node = \"{address}\"\nlog_dir = \"{}\"\nca = \"certs/ca.pem\"\ncert = \"certs/{stem}.pem\"\n\
-             key = \"certs/{stem}-key.pem\"\nguest_threads = 1\ncompile_deadline_ms = {COMPILE_DEADLINE_MS}\n{more}",
+             key = \"certs/{stem}-key.pem\"\nguest_threads = 1\ncompile_deadline_ms = {COMPILE_DEADLINE_MS}\n\
+             archive_targets = {{ shared = \"{}\" }}\n{more}",
             data.display(),
+            self.archive_target.path().display(),
         );
         fs::write(to, text).map_err(|error| format!("a node's configuration: {error}"))
     }
@@ -136,6 +141,11 @@ impl Nodes {
     /// Returns a node's wall clock.
     pub fn clock(&self, number: usize) -> &Clock {
         &self.nodes[number].clock
+    }
+
+    /// Returns the directory to which all nodes archive.
+    pub fn archive_target(&self) -> &ArchiveTarget {
+        &self.archive_target
     }
 
     /// Returns the admin certificate.
@@ -269,9 +279,17 @@ impl Nodes {
 
     /// Runs `zraft` with `arguments` and returns its output. Fails if the command does.
     pub fn zraft(&self, arguments: &[&str]) -> Result<String, String> {
-        let certs = format!("ZRAFT_CERTS={}", self.certs().display());
-        let binary = self.program.binary.to_string_lossy();
-        shell::run("env", &[&[certs.as_str(), &binary], arguments].concat())
+        let mut command = Command::new(&self.program.binary);
+        command.args(arguments).env("ZRAFT_CERTS", self.certs());
+        // Otherwise each replay would compile its components again.
+        command.env("ZRAFT_BISECT_COMPILED", self.scratch.join("compiled"));
+        let output = command.output().map_err(|error| format!("zraft: {error}"))?;
+        if !output.status.success() {
+            // The reason comes first, because the summary cuts long lines.
+            let reason = String::from_utf8_lossy(&output.stderr);
+            return Err(format!("{} (zraft {}: {})", reason.trim_end(), arguments.join(" "), output.status));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Returns the first damage that `zraft store check` finds in the files of a stopped node.
@@ -288,13 +306,13 @@ impl Nodes {
         Some(damaged.replace(&format!("{}/", self.data(number).display()), ""))
     }
 
-    /// Copies the data of all nodes to the report directory.
+    /// Copies the data of all nodes, and the archives, to the report directory.
     pub fn keep_data(&self) -> Result<(), String> {
         for number in 0..self.nodes.len() {
             let to = self.dir.join(format!("data-{number}"));
             shell::run("cp", &["-r".as_ref(), self.data(number).as_os_str(), to.as_os_str()])?;
         }
-        Ok(())
+        self.archive_target.copy_to(&self.dir.join("archives"))
     }
 
     /// Repairs any damage left by interrupted faults. Returns the errors encountered.

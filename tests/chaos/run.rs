@@ -10,6 +10,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::admin::Admin;
+use crate::archive::{self, samples};
+use crate::background::Background;
 use crate::check::{self, Outcome, Verdict};
 use crate::clients::Clients;
 use crate::history::History;
@@ -22,7 +24,7 @@ use crate::report::{self, RunInfo};
 use crate::scratch::{self, Scratch};
 use crate::work::{ClusterInfo, Target};
 use crate::world::{Cluster, World};
-use crate::{Options, shell, verdict};
+use crate::{Options, poison, shell, verdict};
 
 /// How long clients keep running after all faults are over.
 const CALM: Duration = Duration::from_secs(10);
@@ -63,7 +65,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         println!("{} and {} are left out: they need loop devices", Kind::PowerCut.name(), Kind::ThinDisk.name());
         kinds.retain(|kind| !matches!(kind, Kind::PowerCut | Kind::ThinDisk));
     }
-    let facts = facts(options, &nodes)?;
+    let mut facts = facts(options, &nodes)?;
     for node in 0..nodes.count() {
         nodes.start(node)?;
     }
@@ -86,10 +88,16 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         token: nodes.token()?,
         seats: options.seats.clone(),
     };
+    let poisoned = poison::create(&admin, &target).await?;
     let clients = Clients::start(target, seed, start).await?;
-    let clusters = clients.clusters().iter().map(cluster).collect();
+    let clusters = clients.clusters().iter().chain([&poisoned]).map(cluster).collect();
     let world = Rc::new(World::new(nodes, network, admin, clusters, scratch));
     println!("{} nodes, clusters {}, report in {}", options.nodes, names(&world), dir.display());
+    for cluster in &world.clusters {
+        archive::turn_on(&world, &cluster.name).await?;
+    }
+    let poisoning = Background::start(|stop| poison::write(Rc::clone(&world), seed, stop));
+    let sampling = Background::start(|stop| samples::collect(Rc::clone(&world), stop));
 
     let length = Duration::from_secs(options.seconds);
     let plan = Plan::new(seed, kinds.clone(), length);
@@ -109,10 +117,21 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
             History::default()
         }
     };
+    let (skipped, samples) = (poisoning.finish().await?, sampling.finish().await?);
     failures.extend(world.nodes.ended_unexpectedly().err());
     if failures.is_empty() {
         // After a failure the replicas might never converge, and the timeout is long.
         failures.extend(verdict::unequal(&world).await);
+    }
+    if failures.is_empty() {
+        match archive::audit(&world, &samples, &skipped, records.len(), seed).await {
+            Ok(audit) => {
+                println!("archives: {}", audit.summary);
+                facts.push(("archives".to_owned(), audit.summary));
+                failures.extend(audit.failures);
+            }
+            Err(error) => failures.push(error),
+        }
     }
     failures.extend(verdict::wrong_in_logs(&world));
     if !is_cut_short {

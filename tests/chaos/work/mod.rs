@@ -175,12 +175,7 @@ fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
     if seats.is_empty() {
         seats = vec![read("guests/dist/seats.wasm")?, read("tests/components/seats-2.wasm")?];
     }
-    let cluster = |name: &str, backend, other_backends| ClusterInfo {
-        name: name.to_owned(),
-        peers: target.peers(name).into_iter().take(MEMBERS).collect(),
-        backend,
-        other_backends,
-    };
+    let cluster = |name: &str, backend, other_backends| target.cluster(name, backend, other_backends);
     let (journal, other_journal) = journal::components().map_err(|error| format!("journal.wat: {error}"))?;
     Ok(vec![
         cluster("kv", read("guests/dist/kv.wasm")?, vec![]),
@@ -193,6 +188,13 @@ fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
 }
 
 impl Target {
+    /// Describes a cluster on the first nodes.
+    #[must_use]
+    pub fn cluster(&self, name: &str, backend: Bytes, other_backends: Vec<Bytes>) -> ClusterInfo {
+        let peers = self.peers(name).into_iter().take(MEMBERS).collect();
+        ClusterInfo { name: name.to_owned(), peers, backend, other_backends }
+    }
+
     /// Returns the ID of the peer called `name` on each node.
     fn peers(&self, name: &str) -> Vec<PeerId> {
         self.addresses.iter().map(|node| PeerId::new(name, node.clone()).expect("the name is valid")).collect()
@@ -205,7 +207,11 @@ fn settings() -> Settings {
     Settings { max_log_count: MAX_LOG_COUNT, kept_log_count: 20, min_log_percent: 0, ..Settings::default() }
 }
 
-async fn create(admin: &Client, cluster: &ClusterInfo) -> Result<(), String> {
+/// Creates a cluster.
+///
+/// # Errors
+/// Fails if it cannot be created or elects no leader.
+pub async fn create(admin: &Client, cluster: &ClusterInfo) -> Result<(), String> {
     let config = if cluster.name == "bank" { format!("{ACCOUNTS} {INITIAL_BALANCE}") } else { String::new() };
     let new = NewCluster {
         config: Bytes::from(config),
