@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use zraft::client::{Client, LightSession, MembershipError, Service, SessionOptions};
-use zraft::protocol::{NodeReport, NodeStatus, PeerStatus, ServiceUsage, TimerInfo, TimerPage};
+use zraft::protocol::{ArchiveStatus, NodeReport, NodeStatus, PeerStatus, ServiceUsage, TimerInfo, TimerPage};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{NodeAddr, PeerId, RoleName};
 
@@ -106,6 +106,11 @@ impl Admin {
     /// Returns the state and timer statistics that a service's leader reports.
     pub async fn usage(&self, cluster: &str) -> Option<ServiceUsage> {
         self.report_of_leader(cluster).await?.services.remove(cluster)
+    }
+
+    /// Returns the state of a cluster's archive, as its leader reports it.
+    pub async fn archive(&self, cluster: &str) -> Option<ArchiveStatus> {
+        self.report_of_leader(cluster).await?.archives.remove(cluster)
     }
 
     async fn report_of_leader(&self, cluster: &str) -> Option<NodeReport> {

@@ -16,6 +16,8 @@ pub const MAX_AT_ONCE: usize = 2;
 const MAX_OVERTAKEN: usize = 4;
 /// A `FarClock` fault lasts this many times as long as other faults, up to a minute.
 const FAR_CLOCK_LASTS: u32 = 4;
+/// An `ArchiveOutage` lasts this many times as long, so that leaders change and logs are compacted meanwhile.
+const OUTAGE_LASTS: u32 = 3;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +86,8 @@ pub enum Kind {
     MassExpiry,
     /// Timers of a service fail several times before they succeed.
     FailingTimers,
+    /// The directory to which all nodes archive is missing, replaced by a file, or full.
+    ArchiveOutage,
 }
 
 /// The scope of a kind of fault. It determines which faults may overlap.
@@ -101,11 +105,13 @@ enum Class {
     Cluster,
     /// All nodes.
     All,
+    /// The archive target, which no cluster needs to run.
+    Target,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Kill,
         Self::StopLeader,
         Self::PartitionHalves,
@@ -138,6 +144,7 @@ impl Kind {
         Self::FullStateDisk,
         Self::MassExpiry,
         Self::FailingTimers,
+        Self::ArchiveOutage,
     ];
 
     /// Returns the name used on the command line and in reports.
@@ -175,6 +182,7 @@ impl Kind {
             Self::FullStateDisk => "full-state-disk",
             Self::MassExpiry => "mass-expiry",
             Self::FailingTimers => "failing-timers",
+            Self::ArchiveOutage => "archive-outage",
         }
     }
 
@@ -192,6 +200,9 @@ impl Kind {
         }
         let is_either = |is: fn(Self) -> bool| is(self) || is(other);
         let are_both = |is: fn(Self) -> bool| is(self) && is(other);
+        if is_either(|kind| kind.class() == Class::Target) {
+            return true;
+        }
         if are_both(Self::risks_data) || are_both(Self::changes_members) || are_both(Self::sets_clock) {
             return false;
         }
@@ -266,6 +277,7 @@ impl Kind {
             | Self::MassExpiry
             | Self::FailingTimers => Class::Cluster,
             Self::RestartAll | Self::PowerCut => Class::All,
+            Self::ArchiveOutage => Class::Target,
         }
     }
 }
@@ -346,7 +358,11 @@ impl Plan {
     fn planned(&mut self, kind: Kind) -> Planned {
         let (longest, pause) = self.max_lengths;
         let seed = self.random.random();
-        let times = if kind == Kind::FarClock { FAR_CLOCK_LASTS } else { 1 };
+        let times = match kind {
+            Kind::FarClock => FAR_CLOCK_LASTS,
+            Kind::ArchiveOutage => OUTAGE_LASTS,
+            _ => 1,
+        };
         let duration = Duration::from_secs(2) + (longest - Duration::from_secs(2)).mul_f64(self.random.random());
         Planned { kind, seed, duration: duration * times, pause: pause.mul_f64(self.random.random()) }
     }

@@ -2,7 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `target` | the directory that all nodes share |
+//! | `target` | the directory that all nodes share, and its outages |
 //! | `commands` | the commands of `zraft` for archives |
 //! | `samples` | the hash chains of the live peers |
 //! | `audit` | the checks at the end of a run |

@@ -6,6 +6,7 @@ mod deadlines;
 mod disks;
 mod files;
 mod network;
+mod outage;
 #[path = "../../../src/store/disk/page_format.rs"]
 #[allow(dead_code, reason = "the harness only walks the pages")]
 mod page_format;
@@ -87,5 +88,6 @@ pub async fn apply(world: &World, planned: &Planned) -> FaultResult {
         Kind::FullStateDisk => context.full_state_disk().await,
         Kind::MassExpiry => context.mass_expiry().await,
         Kind::FailingTimers => context.failing_timers().await,
+        Kind::ArchiveOutage => context.archive_outage().await,
     }
 }

@@ -37,7 +37,7 @@ fn a_fault_without_effect_is_repeated_after_the_next_one() {
 }
 
 #[test]
-fn one_node_at_a_time_loses_data_and_only_network_faults_overlap_a_restart_of_all() {
+fn one_node_at_a_time_loses_data_and_no_fault_of_a_node_overlaps_a_restart_of_all() {
     let losses =
         [Kind::Wipe, Kind::BitFlip, Kind::FsyncError, Kind::ThinDisk, Kind::OldCopy, Kind::ClonedNode, Kind::StateFlip];
     for (left, right) in losses.iter().flat_map(|left| losses.map(|right| (*left, right))) {
@@ -49,7 +49,7 @@ fn one_node_at_a_time_loses_data_and_only_network_faults_overlap_a_restart_of_al
         assert!(kind.name().parse() == Ok(kind));
     }
     let beside = Kind::ALL.into_iter().filter(|kind| kind.may_overlap(Kind::RestartAll)).count();
-    assert_eq!(beside, 8, "partitions, and faults of packets");
+    assert_eq!(beside, 9, "partitions, faults of packets, and an outage of the archive target");
     assert!(!Kind::PowerCut.may_overlap(Kind::Wipe));
 }
 
@@ -57,8 +57,14 @@ fn one_node_at_a_time_loses_data_and_only_network_faults_overlap_a_restart_of_al
 fn while_a_node_runs_from_an_older_copy_all_others_stay_up_and_connected() {
     for kind in [Kind::OldCopy, Kind::ClonedNode] {
         let beside: Vec<_> = Kind::ALL.into_iter().filter(|other| kind.may_overlap(*other)).collect();
-        assert_eq!(beside, [Kind::Reorder, Kind::Duplicate, Kind::Upgrade]);
+        assert_eq!(beside, [Kind::Reorder, Kind::Duplicate, Kind::Upgrade, Kind::ArchiveOutage]);
     }
+}
+
+#[test]
+fn an_outage_of_the_archive_target_overlaps_all_other_kinds() {
+    let apart: Vec<_> = Kind::ALL.into_iter().filter(|kind| !kind.may_overlap(Kind::ArchiveOutage)).collect();
+    assert_eq!(apart, [Kind::ArchiveOutage]);
 }
 
 #[test]
