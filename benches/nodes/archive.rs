@@ -2,6 +2,7 @@
 //! The target is a directory on the nodes' disk.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
@@ -29,7 +30,7 @@ const MAX_P99: f64 = 2.0;
 #[derive(Clone)]
 pub enum Writes {
     /// Puts of values that cannot be compressed.
-    Kv(Kv),
+    Kv(Arc<Kv>),
     Ledger(Service),
 }
 
@@ -39,7 +40,7 @@ impl Writes {
         if component == LEDGER {
             Self::Ledger(Service::new(session).await.unwrap())
         } else {
-            Self::Kv(Kv::new(session))
+            Self::Kv(Kv::new(session).into())
         }
     }
 
@@ -50,7 +51,7 @@ impl Writes {
                 let word = |at: u64| twox_hash::XxHash3_64::oneshot_with_seed(number, &at.to_le_bytes()).to_le_bytes();
                 drop(kv.put(key, (0..).flat_map(word).take(VALUE_BYTES).collect::<Vec<_>>()).await.unwrap());
             }
-            Self::Ledger(ledger) => drop(ledger.call_as::<i64>("book", (key, 1)).await.unwrap()),
+            Self::Ledger(ledger) => _ = ledger.call_as::<i64>("book", (key, 1)).await.unwrap(),
         }
     }
 }
