@@ -1,7 +1,7 @@
 //! The part of the log that the cluster's archive still needs.
 //!
 //! Only the leader uploads, but every replica keeps the entries that are not archived yet, because it might lead next.
-//! It keeps no more than it would for a follower, and none on a full disk. The archive then has a gap.
+//! It keeps no more than it would for a follower, and little on a full disk. Beyond that, the archive has a gap.
 
 use crate::codec::DecodeError;
 use crate::machine::Ruling;

@@ -79,6 +79,9 @@ impl Snapshots {
     /// entries could otherwise keep a small disk full.
     pub(super) const MAX_KEPT_BYTES: u64 = 64 << 20;
 
+    /// Enough for what a working archive lags behind, so that a full disk alone causes no gap.
+    const MAX_UNARCHIVED_BYTES_ON_FULL_DISK: u64 = 4 << 20;
+
     /// Replaying this much log takes no longer than restoring a snapshot.
     pub(super) const NEAR_ENTRIES: u64 = 100;
     pub(super) const NEAR_BYTES: u64 = 64 << 10;
@@ -272,7 +275,7 @@ impl Snapshots {
     /// the oldest part of the log, so its size is estimated.
     pub(super) fn max_unarchived_count(&self, at: Index) -> u64 {
         match self.marks.0.front() {
-            _ if self.is_disk_full => 0,
+            _ if self.is_disk_full => Self::MAX_UNARCHIVED_BYTES_ON_FULL_DISK / self.entry_bytes.max(1),
             Some((_, 0)) => Self::MAX_HELD_LOG_BYTES / self.entry_bytes.max(1),
             _ => at.0.saturating_sub(self.floor().0),
         }
@@ -352,6 +355,8 @@ mod tests {
         for at in (1..50).map(|count| count * 64) {
             assert_eq!(kept_at(at), Snapshots::MAX_HELD_LOG_BYTES, "entries have 1 MiB");
         }
+        snapshots.is_disk_full = true;
+        assert_eq!(snapshots.max_unarchived_count(Index(50 * 64)), 4);
     }
 
     #[test]
