@@ -76,7 +76,14 @@ impl Timers {
                 self.peer
             )));
         }
+        let has_timers = async || {
+            let settings = client.settings(&self.peer, Duration::from_millis(self.timeout_ms)).await;
+            settings.map_or(true, |settings| settings.extended.timers)
+        };
         let text = match action {
+            TimerAction::Run if !has_timers().await => {
+                format!("timer '{shown}' is due now, but waits for `zraft settings {} --timers on`", self.peer)
+            }
             TimerAction::Run => format!("timer '{shown}' is due now"),
             TimerAction::Drop => format!("dropped timer '{shown}'"),
         };

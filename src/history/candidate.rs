@@ -49,8 +49,8 @@ struct Fork {
 pub(crate) struct FunctionSummary {
     pub(crate) calls: u64,
     pub(crate) differences: u64,
-    /// The calls without a difference whose rows could not be compared, because a migration converts their table.
-    pub(crate) unchecked: u64,
+    /// The calls without a difference that wrote a field or a table which only one build has.
+    pub(crate) partly_compared: u64,
     pub(crate) old_fuel: u64,
     pub(crate) new_fuel: u64,
 }
@@ -88,8 +88,8 @@ impl Candidate {
         Ok(Fork { machine, comparison, commits: replay.commits })
     }
 
-    /// Applies entries to both builds until they differ. Returns `None` at the end of the span. Calls `progress` after
-    /// each entry.
+    /// Applies entries to both builds until they differ. Returns `None` at the end of the span, if the new build can
+    /// take over the state there. Calls `progress` after each entry.
     pub(crate) fn next_difference(
         &mut self,
         replay: &mut Replay,
@@ -102,7 +102,9 @@ impl Candidate {
                 return Ok(difference);
             }
         }
-        Ok(None)
+        // A real upgrade would meet this state, which can have rows that the first one did not.
+        self.fork = None;
+        self.fork(replay).map(|_| None)
     }
 
     fn apply(&mut self, replay: &mut Replay, entry: &Entry) -> Result<Option<Difference>, HistoryError> {
@@ -112,11 +114,7 @@ impl Candidate {
         }
         let mut fork = fork.map_or_else(|| self.fork(replay), Ok)?;
         let invocation = Invocation::of(entry, replay.machine());
-        let view = |machine: &Machine| machine.service().map(|service| Arc::new(service.view()));
-        let (old_before, new_before) = (view(replay.machine()), view(&fork.machine));
-        // Where the rows have other types, only the number of timers can be compared.
-        let timers = |machine: &Machine| i128::from(machine.service().map_or(0, |service| service.usage().timers));
-        let timers_ahead = timers(replay.machine()) - timers(&fork.machine);
+        let (old_before, new_before) = (Effect::begin(replay.machine_mut()), Effect::begin(&mut fork.machine));
         let meters = [&replay.components.meter, &self.components.meter].map(Arc::clone);
         let fuel_before = meters.each_ref().map(|meter| meter.total_fuel());
         // The new build gets the configured fuel, and its own chance at an entry that crashed the old one.
@@ -136,14 +134,13 @@ impl Candidate {
             }
             Err(fault) => return Err(HistoryError::Apply { from: entry.index, to: entry.index, fault }),
         };
-        let (old, new) = (Effect::of(old, old_before, replay.machine()), Effect::of(new, new_before, &fork.machine));
+        let old = Effect::of(old, old_before, replay.machine_mut());
+        let new = Effect::of(new, new_before, &mut fork.machine);
         // Only the component's own work is compared. The rest can differ as the descriptions do.
         let invocation = invocation.filter(|it| (it.data.is_some() || it.caller.is_host) && !old.is_retry());
         let writes = compare_writes(&old, &new)?;
-        let has_same_timers = timers(replay.machine()) - timers(&fork.machine) == timers_ahead;
-        let is_same = writes != Writes::Different
-            && has_same_timers
-            && invocation.as_ref().is_none_or(|it| has_same_reply(it, &old, &new));
+        let is_same =
+            writes != Writes::Different && invocation.as_ref().is_none_or(|it| has_same_reply(it, &old, &new));
         self.fork = (is_same && is_alive).then_some(fork);
         let Some(invocation) = invocation else { return Ok(None) };
         let [old_fuel, new_fuel] = [0, 1].map(|build| meters[build].total_fuel() - fuel_before[build]);
@@ -151,7 +148,7 @@ impl Candidate {
             let summary = self.summary_of(&invocation.function);
             summary.calls += 1;
             summary.differences += u64::from(!is_same);
-            summary.unchecked += u64::from(is_same && writes == Writes::SameKeys);
+            summary.partly_compared += u64::from(is_same && writes == Writes::PartlyCompared);
             summary.old_fuel += old_fuel;
             summary.new_fuel += new_fuel;
         }

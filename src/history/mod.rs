@@ -26,4 +26,4 @@ pub(crate) use error::HistoryError;
 pub(crate) use point::{Point, first_unused_index};
 pub(crate) use replay::Replay;
 pub(crate) use source::{Source, Span};
-pub(crate) use step::{Change, Effect, Invocation, Step, read_item};
+pub(crate) use step::{Change, Effect, Invocation, ItemId, Step};

@@ -1,5 +1,6 @@
 //! An applied entry, as people think of it: who called what, with which outcome, and which rows changed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,11 +8,12 @@ use bytes::Bytes;
 use super::{HistoryError, Replay};
 use crate::access::client_of;
 use crate::comparison::{JsonAnswer, JsonCall, call_of, reply_of};
+use crate::component::Moment;
 use crate::interface::{Call, Interface};
 use crate::machine::{Applied, Caller, Command, Machine, Outcome};
 use crate::protocol::{DataItem, DataPart, DataRead, DataWrite};
 use crate::raft::{Entry, Payload};
-use crate::service::{View, split_changes};
+use crate::service::{Service, View, split_changes};
 use crate::types::Index;
 
 /// What an entry asks for.
@@ -33,6 +35,9 @@ pub(crate) struct Effect {
     pub(crate) applied: Applied,
     /// The state of a service before and after the entry. While it exists, the next entry has to copy what it changes.
     pub(crate) views: Option<(Arc<View>, View)>,
+    /// The timers that the entry has written.
+    timers: BTreeSet<String>,
+    pub(super) at: Moment,
     /// The interface by which the reply is encoded.
     pub(crate) interface: Option<Arc<Interface>>,
 }
@@ -43,9 +48,16 @@ pub(crate) struct Step {
     pub(crate) effect: Effect,
 }
 
-/// A key of a service before and after an entry.
+/// What names a [`DataItem`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ItemId {
+    Key(Bytes),
+    Timer(String),
+}
+
+/// A row or a timer before and after an entry.
 pub(crate) struct Change {
-    pub(crate) key: Bytes,
+    pub(crate) id: ItemId,
     pub(crate) before: Option<DataItem>,
     pub(crate) after: Option<DataItem>,
 }
@@ -101,6 +113,10 @@ impl Invocation {
         Some(invocation)
     }
 
+    pub(crate) fn runs_timers(&self) -> bool {
+        self.caller.is_host && self.function == "(timers)"
+    }
+
     /// The call with its arguments, if it fits the service.
     pub(crate) fn call(&self) -> Option<JsonCall<'_>> {
         JsonCall::decode(self.interface.as_ref()?, self.data.as_ref()?)
@@ -108,10 +124,18 @@ impl Invocation {
 }
 
 impl Effect {
-    /// `before` is the view from before `machine` has applied the entry.
-    pub(super) fn of(applied: Applied, before: Option<Arc<View>>, machine: &Machine) -> Self {
+    /// Prepares for the next entry of a machine, and returns what [`of`](Self::of) needs afterwards.
+    pub(super) fn begin(machine: &mut Machine) -> Option<Arc<View>> {
+        let service = machine.service_mut()?;
+        service.trace_timers();
+        Some(Arc::new(service.view()))
+    }
+
+    pub(super) fn of(applied: Applied, before: Option<Arc<View>>, machine: &mut Machine) -> Self {
+        let timers = machine.service_mut().map(Service::take_traced_timers).unwrap_or_default();
         let views = before.zip(machine.service()).map(|(before, service)| (before, service.view()));
-        Self { applied, views, interface: machine.service().map(|service| Arc::clone(service.interface())) }
+        let interface = machine.service().map(|service| Arc::clone(service.interface()));
+        Self { applied, views, timers, at: machine.moment(), interface }
     }
 
     /// Whether the entry is only the retry of a call, which got the first one's reply.
@@ -134,20 +158,22 @@ impl Effect {
         })
     }
 
-    /// The keys that the entry has written. Those of a service are the keys of its store.
-    pub(crate) fn keys(&self) -> Vec<&[u8]> {
-        match self.interface {
+    /// What the entry has written. The keys of a service are those of its store.
+    pub(crate) fn written(&self) -> impl Iterator<Item = ItemId> {
+        let keys: Vec<&[u8]> = match self.interface {
             Some(_) => split_changes(&self.applied.changed).into_iter().flat_map(|(keys, _)| keys).collect(),
             None => self.applied.changed.iter().map(|key| &key[..]).collect(),
-        }
+        };
+        let keys = keys.into_iter().map(|key| ItemId::Key(Bytes::copy_from_slice(key)));
+        keys.chain(self.timers.iter().cloned().map(ItemId::Timer))
     }
 
-    /// The rows of a service that are different after the entry, among the keys that `is_wanted` selects.
-    pub(crate) fn changes(&self, is_wanted: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Change>, HistoryError> {
+    /// The items of a service that are different after the entry, among those that `is_wanted` selects.
+    pub(crate) fn changes(&self, is_wanted: &dyn Fn(&ItemId) -> bool) -> Result<Vec<Change>, HistoryError> {
         let Some((before, after)) = &self.views else { return Ok(Vec::new()) };
         let mut changes = Vec::new();
-        for key in self.keys().into_iter().filter(|key| is_wanted(key)).map(Bytes::copy_from_slice) {
-            let change = Change { before: read_item(before, &key)?, after: read_item(after, &key)?, key };
+        for id in self.written().filter(is_wanted) {
+            let change = Change { before: id.read(before)?, after: id.read(after)?, id };
             if change.before != change.after {
                 changes.push(change);
             }
@@ -156,18 +182,25 @@ impl Effect {
     }
 }
 
-/// Reads a key, even if it has expired: deleting it is then the change.
-pub(crate) fn read_item(view: &View, key: &Bytes) -> Result<Option<DataItem>, HistoryError> {
-    let end = Some([&key[..], &[0]].concat().into());
-    let mut found = None;
-    let read =
-        view.read_data(0, &DataRead::Keys { start: key.clone(), end, is_reversed: false, limit: 1 }, &mut |part| {
+impl ItemId {
+    /// Reads the item, even if it has expired: deleting it is then the change.
+    pub(crate) fn read(&self, view: &View) -> Result<Option<DataItem>, HistoryError> {
+        let failed = |error| HistoryError::Engine(format!("the state cannot be read: {error}"));
+        let key = match self {
+            Self::Key(key) => key,
+            Self::Timer(name) => return view.timer(name).map_err(failed),
+        };
+        let (end, mut found) = (Some([&key[..], &[0]].concat().into()), None);
+        let mut sink = |part| {
             if let DataPart::Items(mut items) = part {
                 found = items.pop();
             }
             Ok(())
-        });
-    read.map(|()| found).map_err(|error| HistoryError::Engine(format!("a row cannot be read: {error}")))
+        };
+        let read = DataRead::Keys { start: key.clone(), end, is_reversed: false, limit: 1 };
+        view.read_data(0, &read, &mut sink).map_err(failed)?;
+        Ok(found)
+    }
 }
 
 impl Replay {
@@ -180,10 +213,10 @@ impl Replay {
     /// Applies the [upcoming](Self::upcoming) entry, and returns what it did if `invocation` is given. Retries, and
     /// entries of the host that change nothing, are left out.
     pub(crate) fn step(&mut self, invocation: Option<Invocation>) -> Result<Option<Step>, HistoryError> {
-        let before = self.machine().service().filter(|_| invocation.is_some()).map(|it| Arc::new(it.view()));
+        let before = invocation.as_ref().and_then(|_| Effect::begin(self.machine_mut()));
         let applied = self.apply_next()?;
         let Some(invocation) = invocation else { return Ok(None) };
-        let effect = Effect::of(applied, before, self.machine());
+        let effect = Effect::of(applied, before, self.machine_mut());
         let is_idle = invocation.caller.is_host && effect.applied.changed.is_empty();
         Ok((!is_idle && !effect.is_retry()).then_some(Step { invocation, effect }))
     }

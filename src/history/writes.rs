@@ -1,17 +1,19 @@
 //! Compares what two builds have written for the same entry.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value as Json;
 
-use super::{Change, Effect, HistoryError};
-use crate::description::Description;
-use crate::service::is_of_indexes;
+use super::{Effect, HistoryError, ItemId};
+use crate::component::Moment;
+use crate::service::{View, is_of_indexes};
 
 /// The worse result is the greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Writes {
     Same,
-    /// The same rows were written, in a table that a migration converts. Their contents are not comparable.
-    SameKeys,
+    /// The same, apart from a field or a table that only one build has.
+    PartlyCompared,
     Different,
 }
 
@@ -22,58 +24,52 @@ pub(super) fn compare_writes(old: &Effect, new: &Effect) -> Result<Writes, Histo
     if old_keys.eq(new_keys) {
         return Ok(Writes::Same);
     }
-    let [Some(old_schema), Some(new_schema)] = [old, new].map(|it| it.views.as_ref()?.1.description()) else {
-        return Ok(Writes::Different);
-    };
-    let is_stored_alike = |key: &[u8]| {
-        let [old, new] = [old_schema, new_schema]
-            .map(|it| it.table_of(key).map(|(it, _)| (it.version, &it.row, &it.computed_indexes)));
-        old == new
-    };
-    if old.keys().into_iter().chain(new.keys()).all(is_stored_alike) {
-        return Ok(Writes::Different);
-    }
-    // The same row has other bytes in the new build, so the digests cannot be equal. A table that only one build has is
-    // left out.
-    let is_in_both = |key: &[u8]| old_schema.table_of(key).is_some() == new_schema.table_of(key).is_some();
-    let [old, new] = [old.changes(&is_in_both)?, new.changes(&is_in_both)?];
-    if old.iter().map(|change| &change.key).ne(new.iter().map(|change| &change.key)) {
-        return Ok(Writes::Different);
-    }
-    let rows = old.iter().zip(&new).map(|(old, new)| compare_rows((old_schema, old), (new_schema, new)));
-    Ok(rows.max().unwrap_or(Writes::Same))
+    let (Some((_, old_state)), Some((_, new_state))) = (&old.views, &new.views) else { return Ok(Writes::Different) };
+    // The same row can have other bytes in the new build.
+    let written: BTreeSet<_> = old.written().chain(new.written()).collect();
+    written.iter().try_fold(Writes::Same, |worst, id| Ok(worst.max(compare_item(id, old_state, new_state, new.at)?)))
 }
 
-fn compare_rows(old: (&Description, &Change), new: (&Description, &Change)) -> Writes {
-    let [old, new] = [old, new].map(|(schema, change)| {
-        Some((
-            schema.table_of(&change.key).map(|(table, _)| table.version),
-            schema.item_to_json(change.after.as_ref()?),
-        ))
-    });
-    match (old, new) {
+fn compare_item(id: &ItemId, old_state: &View, new_state: &View, at: Moment) -> Result<Writes, HistoryError> {
+    let (old, new) = (id.read(old_state)?, id.read(new_state)?);
+    let (Some(old_schema), Some(new_schema)) = (old_state.description(), new_state.description()) else {
+        return Ok(if old == new { Writes::Same } else { Writes::Different });
+    };
+    let is_in_one_build = |key| old_schema.table_of(key).is_some() != new_schema.table_of(key).is_some();
+    Ok(match (old, new) {
         (None, None) => Writes::Same,
-        (Some((_, old)), Some((_, new))) if ["expires_ms", "session"].iter().any(|it| old[it] != new[it]) => {
-            Writes::Different
+        _ if matches!(id, ItemId::Key(key) if is_in_one_build(key)) => Writes::PartlyCompared,
+        (Some(old), Some(new)) => {
+            let Ok(converted) = new_state.convert(at, &old) else { return Ok(Writes::Different) };
+            let (old, new) = (old_schema.item_to_json(&old), new_schema.item_to_json(&new));
+            let converted = converted.map(|item| new_schema.item_to_json(&item));
+            let has_same_lifetime = ["expires_ms", "session"].iter().all(|name| old[name] == new[name]);
+            if has_same_lifetime { compare(&old, converted.as_ref().unwrap_or(&old), &new) } else { Writes::Different }
         }
-        (Some((old_version, _)), Some((new_version, _))) if old_version != new_version => Writes::SameKeys,
-        (Some((_, old)), Some((_, new))) if agree(&old, &new) => Writes::Same,
         _ => Writes::Different,
-    }
+    })
 }
 
-/// Whether two values are equal, apart from fields that only one of them has.
-fn agree(old: &Json, new: &Json) -> bool {
-    match (old, new) {
-        (Json::Object(old), Json::Object(new)) => {
-            let shared: Vec<_> = old.iter().filter_map(|(name, old)| Some((old, new.get(name)?))).collect();
-            (!shared.is_empty() || old.is_empty() || new.is_empty()) && shared.iter().all(|(old, new)| agree(old, new))
+/// Compares a value with the `expected` one, which is the `old` build's after a conversion. That can only guess the
+/// fields that the old build does not have.
+fn compare(old: &Json, expected: &Json, new: &Json) -> Writes {
+    let parts: Vec<_> = match (expected, new) {
+        _ if expected == new => return Writes::Same,
+        (Json::Object(known), Json::Object(new)) if new.keys().any(|name| known.contains_key(name)) => {
+            let old = if new.keys().any(|name| old.get(name).is_some()) { old } else { expected };
+            let field = |(name, new): (&String, &Json)| match old.get(name) {
+                Some(old) => compare(old, &expected[name], new),
+                None if expected[name] == *new => Writes::Same,
+                None => Writes::PartlyCompared,
+            };
+            new.iter().map(field).collect()
         }
-        (Json::Array(old), Json::Array(new)) => {
-            old.len() == new.len() && old.iter().zip(new).all(|(old, new)| agree(old, new))
+        (Json::Array(expected), Json::Array(new)) if expected.len() == new.len() => {
+            expected.iter().zip(new).enumerate().map(|(at, (expected, new))| compare(&old[at], expected, new)).collect()
         }
-        _ => old == new,
-    }
+        _ => return Writes::Different,
+    };
+    parts.into_iter().max().unwrap_or(Writes::Same)
 }
 
 #[cfg(test)]
@@ -88,9 +84,20 @@ mod tests {
         let with = |name: &str, value| {
             let mut new = old.clone();
             new[name] = value;
-            agree(&old, &new)
+            compare(&old, &old, &new)
         };
-        assert!(with("note", json!("new")) && with("lines", json!([{ "count": 1, "unit": "kg" }])));
-        assert!(!with("total", json!(4)) && !with("lines", json!([])) && !with("state", json!({ "refunded": 7 })));
+        assert_eq!(with("note", Json::Null), Writes::Same);
+        assert_eq!(with("note", json!("new")), Writes::PartlyCompared);
+        assert_eq!(with("lines", json!([{ "count": 1, "unit": "kg" }])), Writes::PartlyCompared);
+        let others = [with("total", json!(4)), with("lines", json!([])), with("state", json!({ "refunded": 7 }))];
+        assert_eq!(others, [Writes::Different; 3]);
+    }
+
+    #[test]
+    fn a_converted_row_must_equal_the_new_one_except_in_fields_that_the_conversion_guesses() {
+        let (old, converted) = (json!({ "total": 3 }), json!({ "total": 300, "made": 0 }));
+        let with = |total: u64, made: u64| compare(&old, &converted, &json!({ "total": total, "made": made }));
+        assert_eq!([with(300, 0), with(300, 9), with(3, 0)], [Writes::Same, Writes::PartlyCompared, Writes::Different]);
+        assert_eq!(compare(&json!(3), &json!({ "cents": 300 }), &json!({ "cents": 301 })), Writes::Different);
     }
 }

@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
+use crate::machine::instance::Instance;
 use crate::machine::{Budget, ComponentSource, Fault, Genesis, Machine};
+use crate::service::Service;
 use crate::types::{Digest, Index};
 
 impl Machine {
@@ -40,6 +42,14 @@ impl Machine {
             postponed: Postponed::default(),
             ..*self
         }))
+    }
+
+    /// The service, for tracing what its entries write.
+    pub fn service_mut(&mut self) -> Option<&mut Service> {
+        match &mut self.instance {
+            Instance::Backend(_) => None,
+            Instance::Service(service) => Some(service),
+        }
     }
 
     /// Prepares the state for a new cluster that might run beside the original. Its entries follow `after`, which must

@@ -392,7 +392,9 @@ impl Machine {
         self.chain
     }
 
-    fn moment(&self) -> Moment {
+    /// The last entry applied, as a component sees it.
+    #[must_use]
+    pub fn moment(&self) -> Moment {
         Moment { index: self.applied.index.0, time_ms: self.time_ms }
     }
 }

@@ -1,5 +1,6 @@
 //! A running service: its component and its state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -33,6 +34,8 @@ pub struct Service {
     /// Set once a change of settings has replaced the factory's budgets.
     pub(super) budgets: Option<Budgets>,
     work: u64,
+    /// Set while the timers are traced.
+    written_timers: Option<BTreeSet<String>>,
 }
 
 /// The size of a service's state.
@@ -49,7 +52,7 @@ pub struct StateUsage {
 impl Service {
     pub(super) fn new(component: Component, mut state: State) -> Self {
         state.set_default_catalog(|| Catalog::initial(component.description.as_deref()));
-        Self { component, state, budget: Budget::Configured, budgets: None, work: 0 }
+        Self { component, state, budget: Budget::Configured, budgets: None, work: 0, written_timers: None }
     }
 
     /// The functions that clients can call.
@@ -105,6 +108,16 @@ impl Service {
     /// Sets the cluster's feature level.
     pub fn set_level(&mut self, level: FeatureLevel) {
         self.component.level = level;
+    }
+
+    /// Begins to record which timers are written. The changed keys of an entry do not name them.
+    pub fn trace_timers(&mut self) {
+        self.written_timers = Some(BTreeSet::new());
+    }
+
+    /// Ends the [trace](Self::trace_timers), and returns the names of the timers.
+    pub fn take_traced_timers(&mut self) -> BTreeSet<String> {
+        self.written_timers.take().unwrap_or_default()
     }
 
     /// Runs committed commands in order, and returns one outcome for each.
@@ -192,6 +205,9 @@ impl Service {
     /// Applies writes to the state.
     pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
         let before_bytes = self.state.written_bytes();
+        if let Some(names) = &mut self.written_timers {
+            names.extend(writes.timers());
+        }
         changed.apply(writes, &mut self.state)?;
         self.work += self.state.written_bytes() - before_bytes;
         Ok(())

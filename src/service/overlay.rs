@@ -256,6 +256,12 @@ impl Writes {
         (!bytes.is_empty()).then(|| XxHash3_128::oneshot(&bytes).to_be_bytes())
     }
 
+    /// The names of the timers that are set or removed.
+    pub(super) fn timers(&self) -> impl Iterator<Item = String> {
+        let names = self.entries.iter().filter_map(|(key, _)| key.strip_prefix(&[layout::TIMER]));
+        names.map(|name| String::from_utf8_lossy(name).into_owned())
+    }
+
     /// Applies the writes, and passes the keys that queries can read on to `changed`, including their prefix.
     pub(super) fn apply(self, state: &mut State, mut changed: impl FnMut(Key)) -> Result<(), StoreError> {
         state.apply(self.entries, self.counters, |key| {

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use crate::component::{Caller, Fault, Moment};
 use crate::description::Description;
 use crate::interface::Call;
-use crate::protocol::{DataRead, TimerInfo};
+use crate::protocol::{DataItem, DataRead, TimerInfo};
 use crate::service::calls::Component;
 use crate::service::data_reads::{DataReader, DataSink};
 use crate::service::overlay::Overlay;
-use crate::service::{State, StoreError, ViewAnswer, authorization};
+use crate::service::{KeyRange, State, StoreError, ViewAnswer, authorization, reads};
 
 /// An immutable snapshot of a service's state. Any number of threads can use it at the same time.
 pub struct View {
@@ -53,6 +53,32 @@ impl View {
     /// [`StoreError`] if the request is invalid, this node cannot read the state, or the sink fails.
     pub fn read_data(&self, now_ms: u64, read: &DataRead, sink: DataSink<'_>) -> Result<(), StoreError> {
         DataReader::new(&self.state, self.description(), now_ms).read(read, sink)
+    }
+
+    /// Reads one timer with its data.
+    ///
+    /// # Errors
+    /// [`StoreError`] if this node cannot read the state.
+    pub fn timer(&self, name: &str) -> Result<Option<DataItem>, StoreError> {
+        let names =
+            KeyRange { start: Bytes::copy_from_slice(name.as_bytes()), end: Some(reads::after(name.as_bytes())) };
+        Ok(Overlay::new(self.state.clone()).timer_items(&names, 1)?.0.pop())
+    }
+
+    /// Converts a row of an earlier version of its table, as an upgrade would. `None` for any other item.
+    ///
+    /// # Errors
+    /// Why the component cannot convert it.
+    pub fn convert(&self, at: Moment, item: &DataItem) -> Result<Option<DataItem>, String> {
+        let DataItem::Key { key, value, lifetime } = item else { return Ok(None) };
+        let table = self.description().and_then(|description| description.table_of(key));
+        let Some((table, _)) = table.filter(|(it, _)| value.first().is_some_and(|version| *version < it.version))
+        else {
+            return Ok(None);
+        };
+        let rows = self.component.convert(&self.state, at, table, &[(key.clone(), value.clone())]);
+        let value = rows.map_err(|fault| fault.to_string())??.pop();
+        Ok(value.map(|value| DataItem::Key { key: key.clone(), value, lifetime: *lifetime }))
     }
 
     /// Lists up to `limit` timers in the order of their names, starting after the name `after`.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::moment::{Moment, progress, state_at_start};
 use super::source::SourceArguments;
 use super::text::{call_as_text, effect_as_text, shown};
-use super::times::parse_moment;
+use super::times::{parse_moment, range_end};
 use super::workspace::{self, COMPILED_VARIABLE, Workspace};
 use super::{query, records};
 use crate::cli::output::{Failure, Output};
@@ -47,30 +47,33 @@ impl Bisect {
     }
 
     fn search(&self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
-        let (_, span) = self.source.open(workspace, self.to.unwrap_or(Point::Latest))?;
+        let (_, span) = self.source.open(workspace, range_end(self.from, self.to)?)?;
         let mut first_answer = None;
-        let mut is_good = |replay: &mut Replay| match (self.ask(replay)?, &self.run) {
-            (answer, Some(script)) => passes(script, workspace, replay, answer),
-            (answer, None) => Ok(*first_answer.get_or_insert(answer.clone()) == answer),
+        let mut is_good = |replay: &mut Replay| {
+            let answer = self.ask(replay)?;
+            let is_as_at_first = *first_answer.get_or_insert_with(|| answer.clone()) == answer;
+            self.run.as_ref().map_or(Ok(is_as_at_first), |script| passes(script, workspace, replay, answer))
         };
         let from = state_at_start(workspace, &span, self.from)?;
         let found = bisect(&workspace.engine, &span, from, &mut is_good, &mut progress(&span))?;
         let mut replay = match (found, first_answer.flatten()) {
             (Bisection::Found(replay), _) => replay,
-            (Bisection::FailsAtStart(index), _) => {
+            (Bisection::FailsAtStart(index), answer) => {
+                let answer = answer.map(|it| format!(", and the answer is {}", shown(&it))).unwrap_or_default();
                 return Err(Failure::absent(format!(
-                    "the script already fails at entry {index}, where the search begins"
+                    "the test already fails at entry {index}, where the search begins{answer}: name a moment at which \
+                     it passes with --from"
                 )));
             }
-            (Bisection::PassesAtEnd(index), None) => {
-                return Err(Failure::absent(format!(
-                    "the script still passes at entry {index}, where the search ends"
-                )));
-            }
-            (Bisection::PassesAtEnd(index), Some(answer)) => {
+            (Bisection::PassesAtEnd(index), Some(answer)) if self.run.is_none() => {
                 let answer = shown(&answer);
                 return Err(Failure::absent(format!(
                     "the answer is {answer} where the search begins, and at its end, entry {index}"
+                )));
+            }
+            (Bisection::PassesAtEnd(index), _) => {
+                return Err(Failure::absent(format!(
+                    "the script still passes at entry {index}, where the search ends"
                 )));
             }
         };

@@ -17,21 +17,24 @@ pub(super) fn list(mut replay: Replay, span: &Span, filter: &Filter) -> Result<(
         let step = replay.step(invocation.filter(|invocation| filter.selects(invocation)))?;
         filter.refresh(&mut keys, replay.machine());
         progress.iter_mut().for_each(|progress| progress(replay.index()));
-        let is_selected = |step: &Step| !filter.is_by_key() || step.effect.keys().iter().any(|key| keys.contains(key));
+        let is_selected = |step: &Step| !filter.is_by_key() || step.effect.written().any(|id| keys.contains(&id));
         let Some(step) = step.filter(is_selected) else { continue };
         progress.take_if(|_| stdout().is_terminal());
-        let json = records::step(&step, &|key| keys.contains(key))?;
+        let json = records::step(&step, &|id| keys.contains(id))?;
         count += 1;
         if !print_next(records::line(&json)) {
             return Ok(());
         }
     }
     drop(progress);
-    if count == 0 { explain_absence(&replay, first, filter, keys) } else { Ok(()) }
+    if count == 0 {
+        complain(explain_absence(&replay, first, filter, keys)?);
+    }
+    Ok(())
 }
 
-/// A name that the service never had is more likely a typo than a question.
-pub(super) fn explain_absence(replay: &Replay, first: Index, filter: &Filter, keys: Keys) -> Result<(), Failure> {
+/// Says that nothing is selected. A name that the service never had is more likely a typo than a question, so it fails.
+pub(super) fn explain_absence(replay: &Replay, first: Index, filter: &Filter, keys: Keys) -> Result<String, Failure> {
     if let Some(objection) = keys.objection {
         return Err(objection);
     }
@@ -42,9 +45,8 @@ pub(super) fn explain_absence(replay: &Replay, first: Index, filter: &Filter, ke
             "there are no calls of '{name}', and the component's functions are: {known}"
         )));
     }
-    complain(match first <= replay.index() {
-        true => format!("nothing is selected among entries {first} to {}", replay.index()),
+    Ok(match first <= replay.index() {
+        true => format!("nothing is selected among entries {first} to {}{}", replay.index(), filter.hint()),
         false => format!("the range has no entries: it would begin with entry {first}"),
-    });
-    Ok(())
+    })
 }

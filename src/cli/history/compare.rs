@@ -9,7 +9,7 @@ use super::records;
 use super::text::{call_as_text, effect_as_text};
 use crate::cli::output::{Failure, Output, print_next};
 use crate::cli::printable::in_line;
-use crate::history::{Candidate, Difference, FunctionSummary, Replay, Span};
+use crate::history::{Candidate, Difference, FunctionSummary, HistoryError, Replay, Span};
 
 /// Compares the rest of a replay, or up to `max_differences`.
 pub(super) fn run(
@@ -20,9 +20,17 @@ pub(super) fn run(
     output: Output,
 ) -> Result<(), Failure> {
     let (first, mut differences, mut earliest) = (replay.index().next(), 0, None);
+    let mut refusal = None;
     while differences < max_differences {
         let mut progress = progress(span);
-        let Some(difference) = candidate.next_difference(&mut replay, &mut |it| progress(it.index()))? else { break };
+        let difference = match candidate.next_difference(&mut replay, &mut |it| progress(it.index())) {
+            Err(error @ HistoryError::Refused { .. }) => {
+                refusal = Some(error);
+                break;
+            }
+            difference => difference?,
+        };
+        let Some(difference) = difference else { break };
         drop(progress);
         differences += 1;
         earliest.get_or_insert(difference.invocation.index);
@@ -34,7 +42,8 @@ pub(super) fn run(
     let (last, is_complete, summary) = (replay.index(), replay.peek()?.is_none(), &candidate.summary);
     let calls: u64 = summary.values().map(|function| function.calls).sum();
     if calls == 0 {
-        return Err(Failure::absent("the range has no calls, so nothing was compared"));
+        let absent = || Failure::absent("the range has no calls, so nothing was compared");
+        return Err(refusal.map_or_else(absent, Failure::from));
     }
     let functions: Value = summary.iter().map(|(name, it)| (name, summary_as_json(it))).collect();
     let json = json!({ "summary": {
@@ -42,13 +51,14 @@ pub(super) fn run(
         "functions": functions,
     } });
     let mut verdict = format!("{differences} of {calls} calls in entries {first} to {last} differ");
-    if !is_complete {
+    if !is_complete && refusal.is_none() {
         verdict.push_str("; --max-differences ended the comparison there");
     }
     output.result(format_args!("{}\n{verdict}", table(summary)), &json);
-    match earliest {
-        Some(index) => Err(Failure::different(format!("the builds differ, first at entry {index}")).shown()),
-        None => Ok(()),
+    match (refusal, earliest) {
+        (Some(refusal), _) => Err(refusal.into()),
+        (None, Some(index)) => Err(Failure::different(format!("the builds differ, first at entry {index}")).shown()),
+        (None, None) => Ok(()),
     }
 }
 
@@ -65,14 +75,15 @@ fn as_text(json: &Value) -> String {
     for build in ["old", "new"] {
         lines.push(format!("  {build}: {}", effect_as_text(&json[build], "       ")));
     }
-    if json["old"] == json["new"] {
-        lines.push("  the builds have set other timers, or written a row that keeps its value".to_owned());
-    }
     lines.join("\n") + "\n"
 }
 
-fn summary_as_json(&FunctionSummary { calls, differences, unchecked, old_fuel, new_fuel }: &FunctionSummary) -> Value {
-    json!({ "calls": calls, "differences": differences, "rows_not_compared": unchecked, "old_fuel": old_fuel, "new_fuel": new_fuel })
+fn summary_as_json(summary: &FunctionSummary) -> Value {
+    let FunctionSummary { calls, differences, partly_compared, old_fuel, new_fuel } = summary;
+    json!({
+        "calls": calls, "differences": differences, "partly_compared": partly_compared,
+        "old_fuel": old_fuel, "new_fuel": new_fuel,
+    })
 }
 
 fn table(summary: &BTreeMap<String, FunctionSummary>) -> String {
@@ -82,14 +93,14 @@ fn table(summary: &BTreeMap<String, FunctionSummary>) -> String {
         "{:width$} {:>10} {:>10} {:>14} {:>14}",
         "function", "calls", "differ", "old fuel/call", "new fuel/call"
     );
-    for (name, &FunctionSummary { calls, differences, unchecked, old_fuel, new_fuel }) in rows {
+    for (name, &FunctionSummary { calls, differences, partly_compared, old_fuel, new_fuel }) in rows {
         text +=
             &format!("\n{name:width$} {calls:>10} {differences:>10} {:>14} {:>14}", old_fuel / calls, new_fuel / calls);
         if old_fuel > 0 {
             text += &format!("  {:+.1}%", (new_fuel as f64 / old_fuel as f64 - 1.0) * 100.0);
         }
-        if unchecked > 0 {
-            text += &format!("  the rows of {unchecked} could not be compared: a migration converts their table");
+        if partly_compared > 0 {
+            text += &format!("  {partly_compared} wrote a field or a table that only one build has");
         }
     }
     text

@@ -5,9 +5,9 @@ use clap::Args;
 
 use super::records::caller_kind;
 use crate::cli::output::Failure;
-use crate::cli::service_data::encode_key;
+use crate::cli::service_data::arguments::encode_key;
 use crate::description::{Description, Table, prefix_of};
-use crate::history::Invocation;
+use crate::history::{Invocation, ItemId};
 use crate::machine::Machine;
 use crate::types::Digest;
 
@@ -49,6 +49,15 @@ impl Filter {
 
     pub(super) fn is_by_key(&self) -> bool {
         self.table.is_some() || self.key.is_some()
+    }
+
+    /// Advice for a filter that has selected nothing.
+    pub(super) fn hint(&self) -> &'static str {
+        match (&self.key, self.caller.is_empty()) {
+            (Some(key), _) if key.contains([',', '[']) => r#": a key of several parts is written as '["ann",7]'"#,
+            (_, false) => ": without --caller, each call shows its caller's name",
+            _ => "",
+        }
     }
 
     /// The functions that the filter names, but that neither the machine's service nor the host has.
@@ -105,7 +114,12 @@ fn prefixes(description: &Description, table: Option<&str>, key: Option<&str>) -
 }
 
 impl Keys {
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.prefixes.iter().any(|(prefix, is_whole)| if *is_whole { key == prefix } else { key.starts_with(prefix) })
+    /// Timers are only selected along with all keys.
+    pub(super) fn contains(&self, id: &ItemId) -> bool {
+        self.prefixes.iter().any(|(prefix, is_whole)| match id {
+            ItemId::Key(key) if *is_whole => key == prefix,
+            ItemId::Key(key) => key.starts_with(prefix),
+            ItemId::Timer(_) => prefix.is_empty() && !is_whole,
+        })
     }
 }

@@ -6,13 +6,13 @@ use crate::cli::output::{Failure, bytes_as_json};
 use crate::cli::units::utc;
 use crate::comparison::{JsonAnswer, reply_of};
 use crate::description::guess_json;
-use crate::history::{Change, Effect, Invocation, Step};
+use crate::history::{Change, Effect, Invocation, ItemId, Step};
 use crate::machine::{Caller, CallerKind, Outcome};
 use crate::protocol::{CommandError, DataItem};
 use crate::service::View;
 
 /// The keys of a record and of its changes, as people read them. JSON objects are otherwise printed in alphabetical order.
-const ORDER: [&str; 13] = [
+const ORDER: [&str; 14] = [
     "index",
     "time",
     "function",
@@ -24,6 +24,7 @@ const ORDER: [&str; 13] = [
     "old",
     "table",
     "key",
+    "timer",
     "before",
     "after",
 ];
@@ -54,8 +55,8 @@ pub(super) fn caller_kind(caller: &Caller) -> &'static str {
     }
 }
 
-/// A call with its outcome, and its changes among the keys that `is_wanted` selects.
-pub(super) fn step(Step { invocation, effect }: &Step, is_wanted: &dyn Fn(&[u8]) -> bool) -> Result<Value, Failure> {
+/// A call with its outcome, and its changes among the items that `is_wanted` selects.
+pub(super) fn step(Step { invocation, effect }: &Step, is_wanted: &dyn Fn(&ItemId) -> bool) -> Result<Value, Failure> {
     let mut json = self::invocation(invocation);
     json.extend(self::effect(invocation, effect, is_wanted)?);
     Ok(json.into())
@@ -90,18 +91,18 @@ pub(super) fn invocation(invocation: &Invocation) -> Map<String, Value> {
 pub(super) fn effect(
     invocation: &Invocation,
     effect: &Effect,
-    is_wanted: &dyn Fn(&[u8]) -> bool,
+    is_wanted: &dyn Fn(&ItemId) -> bool,
 ) -> Result<Map<String, Value>, Failure> {
     let changes = match &effect.views {
         Some(views) => effect.changes(is_wanted)?.iter().map(|it| change(it, (&views.0, &views.1))).collect(),
-        None => effect
-            .keys()
-            .into_iter()
-            .filter(|key| is_wanted(key))
-            .map(|key| json!({ "key": bytes_as_json(key) }))
-            .collect(),
+        None => effect.written().filter(is_wanted).filter_map(key_of_backend).collect(),
     };
     Ok([("outcome".to_owned(), outcome(invocation, effect)), ("changes".to_owned(), changes)].into_iter().collect())
+}
+
+fn key_of_backend(id: ItemId) -> Option<Value> {
+    let ItemId::Key(key) = id else { return None };
+    Some(json!({ "key": bytes_as_json(&key) }))
 }
 
 fn outcome(invocation: &Invocation, effect: &Effect) -> Value {
@@ -140,7 +141,8 @@ pub(super) fn answer(answer: JsonAnswer) -> Value {
     }
 }
 
-/// The table and the key as in an export, with the row `before` and `after`, which is null if there was none.
+/// The table and the key as in an export, with the row `before` and `after`, which is null if there was none. A
+/// timer has its name, and its time and data instead of a row.
 fn change(change: &Change, (before, after): (&View, &View)) -> Value {
     let to_json =
         |view: &View, item: &DataItem| view.description().map_or_else(|| guess_json(item), |it| it.item_to_json(item));
@@ -151,6 +153,7 @@ fn change(change: &Change, (before, after): (&View, &View)) -> Value {
         for (field, value) in item {
             match &*field {
                 "row" | "raw_value" => json[name] = value,
+                "at_ms" | "data" | "raw_data" => json[name][field] = value,
                 "expires_ms" | "session" => json[format!("{field}_{name}")] = value,
                 _ => json[field] = value,
             }

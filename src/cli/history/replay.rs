@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 
-use super::deleted::DeletedRows;
+use super::deleted::DeletedItems;
 use super::filter::Filter;
 use super::moment::{Moment, state_at_end, state_at_start};
 use super::source::{SourceArguments, latest_span};
-use super::times::parse_moment;
+use super::times::{parse_moment, range_end};
 use super::workspace::{self, Workspace};
 use super::{calls, compare, state};
 use crate::cli::component_file::read_component;
@@ -33,8 +33,8 @@ pub(in crate::cli) struct ReplayCommand {
     /// End with the calls at this moment. [default: latest]
     #[arg(long, value_name = "MOMENT", value_parser = parse_moment)]
     to: Option<Point>,
-    /// Instead of listing the calls, save the rows that they deleted and that nothing has written since, for `zraft data
-    /// import`; `-` is standard output.
+    /// Instead of listing the calls, save the rows and timers that they deleted and that nothing has written since, for
+    /// `zraft data import`; `-` is standard output. Exits 5 if they deleted nothing.
     #[arg(long, value_name = "FILE")]
     deleted: Option<PathBuf>,
 
@@ -120,17 +120,19 @@ impl ReplayCommand {
 
     fn use_calls(self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
         let component = self.with.as_deref().map(read_component).transpose()?;
-        let to = self.to.unwrap_or(Point::Latest);
+        let to = range_end(self.from, self.to)?;
         let ((source, mut span), before) = (self.source.open(workspace, to)?, self.from.map(Point::before));
         if let Some(file) = &self.deleted {
             span.to = Point::Latest;
-            let replay = state_at_start(workspace, &span, before)?;
-            let mut deleted = DeletedRows::collect(replay, (&span, to), &self.filter)?;
+            let mut replay = state_at_start(workspace, &span, before)?;
+            let deleted = DeletedItems::collect(&mut replay, (&span, to), &self.filter)?;
             if span.cut_off().is_some() {
                 complain("note: a gap or a recovery follows, after which only the latest state can be checked");
-                deleted.leave_out_existing(&state_at_end(workspace, &latest_span(&source)?)?)?;
+                // Two states might not fit in memory.
+                drop(replay);
+                replay = state_at_end(workspace, &latest_span(&source)?)?;
             }
-            return deleted.export(file, self.filter.table.as_deref(), output);
+            return deleted.export(&replay, (file, self.filter.table.as_deref()), output);
         }
         let mut replay = state_at_start(workspace, &span, before)?;
         let Some(component) = component else { return calls::list(replay, &span, &self.filter) };

@@ -12,15 +12,18 @@ use crate::cli::printable::in_line;
 use crate::cli::store::backup::StoppedPeer;
 use crate::history::{Point, Source, Span};
 use crate::raft::PersistentState;
-use crate::types::Index;
+use crate::types::{Index, PeerId};
 
 /// The file by which a node's log_dir is recognized.
 const LOG_FILE: &str = "log.redb";
 
+/// How much of a cluster's ID selects it. Less could be meant as a name.
+const MIN_ID_CHARS: usize = 6;
+
 // How to read a source.
 #[derive(Debug, Default, Args)]
 pub(in crate::cli) struct ReadingFlags {
-    /// The cluster, if the source has several: the name of its peers. A cluster's ID selects an archive too.
+    /// The cluster, if the source has several: the name of its peers. The start of its ID selects an archive too.
     #[arg(long, value_name = "NAME")]
     peer: Option<String>,
     /// The timeline of an archive. A forced recovery begins a new one. [default: the latest that has the moment]
@@ -106,6 +109,9 @@ impl SourceArguments {
             Ok(Source::Backup(path.clone()))
         } else if path.exists() || path == Path::new("-") {
             Err(Failure::usage("a backup is read more than once, so it cannot come from a pipe: save it as a file"))
+        } else if path.to_str().is_some_and(|text| text.parse::<PeerId>().is_ok()) {
+            let peer = path.display();
+            Err(Failure::usage(format!("the source is not a peer: `zraft archive status {peer}` shows its archive")))
         } else {
             Err(Failure::absent(format!("there is no file or directory {}", path.display())))
         }
@@ -115,17 +121,20 @@ impl SourceArguments {
         let (mut selected, mut all) = (Vec::new(), String::new());
         for archive in archives {
             let ((catalog, name), location) = (summarize(&archive)?, archive.location().to_string());
-            let is_id = |wanted: &str| wanted.len() == 32 && location.contains(wanted);
+            let id = location.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+            let is_wanted = |wanted: &str| {
+                name.as_deref() == wanted.split('@').next() || wanted.len() >= MIN_ID_CHARS && id.starts_with(wanted)
+            };
             let until = catalog.segments.last().map(|(last, _)| format!(", until {}", Point::Time(last.time_ms)));
             all += &format!("\n  {location}  ({}{})", name.as_deref().unwrap_or("?"), until.unwrap_or_default());
-            if self.reading.peer.as_deref().is_none_or(|wanted| name.as_deref() == Some(wanted) || is_id(wanted)) {
+            if self.reading.peer.as_deref().is_none_or(is_wanted) {
                 selected.push(Source::Archive(archive, Rc::new(catalog)));
             }
         }
         match (selected.pop(), selected.is_empty()) {
             (Some(only), true) => Ok(only),
             (Some(_), false) => {
-                Err(Failure::usage(format!("specify one of these archives, or select it with --peer:{all}")))
+                Err(Failure::usage(format!("specify one of these archives, or give its name or ID to --peer:{all}")))
             }
             (None, _) => Err(Failure::absent(format!("--peer selects none of these archives:{all}"))),
         }

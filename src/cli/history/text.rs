@@ -23,9 +23,13 @@ pub(super) fn effect_as_text(json: &Value, indent: &str) -> String {
     let mut lines: Vec<_> = outcome.map(|(kind, value)| format!("{kind} {}", shown(value))).collect();
     let changes = json["changes"].as_array().map_or(&[][..], Vec::as_slice);
     for change in changes.iter().take(MAX_SHOWN_CHANGES) {
-        let table = change["table"].as_str().map(|table| in_line(table.as_bytes()) + " ").unwrap_or_default();
-        let key =
-            ["key", "key_base64", "raw_key"].iter().find_map(|name| change.get(name)).map(shown).unwrap_or_default();
+        let table = change["table"].as_str().or(change.get("timer").map(|_| "timer"));
+        let table = table.map(|table| in_line(table.as_bytes()) + " ").unwrap_or_default();
+        let key = ["key", "key_base64", "raw_key", "timer"]
+            .iter()
+            .find_map(|name| change.get(name))
+            .map(shown)
+            .unwrap_or_default();
         let row = |when: &str| match change.get(format!("expires_ms_{when}")) {
             Some(expires_ms) => format!("{} until {expires_ms}", shown(&change[when])),
             None => shown(&change[when]),

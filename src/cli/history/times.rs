@@ -1,7 +1,10 @@
 //! Parses moments and durations as people write them.
 
+use std::path::Path;
+
 use chrono::{DateTime, Days, FixedOffset, Local, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
 
+use crate::cli::output::Failure;
 use crate::history::Point;
 use crate::types::Index;
 
@@ -22,7 +25,27 @@ const UNITS: [(&[&str], u64); 6] = [
 
 /// Parses a moment. A time without a zone is local.
 pub(in crate::cli) fn parse_moment(text: &str) -> Result<Point, String> {
-    moment(text, Utc::now(), &Local)
+    let unknown = std::env::var("TZ").ok().filter(|zone| !is_known_zone(zone));
+    let local = unknown.map_or(Ok(&Local), |zone| Err(format!("TZ names an unknown zone, {zone:?}: give an offset")));
+    moment(text, Utc::now(), local)
+}
+
+/// Whether this is a zone of the system's database, or a POSIX rule. For any other, chrono silently uses the system's.
+fn is_known_zone(zone: &str) -> bool {
+    const DATABASES: [&str; 4] = ["/usr/share/zoneinfo", "/share/zoneinfo", "/etc/zoneinfo", "/usr/share/lib/zoneinfo"];
+    let name = zone.trim_start_matches(':').split(',').next().unwrap_or_default();
+    let is_rule = name.contains(|c: char| c.is_ascii_digit()) && !name.contains('/');
+    is_rule || ["", "UTC"].contains(&name) || DATABASES.iter().any(|root| Path::new(root).join(name).is_file())
+}
+
+/// Returns where a range ends, unless that is before its start.
+pub(super) fn range_end(from: Option<Point>, to: Option<Point>) -> Result<Point, Failure> {
+    match from.zip(to) {
+        Some((Point::Index(from), Point::Index(to))) if from > to => {}
+        Some((Point::Time(from), Point::Time(to))) if from > to => {}
+        _ => return Ok(to.unwrap_or(Point::Latest)),
+    }
+    Err(Failure::usage("--from is later than --to"))
 }
 
 /// Parses a duration such as `7d`, `90 minutes`, `1.5h` or `1 day and 2 hours` into milliseconds.
@@ -36,7 +59,7 @@ fn normalized(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn moment<Z: TimeZone>(text: &str, now: DateTime<Utc>, local: &Z) -> Result<Point, String> {
+fn moment<Z: TimeZone>(text: &str, now: DateTime<Utc>, local: Result<&Z, String>) -> Result<Point, String> {
     let (text, now_ms) = (normalized(text), now.timestamp_millis());
     let time_ms = if matches!(&*text, "latest" | "now") {
         return Ok(Point::Latest);
@@ -49,11 +72,12 @@ fn moment<Z: TimeZone>(text: &str, now: DateTime<Utc>, local: &Z) -> Result<Poin
     } else {
         match split_zone(&text)? {
             (rest, Some(zone)) => date_and_time(rest, now, &zone)?,
-            (rest, None) => date_and_time(rest, now, local)?,
+            (rest, None) => date_and_time(rest, now, local?)?,
         }
     };
     if time_ms > now_ms + MAX_AHEAD_MS {
-        return Err(format!("that is {}, which is in the future: check the zone", Point::Time(time_ms.unsigned_abs())));
+        let hint = if text.starts_with('@') { "@ takes seconds" } else { "check the zone" };
+        return Err(format!("that is {}, which is in the future: {hint}", Point::Time(time_ms.unsigned_abs())));
     }
     Ok(Point::Time(time_ms.max(0).unsigned_abs()))
 }
@@ -135,7 +159,7 @@ mod tests {
     /// It is 00:30 on 2 March where the user is, and still 1 March in UTC.
     fn parsed(text: &str) -> Result<String, String> {
         let now = "2026-03-01T22:30:00Z".parse().unwrap();
-        moment(text, now, &FixedOffset::east_opt(2 * 3_600).unwrap()).map(|point| point.to_string())
+        moment(text, now, Ok(&FixedOffset::east_opt(2 * 3_600).unwrap())).map(|point| point.to_string())
     }
 
     #[test]
@@ -184,6 +208,8 @@ mod tests {
             assert!(parsed(text).unwrap_err().starts_with("write an entry's index"), "{text}");
         }
         assert!(parsed("2026-03-01 10:00 CST").unwrap_err().contains("set TZ"));
+        assert!(["", "UTC", "CET-1CEST,M3.5.0,M10.5.0/3"].into_iter().all(is_known_zone));
+        assert!(!["Europe/Berlim", "Berlin", "Etc/GMT+31"].into_iter().any(is_known_zone));
         assert!(parsed("15:30").unwrap_err().contains("in the future"));
         assert_eq!(["7d", "90 Minutes", "1h30m"].map(parse_duration), [604_800_000, 5_400_000, 5_400_000].map(Ok));
         assert!(parse_duration("7").is_err());

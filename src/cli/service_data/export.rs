@@ -4,9 +4,9 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::arguments::{Format, STANDARD, counted, find_table};
 use super::cells::Columns;
 use super::writer::Writer;
-use super::{Format, STANDARD, counted, find_table};
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::progress::Progress;
 use crate::description::Description;

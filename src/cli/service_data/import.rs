@@ -10,9 +10,10 @@ use clap::Args;
 use serde_json::json;
 use twox_hash::XxHash3_128;
 
+use super::arguments::{Format, STANDARD, Source, counted, find_table};
 use super::cells::Columns;
+use super::csv;
 use super::lines::Lines;
-use super::{Format, STANDARD, Source, counted, csv, find_table};
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress::{self, Progress};
 use crate::client::DataWriter;

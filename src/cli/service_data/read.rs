@@ -6,10 +6,10 @@ use clap::Args;
 use futures_util::future::OptionFuture;
 use serde_json::json;
 
+use super::arguments::{Format, STANDARD, Source, encode_key, find_table};
 use super::cells::Columns;
 use super::export::{CSV_NEEDS_TABLE, Exporter};
 use super::writer::Writer;
-use super::{Format, STANDARD, Source, encode_key, find_table};
 use crate::cli::output::{Failure, Output};
 use crate::cli::printable::in_line;
 use crate::cli::progress::Progress;

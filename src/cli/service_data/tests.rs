@@ -3,9 +3,10 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
+use super::arguments::Format;
 use super::cells::Columns;
+use super::csv;
 use super::import::{Items, Mistake};
-use super::{Format, csv};
 use crate::description::Description;
 
 fn description() -> Description {
