@@ -72,6 +72,14 @@ impl Writer {
         self.header.as_ref()
     }
 
+    /// Whether the archive still ends where this writer has left it. It does not if the target was emptied or rolled back.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] if the target fails.
+    pub fn is_at_end(&self) -> Result<bool, ArchiveError> {
+        Ok(unless_lost(self.archive.head())? == self.latest)
+    }
+
     /// Continues at an entry that does not follow the archived ones. It takes a base to restore the entries from there.
     /// If `is_fork`, the archive has entries that the cluster lacks, so a new timeline begins.
     ///

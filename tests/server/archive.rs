@@ -262,3 +262,28 @@ fn another_leader_catches_up_after_an_outage_and_an_idle_cluster_uploads_nothing
     assert!(!output.status.success() && String::from_utf8_lossy(&output.stdout).contains(last.to_str().unwrap()));
     assert!(nodes.run_err(1, &["replay", &archive, "--at", "latest"]).contains("can only be replayed up to"));
 }
+
+#[test]
+fn an_archive_recovers_after_its_target_is_rolled_back_or_emptied() {
+    let (nodes, target) = start_with_target(1);
+    nodes.create("count", "counter", &[]);
+    let peer = nodes.peers("count")[0].to_string();
+    nodes.run_ok(&["archive", "on", &peer]);
+    let archive_one_more = || {
+        let count = nodes.run_ok(&["write", &peer, "1"]);
+        let location = caught_up(&nodes, &peer)["location"].as_str().unwrap().to_owned();
+        assert_eq!(nodes.run_ok(&["replay", &target, "--query", "null"]), count);
+        location
+    };
+    let archive = archive_one_more();
+    let (earlier, head) = (objects(&archive), fs::read(format!("{archive}/head")).unwrap());
+    archive_one_more();
+    objects(&archive).iter().filter(|it| !earlier.contains(it)).for_each(|it| fs::remove_file(it).unwrap());
+    fs::write(format!("{archive}/head"), head).unwrap();
+    archive_one_more();
+    nodes.run_ok(&["archive", "verify", &target]);
+
+    fs::remove_dir_all(&archive).unwrap();
+    archive_one_more();
+    nodes.run_ok(&["archive", "verify", &target]);
+}

@@ -21,7 +21,7 @@ use crate::store::StoreError;
 use crate::types::Index;
 
 /// The pause between two segments of a busy cluster. A destroyed cluster loses the writes of this time, and of one
-/// upload. Each segment costs two requests to an object store.
+/// upload. Each segment costs three requests to an object store.
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A segment ends once its entries have this many bytes.
@@ -107,6 +107,10 @@ impl<'a> Archiver<'a> {
         loop {
             let next_round = Instant::now() + SEGMENT_INTERVAL;
             let plan = self.context.plan().await?;
+            // Segments after lost ones would be useless. Starting over uploads those again, or takes a base.
+            if !self.with_writer(|_, writer| writer.is_at_end().map_err(|error| error.to_string())).await? {
+                return Err("the archive no longer ends with the segment that was uploaded last".to_owned());
+            }
             self.upload(&plan, health).await?;
             health.pause = FIRST_RETRY;
             let (header, needs_base) = (self.header().clone(), self.writer().needs_base(plan.retention_ms));
