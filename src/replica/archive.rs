@@ -57,9 +57,11 @@ impl Replica {
     /// The number of entries to retain for the archive before a snapshot at `at`. That includes the last archived one,
     /// by which a new leader recognizes the archive as a part of its own history.
     pub(super) fn kept_for_archive(&self, at: Index) -> u64 {
-        match self.settings.extended.archive_target {
-            Some(_) => at.0.saturating_sub(self.archived.prev().0).min(self.snapshots.max_unarchived_count(at)),
-            None => 0,
+        // After a gap, the archive continues with a base of the latest state.
+        let has_gap = self.archived > Index::ZERO && self.raft.status().first > self.archived.next();
+        if self.settings.extended.archive_target.is_none() || has_gap {
+            return 0;
         }
+        at.0.saturating_sub(self.archived.prev().0).min(self.snapshots.max_unarchived_count(at))
     }
 }

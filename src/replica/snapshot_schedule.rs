@@ -274,10 +274,11 @@ impl Snapshots {
     /// How many of the entries up to `at` may be kept for the cluster's archive. After a restart, the marks do not cover
     /// the oldest part of the log, so its size is estimated.
     pub(super) fn max_unarchived_count(&self, at: Index) -> u64 {
+        let (marked, count_of) = (at.0.saturating_sub(self.floor().0), |bytes: u64| bytes / self.entry_bytes.max(1));
         match self.marks.0.front() {
-            _ if self.is_disk_full => Self::MAX_UNARCHIVED_BYTES_ON_FULL_DISK / self.entry_bytes.max(1),
-            Some((_, 0)) => Self::MAX_HELD_LOG_BYTES / self.entry_bytes.max(1),
-            _ => at.0.saturating_sub(self.floor().0),
+            _ if self.is_disk_full => count_of(Self::MAX_UNARCHIVED_BYTES_ON_FULL_DISK),
+            Some((_, 0)) => marked.saturating_add(count_of(Self::MAX_HELD_LOG_BYTES.saturating_sub(self.log_bytes))),
+            _ => marked,
         }
     }
 
@@ -357,6 +358,16 @@ mod tests {
         }
         snapshots.is_disk_full = true;
         assert_eq!(snapshots.max_unarchived_count(Index(50 * 64)), 4);
+    }
+
+    #[test]
+    fn large_entries_do_not_displace_the_small_ones_before_them() {
+        let mut snapshots = Snapshots::new(None);
+        for (at, log_bytes) in [(40_000, 20 << 20), (40_200, 220 << 20)] {
+            snapshots.begin(Index(at), log_bytes);
+            snapshots.taken(Index(at), 0);
+        }
+        assert!(snapshots.max_unarchived_count(Index(40_200)) >= 40_200);
     }
 
     #[test]

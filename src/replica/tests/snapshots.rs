@@ -331,4 +331,5 @@ fn unarchived_entries_are_kept_within_a_bound() {
     assert_eq!(base_after_snapshot(&|_| {}), 0, "nothing is known to be archived");
     assert_eq!(base_after_snapshot(&|replica| replica.set_archived(Index(3))), 2);
     assert_eq!(base_after_snapshot(&|replica| replica.disk_full_changed(true)), 2, "these few fit on a full disk");
+    assert_eq!(base_after_snapshot(&|replica| replica.set_archived(Index(1))), 4 * EVERY, "a gap is certain");
 }
