@@ -3,6 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
+use zraft::wasm::with_script;
 
 use crate::archive::{json, restore, start_with_target};
 use crate::harness::{Nodes, until};
@@ -217,4 +218,51 @@ fn gaps_and_damaged_bases_are_worked_around_and_never_hidden() {
     let output = nodes.zraft(&["replay", &target, "--at", "latest"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim_end(), intact);
     assert!(String::from_utf8_lossy(&output.stderr).contains("beginning at an earlier base"), "{output:?}");
+}
+
+#[test]
+fn timers_and_converted_rows_are_listed_compared_and_undone() {
+    let (nodes, target) = start_with_target(1);
+    let (script, peer) =
+        (fs::read_to_string("tests/components/seats.js").unwrap(), nodes.peers("seats")[0].to_string());
+    let build = |name: &str, edits: &[(&str, &str)]| {
+        let edited = edits.iter().fold(script.clone(), |script, (old, new)| {
+            assert!(script.contains(old), "{old}");
+            script.replace(old, new)
+        });
+        let path = nodes.folder().join(name);
+        fs::write(&path, with_script(&fs::read("guests/dist/quickjs.wasm").unwrap(), &edited)).unwrap();
+        path.to_str().unwrap().to_owned()
+    };
+    let long = ("HOLD_MS=3e4", "HOLD_MS=3e7");
+    nodes.create("seats", &build("old.wasm", &[long]), &[]);
+    nodes.run_ok(&["archive", "on", &peer]);
+    let id = json(&nodes.run_ok(&["call", &peer, "hold", "gig", "7"]))["id"].to_string();
+    nodes.run_ok(&["call", &peer, "confirm", &id]);
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    let hold = lines(&nodes.run_ok(&["replay", &target])).remove(0);
+    let timer = hold["changes"].as_array().unwrap().last().unwrap();
+    assert_eq!((&timer["timer"], &timer["after"]["data"]), (&json!(format!("hold/{id}")), &json(&id)));
+
+    // The second version of the table counts the seats twice.
+    let version = r#"table("holds",{version:2,convert:old=>{const t=t_exports;
+        const row=old.read(t.record({event:t.string,seats:t.u32,untilMs:t.uint}));return{...row,seats:2*row.seats}},"#;
+    let converting = [long, (r#"table("holds",{"#, version), ("-held.seats,held.seats", "-held.seats/2,held.seats/2")];
+    let doubling = [&converting[..], &[("{event,seats,untilMs}", "{event,seats:2*seats,untilMs}")]].concat();
+    let late = [&doubling[..], &[("set(id,untilMs,id)", "set(id,untilMs+1,id)")]].concat();
+    for wrong in [&converting[..], &late] {
+        let (found, _) = differences(&nodes, &target, &build("wrong.wasm", wrong));
+        assert!(matches!(&found[..], [only] if only["index"] == hold["index"]), "{found:?}");
+    }
+    let new = build("new.wasm", &doubling);
+    nodes.run_ok(&["replay", &target, "--with", &new]);
+
+    nodes.run_ok(&["upgrade", &peer, "--service", &new]);
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    let deleted = lines(&nodes.run_ok(&["replay", &target, "--deleted", "-"]));
+    assert!(
+        matches!(&deleted[..], [row, it] if row["row"]["seats"] == 14 && it["timer"] == timer["timer"]),
+        "{deleted:?}"
+    );
+    nodes.run_err(5, &["replay", &target, "--function", "hold", "--deleted", "-"]);
 }
