@@ -49,7 +49,7 @@ impl Writes {
         match self {
             Self::Kv(kv) => {
                 let word = |at: u64| twox_hash::XxHash3_64::oneshot_with_seed(number, &at.to_le_bytes()).to_le_bytes();
-                drop(kv.put(key, (0..).flat_map(word).take(VALUE_BYTES).collect::<Vec<_>>()).await.unwrap());
+                kv.put(key, (0..).flat_map(word).take(VALUE_BYTES).collect::<Vec<_>>()).await.unwrap();
             }
             Self::Ledger(ledger) => _ = ledger.call_as::<i64>("book", (key, 1)).await.unwrap(),
         }
