@@ -20,7 +20,7 @@
 //! - [`Location`] says where a [`Target`] is, which stores objects.
 //! - [`Archive`] reads and lists the objects of one cluster, and [`Catalog`] says which moments they cover.
 //! - [`Writer`] appends to an archive, and `retention` deletes from it.
-//! - [`verify`] reads all of it.
+//! - [`verify()`] reads all of it.
 //!
 //! Everything here blocks.
 

@@ -5,7 +5,7 @@
 //! - [`Engine`]: compiles the components, and has the directory for states that do not fit in memory.
 //! - [`Step`]: one applied entry, as a call with its outcome and its changed rows.
 //! - [`Candidate`]: another build, which runs each call on the same state.
-//! - [`bisect`]: a binary search over the entries.
+//! - [`bisect()`]: a binary search over the entries.
 //!
 //! All of it blocks, and needs a thread with a stack for guests.
 
