@@ -1,6 +1,7 @@
 // Runs nodes for a test: processes of the real binary on the loopback interface, each with an HTTP listener.
 
 import { execFile, spawn } from "node:child_process";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import http from "node:http";
@@ -13,13 +14,21 @@ import { promisify } from "node:util";
 const ZRAFT = process.env.ZRAFT ?? "zraft";
 const run = promisify(execFile);
 
-/** Returns a TCP port that is currently free. The node fails to start if the same UDP port is taken. */
+/** Ports are taken from a range that neither the system nor the other test harnesses use. */
+const [FIRST_PORT, PORT_COUNT] = [30_000, 2_000];
+/** Concurrent test processes start at different ports. */
+let portOffset = (process.pid % 100) * 20;
+
+/** Returns another port that is free for TCP and UDP. It is not ephemeral, so it stays free while its node is down. */
 export async function freePort() {
-  const server = createServer();
-  await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const { port } = server.address();
-  await new Promise((resolve) => server.close(resolve));
-  return port;
+  for (let tried = 0; tried < PORT_COUNT; tried += 1) {
+    const port = FIRST_PORT + (portOffset++ % PORT_COUNT);
+    const sockets = [createServer().listen(port, "127.0.0.1"), createSocket("udp4").bind(port, "127.0.0.1")];
+    const bound = await Promise.allSettled(sockets.map((socket) => once(socket, "listening")));
+    await Promise.all(sockets.map((socket) => new Promise((resolve) => socket.close(resolve))));
+    if (bound.every(({ status }) => status === "fulfilled")) return port;
+  }
+  throw new Error("no port is free");
 }
 
 export class Nodes {

@@ -2,7 +2,6 @@
 //! own log.
 
 use std::fs::File;
-use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command};
 
@@ -82,10 +81,7 @@ impl Drop for Dev<'_> {
 fn free_ports() -> u16 {
     until_some("three consecutive ports are free", || {
         let ports = [free_port(), free_port(), free_port()];
-        let is_free = |port: &u16| {
-            UdpSocket::bind(("127.0.0.1", *port)).is_ok() && TcpListener::bind(("127.0.0.1", *port)).is_ok()
-        };
-        (ports == [ports[0], ports[0] + 1, ports[0] + 2] && ports.iter().all(is_free)).then_some(ports[0])
+        (ports == [ports[0], ports[0] + 1, ports[0] + 2]).then_some(ports[0])
     })
 }
 
