@@ -58,6 +58,17 @@ pub(super) fn configure(
             }
         }
     }
+    let [has_id, has_secret] =
+        [Key::AccessKeyId, Key::SecretAccessKey].map(|key| builder.get_config_value(&key).is_some());
+    if has_id != has_secret {
+        let missing = if has_id { "AWS_SECRET_ACCESS_KEY" } else { "AWS_ACCESS_KEY_ID" };
+        return Err(format!(
+            "the credentials are incomplete: {missing} is missing from the environment or the profile"
+        ));
+    }
+    if let Some(name) = variable("AWS_PROFILE").filter(|_| !has_credentials(&builder) && profile.is_empty()) {
+        return Err(format!("AWS_PROFILE is {name:?}, but the files in ~/.aws have no such profile"));
+    }
     let region = region.map(str::to_owned).or(builder.get_config_value(&Key::Region)).or(profile.remove("region"));
     let endpoint = (endpoint.map(str::to_owned).or_else(|| variable("AWS_ENDPOINT_URL_S3")))
         .or_else(|| variable("AWS_ENDPOINT_URL"))
@@ -111,6 +122,8 @@ fn profile(variable: Environment<'_>) -> BTreeMap<String, String> {
 mod tests {
     use super::*;
 
+    const SECRET: (&str, &str) = ("AWS_SECRET_ACCESS_KEY", "s");
+
     fn configured(endpoint: Option<&str>, variables: &[(&str, &str)]) -> Result<[String; 4], String> {
         let variables: BTreeMap<_, _> = variables.iter().copied().collect();
         let builder = configure(endpoint, None, &|name| variables.get(name).map(|value| (*value).to_owned()))?;
@@ -123,14 +136,14 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let aws = home.path().join(".aws");
         std::fs::create_dir(&aws).unwrap();
-        let credentials = "\u{feff}[default]\r\naws_access_key_id=A\r\n# aws_session_token = X\r\n\
-                           [ops]\r\naws_access_key_id = B\r\naws_session_token = T==\r\n";
+        let credentials = "\u{feff}[default]\r\naws_access_key_id=A\r\naws_secret_access_key=a\r\n# aws_session_token = X\r\n\
+                           [ops]\r\naws_access_key_id = B\r\naws_secret_access_key = b\r\naws_session_token = T==\r\n";
         std::fs::write(aws.join("credentials"), credentials).unwrap();
         std::fs::write(aws.join("config"), "[profile ops]\nregion = eu-1\nendpoint_url = https://p\n").unwrap();
         let (home, ops) = (("HOME", home.path().to_str().unwrap()), ("AWS_PROFILE", "ops"));
         assert_eq!(configured(None, &[home]).unwrap(), ["A", "", "", ""]);
         assert_eq!(configured(None, &[home, ops]).unwrap(), ["B", "T==", "eu-1", "https://p"]);
-        let variables = [home, ops, ("AWS_ACCESS_KEY_ID", "C\n"), ("AWS_REGION", "us-2")];
+        let variables = [home, ops, ("AWS_ACCESS_KEY_ID", "C\n"), SECRET, ("AWS_REGION", "us-2")];
         assert_eq!(configured(Some("http://E/P"), &variables).unwrap(), ["C", "", "us-2", "http://e/P"]);
     }
 
@@ -138,7 +151,15 @@ mod tests {
     fn the_metadata_of_an_instance_is_not_asked_for_other_stores() {
         assert!(configured(Some("http://e"), &[]).unwrap_err().contains("no credentials"));
         assert!(configured(None, &[("AWS_EC2_METADATA_DISABLED", "True")]).unwrap_err().contains("no credentials"));
-        assert!(configured(None, &[("AWS_ACCESS_KEY_ID", "a\nb")]).unwrap_err().contains("special character"));
+        assert!(configured(None, &[("AWS_ACCESS_KEY_ID", "a\nb"), SECRET]).unwrap_err().contains("special character"));
+    }
+
+    #[test]
+    fn what_is_missing_is_named() {
+        let error = |variable| configured(Some("http://e"), &[variable]).unwrap_err();
+        assert!(error(("AWS_ACCESS_KEY_ID", "a")).contains("AWS_SECRET_ACCESS_KEY is missing"));
+        assert!(error(SECRET).contains("AWS_ACCESS_KEY_ID is missing"));
+        assert!(error(("AWS_PROFILE", "ops")).contains("no such profile"));
     }
 
     #[test]

@@ -36,9 +36,15 @@ pub(super) struct Connector(Client<HttpsConnector<legacy::connect::HttpConnector
 
 impl Connector {
     /// Trusts the system's root certificates, or those in `SSL_CERT_FILE`.
-    pub(super) fn new() -> Result<Self, String> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    pub(super) fn new(needs_roots: bool) -> Result<Self, String> {
+        let (mut roots, found) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
+        roots.add_parsable_certificates(found.certs);
+        if needs_roots && roots.is_empty() {
+            let reason = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+            return Err(format!(
+                "there are no root certificates{reason}: install them, or name a PEM file in SSL_CERT_FILE"
+            ));
+        }
         let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let tls = tls.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let mut tcp = legacy::connect::HttpConnector::new();

@@ -58,12 +58,14 @@ impl S3 {
         region: Option<&str>,
     ) -> Result<Self, String> {
         let builder = credentials::configure(endpoint, region, &|name| std::env::var(name).ok())?;
+        let is_plain =
+            builder.get_config_value(&AmazonS3ConfigKey::Endpoint).is_some_and(|url| url.starts_with("http:"));
         let client = builder
             .with_bucket_name(bucket)
             .with_retry(RETRY)
             // Not every store can delete several objects in one request.
             .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
-            .with_http_connector(http::Connector::new()?)
+            .with_http_connector(http::Connector::new(!is_plain)?)
             .build();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Ok(Self {
