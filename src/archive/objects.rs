@@ -115,6 +115,17 @@ impl Archive {
         })
     }
 
+    /// Checks that a segment was not copied here from the archive of another cluster.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Damaged`] if it was.
+    pub fn check_cluster(&self, name: &SegmentName, segment: &Segment, cluster: ClusterId) -> Result<(), ArchiveError> {
+        match segment.header.cluster {
+            found if found == cluster => Ok(()),
+            found => Err(self.damaged(&name.path(), &format!("it belongs to cluster {found}, not to {cluster}"))),
+        }
+    }
+
     /// Reads the component of an upgrade, and checks its digest.
     ///
     /// # Errors

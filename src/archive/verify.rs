@@ -49,7 +49,7 @@ pub fn verify(
         findings: Vec::new(),
         needed: Needed::default(),
         links: BTreeMap::new(),
-        cluster: None,
+        cluster: catalog.head.and_then(|head| archive.segment(&head).ok()).map(|latest| latest.header.cluster),
         objects: 1,
     };
     if let Some(head) = verifier.note(EVERYWHERE.end, head)? {
@@ -79,6 +79,7 @@ struct Verifier<'a> {
     needed: Needed,
     /// For each segment, the one before it and the base that it vouches for.
     links: BTreeMap<SegmentName, (Option<SegmentName>, Option<BaseName>)>,
+    /// That of the latest segment, or else of the first.
     cluster: Option<ClusterId>,
     objects: u64,
 }
@@ -116,10 +117,13 @@ impl Verifier<'_> {
         for (position, (name, segment)) in self.archive.segments(names.to_vec()).enumerate() {
             self.objects += 1;
             advance(names[position].1);
+            let segment = segment.and_then(|segment| {
+                let cluster = *self.cluster.get_or_insert(segment.header.cluster);
+                self.archive.check_cluster(&name, &segment, cluster).map(|()| segment)
+            });
             let Some(segment) = self.note(name.last, segment)? else { continue };
             self.compare_with_earlier(&name, &segment, &names[..position]);
             self.links.insert(name, (segment.header.previous, segment.header.base.map(|base| base.name)));
-            self.cluster = Some(segment.header.cluster);
             let needed = &mut self.needed;
             needed.segments.extend(segment.header.previous.filter(|it| !is_listed(it)).map(|it| (it, name.path())));
             needed.bases.extend(segment.header.base);

@@ -179,7 +179,7 @@ impl Replay {
                 Some(piece) => self.begin(piece)?,
                 None if self.is_in_span => break,
                 None => {
-                    (self.pieces, self.is_in_span) = (self.span.after(self.index())?, true);
+                    (self.pieces, self.is_in_span) = (self.span.after(self.machine().cluster(), self.index())?, true);
                     self.of_backup.clear();
                 }
             }

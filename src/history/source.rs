@@ -12,7 +12,7 @@ use crate::archive::{Archive, BaseName, Catalog, ComponentName, Place, Segment, 
 use crate::machine::{Budget, Rulings};
 use crate::raft::Entry;
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader};
-use crate::types::{HashChain, Index};
+use crate::types::{ClusterId, HashChain, Index};
 
 const READ_BYTES: u64 = 256 << 10;
 
@@ -176,15 +176,16 @@ impl Span {
     }
 
     /// The entries after one of the span. The first piece can begin earlier.
-    pub(super) fn after(&self, index: Index) -> Result<Pieces, HistoryError> {
+    pub(super) fn after(&self, cluster: ClusterId, index: Index) -> Result<Pieces, HistoryError> {
         let (Source::Archive(archive, catalog), Some(window)) = (&self.source, &self.window) else {
             let backup = self.backups(Point::Latest).next().filter(|_| index < self.last).transpose()?;
             return Ok(Box::new(backup.into_iter().flat_map(|backup| backup.into_pieces(None))));
         };
         let names = catalog.segments_after(Place { index, ..window.first().place });
         let (segments, archive) = (archive.segments(names), archive.clone());
-        Ok(Box::new(segments.map(move |(_, segment)| {
+        Ok(Box::new(segments.map(move |(name, segment)| {
             let segment = segment?;
+            archive.check_cluster(&name, &segment, cluster)?;
             let upgrades = segment.upgrades().filter(|(place, _)| place.index > index);
             let components = upgrades.map(|(place, digest)| archive.component(&ComponentName { place, digest }));
             let components = components.collect::<Result<_, _>>()?;

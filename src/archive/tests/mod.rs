@@ -197,6 +197,17 @@ fn objects_that_are_valid_by_themselves_cannot_replace_sealed_ones() {
 }
 
 #[test]
+fn a_segment_of_another_cluster_is_named() {
+    let fixture = Fixture::new();
+    let mut writer = fixture.begun(1, false);
+    let mut stranger = Writer::open(fixture.archive.clone(), ClusterId(8), String::new()).unwrap();
+    stranger.begin(entry(2).position(), 2_000, false).unwrap();
+    append(&mut writer, 4);
+    let (name, problems) = (stranger.latest().unwrap().path(), fixture.problems());
+    assert!(matches!(&problems[..], [one] if one.contains(&name) && one.contains("belongs to")), "{problems:?}");
+}
+
+#[test]
 fn a_seal_vouches_only_for_what_its_chain_names() {
     let fixture = Fixture::new();
     let mut writer = fixture.begun(1, false);
