@@ -18,6 +18,7 @@ use crate::cli::runtime::block_on;
 use crate::cli::settings::{SettingFlags, change_after_creation};
 use crate::client::{Created, NewCluster};
 use crate::history::Point;
+use crate::protocol::PeerStatus;
 use crate::settings::{ClusterSettings, Setting};
 use crate::types::PeerId;
 
@@ -68,8 +69,12 @@ impl Create {
             (Some(from), backend) => {
                 let (first, count) = (peers[0].clone(), peers.len());
                 let has_timers = changes.contains(&Setting::Timers(true));
+                let is_replayed = self.at.is_some() || is_archive(&from);
+                if is_replayed {
+                    block_on(check_nodes(&identity, &peers))?;
+                }
                 let restore = move |from| Restore { peers, from, backend, changes, identity }.run();
-                if self.at.is_none() && !is_archive(&from) {
+                if !is_replayed {
                     report_created(&restore(from)?, count, None, output);
                     return Ok(());
                 }
@@ -107,6 +112,22 @@ impl Create {
             Ok(())
         })
     }
+}
+
+/// Finds the common reasons for which a creation would fail, before a long replay. The nodes check everything again.
+async fn check_nodes(identity: &Identity, peers: &[PeerId]) -> Result<(), Failure> {
+    let client = identity.client()?;
+    for peer in peers {
+        // A peer without a leader might have been rolled back, in which case it can be replaced.
+        let holds_name = |present: &PeerStatus| present.peer.name() == peer.name() && present.leader.is_some();
+        if client.status(peer.node()).await?.peers.iter().any(holds_name) {
+            let (name, node) = (peer.name(), peer.node());
+            return Err(Failure::failed(format!(
+                "a peer named '{name}' is already present on {node}: choose another name"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Prints what was created.

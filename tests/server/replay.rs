@@ -165,6 +165,8 @@ fn the_timers_of_a_restored_cluster_wait() {
     nodes.run_ok(&["archive", "status", "--wait", &peer]);
     let created = restore(&nodes, "copy", &target, &["--at", &held["index"].to_string()]);
     assert_eq!(created["restored"]["index"], held["index"]);
+    let taken = nodes.run_err(1, &["create", &copy, "--from", &target]);
+    assert!(taken.contains("already present") && !taken.contains("restoring"), "it fails before the replay: {taken}");
 
     let timer = json(&nodes.run_ok(&["timers", "--json", &copy]))["name"].as_str().unwrap().to_owned();
     nodes.run_ok(&["timers", &copy, "--run", &timer]);
