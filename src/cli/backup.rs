@@ -67,7 +67,7 @@ impl Backup {
         };
         let target = Target::open(&file)?;
         let contents = block_on(async {
-            let mut signals = Signals::listen()?;
+            let mut signals = Signals::listen_with_hangup()?;
             let client = self.identity.client()?;
             let download = client.backup(&peer, Duration::from_millis(self.timeout_ms)).await?;
             let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);

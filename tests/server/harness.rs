@@ -202,15 +202,20 @@ impl Nodes {
 
     /// Runs `zraft` as the admin.
     pub fn zraft(&self, arguments: &[&str]) -> Output {
-        Command::new(env!("CARGO_BIN_EXE_zraft"))
+        self.command(arguments).output().unwrap()
+    }
+
+    /// Prepares to run `zraft` likewise.
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_zraft"));
+        command
             .args(arguments)
             .env("ZRAFT_CERTS", self.certs())
             .env_remove("ZRAFT_IDENTITY")
             // Replays then compile each component only once, as they do in the scripts of `zraft bisect`.
             .env("ZRAFT_BISECT_COMPILED", self.dir.path().join("compiled"))
-            .envs(self.variables.clone())
-            .output()
-            .unwrap()
+            .envs(self.variables.clone());
+        command
     }
 
     /// Runs `zraft`, asserts that it succeeds, and returns its output. If the command uploads a component, the nodes

@@ -139,6 +139,19 @@ fn the_past_of_a_backend_is_searched_and_compared() {
 }
 
 #[test]
+fn a_signal_ends_a_bisection_with_its_script_and_its_files() {
+    let (nodes, target) = start_with_target(1);
+    nodes.create("count", "counter", &[]);
+    nodes.run_ok(&["archive", "on", &nodes.peers("count")[0].to_string()]);
+    let temporary = tempfile::tempdir().unwrap();
+    // The output is complete only once the script has closed it too.
+    let script = "kill $PPID; for _ in $(seq 60); do sleep 1; done; echo survived";
+    let output = nodes.command(&["bisect", &target, "--run", script]).env("TMPDIR", temporary.path()).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "error: interrupted\n");
+    assert_eq!(fs::read_dir(temporary.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn an_entry_that_a_later_verdict_skips_is_skipped_in_a_replay() {
     let (nodes, target) = start_with_target(1);
     nodes.create("kv", "kv", &["--apply-fuel", "100000"]);

@@ -1,23 +1,20 @@
 //! `zraft bisect`: finds the entry at which the answer of a query changed, or a script began to fail.
 
-use std::io::{Seek as _, Write as _};
-use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 
 use super::moment::{Moment, progress, state_at_start};
+use super::script::Script;
 use super::source::SourceArguments;
 use super::text::{call_as_text, effect_as_text, shown};
 use super::times::{parse_moment, range_end};
-use super::workspace::{self, COMPILED_VARIABLE, Workspace};
+use super::workspace::{self, Workspace};
 use super::{query, records};
 use crate::cli::output::{Failure, Output};
 use crate::cli::units::utc;
 use crate::history::{Bisection, Point, Replay, bisect};
-
-/// Shells exit with this code or a higher one if a command cannot be run or was killed.
-const FIRST_FATAL_CODE: i32 = 126;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("test").args(["query", "run"]).required(true).multiple(true))]
@@ -43,16 +40,21 @@ pub(in crate::cli) struct Bisect {
 impl Bisect {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let directory = workspace::private_directory()?;
-        workspace::run(directory.path(), move |workspace| self.search(workspace, output))
+        let script = self.run.clone().map(Script::new).map(Arc::new);
+        let shared = script.clone();
+        let result =
+            workspace::run(directory.path(), move |workspace| self.search(workspace, shared.as_deref(), output));
+        script.inspect(|script| script.cancel());
+        result
     }
 
-    fn search(&self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
+    fn search(&self, workspace: &Workspace, script: Option<&Script>, output: Output) -> Result<(), Failure> {
         let (_, span) = self.source.open(workspace, range_end(self.from, self.to)?)?;
         let mut first_answer = None;
         let mut is_good = |replay: &mut Replay| {
             let answer = self.ask(replay)?;
             let is_as_at_first = *first_answer.get_or_insert_with(|| answer.clone()) == answer;
-            self.run.as_ref().map_or(Ok(is_as_at_first), |script| passes(script, workspace, replay, answer))
+            script.map_or(Ok(is_as_at_first), |script| script.passes(workspace, replay, answer))
         };
         let from = state_at_start(workspace, &span, self.from)?;
         let found = bisect(&workspace.engine, &span, from, &mut is_good, &mut progress(&span))?;
@@ -97,33 +99,5 @@ impl Bisect {
 
     fn ask(&self, replay: &mut Replay) -> Result<Option<Value>, Failure> {
         self.query.as_ref().map(|words| query::ask(replay.machine_mut(), words)).transpose()
-    }
-}
-
-/// Runs the script for a state. An answer other than a result fails without it.
-fn passes(script: &str, workspace: &Workspace, replay: &mut Replay, answer: Option<Value>) -> Result<bool, Failure> {
-    let Moment { index, time_ms, .. } = Moment::of(replay);
-    let cannot_run = |error| Failure::failed(format!("the script cannot be run: {error}"));
-    let mut command = Command::new("sh");
-    command.arg("-c").arg(script).env(COMPILED_VARIABLE, &workspace.compiled);
-    command.env("ZRAFT_INDEX", index.to_string()).env("ZRAFT_TIME", utc(time_ms));
-    match answer.as_ref().map(|answer| answer.get("result")) {
-        Some(None) => return Ok(false),
-        Some(Some(result)) => {
-            let mut input = tempfile::tempfile_in(&workspace.directory).map_err(cannot_run)?;
-            input.write_all(format!("{result}\n").as_bytes()).and_then(|()| input.rewind()).map_err(cannot_run)?;
-            command.stdin(input);
-        }
-        None => {
-            let file = workspace.directory.join("state.backup");
-            replay.save(&file, time_ms)?;
-            command.env("ZRAFT_STATE", file).stdin(Stdio::null());
-        }
-    }
-    // Standard output is for the result.
-    let status = command.stdout(std::io::stderr()).status().map_err(cannot_run)?;
-    match status.code() {
-        Some(code) if code < FIRST_FATAL_CODE => Ok(code == 0),
-        _ => Err(Failure::failed(format!("at entry {index}, the script could not be run or was killed ({status})"))),
     }
 }

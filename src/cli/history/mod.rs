@@ -15,6 +15,7 @@ mod query;
 mod records;
 mod replay;
 mod restore;
+mod script;
 mod source;
 mod state;
 mod text;

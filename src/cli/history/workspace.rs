@@ -53,7 +53,7 @@ pub(super) fn until_signal<T: Send + 'static>(
     interrupted: Failure,
 ) -> Result<T, Failure> {
     block_on(async {
-        let (mut signals, (done, result)) = (Signals::listen()?, oneshot::channel());
+        let (mut signals, (done, result)) = (Signals::listen_with_hangup()?, oneshot::channel());
         let thread = std::thread::Builder::new().name("zraft-replay".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
         let spawned = thread.spawn(move || drop(done.send(work())));
         spawned.map_err(|error| Failure::failed(format!("the system refused a thread: {error}")))?;

@@ -191,7 +191,7 @@ impl Export {
         let mut exporter = Exporter::new(&self.file, columns)?;
         let (index, mut progress) = (download.index(), Progress::begin());
         // Returning removes the unfinished file. Standard output can block, so signals must stay able to end that.
-        let mut signals = exporter.writer.is_file().then(Signals::listen).transpose()?;
+        let mut signals = exporter.writer.is_file().then(Signals::listen_with_hangup).transpose()?;
         let copying = async {
             while let Some(items) = next_items(&mut download, &exporter.writer).await? {
                 items.iter().try_for_each(|item| exporter.write(download.description(), item))?;

@@ -1,0 +1,96 @@
+//! The script of `zraft bisect --run`.
+
+use std::io::{self, Seek as _, Write as _};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use super::moment::Moment;
+use super::workspace::{COMPILED_VARIABLE, Workspace};
+use crate::cli::output::Failure;
+use crate::cli::units::utc;
+use crate::history::Replay;
+
+/// Shells exit with this code or a higher one if a command cannot be run or was killed.
+const FIRST_FATAL_CODE: i32 = 126;
+
+/// A shell command that one thread runs, and another can cancel.
+pub(super) struct Script {
+    text: String,
+    state: Mutex<State>,
+}
+
+enum State {
+    Idle,
+    Running(Pid),
+    Cancelled,
+}
+
+impl Script {
+    pub(super) fn new(text: String) -> Self {
+        Self { text, state: Mutex::new(State::Idle) }
+    }
+
+    /// Runs the script for a state. An answer other than a result fails without it.
+    pub(super) fn passes(
+        &self,
+        workspace: &Workspace,
+        replay: &mut Replay,
+        answer: Option<Value>,
+    ) -> Result<bool, Failure> {
+        let Moment { index, time_ms, .. } = Moment::of(replay);
+        let cannot_run = |error| Failure::failed(format!("the script cannot be run: {error}"));
+        let mut command = Command::new("sh");
+        command.arg("-c").arg(&self.text).env(COMPILED_VARIABLE, &workspace.compiled);
+        command.env("ZRAFT_INDEX", index.to_string()).env("ZRAFT_TIME", utc(time_ms));
+        match answer.as_ref().map(|answer| answer.get("result")) {
+            Some(None) => return Ok(false),
+            Some(Some(result)) => {
+                let mut input = tempfile::tempfile_in(&workspace.directory).map_err(cannot_run)?;
+                input.write_all(format!("{result}\n").as_bytes()).and_then(|()| input.rewind()).map_err(cannot_run)?;
+                command.stdin(input);
+            }
+            None => {
+                let file = workspace.directory.join("state.backup");
+                replay.save(&file, time_ms)?;
+                command.env("ZRAFT_STATE", file).stdin(Stdio::null());
+            }
+        }
+        // Standard output is for the result.
+        let status = self.run(command.stdout(io::stderr())).map_err(cannot_run)?;
+        match status.code() {
+            Some(code) if code < FIRST_FATAL_CODE => Ok(code == 0),
+            _ => {
+                Err(Failure::failed(format!("at entry {index}, the script could not be run or was killed ({status})")))
+            }
+        }
+    }
+
+    /// Sends the shell SIGTERM if it runs, and starts no other. It stays in the terminal's process group, so that it can
+    /// ask questions.
+    pub(super) fn cancel(&self) {
+        if let State::Running(shell) = std::mem::replace(&mut *self.state(), State::Cancelled) {
+            // It might have just ended.
+            let _ = kill_process(shell, Signal::TERM);
+        }
+    }
+
+    fn run(&self, command: &mut Command) -> io::Result<ExitStatus> {
+        let mut state = self.state();
+        let State::Idle = *state else { return Err(io::ErrorKind::Interrupted.into()) };
+        let mut shell = command.spawn()?;
+        *state = State::Running(Pid::from_child(&shell));
+        drop(state);
+        let status = shell.wait();
+        if let state @ State::Running(_) = &mut *self.state() {
+            *state = State::Idle;
+        }
+        status
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
