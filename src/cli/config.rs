@@ -33,7 +33,8 @@ impl ConfigCommand {
         match self {
             Self::Check { config: path, settings } => {
                 let settings = settings.or(Settings::load(&path)?);
-                let config = settings.into_config(compile::compiler()?)?;
+                let (archive_targets, config) =
+                    (settings.target_locations()?, settings.into_config(compile::compiler()?)?);
                 if let Some(objection) = config.credentials.objection(SystemTime::now()) {
                     return Err(Failure::usage(format!("others would refuse connections with this node: {objection}")));
                 }
@@ -44,7 +45,7 @@ impl ConfigCommand {
                 let is_running = Node::check(&config).map_err(|error| Failure::usage(error.to_string()))?;
                 let warnings = config.credentials.warnings(SystemTime::now());
                 warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
-                let Config { node, http, log_dir, snapshot_dir, archive_targets, tuning, .. } = config;
+                let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
                 let targets: String = archive_targets.into_iter().map(target).collect();
                 let running = if is_running { "\nthe node runs now, so its log was not checked" } else { "" };

@@ -13,8 +13,10 @@ use crate::cli::compile;
 use crate::cli::component_file::BUNDLED_KV;
 use crate::cli::output::Failure;
 use crate::client::{Client, NewCluster};
-use crate::node::{ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, Tuning, possible_connections};
-use crate::settings::{Settings, TargetName};
+use crate::node::{
+    ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, TargetLocations, Tuning, possible_connections,
+};
+use crate::settings::Settings;
 use crate::transport::issue::CertificateAuthority;
 use crate::transport::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
 use crate::transport::{self, Credentials, TlsFiles};
@@ -84,7 +86,6 @@ impl LocalCluster {
             http: self.http_config(number)?,
             snapshot_dir: data.join("snapshots"),
             log_dir: data,
-            archive_targets: self.archive_targets()?,
             tuning: Tuning {
                 guest_threads: 1,
                 // All nodes compile a component at the same time on the same CPUs.
@@ -96,12 +97,12 @@ impl LocalCluster {
             compiler: compile::compiler()?,
             native: BTreeMap::new(),
         };
-        self.nodes[number] = Some(Node::start(config)?);
+        self.nodes[number] = Some(Node::start_with_targets(config, self.archive_targets()?)?);
         Ok(())
     }
 
     /// One target, which all nodes share.
-    fn archive_targets(&self) -> Result<BTreeMap<TargetName, ArchiveLocation>, Failure> {
+    fn archive_targets(&self) -> Result<TargetLocations, Failure> {
         let dir = self.dir.join("archive");
         let created = std::fs::create_dir_all(&dir).and_then(|()| std::path::absolute(&dir));
         let dir = created.map_err(|error| Failure::failed(format!("cannot create {}: {error}", dir.display())))?;

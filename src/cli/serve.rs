@@ -32,9 +32,10 @@ impl Serve {
         log("info", settings.log_format.unwrap_or_default());
         #[cfg(feature = "planted")]
         inject()?;
+        let targets = settings.target_locations()?;
         let config =
             when_valid(|| settings.clone().into_config(compiler.clone()), || std::thread::sleep(CERTIFICATE_POLL))?;
-        let node = Node::start(config)?;
+        let node = Node::start_with_targets(config, targets)?;
         stop_on_signal(&node)?;
         Ok(node.wait()?)
     }

@@ -88,7 +88,7 @@ use std::thread::JoinHandle;
 use tokio::sync::mpsc;
 
 pub use crate::archive::Location as ArchiveLocation;
-pub use config::settings::{ArchiveTargets, Issuers, Origins, Settings};
+pub use config::settings::{ArchiveTargets, Issuers, Origins, Settings, TargetLocations};
 pub(crate) use config::settings::{parse_millis, parse_size, parse_switch, path_parser};
 pub use config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 pub use error::NodeError;
@@ -129,6 +129,14 @@ impl Node {
     /// # Errors
     /// [`NodeError`] if the certificate, the files or an address cannot be used.
     pub fn start(config: Config) -> Result<Self, NodeError> {
+        Self::start_with_targets(config, TargetLocations::new())
+    }
+
+    /// Starts a node whose clusters can keep archives in these targets.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub fn start_with_targets(config: Config, targets: TargetLocations) -> Result<Self, NodeError> {
         check_identity(&config)?;
         let address = config.node.clone();
         let (events, inbox) = mpsc::channel(MAX_EVENTS);
@@ -136,7 +144,7 @@ impl Node {
         let sender = events.clone();
         let thread = std::thread::Builder::new().name("zraft-node".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let result = runtime.block_on(run(config, sender, inbox, ready));
+            let result = runtime.block_on(run(config, targets, sender, inbox, ready));
             // A component call that never returns must not prevent the node from exiting.
             runtime.shutdown_background();
             result

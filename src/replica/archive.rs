@@ -1,7 +1,8 @@
 //! The part of the log that the cluster's archive still needs.
 //!
 //! Only the leader uploads, but every replica keeps the entries that are not archived yet, because it might lead next.
-//! It keeps no more than it would for a follower, and little on a full disk. Beyond that, the archive has a gap.
+//! It keeps no more than it would for a follower, and no more than its disk still has room for, so that the clusters of a
+//! node together cannot fill it. Beyond that, the archive has a gap.
 
 use crate::codec::DecodeError;
 use crate::machine::Ruling;
@@ -35,6 +36,11 @@ impl Replica {
     /// Reports that the archive has the entries up to `index`.
     pub fn set_archived(&mut self, index: Index) {
         self.archived = index;
+    }
+
+    /// Reports how many more bytes the disk can take before it is full.
+    pub fn set_disk_room(&mut self, room_bytes: u64) {
+        self.snapshots.disk_room_bytes = room_bytes;
     }
 
     /// The last entry that is known to be archived.

@@ -19,6 +19,8 @@ pub(super) struct Snapshots {
     pub(super) is_incremental: bool,
     /// Whether the disk is full, in which case snapshots compact as much of the log as they can.
     is_disk_full: bool,
+    /// How much more the disk can take before it is full.
+    pub(super) disk_room_bytes: u64,
     /// The size of the latest durable snapshot; `None` while the machine is being restored from one.
     size_bytes: Option<u64>,
     /// The log size before the latest durable snapshot, as counted by
@@ -79,8 +81,8 @@ impl Snapshots {
     /// entries could otherwise keep a small disk full.
     pub(super) const MAX_KEPT_BYTES: u64 = 64 << 20;
 
-    /// Enough for what a working archive lags behind, so that a full disk alone causes no gap.
-    const MAX_UNARCHIVED_BYTES_ON_FULL_DISK: u64 = 4 << 20;
+    /// This much log is kept for an archive even on a full disk. It is enough for what a working one lags behind.
+    const MIN_UNARCHIVED_BYTES: u64 = 4 << 20;
 
     /// Replaying this much log takes no longer than restoring a snapshot.
     pub(super) const NEAR_ENTRIES: u64 = 100;
@@ -99,6 +101,7 @@ impl Snapshots {
             is_wanted_soon: false,
             is_incremental: false,
             is_disk_full: false,
+            disk_room_bytes: u64::MAX,
             size_bytes: latest.is_none().then_some(0),
             log_bytes: 0,
             entry_bytes: 0,
@@ -271,15 +274,14 @@ impl Snapshots {
         settings.kept_log_count.min(Self::MAX_KEPT_BYTES / self.entry_bytes.max(1))
     }
 
-    /// How many of the entries up to `at` may be kept for the cluster's archive. After a restart, the marks do not cover
-    /// the oldest part of the log, so its size is estimated.
+    /// How many of the entries up to `at` may be kept for the cluster's archive. Before the marks, as after a restart,
+    /// the size of the log is estimated.
     pub(super) fn max_unarchived_count(&self, at: Index) -> u64 {
-        let (marked, count_of) = (at.0.saturating_sub(self.floor().0), |bytes: u64| bytes / self.entry_bytes.max(1));
-        match self.marks.0.front() {
-            _ if self.is_disk_full => count_of(Self::MAX_UNARCHIVED_BYTES_ON_FULL_DISK),
-            Some((_, 0)) => marked.saturating_add(count_of(Self::MAX_HELD_LOG_BYTES.saturating_sub(self.log_bytes))),
-            _ => marked,
-        }
+        let room_bytes = if self.is_disk_full { 0 } else { self.disk_room_bytes };
+        let max_bytes = room_bytes.clamp(Self::MIN_UNARCHIVED_BYTES, Self::MAX_HELD_LOG_BYTES);
+        let mut marks = self.marks.0.iter().map(|(mark, bytes)| (*mark, self.log_bytes.saturating_sub(*bytes)));
+        let (from, marked_bytes) = marks.find(|(_, bytes)| *bytes <= max_bytes).unwrap_or((at, 0));
+        at.0.saturating_sub(from.0).saturating_add((max_bytes - marked_bytes) / self.entry_bytes.max(1))
     }
 
     /// Entries after this one may be kept for followers.
@@ -346,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_kept_for_an_archive_up_to_the_same_bound() {
+    fn the_log_is_kept_for_an_archive_up_to_the_same_bound_and_the_room_on_the_disk() {
         let mut snapshots = Snapshots::new(None);
         let mut kept_at = |at: u64| {
             snapshots.begin(Index(at), at << 20);
@@ -356,8 +358,11 @@ mod tests {
         for at in (1..50).map(|count| count * 64) {
             assert_eq!(kept_at(at), Snapshots::MAX_HELD_LOG_BYTES, "entries have 1 MiB");
         }
-        snapshots.is_disk_full = true;
-        assert_eq!(snapshots.max_unarchived_count(Index(50 * 64)), 4);
+        let kept = [(300, false), (30, false), (0, false), (300, true)].map(|(room, is_full)| {
+            (snapshots.disk_room_bytes, snapshots.is_disk_full) = (room << 20, is_full);
+            snapshots.max_unarchived_count(Index(49 * 64))
+        });
+        assert_eq!(kept, [300, 30, 4, 4]);
     }
 
     #[test]

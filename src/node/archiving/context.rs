@@ -1,13 +1,14 @@
 //! What the archivers of a node share, and how they reach the event loop.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::archive::{Archive, Location, Target};
-use crate::node::config::Config;
+use crate::node::config::settings::TargetLocations;
 use crate::node::messages::event::{ArchiveEvent, Event};
 use crate::node::messages::plan::{ArchivePlan, ArchiveProgress};
 use crate::settings::TargetName;
@@ -27,6 +28,8 @@ pub(in crate::node) struct Archiving {
     targets: BTreeMap<TargetName, SharedTarget>,
     pub(super) store: Store,
     pub(super) min_free_bytes: u64,
+    /// The free space of the log's disk above `min_free_bytes`.
+    disk_room_bytes: AtomicU64,
     events: mpsc::Sender<Event>,
 }
 
@@ -50,15 +53,28 @@ pub(super) struct Context {
 }
 
 impl Archiving {
-    pub(in crate::node) fn new(config: &Config, store: Store, events: mpsc::Sender<Event>) -> Arc<Self> {
-        let shared = |location: &Location| SharedTarget {
-            location: location.clone(),
+    pub(in crate::node) fn new(
+        targets: TargetLocations,
+        store: Store,
+        min_free_bytes: u64,
+        events: mpsc::Sender<Event>,
+    ) -> Arc<Self> {
+        let shared = |location| SharedTarget {
+            location,
             opened: Mutex::default(),
             segment_slots: Arc::new(Semaphore::new(MAX_SEGMENT_THREADS)),
             background_slots: Arc::new(Semaphore::new(MAX_BACKGROUND_THREADS)),
         };
-        let targets = config.archive_targets.iter().map(|(name, location)| (*name, shared(location))).collect();
-        Arc::new(Self { targets, store, min_free_bytes: config.tuning.min_free_bytes, events })
+        let targets = targets.into_iter().map(|(name, location)| (name, shared(location))).collect();
+        Arc::new(Self { targets, store, min_free_bytes, disk_room_bytes: u64::MAX.into(), events })
+    }
+
+    pub(in crate::node) fn set_disk_room(&self, room_bytes: u64) {
+        self.disk_room_bytes.store(room_bytes, Ordering::Relaxed);
+    }
+
+    pub(in crate::node) fn disk_room_bytes(&self) -> u64 {
+        self.disk_room_bytes.load(Ordering::Relaxed)
     }
 
     /// The locations of all targets, by name.

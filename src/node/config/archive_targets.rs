@@ -11,6 +11,9 @@ use crate::node::config::{ConfigError, written};
 use crate::settings::TargetName;
 
 /// The places where clusters can keep their archives, by name.
+pub type TargetLocations = BTreeMap<TargetName, Location>;
+
+/// The same places as they are written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct ArchiveTargets(BTreeMap<TargetName, String>);
@@ -25,7 +28,7 @@ impl ArchiveTargets {
     }
 
     /// Locations are parsed only here, because the errors of the file and of flags would quote credentials in a URL.
-    pub(super) fn into_locations(self) -> Result<BTreeMap<TargetName, Location>, ConfigError> {
+    pub(super) fn into_locations(self) -> Result<TargetLocations, ConfigError> {
         let parse = |text: &str| match text.trim().parse()? {
             Location::Directory(path) => {
                 std::path::absolute(path).map(Location::Directory).map_err(|it| it.to_string())

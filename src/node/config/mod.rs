@@ -15,10 +15,8 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use crate::archive::Location;
 use crate::feature_level::FeatureLevel;
 use crate::machine::BackendFactory;
-use crate::settings::TargetName;
 use crate::store::StoreOptions;
 use crate::transport::token::{DEFAULT_ISSUER, TokenKeys, TokenKeysError, TokenRules};
 use crate::transport::{Credentials, Limits, TlsError};
@@ -42,8 +40,6 @@ pub struct Config {
     pub log_dir: PathBuf,
     /// The directory for the snapshots of all peers.
     pub snapshot_dir: PathBuf,
-    /// The places where clusters can keep their archives, by name.
-    pub archive_targets: BTreeMap<TargetName, Location>,
     /// Certificate, key and trusted CAs.
     pub credentials: Credentials,
     /// Timeouts and sizes.

@@ -28,11 +28,12 @@ struct RunningArchiver {
 impl HostedPeer {
     /// Starts, stops or wakes the archiver. A cluster stays active for several ticks after its last entry.
     pub(in crate::node) fn tick_archive(&mut self, incarnation: Incarnation, archiving: &Arc<Archiving>, now_ms: u64) {
-        let (archive, replica) = (&mut self.archive, &self.replica);
+        let (archive, replica) = (&mut self.archive, &mut self.replica);
         if replica.settings().extended.archive_target.is_none() {
             *archive = PeerArchive::default();
             return;
         }
+        replica.set_disk_room(archiving.disk_room_bytes());
         let duty = replica.archive_duty().map(|target| (target, replica.raft().term()));
         if archive.archiver.as_ref().map(|archiver| archiver.handle.duty) != duty {
             archive.archiver = duty.map(|duty @ (target, _)| {

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use crate::machine::Factory;
 use crate::node::archiving::Archiving;
 use crate::node::components::ComponentRegistry;
+use crate::node::config::settings::TargetLocations;
 use crate::node::config::{Config, Isolation, Listen};
 use crate::node::coordinator::Coordinator;
 use crate::node::error::NodeError;
@@ -55,6 +56,7 @@ const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 /// Starts the node's parts, runs its event loop, and stops the parts again.
 pub(in crate::node) async fn run(
     mut config: Config,
+    targets: TargetLocations,
     events: mpsc::Sender<Event>,
     inbox: mpsc::Receiver<Event>,
     ready: SyncSender<()>,
@@ -64,8 +66,10 @@ pub(in crate::node) async fn run(
     let http = http::start(&config)?;
     let (store, peers) = open_store_with_retry(&config, &events).await?;
     let (node, credentials) = (config.node.clone(), config.credentials.clone());
-    let watching_disk = disk_space::watch(store.clone(), config.tuning.min_free_bytes, events.clone());
-    let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, events)?;
+    let min_free_bytes = config.tuning.min_free_bytes;
+    let archiving = Archiving::new(targets, store.clone(), min_free_bytes, events.clone());
+    let watching_disk = disk_space::watch(store.clone(), min_free_bytes, Arc::clone(&archiving), events.clone());
+    let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, archiving, events)?;
     let listener = Listener::new(
         parts.coordinator.clone(),
         transfer_thread.address.clone(),
@@ -107,12 +111,12 @@ fn start_parts(
     config: Config,
     store: Store,
     peers: &[RestoredPeer],
+    archiving: Arc<Archiving>,
     events: mpsc::Sender<Event>,
 ) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
     let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER))?;
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
-    let archiving = Archiving::new(&config, store.clone(), events.clone());
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
     let native = native.into_iter().map(|(digest, factory)| (digest, Factory::Backend(factory))).collect();
     let registry = open_registry(ComponentRegistry::new(wasm, store.components()).with_native(native), peers);

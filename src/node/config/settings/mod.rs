@@ -11,7 +11,7 @@ use clap::Args as _;
 use serde::Deserialize;
 
 use crate::feature_level::FeatureLevel;
-pub use crate::node::config::archive_targets::ArchiveTargets;
+pub use crate::node::config::archive_targets::{ArchiveTargets, TargetLocations};
 pub use crate::node::config::issuers::Issuers;
 pub use crate::node::config::origins::Origins;
 use crate::node::config::written::{self, in_file};
@@ -297,7 +297,15 @@ impl Settings {
         }
     }
 
-    /// Validates the settings and builds a configuration from them. `compiler` compiles the node's components.
+    /// Validates the archive targets, for [`Node::start_with_targets`](crate::node::Node::start_with_targets).
+    ///
+    /// # Errors
+    /// [`ConfigError`] names the target that is wrong.
+    pub fn target_locations(&self) -> Result<TargetLocations, ConfigError> {
+        self.archive_targets.clone().unwrap_or_default().into_locations()
+    }
+
+    /// Validates the other settings and builds a configuration from them. `compiler` compiles the node's components.
     ///
     /// # Errors
     /// [`ConfigError`] names the setting that is missing or wrong.
@@ -367,7 +375,6 @@ impl Settings {
             http,
             snapshot_dir: self.snapshot_dir.unwrap_or_else(|| default_snapshot_dir(&log_dir)),
             log_dir,
-            archive_targets: self.archive_targets.unwrap_or_default().into_locations()?,
             credentials: Credentials::load(&files)?,
             tuning,
             compiler,
