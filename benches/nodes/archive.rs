@@ -18,7 +18,8 @@ pub const CLIENTS: u64 = 256;
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 128;
-const ROUNDS: usize = 12;
+/// For each of the two clusters as the one with the archive.
+const ROUNDS: usize = 6;
 /// Not measured: the other cluster finishes its uploads and checkpoints meanwhile.
 const WARM_UP: Duration = Duration::from_secs(2);
 const ROUND: Duration = Duration::from_secs(6);
@@ -71,32 +72,42 @@ pub fn start(dir: &Path) -> (Nodes, String) {
 pub fn measure(dir: &Path) -> bool {
     let (nodes, _) = start(dir);
     let held = [("kv", "kv"), ("ledger", LEDGER)].map(|(name, component)| {
-        let names = ["plain", "archived"].map(|kind| format!("{name}-{kind}"));
-        let firsts = names.each_ref().map(|name| nodes.peers(name)[0].to_string());
-        for (name, first) in names.iter().zip(&firsts) {
+        let names = ["first", "second"].map(|which| format!("{name}-{which}"));
+        let leaders = names.each_ref().map(|name| nodes.peers(name)[0].to_string());
+        for (name, leader) in names.iter().zip(&leaders) {
             nodes.create(name, component, &[]);
-            nodes.run_ok(&["transfer", first, "--to", first]);
+            nodes.run_ok(&["transfer", leader, "--to", leader]);
         }
-        nodes.run_ok(&["archive", "on", &firsts[1]]);
-        let mut ratios = [(); 3].map(|()| Vec::new());
-        for number in 0..ROUNDS {
-            let mut costs = [[0.0; 3]; 2];
-            for which in [number % 2, 1 - number % 2] {
-                costs[which] = runtime().block_on(round(&nodes, &names[which], component));
-            }
-            let [[rate, p99, _], [archived_rate, archived_p99, _]] = costs;
-            println!(
-                "{name}: {rate:.0}/s and p99 {p99:.1} ms without, {archived_rate:.0}/s and {archived_p99:.1} ms with"
-            );
-            ratios.iter_mut().enumerate().for_each(|(kind, ratios)| ratios.push(costs[1][kind] / costs[0][kind]));
-        }
-        firsts.iter().for_each(|first| drop(nodes.run_ok(&["delete", first, "--yes"])));
-        let [rate, p99, cpu] = ratios.map(median);
+        // Two clusters are never quite alike, so each has the archive for half of the time.
+        let [one, other] = [0, 1].map(|archived| {
+            nodes.run_ok(&["archive", "on", &leaders[archived]]);
+            let ratios = compare(&nodes, [&names[1 - archived], &names[archived]], component);
+            nodes.run_ok(&["archive", "off", &leaders[archived]]);
+            ratios
+        });
+        leaders.iter().for_each(|leader| drop(nodes.run_ok(&["delete", leader, "--yes"])));
+        let [rate, p99, cpu] = [0, 1, 2].map(|kind| (one[kind] * other[kind]).sqrt());
         println!("{name}: CPU time of the nodes per write, with an archive versus without: {cpu:.3}");
         judge(&format!("{name}: writes per second, with versus without: at least 0.95"), rate, "", rate >= MIN_RATE)
             & judge(&format!("{name}: p99, with versus without: at most 2"), p99, "", p99 <= MAX_P99)
     });
     held == [true; 2]
+}
+
+/// Returns the medians of the ratios of each result of a [`round`], for the second cluster versus the first.
+fn compare(nodes: &Nodes, names: [&str; 2], component: &str) -> [f64; 3] {
+    let mut ratios = [(); 3].map(|()| Vec::new());
+    for number in 0..ROUNDS {
+        let mut results = [[0.0; 3]; 2];
+        for which in [number % 2, 1 - number % 2] {
+            results[which] = runtime().block_on(round(nodes, names[which], component));
+        }
+        let [[rate, p99, _], [archived_rate, archived_p99, _]] = results;
+        let name = names[1];
+        println!("{name}: {archived_rate:.0}/s and p99 {archived_p99:.1} ms, versus {rate:.0}/s and {p99:.1} ms");
+        ratios.iter_mut().enumerate().for_each(|(kind, ratios)| ratios.push(results[1][kind] / results[0][kind]));
+    }
+    ratios.map(median)
 }
 
 /// Returns the writes per second, their p99 in milliseconds, and the nodes' CPU seconds per write.
