@@ -4,7 +4,7 @@
 //! returns to a good state that it has saved. The distances halve, so it applies about twice as many entries as the span
 //! has.
 
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Engine, HistoryError, Point, Replay, Span};
@@ -22,7 +22,7 @@ pub(crate) enum Bisection {
 
 /// Searches the entries after the state of `replay`. `is_good` must leave the state as it is.
 pub(crate) fn bisect<E: From<HistoryError>>(
-    engine: &Rc<Engine>,
+    engine: &Arc<Engine>,
     span: &Span,
     mut replay: Replay,
     is_good: &mut dyn FnMut(&mut Replay) -> Result<bool, E>,

@@ -8,18 +8,16 @@
 //! there it is found at the first entry whose reply or changed keys show it.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::engine::Components;
+use super::fork::{Fork, MAX_AHEAD_ENTRIES, Trial};
 use super::writes::{Writes, compare_writes};
-use super::{Effect, Engine, HistoryError, Invocation, Replay};
-use crate::comparison::{Comparison, JsonAnswer, reply_of};
-use crate::machine::{Applied, Budget, Fault, Machine, Outcome, Ruling, Rulings};
-use crate::protocol::{BackendFault, CommandError};
+use super::{Effect, HistoryError, Invocation, Replay};
+use crate::comparison::{JsonAnswer, reply_of};
+use crate::protocol::CommandError;
 use crate::raft::{Entry, Payload};
 use crate::types::Digest;
 
@@ -36,12 +34,13 @@ pub(crate) struct Candidate {
     pub(crate) summary: BTreeMap<String, FunctionSummary>,
 }
 
-struct Fork {
-    machine: Machine,
-    /// Set if both builds are services, and their functions differ.
-    comparison: Option<Comparison>,
-    /// The replay's number of commits at the fork. The candidate never commits, so it is forked again after the next.
-    commits: u64,
+/// What follows from comparing an entry.
+enum Agreement {
+    /// The states still correspond.
+    Same,
+    /// The candidate must be forked again.
+    Stale,
+    Different(Box<Difference>),
 }
 
 /// The calls of one function in both builds.
@@ -64,42 +63,49 @@ pub(crate) struct Difference {
 
 impl Candidate {
     /// Forks a replay. `migration` is the argument of the upgrade.
-    pub(crate) fn new(
-        engine: &Rc<Engine>,
-        replay: &mut Replay,
-        component: Bytes,
-        migration: Option<Bytes>,
-    ) -> Result<Self, HistoryError> {
-        let mut components = Components::new(engine, replay.machine().cluster());
+    pub(crate) fn new(replay: &mut Replay, component: Bytes, migration: Option<Bytes>) -> Result<Self, HistoryError> {
+        let mut components = replay.components.with_own_meter();
         let component = components.add(component);
+        components.keep_only(component);
         let mut candidate = Self { component, migration, components, fork: None, summary: BTreeMap::new() };
         candidate.fork = Some(candidate.fork(replay)?);
         Ok(candidate)
     }
 
-    fn fork(&mut self, replay: &mut Replay) -> Result<Fork, HistoryError> {
-        let at = replay.index();
-        let forked = replay.machine_mut().fork(self.component, self.migration.clone(), &mut self.components);
-        let machine = forked.unwrap_or_else(|fault| Err(fault.to_string()));
-        let machine = machine.map_err(|reason| HistoryError::Refused { at, reason })?;
-        let interface = |machine: &Machine| machine.service().map(|service| Arc::clone(service.interface()));
-        let interfaces = interface(replay.machine()).zip(interface(&machine));
-        let comparison = interfaces.filter(|(old, new)| old != new).map(|(old, new)| Comparison { old, new });
-        Ok(Fork { machine, comparison, commits: replay.commits })
+    fn fork(&self, replay: &mut Replay) -> Result<Fork, HistoryError> {
+        Fork::of(replay, self.components.with_own_meter(), self.component, self.migration.clone())
     }
 
     /// Applies entries to both builds until they differ. Returns `None` at the end of the span, if the new build can
-    /// take over the state there. Calls `progress` after each entry.
+    /// take over the state there. Calls `progress` now and then.
     pub(crate) fn next_difference(
         &mut self,
         replay: &mut Replay,
         progress: &mut dyn FnMut(&Replay),
     ) -> Result<Option<Difference>, HistoryError> {
-        while let Some(entry) = replay.peek()?.cloned() {
-            let difference = self.apply(replay, &entry)?;
+        while replay.peek()?.is_some() {
+            let is_for_both = |entry: &&Entry| !matches!(entry.payload, Payload::Upgrade(_));
+            let entries: Vec<_> = replay.ahead().take(MAX_AHEAD_ENTRIES).take_while(is_for_both).cloned().collect();
+            if entries.is_empty() {
+                self.fork = None;
+                replay.apply_next()?;
+                continue;
+            }
+            let mut fork = self.fork.take().map_or_else(|| self.fork(replay), Ok)?;
+            let agreement = fork.run_ahead(&entries, replay.rulings.clone(), |trials| {
+                for (entry, trial) in entries.iter().zip(trials) {
+                    match self.compare(replay, entry, trial?)? {
+                        Agreement::Same => {}
+                        agreement => return Ok(agreement),
+                    }
+                }
+                Ok(Agreement::Same)
+            })?;
             progress(replay);
-            if difference.is_some() {
-                return Ok(difference);
+            match agreement {
+                Agreement::Same => self.fork = Some(fork),
+                Agreement::Stale => {}
+                Agreement::Different(difference) => return Ok(Some(*difference)),
             }
         }
         // A real upgrade would meet this state, which can have rows that the first one did not.
@@ -107,43 +113,22 @@ impl Candidate {
         self.fork(replay).map(|_| None)
     }
 
-    fn apply(&mut self, replay: &mut Replay, entry: &Entry) -> Result<Option<Difference>, HistoryError> {
-        let fork = self.fork.take().filter(|fork| fork.commits == replay.commits);
-        if matches!(entry.payload, Payload::Upgrade(_)) {
-            return replay.apply_next().map(|_| None);
-        }
-        let mut fork = fork.map_or_else(|| self.fork(replay), Ok)?;
-        let invocation = Invocation::of(entry, replay.machine());
-        let (old_before, new_before) = (Effect::begin(replay.machine_mut()), Effect::begin(&mut fork.machine));
-        let meters = [&replay.components.meter, &self.components.meter].map(Arc::clone);
-        let fuel_before = meters.each_ref().map(|meter| meter.total_fuel());
-        // The new build gets the configured fuel, and its own chance at an entry that crashed the old one.
-        let kept = replay.rulings.on(entry.index).filter(|ruling| **ruling == Ruling::Keep);
-        let rulings = Rulings {
-            budget: Budget::Configured,
-            rulings: kept.map(|it| (entry.index, it.clone())).into_iter().collect(),
-        };
-        let old = replay.apply_next()?;
-        let translated = fork.comparison.as_ref().and_then(|comparison| comparison.translate_entry(entry));
-        let entries = slice::from_ref(translated.as_ref().map_or(entry, |(entry, _)| entry));
-        let (new, is_alive) = match fork.machine.apply(entries, &rulings, &mut self.components) {
-            Ok(mut applied) => (applied.pop().expect("an entry has an outcome"), true),
-            Err(Fault::Guest { kind, message }) => {
-                let outcome = Outcome::Written(Err(CommandError::Fault(BackendFault { kind, message })));
-                (Applied { outcome, changed: Vec::new(), ..old }, false)
-            }
-            Err(fault) => return Err(HistoryError::Apply { from: entry.index, to: entry.index, fault }),
-        };
-        let old = Effect::of(old, old_before, replay.machine_mut());
-        let new = Effect::of(new, new_before, &mut fork.machine);
+    /// Applies an entry to the old build, and compares that with the new build's trial.
+    fn compare(&mut self, replay: &mut Replay, entry: &Entry, trial: Trial) -> Result<Agreement, HistoryError> {
+        let Trial { effect: new, fuel: new_fuel, is_alive } = trial;
+        let (invocation, meter) = (Invocation::of(entry, replay.machine()), Arc::clone(&replay.components.meter));
+        let (before, fuel_before, commits) = (Effect::begin(replay.machine_mut()), meter.total_fuel(), replay.commits);
+        let old = Effect::of(replay.apply_next()?, before, replay.machine_mut(), &meter);
+        let old_fuel = meter.total_fuel() - fuel_before;
         // Only the component's own work is compared. The rest can differ as the descriptions do.
         let invocation = invocation.filter(|it| (it.data.is_some() || it.caller.is_host) && !old.is_retry());
         let writes = compare_writes(&old, &new)?;
         let is_same =
             writes != Writes::Different && invocation.as_ref().is_none_or(|it| has_same_reply(it, &old, &new));
-        self.fork = (is_same && is_alive).then_some(fork);
-        let Some(invocation) = invocation else { return Ok(None) };
-        let [old_fuel, new_fuel] = [0, 1].map(|build| meters[build].total_fuel() - fuel_before[build]);
+        // A fork never commits, so it would keep all changes in memory.
+        let agreement =
+            if is_same && is_alive && replay.commits == commits { Agreement::Same } else { Agreement::Stale };
+        let Some(invocation) = invocation else { return Ok(agreement) };
         if invocation.data.is_some() || old_fuel + new_fuel > 0 || !is_same {
             let summary = self.summary_of(&invocation.function);
             summary.calls += 1;
@@ -152,7 +137,7 @@ impl Candidate {
             summary.old_fuel += old_fuel;
             summary.new_fuel += new_fuel;
         }
-        Ok((!is_same).then_some(Difference { invocation, old, new }))
+        Ok(if is_same { agreement } else { Agreement::Different(Difference { invocation, old, new }.into()) })
     }
 
     fn summary_of(&mut self, function: &str) -> &mut FunctionSummary {

@@ -1,10 +1,8 @@
 //! Compiles the components of a replay.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use tempfile::TempDir;
@@ -23,12 +21,12 @@ pub(crate) struct Engine {
     wasm: Wasm,
     scratch: PathBuf,
     /// The most recently used is last.
-    loaded: RefCell<Vec<(Digest, WasmComponent)>>,
+    loaded: Mutex<Vec<(Digest, WasmComponent)>>,
 }
 
 /// The components that a machine might need.
 pub(super) struct Components {
-    engine: Rc<Engine>,
+    engine: Arc<Engine>,
     cluster: ClusterId,
     pub(super) meter: Arc<Meter>,
     /// They are compiled only when they are needed: a cluster can have refused an upgrade without running it.
@@ -37,10 +35,10 @@ pub(super) struct Components {
 
 impl Engine {
     /// Starts an engine that keeps compiled code in the directory `compiled`, and states in `scratch`.
-    pub(crate) fn start(compiler: Compiler, compiled: &Path, scratch: &Path) -> Result<Rc<Self>, HistoryError> {
+    pub(crate) fn start(compiler: Compiler, compiled: &Path, scratch: &Path) -> Result<Arc<Self>, HistoryError> {
         let wasm = Wasm::new(compiled, compiler, CompileLimits::default());
         let wasm = wasm.map_err(|error| HistoryError::Engine(error.to_string()))?;
-        Ok(Rc::new(Self { wasm, scratch: scratch.to_owned(), loaded: RefCell::default() }))
+        Ok(Arc::new(Self { wasm, scratch: scratch.to_owned(), loaded: Mutex::default() }))
     }
 
     /// Creates a directory that is removed when it is dropped.
@@ -50,7 +48,7 @@ impl Engine {
     }
 
     fn compile(&self, digest: Digest, bytes: &[u8]) -> Result<WasmComponent, String> {
-        let mut loaded = self.loaded.borrow_mut();
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let component = match loaded.iter().position(|(known, _)| *known == digest) {
             Some(position) => loaded.remove(position).1,
             None => {
@@ -65,8 +63,13 @@ impl Engine {
 }
 
 impl Components {
-    pub(super) fn new(engine: &Rc<Engine>, cluster: ClusterId) -> Self {
-        Self { engine: Rc::clone(engine), cluster, meter: Arc::default(), known: BTreeMap::new() }
+    pub(super) fn new(engine: &Arc<Engine>, cluster: ClusterId) -> Self {
+        Self { engine: Arc::clone(engine), cluster, meter: Arc::default(), known: BTreeMap::new() }
+    }
+
+    /// The same components for another machine.
+    pub(super) fn with_own_meter(&self) -> Self {
+        Self { known: self.known.clone(), ..Self::new(&self.engine, self.cluster) }
     }
 
     pub(super) fn add(&mut self, component: Bytes) -> Digest {

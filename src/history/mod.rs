@@ -13,6 +13,7 @@ mod bisect;
 mod candidate;
 mod engine;
 mod error;
+mod fork;
 mod point;
 mod replay;
 mod source;

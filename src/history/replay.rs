@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tempfile::TempDir;
@@ -42,7 +42,7 @@ impl Replay {
     /// Restores the state at a moment, or the earliest state of the span if that is later. Calls `progress` with the
     /// entries that it reaches.
     pub(crate) fn open(
-        engine: &Rc<Engine>,
+        engine: &Arc<Engine>,
         span: &Span,
         at: Point,
         progress: &mut dyn FnMut(Index),
@@ -65,7 +65,7 @@ impl Replay {
 
     /// Restores the first state of the span that a backup has. A base is read to its end, where its seal is checked.
     fn at_start(
-        engine: &Rc<Engine>,
+        engine: &Arc<Engine>,
         span: &Span,
         backup: OpenBackup,
         progress: &mut dyn FnMut(Index),
@@ -80,11 +80,11 @@ impl Replay {
     }
 
     /// Restores a state of the span that was [saved](Self::save).
-    pub(super) fn open_saved(engine: &Rc<Engine>, span: &Span, file: &Path) -> Result<Self, HistoryError> {
+    pub(super) fn open_saved(engine: &Arc<Engine>, span: &Span, file: &Path) -> Result<Self, HistoryError> {
         Self::of(engine, span, OpenBackup::of_file(file)?)
     }
 
-    fn of(engine: &Rc<Engine>, span: &Span, mut backup: OpenBackup) -> Result<Self, HistoryError> {
+    fn of(engine: &Arc<Engine>, span: &Span, mut backup: OpenBackup) -> Result<Self, HistoryError> {
         let directory = engine.directory()?;
         let storage = Storage { snapshots: Snapshots::open_scratch(directory.path())?, peer: Incarnation(1) };
         let mut components = Components::new(engine, backup.header.genesis.cluster);
@@ -128,7 +128,12 @@ impl Replay {
     /// The next entry, unless the span has ended.
     pub(crate) fn peek(&mut self) -> Result<Option<&Entry>, HistoryError> {
         self.fill()?;
-        Ok(self.entries.front().filter(|entry| self.span.to.covers(entry.index, entry.time_ms)))
+        Ok(self.ahead().next())
+    }
+
+    /// The next entries of the span, as far as they are read.
+    pub(super) fn ahead(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().take_while(|entry| self.span.to.covers(entry.index, entry.time_ms))
     }
 
     /// Applies the entry that [`peek`](Self::peek) has returned.

@@ -11,10 +11,11 @@ use crate::comparison::{JsonAnswer, JsonCall, call_of, reply_of};
 use crate::component::Moment;
 use crate::interface::{Call, Interface};
 use crate::machine::{Applied, Caller, Command, Machine, Outcome};
-use crate::protocol::{DataItem, DataPart, DataRead, DataWrite};
+use crate::protocol::{DataItem, DataPart, DataRead, DataWrite, LogRecord, LogScope};
 use crate::raft::{Entry, Payload};
 use crate::service::{Service, View, split_changes};
 use crate::types::Index;
+use crate::wasm::Meter;
 
 /// What an entry asks for.
 pub(crate) struct Invocation {
@@ -37,6 +38,8 @@ pub(crate) struct Effect {
     pub(crate) views: Option<(Arc<View>, View)>,
     /// The timers that the entry has written.
     timers: BTreeSet<String>,
+    /// The calls that have crashed, with the causes that only operators may see. Timers make several calls in one entry.
+    pub(crate) crashes: Vec<LogRecord>,
     pub(super) at: Moment,
     /// The interface by which the reply is encoded.
     pub(crate) interface: Option<Arc<Interface>>,
@@ -131,11 +134,12 @@ impl Effect {
         Some(Arc::new(service.view()))
     }
 
-    pub(super) fn of(applied: Applied, before: Option<Arc<View>>, machine: &mut Machine) -> Self {
+    pub(super) fn of(applied: Applied, before: Option<Arc<View>>, machine: &mut Machine, meter: &Meter) -> Self {
         let timers = machine.service_mut().map(Service::take_traced_timers).unwrap_or_default();
         let views = before.zip(machine.service()).map(|(before, service)| (before, service.view()));
         let interface = machine.service().map(|service| Arc::clone(service.interface()));
-        Self { applied, views, timers, at: machine.moment(), interface }
+        let crashes = meter.log(LogScope::Replicated).failures_of(applied.position.index);
+        Self { applied, views, timers, crashes, at: machine.moment(), interface }
     }
 
     /// Whether the entry is only the retry of a call, which got the first one's reply.
@@ -216,8 +220,9 @@ impl Replay {
         let before = invocation.as_ref().and_then(|_| Effect::begin(self.machine_mut()));
         let applied = self.apply_next()?;
         let Some(invocation) = invocation else { return Ok(None) };
-        let effect = Effect::of(applied, before, self.machine_mut());
-        let is_idle = invocation.caller.is_host && effect.applied.changed.is_empty();
+        let meter = Arc::clone(&self.components.meter);
+        let effect = Effect::of(applied, before, self.machine_mut(), &meter);
+        let is_idle = invocation.caller.is_host && effect.applied.changed.is_empty() && effect.crashes.is_empty();
         Ok((!is_idle && !effect.is_retry()).then_some(Step { invocation, effect }))
     }
 }

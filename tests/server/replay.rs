@@ -269,6 +269,10 @@ fn timers_and_converted_rows_are_listed_compared_and_undone() {
         let (found, _) = differences(&nodes, &target, &build("wrong.wasm", wrong));
         assert!(matches!(&found[..], [only] if only["index"] == hold["index"]), "{found:?}");
     }
+    let crashing = build("wrong.wasm", &[long, ("set(id,untilMs,id)", "set(id,untilMs,oops)")]);
+    let (found, _) = differences(&nodes, &target, &crashing);
+    assert!(found[0]["new"]["crashes"][0]["cause"].as_str().unwrap().contains("oops"), "{found:?}");
+    assert!(found.len() == 1 && found[0]["old"].get("crashes").is_none(), "{found:?}");
     let new = build("new.wasm", &doubling);
     nodes.run_ok(&["replay", &target, "--with", &new]);
 

@@ -12,7 +12,7 @@ use crate::protocol::{CommandError, DataItem};
 use crate::service::View;
 
 /// The keys of a record and of its changes, as people read them. JSON objects are otherwise printed in alphabetical order.
-const ORDER: [&str; 14] = [
+const ORDER: [&str; 15] = [
     "index",
     "time",
     "function",
@@ -20,6 +20,7 @@ const ORDER: [&str; 14] = [
     "arguments",
     "command",
     "outcome",
+    "crashes",
     "changes",
     "old",
     "table",
@@ -32,7 +33,7 @@ const ORDER: [&str; 14] = [
 /// Formats a record as one line.
 pub(super) fn line(record: &Value) -> String {
     let field = |(name, value): (&String, &Value)| match &**name {
-        "changes" | "old" | "new" => format!("{}:{}", json!(name), line(value)),
+        "crashes" | "changes" | "old" | "new" => format!("{}:{}", json!(name), line(value)),
         _ => format!("{}:{value}", json!(name)),
     };
     match record {
@@ -97,7 +98,10 @@ pub(super) fn effect(
         Some(views) => effect.changes(is_wanted)?.iter().map(|it| change(it, (&views.0, &views.1))).collect(),
         None => effect.written().filter(is_wanted).filter_map(key_of_backend).collect(),
     };
-    Ok([("outcome".to_owned(), outcome(invocation, effect)), ("changes".to_owned(), changes)].into_iter().collect())
+    let crashes = effect.crashes.iter().map(|crash| json!({ "function": crash.function, "cause": crash.text }));
+    let crashes = (!effect.crashes.is_empty()).then(|| ("crashes", crashes.collect()));
+    let always = [("outcome", outcome(invocation, effect)), ("changes", changes)];
+    Ok(always.into_iter().chain(crashes).map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
 fn key_of_backend(id: ItemId) -> Option<Value> {

@@ -138,7 +138,7 @@ impl ReplayCommand {
         let Some(component) = component else { return calls::list(replay, &span, &self.filter) };
         let migration = self.migrate.map(bytes_of).transpose()?.map(Bytes::from);
         let migration = UpgradeArgument { drop: self.drop, migration }.encode();
-        let candidate = Candidate::new(&workspace.engine, &mut replay, component, migration)?;
+        let candidate = Candidate::new(&mut replay, component, migration)?;
         let max_differences = if self.max_differences == 0 { u64::MAX } else { self.max_differences };
         compare::run(replay, candidate, &span, max_differences, output)
     }

@@ -17,10 +17,12 @@ pub(super) fn call_as_text(json: &Value) -> String {
     format!("entry {} of {}: {}{input} by {who}", json["index"], text(&json["time"]), text(&json["function"]))
 }
 
-/// The outcome of a record, and a line for each of its changes.
+/// The outcome of a record, and a line for each of its crashes and changes.
 pub(super) fn effect_as_text(json: &Value, indent: &str) -> String {
     let outcome = json["outcome"].as_object().into_iter().flatten();
     let mut lines: Vec<_> = outcome.map(|(kind, value)| format!("{kind} {}", shown(value))).collect();
+    let crashes = json["crashes"].as_array().into_iter().flatten().take(MAX_SHOWN_CHANGES);
+    lines.extend(crashes.map(|it| format!("{indent}crash in {}: {}", shown(&it["function"]), shown(&it["cause"]))));
     let changes = json["changes"].as_array().map_or(&[][..], Vec::as_slice);
     for change in changes.iter().take(MAX_SHOWN_CHANGES) {
         let table = change["table"].as_str().or(change.get("timer").map(|_| "timer"));

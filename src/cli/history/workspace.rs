@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use tempfile::TempDir;
 use tokio::sync::oneshot;
@@ -20,7 +20,7 @@ pub(super) const COMPILED_VARIABLE: &str = "ZRAFT_BISECT_COMPILED";
 
 /// An engine, and a directory that is removed when the command ends.
 pub(super) struct Workspace {
-    pub(super) engine: Rc<Engine>,
+    pub(super) engine: Arc<Engine>,
     pub(super) directory: PathBuf,
     pub(super) compiled: PathBuf,
 }

@@ -103,6 +103,15 @@ impl CallLog {
         }
     }
 
+    /// The failures of the latest entry, if that is this one.
+    pub(crate) fn failures_of(&self, index: Index) -> Vec<LogRecord> {
+        let kept = self.lock();
+        let latest = kept.failures.records.iter().rev().take_while(|(_, record)| record.index == index);
+        let mut found: Vec<_> = latest.map(|(_, record)| record.clone()).collect();
+        found.reverse();
+        found
+    }
+
     /// The functions that have failed at or after this time, in milliseconds since the Unix epoch.
     pub(super) fn failed_since(&self, time_ms: u64) -> BTreeSet<String> {
         let kept = self.lock();
