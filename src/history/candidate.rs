@@ -8,13 +8,13 @@
 //! there it is found at the first entry whose reply or changed keys show it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::engine::Components;
 use super::fork::{Fork, MAX_AHEAD_ENTRIES, Trial};
-use super::writes::{Writes, compare_writes};
+use super::lagging_view::LaggingView;
+use super::writes::{Writes, compare_items, has_same_bytes};
 use super::{Effect, HistoryError, Invocation, Replay};
 use crate::comparison::{JsonAnswer, reply_of};
 use crate::protocol::CommandError;
@@ -92,9 +92,10 @@ impl Candidate {
                 continue;
             }
             let mut fork = self.fork.take().map_or_else(|| self.fork(replay), Ok)?;
+            let mut views = [replay.machine(), &fork.machine].map(LaggingView::of);
             let agreement = fork.run_ahead(&entries, replay.rulings.clone(), |trials| {
                 for (entry, trial) in entries.iter().zip(trials) {
-                    match self.compare(replay, entry, trial?)? {
+                    match self.compare(replay, &mut views, entry, trial?)? {
                         Agreement::Same => {}
                         agreement => return Ok(agreement),
                     }
@@ -114,17 +115,29 @@ impl Candidate {
     }
 
     /// Applies an entry to the old build, and compares that with the new build's trial.
-    fn compare(&mut self, replay: &mut Replay, entry: &Entry, trial: Trial) -> Result<Agreement, HistoryError> {
-        let Trial { effect: new, fuel: new_fuel, is_alive } = trial;
-        let (invocation, meter) = (Invocation::of(entry, replay.machine()), Arc::clone(&replay.components.meter));
-        let (before, fuel_before, commits) = (Effect::begin(replay.machine_mut()), meter.total_fuel(), replay.commits);
-        let old = Effect::of(replay.apply_next()?, before, replay.machine_mut(), &meter);
-        let old_fuel = meter.total_fuel() - fuel_before;
+    fn compare(
+        &mut self,
+        replay: &mut Replay,
+        [old_view, new_view]: &mut [LaggingView; 2],
+        entry: &Entry,
+        Trial { effect: mut new, trace: new_trace, fuel: new_fuel, is_alive }: Trial,
+    ) -> Result<Agreement, HistoryError> {
+        let invocation = Invocation::of(entry, replay.machine());
+        let (fuel_before, commits) = (replay.components.meter.apply_fuel(), replay.commits);
+        let (mut old, old_trace) = replay.apply_traced()?;
+        let old_fuel = replay.components.meter.apply_fuel() - fuel_before;
+        old_view.push(old_trace);
+        new_view.push(new_trace);
         // Only the component's own work is compared. The rest can differ as the descriptions do.
         let invocation = invocation.filter(|it| (it.data.is_some() || it.caller.is_host) && !old.is_retry());
-        let writes = compare_writes(&old, &new)?;
-        let is_same =
-            writes != Writes::Different && invocation.as_ref().is_none_or(|it| has_same_reply(it, &old, &new));
+        let is_same_reply = invocation.as_ref().is_none_or(|it| has_same_reply(it, &old, &new));
+        let writes = if is_same_reply && has_same_bytes(&old, &new) {
+            Writes::Same
+        } else {
+            (old.views, new.views) = (old_view.around_last()?, new_view.around_last()?);
+            compare_items(&old, &new)?
+        };
+        let is_same = is_same_reply && writes != Writes::Different;
         // A fork never commits, so it would keep all changes in memory.
         let agreement =
             if is_same && is_alive && replay.commits == commits { Agreement::Same } else { Agreement::Stale };

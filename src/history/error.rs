@@ -2,6 +2,7 @@
 
 use crate::archive::ArchiveError;
 use crate::machine::{Fault, StartError};
+use crate::service;
 use crate::store::{BackupError, StoreError};
 use crate::types::Index;
 
@@ -27,6 +28,8 @@ pub(crate) enum HistoryError {
     Diverged { at: Index },
     #[error("the new build cannot take over the state at entry {at}: {reason}")]
     Refused { at: Index, reason: String },
+    #[error("the state cannot be read: {0}")]
+    State(service::StoreError),
     #[error("the state cannot be kept in the temporary directory, which TMPDIR selects: {0}")]
     Store(#[from] StoreError),
 }

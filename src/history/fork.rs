@@ -11,16 +11,17 @@ use crate::comparison::Comparison;
 use crate::machine::{Applied, Budget, Fault, Machine, Outcome, Ruling, Rulings};
 use crate::protocol::{BackendFault, CommandError};
 use crate::raft::Entry;
+use crate::service::Trace;
 use crate::types::Digest;
 use crate::wasm::GUEST_THREAD_STACK_BYTES;
 
 /// How far a fork runs ahead. That bounds the memory of its results, and the work that a difference makes useless.
-pub(super) const MAX_AHEAD_ENTRIES: usize = 512;
+pub(super) const MAX_AHEAD_ENTRIES: usize = 4_096;
 const MAX_AHEAD_FUEL: u64 = 200_000_000;
 
 /// A replay's machine that was upgraded to another build.
 pub(super) struct Fork {
-    machine: Machine,
+    pub(super) machine: Machine,
     components: Components,
     /// Set if both builds are services, and their functions differ.
     comparison: Option<Comparison>,
@@ -29,6 +30,7 @@ pub(super) struct Fork {
 /// What a fork has made of an entry.
 pub(super) struct Trial {
     pub(super) effect: Effect,
+    pub(super) trace: Trace,
     pub(super) fuel: u64,
     /// False if a backend has crashed.
     pub(super) is_alive: bool,
@@ -83,7 +85,8 @@ impl Fork {
     }
 
     fn apply(&mut self, entry: &Entry, rulings: &Rulings) -> Result<Trial, HistoryError> {
-        let (before, fuel_before) = (Effect::begin(&mut self.machine), self.components.meter.total_fuel());
+        Effect::begin(&mut self.machine);
+        let fuel_before = self.components.meter.apply_fuel();
         let translated = self.comparison.as_ref().and_then(|comparison| comparison.translate_entry(entry));
         let (entries, chain) = (slice::from_ref(translated.as_ref().map_or(entry, |(it, _)| it)), self.machine.chain());
         let (applied, is_alive) = match self.machine.apply(entries, rulings, &mut self.components) {
@@ -95,7 +98,7 @@ impl Fork {
             Err(fault) => return Err(HistoryError::Apply { from: entry.index, to: entry.index, fault }),
         };
         let meter = &self.components.meter;
-        let effect = Effect::of(applied, before, &mut self.machine, meter);
-        Ok(Trial { effect, fuel: meter.total_fuel() - fuel_before, is_alive })
+        let (effect, trace) = Effect::of(applied, &mut self.machine, meter);
+        Ok(Trial { effect, trace, fuel: meter.apply_fuel() - fuel_before, is_alive })
     }
 }

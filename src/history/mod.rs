@@ -14,6 +14,7 @@ mod candidate;
 mod engine;
 mod error;
 mod fork;
+mod lagging_view;
 mod point;
 mod replay;
 mod source;

@@ -13,7 +13,7 @@ use crate::interface::{Call, Interface};
 use crate::machine::{Applied, Caller, Command, Machine, Outcome};
 use crate::protocol::{DataItem, DataPart, DataRead, DataWrite, LogRecord, LogScope};
 use crate::raft::{Entry, Payload};
-use crate::service::{Service, View, split_changes};
+use crate::service::{Service, Trace, View, split_changes};
 use crate::types::Index;
 use crate::wasm::Meter;
 
@@ -35,7 +35,7 @@ pub(crate) struct Invocation {
 pub(crate) struct Effect {
     pub(crate) applied: Applied,
     /// The state of a service before and after the entry. While it exists, the next entry has to copy what it changes.
-    pub(crate) views: Option<(Arc<View>, View)>,
+    pub(crate) views: Option<(View, View)>,
     /// The timers that the entry has written.
     timers: BTreeSet<String>,
     /// The calls that have crashed, with the causes that only operators may see. Timers make several calls in one entry.
@@ -127,19 +127,18 @@ impl Invocation {
 }
 
 impl Effect {
-    /// Prepares for the next entry of a machine, and returns what [`of`](Self::of) needs afterwards.
-    pub(super) fn begin(machine: &mut Machine) -> Option<Arc<View>> {
-        let service = machine.service_mut()?;
-        service.trace_timers();
-        Some(Arc::new(service.view()))
+    /// Prepares for the next entry of a machine.
+    pub(super) fn begin(machine: &mut Machine) {
+        machine.service_mut().into_iter().for_each(Service::begin_trace);
     }
 
-    pub(super) fn of(applied: Applied, before: Option<Arc<View>>, machine: &mut Machine, meter: &Meter) -> Self {
-        let timers = machine.service_mut().map(Service::take_traced_timers).unwrap_or_default();
-        let views = before.zip(machine.service()).map(|(before, service)| (before, service.view()));
+    /// Describes the entry that a machine has just applied. The caller adds the views.
+    pub(super) fn of(applied: Applied, machine: &mut Machine, meter: &Meter) -> (Self, Trace) {
+        let trace = machine.service_mut().map(Service::end_trace).unwrap_or_default();
         let interface = machine.service().map(|service| Arc::clone(service.interface()));
         let crashes = meter.log(LogScope::Replicated).failures_of(applied.position.index);
-        Self { applied, views, timers, crashes, at: machine.moment(), interface }
+        let timers = trace.timers().collect();
+        (Self { applied, views: None, timers, crashes, at: machine.moment(), interface }, trace)
     }
 
     /// Whether the entry is only the retry of a call, which got the first one's reply.
@@ -189,10 +188,9 @@ impl Effect {
 impl ItemId {
     /// Reads the item, even if it has expired: deleting it is then the change.
     pub(crate) fn read(&self, view: &View) -> Result<Option<DataItem>, HistoryError> {
-        let failed = |error| HistoryError::Engine(format!("the state cannot be read: {error}"));
         let key = match self {
             Self::Key(key) => key,
-            Self::Timer(name) => return view.timer(name).map_err(failed),
+            Self::Timer(name) => return view.timer(name).map_err(HistoryError::State),
         };
         let (end, mut found) = (Some([&key[..], &[0]].concat().into()), None);
         let mut sink = |part| {
@@ -202,7 +200,7 @@ impl ItemId {
             Ok(())
         };
         let read = DataRead::Keys { start: key.clone(), end, is_reversed: false, limit: 1 };
-        view.read_data(0, &read, &mut sink).map_err(failed)?;
+        view.read_data(0, &read, &mut sink).map_err(HistoryError::State)?;
         Ok(found)
     }
 }
@@ -217,12 +215,17 @@ impl Replay {
     /// Applies the [upcoming](Self::upcoming) entry, and returns what it did if `invocation` is given. Retries, and
     /// entries of the host that change nothing, are left out.
     pub(crate) fn step(&mut self, invocation: Option<Invocation>) -> Result<Option<Step>, HistoryError> {
-        let before = invocation.as_ref().and_then(|_| Effect::begin(self.machine_mut()));
-        let applied = self.apply_next()?;
-        let Some(invocation) = invocation else { return Ok(None) };
-        let meter = Arc::clone(&self.components.meter);
-        let effect = Effect::of(applied, before, self.machine_mut(), &meter);
+        let Some(invocation) = invocation else { return self.apply_next().map(|_| None) };
+        let before = self.machine().service().map(Service::view);
+        let (mut effect, _) = self.apply_traced()?;
+        effect.views = before.zip(self.machine().service().map(Service::view));
         let is_idle = invocation.caller.is_host && effect.applied.changed.is_empty() && effect.crashes.is_empty();
         Ok((!is_idle && !effect.is_retry()).then_some(Step { invocation, effect }))
+    }
+
+    pub(super) fn apply_traced(&mut self) -> Result<(Effect, Trace), HistoryError> {
+        Effect::begin(self.machine_mut());
+        let (applied, meter) = (self.apply_next()?, Arc::clone(&self.components.meter));
+        Ok(Effect::of(applied, self.machine_mut(), &meter))
     }
 }

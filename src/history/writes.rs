@@ -17,13 +17,15 @@ pub(super) enum Writes {
     Different,
 }
 
-pub(super) fn compare_writes(old: &Effect, new: &Effect) -> Result<Writes, HistoryError> {
+/// Whether the writes are identical. That is the common case, and needs no views.
+pub(super) fn has_same_bytes(old: &Effect, new: &Effect) -> bool {
     // The host's indexes follow from the rows. A service's last key is a digest of all other writes, including timers.
     let [old_keys, new_keys] =
-        [old, new].map(|it| it.applied.changed.iter().filter(|key| it.views.is_none() || !is_of_indexes(key)));
-    if old_keys.eq(new_keys) {
-        return Ok(Writes::Same);
-    }
+        [old, new].map(|it| it.applied.changed.iter().filter(|key| it.interface.is_none() || !is_of_indexes(key)));
+    old_keys.eq(new_keys)
+}
+
+pub(super) fn compare_items(old: &Effect, new: &Effect) -> Result<Writes, HistoryError> {
     let (Some((_, old_state)), Some((_, new_state))) = (&old.views, &new.views) else { return Ok(Writes::Different) };
     // The same row can have other bytes in the new build.
     let written: BTreeSet<_> = old.written().chain(new.written()).collect();

@@ -1,6 +1,5 @@
 //! A running service: its component and its state.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,7 +16,7 @@ use crate::service::catalog::Catalog;
 use crate::service::changes::Changed;
 use crate::service::overlay::{Overlay, Writes};
 use crate::service::snapshot::Reader;
-use crate::service::{State, StoreError, View, ViewAnswer};
+use crate::service::{State, StoreError, Trace, View, ViewAnswer};
 use crate::settings::Budgets;
 
 /// This much fuel takes about as long as writing one byte.
@@ -34,8 +33,8 @@ pub struct Service {
     /// Set once a change of settings has replaced the factory's budgets.
     pub(super) budgets: Option<Budgets>,
     work: u64,
-    /// Set while the timers are traced.
-    written_timers: Option<BTreeSet<String>>,
+    /// Set while the writes are traced.
+    trace: Option<Trace>,
 }
 
 /// The size of a service's state.
@@ -52,7 +51,7 @@ pub struct StateUsage {
 impl Service {
     pub(super) fn new(component: Component, mut state: State) -> Self {
         state.set_default_catalog(|| Catalog::initial(component.description.as_deref()));
-        Self { component, state, budget: Budget::Configured, budgets: None, work: 0, written_timers: None }
+        Self { component, state, budget: Budget::Configured, budgets: None, work: 0, trace: None }
     }
 
     /// The functions that clients can call.
@@ -110,14 +109,14 @@ impl Service {
         self.component.level = level;
     }
 
-    /// Begins to record which timers are written. The changed keys of an entry do not name them.
-    pub fn trace_timers(&mut self) {
-        self.written_timers = Some(BTreeSet::new());
+    /// Begins to record the writes.
+    pub fn begin_trace(&mut self) {
+        self.trace = Some(Trace::default());
     }
 
-    /// Ends the [trace](Self::trace_timers), and returns the names of the timers.
-    pub fn take_traced_timers(&mut self) -> BTreeSet<String> {
-        self.written_timers.take().unwrap_or_default()
+    /// Returns the writes since [`begin_trace`](Self::begin_trace).
+    pub fn end_trace(&mut self) -> Trace {
+        self.trace.take().unwrap_or_default()
     }
 
     /// Runs committed commands in order, and returns one outcome for each.
@@ -205,8 +204,8 @@ impl Service {
     /// Applies writes to the state.
     pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
         let before_bytes = self.state.written_bytes();
-        if let Some(names) = &mut self.written_timers {
-            names.extend(writes.timers());
+        if let Some(Trace(traced)) = &mut self.trace {
+            traced.push(writes.clone());
         }
         changed.apply(writes, &mut self.state)?;
         self.work += self.state.written_bytes() - before_bytes;
@@ -231,8 +230,11 @@ impl Service {
 
     /// Runs an entry that commits more than once, and rolls all of it back if it fails.
     fn atomically<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
-        let before = self.state.clone();
-        run(self).inspect_err(|_| self.state = before)
+        let (before, traced) = (self.state.clone(), self.trace.as_ref().map_or(0, |trace| trace.0.len()));
+        run(self).inspect_err(|_| {
+            self.state = before;
+            self.trace.iter_mut().for_each(|trace| trace.0.truncate(traced));
+        })
     }
 
     /// Runs one command.

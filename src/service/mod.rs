@@ -53,6 +53,7 @@ mod state;
 #[doc(hidden)]
 pub mod testing;
 mod timers;
+mod trace;
 mod transaction;
 mod upgrade;
 mod view;
@@ -73,5 +74,6 @@ pub use key_range::{KeyRange, Order};
 pub use layout::is_of_indexes;
 pub use snapshot::{BaseReader, read_entries};
 pub use state::State;
+pub use trace::Trace;
 pub use transaction::{CallContext, Page, Transaction};
 pub use view::View;

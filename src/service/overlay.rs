@@ -59,7 +59,7 @@ pub(super) struct Work {
 }
 
 /// The change of one key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Write {
     /// None deletes it.
     pub(super) value: Option<Bytes>,
@@ -229,7 +229,7 @@ impl fmt::Debug for Overlay {
 }
 
 /// The writes of a transaction, ready to be applied to a state.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Writes {
     /// Sorted by key.
     entries: SmallVec<[(Key, Write); USUAL_WRITES]>,

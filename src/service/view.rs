@@ -9,9 +9,10 @@ use crate::protocol::{DataItem, DataRead, TimerInfo};
 use crate::service::calls::Component;
 use crate::service::data_reads::{DataReader, DataSink};
 use crate::service::overlay::Overlay;
-use crate::service::{KeyRange, State, StoreError, ViewAnswer, authorization, reads};
+use crate::service::{KeyRange, State, StoreError, Trace, ViewAnswer, authorization, reads};
 
 /// An immutable snapshot of a service's state. Any number of threads can use it at the same time.
+#[derive(Clone)]
 pub struct View {
     component: Component,
     state: State,
@@ -20,6 +21,14 @@ pub struct View {
 impl View {
     pub(super) fn new(component: Component, state: State) -> Self {
         Self { component, state }
+    }
+
+    /// Turns this into the view after the next entry, given that entry's trace.
+    ///
+    /// # Errors
+    /// [`StoreError`] if this node cannot read the state. The view must then be dropped.
+    pub fn advance(&mut self, trace: Trace) -> Result<(), StoreError> {
+        trace.0.into_iter().try_for_each(|writes| writes.apply(&mut self.state, drop))
     }
 
     /// Answers a query. `at` is the last entry that the view reflects.

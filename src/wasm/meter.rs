@@ -20,7 +20,8 @@ pub(crate) use log::CallLog;
 pub struct Meter {
     /// The fields of [`Usage`], in their order.
     peak: [AtomicU64; 4],
-    total_fuel: AtomicU64,
+    apply_fuel: AtomicU64,
+    other_fuel: AtomicU64,
     service_crashes: AtomicU64,
     fresh_calls: AtomicU64,
     rolled_back_calls: AtomicU64,
@@ -92,7 +93,12 @@ impl Meter {
 
     /// Returns the fuel that all calls have used so far.
     pub fn total_fuel(&self) -> u64 {
-        self.total_fuel.load(Ordering::Relaxed)
+        self.apply_fuel() + self.other_fuel.load(Ordering::Relaxed)
+    }
+
+    /// Returns the part of it that was used for entries, as opposed to queries, snapshots and migrations.
+    pub fn apply_fuel(&self) -> u64 {
+        self.apply_fuel.load(Ordering::Relaxed)
     }
 
     /// Returns the number of a service's calls that have crashed so far. Their outcome is an ordinary refusal, so the
@@ -168,7 +174,8 @@ impl Meter {
 
     pub(super) fn record(&self, usage: Usage) {
         // For a single call, only one of these is nonzero.
-        self.total_fuel.fetch_add(usage.apply_fuel + usage.query_fuel + usage.chunk_fuel, Ordering::Relaxed);
+        let total = if usage.apply_fuel > 0 { &self.apply_fuel } else { &self.other_fuel };
+        total.fetch_add(usage.apply_fuel + usage.query_fuel + usage.chunk_fuel, Ordering::Relaxed);
         let used = [usage.apply_fuel, usage.query_fuel, usage.chunk_fuel, usage.memory_bytes];
         for (peak, used) in self.peak.iter().zip(used) {
             // A new peak is rare, and a read does not take the cache line from other threads.
