@@ -72,12 +72,15 @@ impl Writer {
         self.header.as_ref()
     }
 
-    /// Whether the archive still ends where this writer has left it. It does not if the target was emptied or rolled back.
+    /// Whether the archive still has this writer's latest segment. It does not if the target was emptied or rolled back.
     ///
     /// # Errors
     /// [`ArchiveError`] if the target fails.
-    pub fn is_at_end(&self) -> Result<bool, ArchiveError> {
-        Ok(unless_lost(self.archive.head())? == self.latest)
+    pub fn has_latest(&self) -> Result<bool, ArchiveError> {
+        let head = unless_lost(self.archive.head())?;
+        // Another writer moves the head too: a deposed leader, or the former members of a cluster that was recovered.
+        let Some(latest) = self.latest.filter(|latest| Some(*latest) != head) else { return Ok(true) };
+        Ok(unless_lost(self.archive.segment(&latest))?.is_some())
     }
 
     /// Continues at an entry that does not follow the archived ones. It takes a base to restore the entries from there.
@@ -86,10 +89,16 @@ impl Writer {
     /// # Errors
     /// [`ArchiveError`].
     pub fn begin(&mut self, last: LogPosition, time_ms: u64, is_fork: bool) -> Result<(), ArchiveError> {
+        let timeline = self.latest.map_or(1, |latest| latest.last.timeline + u64::from(is_fork));
+        if timeline >= EVERYWHERE.end.timeline {
+            let (object, reason) =
+                (self.archive.location().to_string(), "it has too many timelines: move it away".into());
+            return Err(ArchiveError::Target { action: "continue", object, reason });
+        }
         self.header = Some(SegmentHeader {
             cluster: self.cluster,
             peer: self.peer.clone(),
-            timeline: self.latest.map_or(1, |latest| latest.last.timeline + u64::from(is_fork)),
+            timeline,
             previous: None,
             last,
             time_ms,

@@ -148,6 +148,18 @@ fn gaps_and_timelines_are_windows_and_no_damage() {
 }
 
 #[test]
+fn two_histories_keep_their_timelines_until_a_segment_is_lost() {
+    let fixture = Fixture::new();
+    let mut former = fixture.begun(1, false);
+    let mut recovered = fixture.begun(1, true);
+    append(&mut recovered, 3);
+    append(&mut former, 4);
+    assert_eq!([&former, &recovered].map(|writer| writer.has_latest().unwrap()), [true; 2]);
+    fs::remove_file(fixture.dir.path().join(CLUSTER.to_string()).join(recovered.latest().unwrap().path())).unwrap();
+    assert!(!recovered.has_latest().unwrap());
+}
+
+#[test]
 fn any_altered_byte_and_any_missing_object_is_named() {
     let fixture = Fixture::new();
     let mut writer = fixture.begun(1, false);

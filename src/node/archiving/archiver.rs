@@ -108,8 +108,8 @@ impl<'a> Archiver<'a> {
             let next_round = Instant::now() + SEGMENT_INTERVAL;
             let plan = self.context.plan().await?;
             // Segments after lost ones would be useless. Starting over uploads those again, or takes a base.
-            if !self.with_writer(|_, writer| writer.is_at_end().map_err(|error| error.to_string())).await? {
-                return Err("the archive no longer ends with the segment that was uploaded last".to_owned());
+            if !self.with_writer(|_, writer| writer.has_latest().map_err(|error| error.to_string())).await? {
+                return Err("the archive no longer has the segment that was uploaded last".to_owned());
             }
             self.upload(&plan, health).await?;
             health.pause = FIRST_RETRY;
