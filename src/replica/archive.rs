@@ -60,12 +60,22 @@ impl Replica {
         Ok(SettledLog { first, last, time_ms: self.apply_queue.reported_time_ms(), chain: self.chain, rulings })
     }
 
+    /// Reports that the target answers again, so that the entries from here on are needed even if a gap precedes them.
+    pub fn archive_resumes(&mut self) {
+        if self.has_archive_gap() {
+            self.archived = Index::ZERO;
+        }
+    }
+
+    fn has_archive_gap(&self) -> bool {
+        self.archived > Index::ZERO && self.raft.status().first > self.archived.next()
+    }
+
     /// The number of entries to retain for the archive before a snapshot at `at`. That includes the last archived one,
     /// by which a new leader recognizes the archive as a part of its own history.
     pub(super) fn kept_for_archive(&self, at: Index) -> u64 {
         // After a gap, the archive continues with a base of the latest state.
-        let has_gap = self.archived > Index::ZERO && self.raft.status().first > self.archived.next();
-        if self.settings.extended.archive_target.is_none() || has_gap {
+        if self.settings.extended.archive_target.is_none() || self.has_archive_gap() {
             return 0;
         }
         at.0.saturating_sub(self.archived.prev().0).min(self.snapshots.max_unarchived_count(at))

@@ -14,6 +14,7 @@ impl EventLoop {
                 let made_ms = self.now().monotonic_ms;
                 let Some(HostedPeer { replica, .. }) = self.archiving_peer(peer, term) else { return };
                 let (retention_ms, archived) = (replica.settings().extended.archive_retention_ms, replica.archived());
+                replica.archive_resumes();
                 let plan = replica.settled_log().map(|log| ArchivePlan { log, retention_ms, archived, made_ms });
                 let _ = reply.send(plan.map_err(|error| format!("a verdict cannot be read: {error}")));
             }

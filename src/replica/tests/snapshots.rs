@@ -332,4 +332,5 @@ fn unarchived_entries_are_kept_within_a_bound() {
     assert_eq!(base_after_snapshot(&|replica| replica.set_archived(Index(3))), 2);
     assert_eq!(base_after_snapshot(&|replica| replica.disk_full_changed(true)), 2, "these few fit on a full disk");
     assert_eq!(base_after_snapshot(&|replica| replica.set_archived(Index(1))), 4 * EVERY, "a gap is certain");
+    assert_eq!(base_after_snapshot(&Replica::archive_resumes), 4 * EVERY, "the entries after the gap are needed");
 }
