@@ -274,14 +274,22 @@ impl Snapshots {
         settings.kept_log_count.min(Self::MAX_KEPT_BYTES / self.entry_bytes.max(1))
     }
 
-    /// How many of the entries up to `at` may be kept for the cluster's archive. Before the marks, as after a restart,
-    /// the size of the log is estimated.
+    /// How many of the entries up to `at` may be kept for the cluster's archive. Between two marks, and before the
+    /// first, their size is estimated.
     pub(super) fn max_unarchived_count(&self, at: Index) -> u64 {
         let room_bytes = if self.is_disk_full { 0 } else { self.disk_room_bytes };
         let max_bytes = room_bytes.clamp(Self::MIN_UNARCHIVED_BYTES, Self::MAX_HELD_LOG_BYTES);
-        let mut marks = self.marks.0.iter().map(|(mark, bytes)| (*mark, self.log_bytes.saturating_sub(*bytes)));
-        let (from, marked_bytes) = marks.find(|(_, bytes)| *bytes <= max_bytes).unwrap_or((at, 0));
-        at.0.saturating_sub(from.0).saturating_add((max_bytes - marked_bytes) / self.entry_bytes.max(1))
+        let (Marks(marks), from_bytes) = (&self.marks, self.log_bytes.saturating_sub(max_bytes));
+        let position = marks.partition_point(|(_, bytes)| *bytes < from_bytes);
+        let (mark, mark_bytes) = marks.get(position).copied().unwrap_or((at, self.log_bytes));
+        let entry_bytes = match position.checked_sub(1).map(|earlier| marks[earlier]) {
+            Some((index, bytes)) => (mark_bytes - bytes) / mark.0.saturating_sub(index.0).max(1),
+            // Nothing is known about the entries from before a restart, so a full disk cannot afford them.
+            None if mark_bytes == 0 && max_bytes > Self::MIN_UNARCHIVED_BYTES => self.entry_bytes,
+            None => u64::MAX,
+        };
+        let spare_bytes = max_bytes - self.log_bytes.saturating_sub(mark_bytes);
+        at.0.saturating_sub(mark.0).saturating_add(spare_bytes / entry_bytes.max(1))
     }
 
     /// Entries after this one may be kept for followers.
@@ -373,6 +381,17 @@ mod tests {
             snapshots.taken(Index(at), 0);
         }
         assert!(snapshots.max_unarchived_count(Index(40_200)) >= 40_200);
+    }
+
+    #[test]
+    fn small_entries_do_not_hide_the_large_ones_before_them() {
+        let mut snapshots = Snapshots::new(None);
+        for (at, log_bytes) in [(1_000, 1_000 << 20), (1_010, (1_000 << 20) + 1_000)] {
+            snapshots.begin(Index(at), log_bytes);
+            snapshots.taken(Index(at), 0);
+        }
+        snapshots.is_disk_full = true;
+        assert_eq!(snapshots.max_unarchived_count(Index(1_010)), 13);
     }
 
     #[test]
