@@ -118,9 +118,14 @@ impl Create {
 async fn check_nodes(identity: &Identity, peers: &[PeerId]) -> Result<(), Failure> {
     let client = identity.client()?;
     for peer in peers {
+        let status = match client.status(peer.node()).await {
+            // The client only has to reach the node that coordinates.
+            Err(_) if *peer != peers[0] => continue,
+            status => status?,
+        };
         // A peer without a leader might have been rolled back, in which case it can be replaced.
         let holds_name = |present: &PeerStatus| present.peer.name() == peer.name() && present.leader.is_some();
-        if client.status(peer.node()).await?.peers.iter().any(holds_name) {
+        if status.peers.iter().any(holds_name) {
             let (name, node) = (peer.name(), peer.node());
             return Err(Failure::failed(format!(
                 "a peer named '{name}' is already present on {node}: choose another name"

@@ -43,7 +43,8 @@ pub(super) fn configure(
             builder = builder.with_config(key, value);
         }
     }
-    let mut profile = profile(&variable);
+    let found = profile(&variable);
+    let (has_profile, mut profile) = (found.is_some(), found.unwrap_or_default());
     let sources = [
         Key::AccessKeyId,
         Key::WebIdentityTokenFile,
@@ -66,7 +67,7 @@ pub(super) fn configure(
             "the credentials are incomplete: {missing} is missing from the environment or the profile"
         ));
     }
-    if let Some(name) = variable("AWS_PROFILE").filter(|_| !has_credentials(&builder) && profile.is_empty()) {
+    if let Some(name) = variable("AWS_PROFILE").filter(|_| !has_credentials(&builder) && !has_profile) {
         return Err(format!("AWS_PROFILE is {name:?}, but the files in ~/.aws have no such profile"));
     }
     let region = region.map(str::to_owned).or(builder.get_config_value(&Key::Region)).or(profile.remove("region"));
@@ -99,10 +100,10 @@ pub(super) fn configure(
     Ok(endpoint.into_iter().map(with_lowercase_host).fold(builder, AmazonS3Builder::with_endpoint))
 }
 
-/// The values of the selected profile in `~/.aws/config` and `~/.aws/credentials`. Unreadable files count as empty.
-fn profile(variable: Environment<'_>) -> BTreeMap<String, String> {
+/// The values of the selected profile in `~/.aws/config` and `~/.aws/credentials`. `None` if no readable file has it.
+fn profile(variable: Environment<'_>) -> Option<BTreeMap<String, String>> {
     let wanted = variable("AWS_PROFILE").unwrap_or("default".to_owned());
-    let mut values = BTreeMap::new();
+    let (mut values, mut is_found) = (BTreeMap::new(), false);
     for (name, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
         let path = variable(name).or_else(|| Some(format!("{}/.aws/{file}", variable("HOME")?)));
         let bytes = path.and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
@@ -110,12 +111,13 @@ fn profile(variable: Environment<'_>) -> BTreeMap<String, String> {
         for line in text_file::decode(&bytes).unwrap_or_default().lines() {
             if let Some((section, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
                 is_wanted = section.trim().trim_start_matches("profile ").trim() == wanted;
+                is_found |= is_wanted;
             } else if let Some((key, value)) = line.split_once('=').filter(|_| is_wanted) {
                 values.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
             }
         }
     }
-    values
+    is_found.then_some(values)
 }
 
 #[cfg(test)]

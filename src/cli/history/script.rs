@@ -1,10 +1,12 @@
 //! The script of `zraft bisect --run`.
 
+use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 
 use super::moment::Moment;
@@ -19,6 +21,8 @@ const FIRST_FATAL_CODE: i32 = 126;
 /// A shell command that one thread runs, and another can cancel.
 pub(super) struct Script {
     text: String,
+    /// Whether it gets its own process group. On a terminal it does not, so that it can ask questions.
+    has_group: bool,
     state: Mutex<State>,
 }
 
@@ -30,7 +34,7 @@ enum State {
 
 impl Script {
     pub(super) fn new(text: String) -> Self {
-        Self { text, state: Mutex::new(State::Idle) }
+        Self { text, has_group: File::open("/dev/tty").is_err(), state: Mutex::new(State::Idle) }
     }
 
     /// Runs the script for a state. An answer other than a result fails without it.
@@ -68,18 +72,24 @@ impl Script {
         }
     }
 
-    /// Sends the shell SIGTERM if it runs, and starts no other. It stays in the terminal's process group, so that it can
-    /// ask questions.
+    /// Sends the script SIGTERM if it runs, and starts no other.
     pub(super) fn cancel(&self) {
         if let State::Running(shell) = std::mem::replace(&mut *self.state(), State::Cancelled) {
             // It might have just ended.
-            let _ = kill_process(shell, Signal::TERM);
+            let _ = if self.has_group {
+                kill_process_group(shell, Signal::TERM)
+            } else {
+                kill_process(shell, Signal::TERM)
+            };
         }
     }
 
     fn run(&self, command: &mut Command) -> io::Result<ExitStatus> {
         let mut state = self.state();
         let State::Idle = *state else { return Err(io::ErrorKind::Interrupted.into()) };
+        if self.has_group {
+            command.process_group(0);
+        }
         let mut shell = command.spawn()?;
         *state = State::Running(Pid::from_child(&shell));
         drop(state);
