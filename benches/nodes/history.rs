@@ -14,6 +14,7 @@ const ENTRIES: u64 = 1_000_000;
 /// How many entries come before the wrong one.
 const BEFORE: u64 = 700_000;
 const MAX_BISECT_SECONDS: f64 = 120.0;
+const BUILDS_DIFFER: i32 = 6;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(dir: &Path) -> bool {
@@ -24,13 +25,19 @@ pub fn measure(dir: &Path) -> bool {
         nodes.run_ok(&["archive", "on", &peer]);
         let mut writing = write(&nodes, name, component, BEFORE);
         let wrong = (component == LEDGER).then(|| timed(&nodes, &["call", &peer, "book", "victim", "1"]).0);
+        let wrong = wrong.map(|printed| printed[0]["index"].as_u64().unwrap());
+        // The new build words the error of this call differently.
+        wrong.inspect(|_| drop(nodes.zraft(&["call", &peer, "book", "victim", &i64::MAX.to_string()])));
         writing += write(&nodes, name, component, ENTRIES - BEFORE);
         nodes.run_ok(&["archive", "status", "--wait", &peer]);
         println!("{}", nodes.run_ok(&["archive", "list", &target]));
 
         let (_, restoring) = timed(&nodes, &[&["replay", "--at", "latest"], &source[..]].concat());
-        let (compared, comparing) = timed(&nodes, &[&["replay", "--with", component], &source[..]].concat());
-        assert!(compared["summary"]["calls"].as_u64() >= Some(ENTRIES));
+        let build = if wrong.is_some() { reworded(dir) } else { component.to_owned() };
+        let (mut differences, comparing) = timed(&nodes, &[&["replay", "--with", &build], &source[..]].concat());
+        assert!(differences.pop().unwrap()["summary"]["calls"].as_u64() >= Some(ENTRIES));
+        let found: Vec<_> = differences.iter().map(|it| it["index"].as_u64().unwrap()).collect();
+        assert_eq!(found, Vec::from_iter(wrong.map(|index| index + 1)));
         println!(
             "{name}: written in {writing:.1} s, last state reached in {restoring:.1} s, compared in {comparing:.1} s"
         );
@@ -39,7 +46,7 @@ pub fn measure(dir: &Path) -> bool {
         let is_found = wrong.is_none_or(|wrong| {
             let (found, seconds) =
                 timed(&nodes, &[&["bisect"], &source[..], &["--query", "balance", "victim"]].concat());
-            assert_eq!(found["index"], wrong["index"]);
+            assert_eq!(found[0]["index"], wrong);
             judge("time of a bisection: at most 120", seconds, " s", seconds <= MAX_BISECT_SECONDS)
         });
         nodes.run_ok(&["delete", &peer, "--yes"]);
@@ -62,9 +69,21 @@ fn write(nodes: &Nodes, name: &str, component: &str, count: u64) -> f64 {
     })
 }
 
-/// Runs a command, and returns its result and the seconds that it took.
-fn timed(nodes: &Nodes, words: &[&str]) -> (Value, f64) {
+/// Saves a build of `ledger` with another text for its error, and returns its path.
+fn reworded(dir: &Path) -> String {
+    let (mut bytes, path, text) =
+        (std::fs::read(LEDGER).unwrap(), dir.join("reworded.wasm"), b"the balance is too large");
+    let at = bytes.windows(text.len()).position(|window| window == text).unwrap();
+    bytes[at] = b'T';
+    std::fs::write(&path, bytes).unwrap();
+    path.display().to_string()
+}
+
+/// Runs a command, and returns the lines of JSON that it has printed, and the seconds that it took.
+fn timed(nodes: &Nodes, words: &[&str]) -> (Vec<Value>, f64) {
     let begun = Instant::now();
-    let result = nodes.run_ok(&[&["--json"], words].concat());
-    (serde_json::from_str(&result).unwrap(), begun.elapsed().as_secs_f64())
+    let output = nodes.zraft(&[&["--json"], words].concat());
+    assert!(matches!(output.status.code(), Some(0 | BUILDS_DIFFER)), "{output:?}");
+    let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    (lines.map(Result::unwrap).collect(), begun.elapsed().as_secs_f64())
 }

@@ -20,6 +20,7 @@ pub(crate) use log::CallLog;
 pub struct Meter {
     /// The fields of [`Usage`], in their order.
     peak: [AtomicU64; 4],
+    /// The totals of fuel.
     apply_fuel: AtomicU64,
     other_fuel: AtomicU64,
     service_crashes: AtomicU64,

@@ -96,6 +96,13 @@ fn the_past_of_a_service_is_listed_queried_undone_searched_and_compared() {
     let name = |id: &str| json(&nodes.run_ok(&["query", &peer, "get", id]))["name"].clone();
     assert_eq!(["3", "4", "5", "6"].map(name), [json!("Item 3"), json!("\u{1b}[2J"), json!("Item 5"), Value::Null]);
 
+    // Between two differences, the states of both builds follow the calls that agree.
+    call(&["fill", "4", "1"]);
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    let (found, _) = differences(&nodes, &target, &patched(&nodes, CATALOG, b"Item ", b"Thing"));
+    let before = ["old", "new"].map(|build| &found[1][build]["changes"][0]["before"]["name"]);
+    assert_eq!(before, ["\u{1b}[2J"; 2]);
+
     // The same past, through an upgrade, from all three kinds of source.
     nodes.run_ok(&["upgrade", &peer, "--service", "tests/components/catalog-2.wasm"]);
     nodes.run_ok(&["call", &peer, "set-deposit", "7", "4"]);
