@@ -16,7 +16,8 @@
 //! | `zraft-guest-N` | applies entries and runs queries, taking the peers in turn (`workers::pool`) |
 //! | `zraft-snapshot` | writes the snapshots of backends, at low priority (`workers::pool`) |
 //! | `zraft-commit-N` | commits the states of services to their databases (`workers::pool`) |
-//! | tokio's blocking pool | reads old log entries, uploads to archives, and does other file I/O |
+//! | `zraft-archive` | one upload to an archive, at low priority (`archiving`) |
+//! | tokio's blocking pool | reads old log entries, and does other file I/O |
 //!
 //! Other threads exist only for the duration of one task:
 //!

@@ -27,6 +27,9 @@ const SEGMENT_INTERVAL: Duration = Duration::from_secs(2);
 /// A segment ends once its entries have this many bytes.
 const SEGMENT_BYTES: usize = 4 << 20;
 
+/// The log is read in steps of this many entries, because the store first locates all that it is asked for.
+const READ_ENTRIES: u64 = 2_048;
+
 /// The pause after a failure. It doubles up to the maximum while failures continue.
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 const MAX_RETRY: Duration = Duration::from_secs(4);
@@ -265,6 +268,7 @@ fn skips_archived(entry: &Entry, inherited: Index) -> bool {
 fn read(context: &Context, mut from: Index, to: Index) -> Result<Vec<Entry>, String> {
     let (mut entries, mut size_bytes) = (Vec::new(), 0);
     while from <= to && size_bytes < SEGMENT_BYTES {
+        let to = to.min(Index(from.0 + READ_ENTRIES - 1));
         let read = LogRead { purpose: LogReadPurpose::Apply, from, to, max_bytes: SEGMENT_BYTES - size_bytes };
         let mut more = match context.node.store.read(context.incarnation, &read) {
             Err(StoreError::NotInLog { .. }) => break,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::archive::{Archive, BaseName, Place, SealedBase};
-use crate::node::archiving::context::{Context, PANICKED};
+use crate::node::archiving::context::{Context, in_background};
 use crate::node::backup::PeerBackup;
 use crate::node::messages::event::{BackupEvent, Event};
 
@@ -23,16 +23,16 @@ pub(super) async fn upload(context: Context, archive: Archive, timeline: u64) ->
     let lack_of_space = backup.watch_space(context.node.min_free_bytes);
     let waiter = Arc::new(());
     let is_wanted = Arc::downgrade(&waiter);
-    let uploading = tokio::task::spawn_blocking(move || {
-        let _slot = slot;
-        archive.put_base(name, backup.header.size_hint_bytes, |sink| {
+    let uploading = in_background(slot, move || {
+        let uploaded = archive.put_base(name, backup.header.size_hint_bytes, |sink| {
             let mut sink =
                 |chunk| if is_wanted.strong_count() > 0 { sink(chunk) } else { Err("it was cancelled".to_owned()) };
             backup.write(&mut sink).map_err(|error| error.to_string())
-        })
+        });
+        uploaded.map_err(|error| error.to_string())
     });
     tokio::select! {
-        uploaded = uploading => uploaded.map_err(|_| PANICKED)?.map_err(|error| error.to_string()),
+        uploaded = uploading => uploaded,
         _ = lack_of_space => Err("the node's disk filled up while a base was uploaded: make room there".to_owned()),
     }
 }

@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::archive::{Archive, Location, Target};
 use crate::node::config::settings::TargetLocations;
 use crate::node::messages::event::{ArchiveEvent, Event};
 use crate::node::messages::plan::{ArchivePlan, ArchiveProgress};
+use crate::node::workers::cpu_time::lower_priority;
 use crate::settings::TargetName;
 use crate::store::Store;
 use crate::types::{ClusterId, Incarnation, PeerId, Term};
@@ -134,11 +135,23 @@ pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     let slot = Arc::clone(slots).acquire_owned().await.expect("the semaphore is never closed");
-    let work = move || {
-        let _slot = slot;
-        work()
-    };
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| Err(PANICKED.to_owned()))
+    in_background(slot, work).await
+}
+
+/// Runs blocking work on a thread of low priority, which holds the slot until the work has ended.
+pub(super) async fn in_background<T: Send + 'static>(
+    slot: OwnedSemaphorePermit,
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let (done, result) = oneshot::channel();
+    // A thread of a pool could not get its priority back.
+    let spawned = std::thread::Builder::new().name("zraft-archive".to_owned()).spawn(move || {
+        lower_priority();
+        let _ = done.send(work());
+        drop(slot);
+    });
+    spawned.map_err(|error| format!("the system refused a thread: {error}"))?;
+    result.await.unwrap_or_else(|_| Err(PANICKED.to_owned()))
 }
 
 pub(super) const PANICKED: &str = "archiving has panicked: this is a bug in zraft";

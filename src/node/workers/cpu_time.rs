@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// Lowers the priority of the calling thread. Snapshots and canaries occupy a CPU for seconds, and no request waits for
-/// them.
+/// Lowers the priority of the calling thread. Snapshots, canaries and uploads can occupy a CPU for seconds, and no
+/// request waits for them.
 #[cfg(target_os = "linux")]
-pub(super) fn lower_priority() {
+pub(in crate::node) fn lower_priority() {
     /// The thread gets a quarter of a contended CPU. At the lowest priority it would get 1%, so that a busy node would
     /// finish no snapshot, and its log would keep growing.
     const NICE_INCREMENT: i32 = 5;
@@ -17,7 +17,7 @@ pub(super) fn lower_priority() {
 
 /// Does nothing, because other systems would lower the priority of the whole process.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn lower_priority() {}
+pub(in crate::node) fn lower_priority() {}
 
 /// Returns the CPU time that the calling thread has used.
 pub(super) fn cpu_time() -> Duration {

@@ -16,7 +16,7 @@ pub(super) mod backend;
 pub(super) mod backup;
 pub(super) mod canary;
 mod common;
-mod cpu_time;
+pub(super) mod cpu_time;
 pub(super) mod host;
 pub(super) mod job;
 pub(super) mod pool;
