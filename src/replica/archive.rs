@@ -33,9 +33,11 @@ impl Replica {
         self.settings.extended.archive_target.filter(|_| self.visible_index().is_some())
     }
 
-    /// Reports that the archive has the entries up to `index`.
+    /// Reports that the archive has the entries up to `index`. Those that a snapshot covers are discarded right away: while
+    /// this cluster is idle, the store would have to keep moving them for the busy ones.
     pub fn set_archived(&mut self, index: Index) {
         self.archived = index;
+        self.discard_unneeded_log();
     }
 
     /// Reports how many more bytes the disk can take before it is full.

@@ -43,9 +43,14 @@ impl Replica {
     pub fn disk_full_changed(&mut self, is_full: bool) {
         self.snapshots.disk_full_changed(is_full);
         if is_full {
-            let kept = self.retained_before(self.raft.snapshot_index());
-            self.raft.discard_covered_log(kept);
+            self.discard_unneeded_log();
         }
+    }
+
+    /// Discards the entries before the latest snapshot that are no longer retained.
+    pub(super) fn discard_unneeded_log(&mut self) {
+        let kept = self.retained_before(self.raft.snapshot_index());
+        self.raft.discard_covered_log(kept);
     }
 
     /// Retains the log after `index` across snapshots while a backup copies it; `None` releases it. The log is

@@ -23,12 +23,13 @@ impl EventLoop {
                 let before = hosted.replica.archived();
                 hosted.archive_progressed(progress);
                 if hosted.replica.archived() != before {
+                    self.touched.insert(peer);
                     self.announce_archived(peer);
                 }
             }
             ArchiveEvent::Archived { from, to, index } => {
                 let is_led = |peer: &&mut HostedPeer| peer.replica.leader().is_some_and(|it| *it.node() == from);
-                if let Some(peer) = self.peers.get_mut(&to).filter(is_led) {
+                if let Some(peer) = self.running_peer(to).filter(is_led) {
                     peer.archived_elsewhere(index);
                 }
             }

@@ -333,4 +333,7 @@ fn unarchived_entries_are_kept_within_a_bound() {
     assert_eq!(base_after_snapshot(&|replica| replica.disk_full_changed(true)), 2, "these few fit on a full disk");
     assert_eq!(base_after_snapshot(&|replica| replica.set_archived(Index(1))), 4 * EVERY, "a gap is certain");
     assert_eq!(base_after_snapshot(&Replica::archive_resumes), 4 * EVERY, "the entries after the gap are needed");
+    harness.replica.set_archived(Index(4 * EVERY + 3));
+    harness.settle();
+    assert_eq!(harness.disk.restored().base.index.0, 4 * EVERY + 2, "that needs no further snapshot");
 }
