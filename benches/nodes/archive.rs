@@ -1,5 +1,5 @@
-//! Measures what an archive costs: a cluster with one and a cluster without, on the same nodes, in alternating rounds.
-//! The target is a directory on the nodes' disk.
+//! Measures what an archive costs: a cluster with one and a cluster without, in alternating rounds. Each has its own nodes,
+//! since the log that one keeps would slow down the other. The target is a directory on the nodes' disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -70,22 +70,23 @@ pub fn start(dir: &Path) -> (Nodes, String) {
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(dir: &Path) -> bool {
-    let (nodes, _) = start(dir);
+    let sets = ["first", "second"].map(|name| {
+        std::fs::create_dir(dir.join(name)).unwrap();
+        start(&dir.join(name)).0
+    });
     let held = [("kv", "kv"), ("ledger", LEDGER)].map(|(name, component)| {
-        let names = ["first", "second"].map(|which| format!("{name}-{which}"));
-        let leaders = names.each_ref().map(|name| nodes.peers(name)[0].to_string());
-        for (name, leader) in names.iter().zip(&leaders) {
-            nodes.create(name, component, &[]);
-            nodes.run_ok(&["transfer", leader, "--to", leader]);
-        }
+        let run = |set: usize, words: &[&str]| {
+            drop(sets[set].run_ok(&[words, &[&sets[set].peers(name)[0].to_string()]].concat()))
+        };
+        sets.iter().for_each(|nodes| nodes.create(name, component, &[]));
         // Two clusters are never quite alike, so each has the archive for half of the time.
         let [one, other] = [0, 1].map(|archived| {
-            nodes.run_ok(&["archive", "on", &leaders[archived]]);
-            let ratios = compare(&nodes, [&names[1 - archived], &names[archived]], component);
-            nodes.run_ok(&["archive", "off", &leaders[archived]]);
+            run(archived, &["archive", "on"]);
+            let ratios = compare([&sets[1 - archived], &sets[archived]], name, component);
+            run(archived, &["archive", "off"]);
             ratios
         });
-        leaders.iter().for_each(|leader| drop(nodes.run_ok(&["delete", leader, "--yes"])));
+        (0..2).for_each(|set| run(set, &["delete", "--yes"]));
         let [rate, p99, cpu] = [0, 1, 2].map(|kind| (one[kind] * other[kind]).sqrt());
         println!("{name}: CPU time of the nodes per write, with an archive versus without: {cpu:.3}");
         judge(&format!("{name}: writes per second, with versus without: at least 0.95"), rate, "", rate >= MIN_RATE)
@@ -95,15 +96,14 @@ pub fn measure(dir: &Path) -> bool {
 }
 
 /// Returns the medians of the ratios of each result of a [`round`], for the second cluster versus the first.
-fn compare(nodes: &Nodes, names: [&str; 2], component: &str) -> [f64; 3] {
+fn compare(sets: [&Nodes; 2], name: &str, component: &str) -> [f64; 3] {
     let mut ratios = [(); 3].map(|()| Vec::new());
     for number in 0..ROUNDS {
         let mut results = [[0.0; 3]; 2];
         for which in [number % 2, 1 - number % 2] {
-            results[which] = runtime().block_on(round(nodes, names[which], component));
+            results[which] = runtime().block_on(round(sets[which], name, component));
         }
         let [[rate, p99, _], [archived_rate, archived_p99, _]] = results;
-        let name = names[1];
         println!("{name}: {archived_rate:.0}/s and p99 {archived_p99:.1} ms, versus {rate:.0}/s and {p99:.1} ms");
         ratios.iter_mut().enumerate().for_each(|(kind, ratios)| ratios.push(results[1][kind] / results[0][kind]));
     }
