@@ -24,6 +24,10 @@ use crate::types::Index;
 /// upload. Each segment costs three requests to an object store.
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A cluster that writes more than this per interval uploads sooner, while its entries are still in the store's cache.
+const ROUND_BYTES: u64 = 3 << 20;
+const MIN_SEGMENT_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A segment ends once its entries have this many bytes.
 const SEGMENT_BYTES: usize = 4 << 20;
 
@@ -107,8 +111,9 @@ impl<'a> Archiver<'a> {
         // Expired objects must go even if no segment fits on the target.
         self.inspect(&self.context.plan().await?).await?;
         self.resume().await?;
+        let mut last_round = Instant::now();
         loop {
-            let next_round = Instant::now() + SEGMENT_INTERVAL;
+            let (round, bytes_before) = (Instant::now(), self.header().log_bytes);
             let plan = self.context.plan().await?;
             // Segments after lost ones would be useless. Starting over uploads those again, or takes a base.
             if !self.with_writer(|_, writer| writer.has_latest().map_err(|error| error.to_string())).await? {
@@ -118,6 +123,8 @@ impl<'a> Archiver<'a> {
             health.pause = FIRST_RETRY;
             let (header, needs_base) = (self.header().clone(), self.writer().needs_base(plan.retention_ms));
             self.jobs.start(&self.context, &self.archive, &header, needs_base)?;
+            let since = round - std::mem::replace(&mut last_round, round);
+            let next_round = round + interval(since, header.log_bytes.saturating_sub(bytes_before));
             let entries = async {
                 sleep_until(next_round).await;
                 wakeup.notified().await;
@@ -238,6 +245,12 @@ impl<'a> Archiver<'a> {
         self.writer = Some(writer);
         Ok(result)
     }
+}
+
+/// The time until the next round, if this one had the `size_bytes` that were written during `since`.
+fn interval(since: Duration, size_bytes: u64) -> Duration {
+    let filling_ms = (since.as_millis() as u64).saturating_mul(ROUND_BYTES).checked_div(size_bytes).unwrap_or(u64::MAX);
+    Duration::from_millis(filling_ms).clamp(MIN_SEGMENT_INTERVAL, SEGMENT_INTERVAL)
 }
 
 /// Uploads the next segment of the settled log.
