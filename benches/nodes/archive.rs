@@ -19,10 +19,10 @@ pub const CLIENTS: u64 = 256;
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 128;
 /// For each of the two clusters as the one with the archive.
-const ROUNDS: usize = 6;
+const ROUNDS: usize = 9;
 /// Not measured: the other cluster finishes its uploads and checkpoints meanwhile.
-const WARM_UP: Duration = Duration::from_secs(2);
-const ROUND: Duration = Duration::from_secs(6);
+const WARM_UP: Duration = Duration::from_secs(1);
+const ROUND: Duration = Duration::from_secs(4);
 
 const MIN_RATE: f64 = 0.95;
 const MAX_P99: f64 = 2.0;
