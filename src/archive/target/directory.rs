@@ -145,6 +145,9 @@ impl ObjectWriter for FileWriter {
 
     fn finish(self: Box<Self>) -> Result<(), Failure> {
         self.file.as_file().sync_data().map_err(other)?;
+        // The node will not read it again, so it should not displace the log in the page cache. This is only advice.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fadvise(self.file.as_file(), 0, None, rustix::fs::Advice::DontNeed);
         self.file.persist(&self.path).map_err(|error| other(error.error))?;
         self.path.parent().map_or(Ok(()), sync).map_err(other)
     }
