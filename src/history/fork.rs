@@ -46,7 +46,10 @@ impl Fork {
     ) -> Result<Self, HistoryError> {
         let at = replay.index();
         let forked = replay.machine_mut().fork(component, migration, &mut components);
-        let machine = forked.unwrap_or_else(|fault| Err(fault.to_string()));
+        let machine = match forked {
+            Err(Fault::Host(reason)) => return Err(HistoryError::Engine(reason)),
+            forked => forked.unwrap_or_else(|fault| Err(fault.to_string())),
+        };
         let machine = machine.map_err(|reason| HistoryError::Refused { at, reason })?;
         let interface = |machine: &Machine| machine.service().map(|service| Arc::clone(service.interface()));
         let interfaces = interface(replay.machine()).zip(interface(&machine));

@@ -161,6 +161,12 @@ impl Effect {
         })
     }
 
+    /// A row of an earlier version of its table, as the service after this entry converts it.
+    pub(crate) fn converted(&self, item: &DataItem) -> Option<serde_json::Value> {
+        let (_, view) = self.views.as_ref()?;
+        Some(view.description()?.item_to_json(&view.convert(self.at, item).ok()??)["row"].take())
+    }
+
     /// What the entry has written. The keys of a service are those of its store.
     pub(crate) fn written(&self) -> impl Iterator<Item = ItemId> {
         let keys: Vec<&[u8]> = match self.interface {

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
 use crate::machine::instance::Instance;
-use crate::machine::{Budget, ComponentSource, Fault, Genesis, Machine};
+use crate::machine::upgrade::refusal_as_value;
+use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Machine};
 use crate::service::Service;
 use crate::types::{Digest, Index};
 
@@ -24,8 +25,14 @@ impl Machine {
         components: &mut dyn ComponentSource,
     ) -> Result<Result<Self, String>, Fault> {
         let factory = components.factory(component, self.genesis.settings.budgets)?;
-        let migration = Some(migration.unwrap_or_default());
-        let mut instance = match self.hand_over(self.moment(), &factory, migration, Budget::Unlimited)? {
+        let (at, migration) = (self.moment(), migration.unwrap_or_default());
+        let forked = match (&self.instance, &factory) {
+            (Instance::Service(previous), Factory::Service(factory)) => {
+                refusal_as_value(factory.fork(at, previous, &migration).map(Instance::from))
+            }
+            _ => self.hand_over(at, &factory, Some(migration), Budget::Unlimited),
+        };
+        let mut instance = match forked? {
             Ok(instance) => instance,
             Err(reason) => return Ok(Err(reason)),
         };

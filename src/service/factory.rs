@@ -8,6 +8,7 @@ use crate::component::{Moment, Origin, StartError};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::service::calls::Component;
+use crate::service::upgrade::FailingTimers;
 use crate::service::{Functions, Service, State, snapshot, upgrade};
 
 /// Identifies the format of the state. All services share it, so any service can take over the state of another.
@@ -62,12 +63,27 @@ impl ServiceFactory {
     /// # Errors
     /// [`StartError`] if the migration fails. The previous service is unchanged.
     pub fn take_over(&self, at: Moment, previous: &Service, argument: Option<&Bytes>) -> Result<Service, StartError> {
+        migrate(self.succeed(previous), previous.component.description.as_deref(), at, argument)
+    }
+
+    /// Like [`take_over`](Self::take_over), but failing timers stay as they are, so that both services run the same ones
+    /// at each later entry.
+    ///
+    /// # Errors
+    /// [`StartError`] if the migration fails.
+    pub fn fork(&self, at: Moment, previous: &Service, argument: &Bytes) -> Result<Service, StartError> {
+        let (mut service, old) = (self.succeed(previous), previous.component.description.as_deref());
+        service.state = upgrade::switch(&service.component, old, at, argument, service.state, FailingTimers::Keep)?;
+        Ok(service)
+    }
+
+    fn succeed(&self, previous: &Service) -> Service {
         let mut service = self.start(previous.component.config.clone(), previous.state.clone());
         service.set_level(previous.component.level);
         if let Some(budgets) = previous.budgets {
             service.set_budgets(budgets);
         }
-        migrate(service, previous.component.description.as_deref(), at, argument)
+        service
     }
 }
 
@@ -78,7 +94,7 @@ fn migrate(
     argument: Option<&Bytes>,
 ) -> Result<Service, StartError> {
     if let Some(argument) = argument {
-        service.state = upgrade::switch(&service.component, old, at, argument, service.state)?;
+        service.state = upgrade::switch(&service.component, old, at, argument, service.state, FailingTimers::RetryNow)?;
     }
     Ok(service)
 }

@@ -96,10 +96,10 @@ fn the_past_of_a_service_is_listed_queried_undone_searched_and_compared() {
     let name = |id: &str| json(&nodes.run_ok(&["query", &peer, "get", id]))["name"].clone();
     assert_eq!(["3", "4", "5", "6"].map(name), [json!("Item 3"), json!("\u{1b}[2J"), json!("Item 5"), Value::Null]);
 
-    // Between two differences, the states of both builds follow the calls that agree.
+    // Between two differences, the states of both builds follow the calls that agree. A backup has those in one piece.
     call(&["fill", "4", "1"]);
-    nodes.run_ok(&["archive", "status", "--wait", &peer]);
-    let (found, _) = differences(&nodes, &target, &patched(&nodes, CATALOG, b"Item ", b"Thing"));
+    nodes.run_ok(&["backup", &peer, &file("early.backup")]);
+    let (found, _) = differences(&nodes, &file("early.backup"), &patched(&nodes, CATALOG, b"Item ", b"Thing"));
     let before = ["old", "new"].map(|build| &found[1][build]["changes"][0]["before"]["name"]);
     assert_eq!(before, ["\u{1b}[2J"; 2]);
 
@@ -242,20 +242,48 @@ fn gaps_and_damaged_bases_are_worked_around_and_never_hidden() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("beginning at an earlier base"), "{output:?}");
 }
 
+/// Saves a build of `seats` in JavaScript with these replacements, and returns its path.
+fn edited_seats(nodes: &Nodes, name: &str, edits: &[(&str, &str)]) -> String {
+    let edited = edits.iter().fold(fs::read_to_string("tests/components/seats.js").unwrap(), |script, (old, new)| {
+        assert!(script.contains(old), "{old}");
+        script.replace(old, new)
+    });
+    let path = nodes.folder().join(name);
+    fs::write(&path, with_script(&fs::read("guests/dist/quickjs.wasm").unwrap(), &edited)).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+#[test]
+fn a_failing_timer_is_named_and_is_no_difference() {
+    let (nodes, target) = start_with_target(1);
+    let peer = nodes.peers("seats")[0].to_string();
+    let build = edited_seats(
+        &nodes,
+        "old.wasm",
+        &[("HOLD_MS=3e4", "HOLD_MS=1"), ("holds.take(id);if(ended)", "oops;if(ended)")],
+    );
+    nodes.create("seats", &build, &[]);
+    nodes.run_ok(&["archive", "on", &peer]);
+    let hold = || {
+        let id = json(&nodes.run_ok(&["call", &peer, "hold", "gig", "1"]))["id"].to_string();
+        until("its timer has failed", || {
+            let timers = lines(&nodes.run_ok(&["timers", "--json", "--failing", &peer]));
+            timers.iter().any(|timer| timer["name"] == format!("hold/{id}"))
+        });
+        id
+    };
+    let (first, second) = (hold(), hold());
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    let crash = lines(&nodes.run_ok(&["replay", &target, "--function", "events.timer"])).remove(0)["crashes"][0].take();
+    assert!(crash["timer"] == format!("hold/{first}") && crash["cause"].as_str().unwrap().contains("oops"), "{crash}");
+    nodes.run_ok(&["replay", &target, "--from", &second, "--with", &build]);
+}
+
 #[test]
 fn timers_and_converted_rows_are_listed_compared_and_undone() {
     let (nodes, target) = start_with_target(1);
-    let (script, peer) =
-        (fs::read_to_string("tests/components/seats.js").unwrap(), nodes.peers("seats")[0].to_string());
-    let build = |name: &str, edits: &[(&str, &str)]| {
-        let edited = edits.iter().fold(script.clone(), |script, (old, new)| {
-            assert!(script.contains(old), "{old}");
-            script.replace(old, new)
-        });
-        let path = nodes.folder().join(name);
-        fs::write(&path, with_script(&fs::read("guests/dist/quickjs.wasm").unwrap(), &edited)).unwrap();
-        path.to_str().unwrap().to_owned()
-    };
+    let peer = nodes.peers("seats")[0].to_string();
+    let build = |name: &str, edits: &[(&str, &str)]| edited_seats(&nodes, name, edits);
     let long = ("HOLD_MS=3e4", "HOLD_MS=3e7");
     nodes.create("seats", &build("old.wasm", &[long]), &[]);
     nodes.run_ok(&["archive", "on", &peer]);
@@ -275,6 +303,10 @@ fn timers_and_converted_rows_are_listed_compared_and_undone() {
     for wrong in [&converting[..], &late] {
         let (found, _) = differences(&nodes, &target, &build("wrong.wasm", wrong));
         assert!(matches!(&found[..], [only] if only["index"] == hold["index"]), "{found:?}");
+        assert!(
+            found[0]["old"]["changes"].as_array().unwrap().iter().any(|it| it["converted"]["seats"] == 14),
+            "{found:?}"
+        );
     }
     let crashing = build("wrong.wasm", &[long, ("set(id,untilMs,id)", "set(id,untilMs,oops)")]);
     let (found, _) = differences(&nodes, &target, &crashing);

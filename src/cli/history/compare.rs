@@ -1,6 +1,6 @@
 //! `zraft replay --with`: prints where a new build differs from the one that ran, and a summary by function.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -67,15 +67,34 @@ fn as_json(Difference { invocation, old, new }: &Difference) -> Result<Value, Fa
     for (build, effect) in [("old", old), ("new", new)] {
         json.insert(build.to_owned(), records::effect(invocation, effect, &|_| true)?.into());
     }
-    Ok(json.into())
+    let mut json = Value::from(json);
+    for (position, change) in old.changes(&|_| true)?.iter().enumerate() {
+        if let Some(row) = change.after.as_ref().and_then(|row| new.converted(row)) {
+            json["old"]["changes"][position]["converted"] = row;
+        }
+    }
+    Ok(json)
 }
 
 fn as_text(json: &Value) -> String {
     let mut lines = vec![call_as_text(json)];
-    for build in ["old", "new"] {
-        lines.push(format!("  {build}: {}", effect_as_text(&json[build], "       ")));
+    for (build, other) in [("old", "new"), ("new", "old")] {
+        // Only the first changes are shown, so those that both builds have made come last.
+        let others = json[other]["changes"].as_array().into_iter().flatten();
+        let (mut effect, others) = (json[build].clone(), others.map(gist).collect::<BTreeSet<_>>());
+        if let Value::Array(changes) = &mut effect["changes"] {
+            changes.sort_by_cached_key(|change| others.contains(&gist(change)));
+        }
+        lines.push(format!("  {build}: {}", effect_as_text(&effect, "       ")));
     }
     lines.join("\n") + "\n"
+}
+
+/// What the builds must agree on about a change.
+fn gist(change: &Value) -> String {
+    let after = change.get("converted").unwrap_or(&change["after"]);
+    let others = ["table", "key", "key_base64", "raw_key", "timer", "expires_ms_after", "session_after"];
+    json!([others.map(|name| &change[name]), after]).to_string()
 }
 
 fn summary_as_json(summary: &FunctionSummary) -> Value {
@@ -104,4 +123,19 @@ fn table(summary: &BTreeMap<String, FunctionSummary>) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_row_that_differs_is_shown_among_many_equal_ones() {
+        let build = |last: u64| {
+            let change = |key: u64| json!({ "table": "t", "key": key, "after": if key == 30 { last } else { 0 } });
+            json!({ "outcome": { "result": null }, "changes": (1..=30).map(change).collect::<Value>() })
+        };
+        let text = as_text(&json!({ "old": build(7), "new": build(8) }));
+        assert!(text.contains("t 30: null -> 7") && text.contains("t 30: null -> 8"), "{text}");
+    }
 }

@@ -41,7 +41,7 @@ pub(super) struct Keys {
 
 impl Filter {
     pub(super) fn selects(&self, Invocation { function, caller, .. }: &Invocation) -> bool {
-        let is_function = |name: &String| name == function || name == function.trim_matches(['(', ')']);
+        let is_function = |name: &String| name == function || host_name(name) == host_name(function);
         let is_caller = |name: &String| caller.user().unwrap_or(caller_kind(caller)) == name;
         (self.function.is_empty() || self.function.iter().any(is_function))
             && (self.caller.is_empty() || self.caller.iter().any(is_caller))
@@ -65,7 +65,7 @@ impl Filter {
         const OF_HOST: [&str; 8] =
             ["command", "timers", "session-end", "import", "upgrade", "settings", "access", "change-timer"];
         let is_known = |name: &str| {
-            OF_HOST.contains(&name.trim_matches(['(', ')']))
+            OF_HOST.contains(&host_name(name))
                 || machine.service().is_some_and(|it| it.interface().find(name).is_some())
         };
         self.function.iter().map(String::as_str).filter(|name| !is_known(name)).collect()
@@ -95,6 +95,11 @@ impl Filter {
             *keys = self.keys(machine);
         }
     }
+}
+
+/// The name of an entry of the host, as it is typed. Logs name the handler of timers instead.
+fn host_name(name: &str) -> &str {
+    if name == "events.timer" { "timers" } else { name.trim_matches(['(', ')']) }
 }
 
 /// Without a table, a key selects the rows of each table whose keys have its type.

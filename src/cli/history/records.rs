@@ -8,11 +8,11 @@ use crate::comparison::{JsonAnswer, reply_of};
 use crate::description::guess_json;
 use crate::history::{Change, Effect, Invocation, ItemId, Step};
 use crate::machine::{Caller, CallerKind, Outcome};
-use crate::protocol::{CommandError, DataItem};
+use crate::protocol::{CommandError, DataItem, LogCaller, LogRecord};
 use crate::service::View;
 
 /// The keys of a record and of its changes, as people read them. JSON objects are otherwise printed in alphabetical order.
-const ORDER: [&str; 15] = [
+const ORDER: [&str; 16] = [
     "index",
     "time",
     "function",
@@ -28,6 +28,7 @@ const ORDER: [&str; 15] = [
     "timer",
     "before",
     "after",
+    "converted",
 ];
 
 /// Formats a record as one line.
@@ -98,10 +99,17 @@ pub(super) fn effect(
         Some(views) => effect.changes(is_wanted)?.iter().map(|it| change(it, (&views.0, &views.1))).collect(),
         None => effect.written().filter(is_wanted).filter_map(key_of_backend).collect(),
     };
-    let crashes = effect.crashes.iter().map(|crash| json!({ "function": crash.function, "cause": crash.text }));
-    let crashes = (!effect.crashes.is_empty()).then(|| ("crashes", crashes.collect()));
+    let crashes = (!effect.crashes.is_empty()).then(|| ("crashes", effect.crashes.iter().map(crash).collect()));
     let always = [("outcome", outcome(invocation, effect)), ("changes", changes)];
     Ok(always.into_iter().chain(crashes).map(|(name, value)| (name.to_owned(), value)).collect())
+}
+
+fn crash(LogRecord { function, caller, text, .. }: &LogRecord) -> Value {
+    let mut json = json!({ "function": function, "cause": text });
+    if let Some(LogCaller::Timer(name)) = caller {
+        json["timer"] = json!(name);
+    }
+    json
 }
 
 fn key_of_backend(id: ItemId) -> Option<Value> {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
+use wasmparser::Parser;
 
 use super::deleted::DeletedItems;
 use super::filter::Filter;
@@ -120,6 +121,9 @@ impl ReplayCommand {
 
     fn use_calls(self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
         let component = self.with.as_deref().map(read_component).transpose()?;
+        if component.as_ref().is_some_and(|bytes| !Parser::is_component(bytes)) {
+            return Err(Failure::usage("--with needs a WebAssembly component, such as `zraft component build` writes"));
+        }
         let to = range_end(self.from, self.to)?;
         let ((source, mut span), before) = (self.source.open(workspace, to)?, self.from.map(Point::before));
         if let Some(file) = &self.deleted {

@@ -22,7 +22,9 @@ pub(super) fn effect_as_text(json: &Value, indent: &str) -> String {
     let outcome = json["outcome"].as_object().into_iter().flatten();
     let mut lines: Vec<_> = outcome.map(|(kind, value)| format!("{kind} {}", shown(value))).collect();
     let crashes = json["crashes"].as_array().into_iter().flatten().take(MAX_SHOWN_CHANGES);
-    lines.extend(crashes.map(|it| format!("{indent}crash in {}: {}", shown(&it["function"]), shown(&it["cause"]))));
+    lines.extend(crashes.map(|it| {
+        format!("{indent}crash in {}: {}", shown(it.get("timer").unwrap_or(&it["function"])), shown(&it["cause"]))
+    }));
     let changes = json["changes"].as_array().map_or(&[][..], Vec::as_slice);
     for change in changes.iter().take(MAX_SHOWN_CHANGES) {
         let table = change["table"].as_str().or(change.get("timer").map(|_| "timer"));
@@ -36,8 +38,10 @@ pub(super) fn effect_as_text(json: &Value, indent: &str) -> String {
             Some(expires_ms) => format!("{} until {expires_ms}", shown(&change[when])),
             None => shown(&change[when]),
         };
+        let converted =
+            change.get("converted").map(|it| format!(", which converts to {}", shown(it))).unwrap_or_default();
         lines.push(match change.get("after") {
-            Some(_) => format!("{indent}{table}{key}: {} -> {}", row("before"), row("after")),
+            Some(_) => format!("{indent}{table}{key}: {} -> {}{converted}", row("before"), row("after")),
             None => format!("{indent}changed {key}"),
         });
     }

@@ -14,4 +14,4 @@ mod workspace;
 
 pub(super) use leftovers::groups;
 pub(super) use plan::{Plan, Target};
-pub(super) use switch::switch;
+pub(super) use switch::{FailingTimers, switch};

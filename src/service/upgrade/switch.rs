@@ -18,6 +18,13 @@ use crate::service::{KeyRange, State, authorization};
 /// How many rows show a change that the description does not: of a computed index, or of a type `any`.
 const SAMPLE_ROWS: usize = 200;
 
+/// What becomes of the timers that wait for a retry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::service) enum FailingTimers {
+    RetryNow,
+    Keep,
+}
+
 /// Returns the state for a new component. `old` is the description of the previous one.
 pub(in crate::service) fn switch(
     component: &Component,
@@ -25,6 +32,7 @@ pub(in crate::service) fn switch(
     at: Moment,
     argument: &Bytes,
     state: State,
+    timers: FailingTimers,
 ) -> Result<State, StartError> {
     let new = component.description.as_deref();
     let mut work = Workspace::new(component, at, state);
@@ -39,7 +47,9 @@ pub(in crate::service) fn switch(
         let target = Target { description: new, has_migration: component.functions.has_migration(), drop: &drop };
         work.follow(&Plan::new(&work.state, old, target)?, old.is_some(), target, &migration)?;
     }
-    work.retry_timers()?;
+    if timers == FailingTimers::RetryNow {
+        work.retry_timers()?;
+    }
     Ok(work.state)
 }
 
