@@ -62,14 +62,12 @@ pub(crate) struct Difference {
 }
 
 impl Candidate {
-    /// Forks a replay. `migration` is the argument of the upgrade.
-    pub(crate) fn new(replay: &mut Replay, component: Bytes, migration: Option<Bytes>) -> Result<Self, HistoryError> {
+    /// `migration` is the argument of the upgrade.
+    pub(crate) fn new(replay: &Replay, component: Bytes, migration: Option<Bytes>) -> Self {
         let mut components = replay.components.with_own_meter();
         let component = components.add(component);
         components.keep_only(component);
-        let mut candidate = Self { component, migration, components, fork: None, summary: BTreeMap::new() };
-        candidate.fork = Some(candidate.fork(replay)?);
-        Ok(candidate)
+        Self { component, migration, components, fork: None, summary: BTreeMap::new() }
     }
 
     fn fork(&self, replay: &mut Replay) -> Result<Fork, HistoryError> {
@@ -83,7 +81,12 @@ impl Candidate {
         replay: &mut Replay,
         progress: &mut dyn FnMut(&Replay),
     ) -> Result<Option<Difference>, HistoryError> {
-        while replay.peek()?.is_some() {
+        while let Some(next) = replay.upcoming()? {
+            // The first entries of a cluster raise its feature level, which the new build might need.
+            if self.fork.is_none() && !next.is_some_and(|it| it.runs_component()) {
+                replay.apply_next()?;
+                continue;
+            }
             let is_for_both = |entry: &&Entry| !matches!(entry.payload, Payload::Upgrade(_));
             let entries: Vec<_> = replay.ahead().take(MAX_AHEAD_ENTRIES).take_while(is_for_both).cloned().collect();
             if entries.is_empty() {
@@ -129,7 +132,7 @@ impl Candidate {
         old_view.push(old_trace);
         new_view.push(new_trace);
         // Only the component's own work is compared. The rest can differ as the descriptions do.
-        let invocation = invocation.filter(|it| (it.data.is_some() || it.caller.is_host) && !old.is_retry());
+        let invocation = invocation.filter(|it| it.runs_component() && !old.is_retry());
         let is_same_reply = invocation.as_ref().is_none_or(|it| has_same_reply(it, &old, &new));
         let writes = if is_same_reply && has_same_bytes(&old, &new) {
             Writes::Same

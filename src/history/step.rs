@@ -116,6 +116,10 @@ impl Invocation {
         Some(invocation)
     }
 
+    pub(super) fn runs_component(&self) -> bool {
+        self.data.is_some() || self.caller.is_host
+    }
+
     pub(crate) fn runs_timers(&self) -> bool {
         self.caller.is_host && self.function == "(timers)"
     }

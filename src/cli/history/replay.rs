@@ -138,11 +138,11 @@ impl ReplayCommand {
             }
             return deleted.export(&replay, (file, self.filter.table.as_deref()), output);
         }
-        let mut replay = state_at_start(workspace, &span, before)?;
+        let replay = state_at_start(workspace, &span, before)?;
         let Some(component) = component else { return calls::list(replay, &span, &self.filter) };
         let migration = self.migrate.map(bytes_of).transpose()?.map(Bytes::from);
         let migration = UpgradeArgument { drop: self.drop, migration }.encode();
-        let candidate = Candidate::new(&mut replay, component, migration)?;
+        let candidate = Candidate::new(&replay, component, migration);
         let max_differences = if self.max_differences == 0 { u64::MAX } else { self.max_differences };
         compare::run(replay, candidate, &span, max_differences, output)
     }
