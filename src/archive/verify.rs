@@ -202,7 +202,8 @@ impl Verifier<'_> {
     }
 
     /// Follows the segments back from a seal. Returns the objects up to its entry that it does not vouch for, although a
-    /// reader might use them. Segments that only repeat entries of the chain were compared with it.
+    /// reader might use them. Segments that only repeat entries of the chain were compared with it, and a reader warns
+    /// before it uses a base that no segment seals.
     fn unproven(&self, catalog: &Catalog, sealed: &SegmentName) -> Vec<String> {
         let chain: BTreeSet<_> = std::iter::successors(Some(*sealed), |name| self.links.get(name)?.0).collect();
         let bases: BTreeSet<_> = chain.iter().filter_map(|name| self.links.get(name)?.1).collect();
@@ -213,8 +214,9 @@ impl Verifier<'_> {
         let segments = catalog.segments.iter().map(|(name, _)| name).filter(|name| name.last <= sealed.last);
         let segments =
             segments.filter(|name| name.after < name.last.index && !chain.contains(name) && !is_repeated(name));
-        let others =
-            catalog.bases.iter().map(|(name, _)| name).filter(|it| it.place <= sealed.last && !bases.contains(it));
+        let others = catalog.bases.iter().map(|(name, _)| name);
+        let is_claimed = |name: &BaseName| self.needed.bases.iter().any(|base| base.name == *name);
+        let others = others.filter(|it| it.place <= sealed.last && !bases.contains(it) && is_claimed(it));
         segments.map(|name| name.path()).chain(others.map(|name| name.path())).collect()
     }
 }

@@ -228,7 +228,9 @@ fn a_seal_vouches_only_for_what_its_chain_names() {
     append(&mut deposed, 3);
     let seal = fixture.begun(8, false).latest().unwrap().seal;
     let unproven = || verify(&fixture.archive, Some(seal), &mut |_, _| {}).unwrap().sealed.unwrap().1;
-    assert_eq!(unproven(), [""; 0], "the deposed leader only repeats entries");
+    let orphan = BaseName { made_ms: 9, ..fixture.archive.bases().unwrap()[0] };
+    fixture.archive.put_base(orphan, 0, |sink| write_backup(entry(1).position(), 9, false, sink)).unwrap();
+    assert_eq!(unproven(), [""; 0], "the deposed leader only repeats entries, and has not sealed its base");
     append(&mut deposed, 6);
     let in_gap = deposed.latest().unwrap().path();
     fixture.add_base(&mut deposed);

@@ -1,5 +1,6 @@
 //! Opens the archive, the backup or the stopped node that a command names.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -152,8 +153,12 @@ pub(super) fn latest_span(source: &Source) -> Result<Span, Failure> {
     )))
 }
 
+/// A bisection opens the same base several times.
 fn warn(problem: &str) {
-    complain(format_args!("warning: {problem}"));
+    thread_local!(static LAST: RefCell<String> = RefCell::default());
+    if LAST.replace(problem.to_owned()) != problem {
+        complain(format_args!("warning: {problem}"));
+    }
 }
 
 fn warn_of_uncommitted(state: &PersistentState, end: Index) {
