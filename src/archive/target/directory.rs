@@ -22,6 +22,9 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
 
 const CHUNK_BYTES: u64 = 256 << 10;
 
+/// One sync of a whole base could stall the log on the same disk for longer than an election timeout.
+const MAX_UNSYNCED_BYTES: usize = 8 << 20;
+
 /// Like those of the log, the files have all of a cluster's data. The group can read them, so that operators can.
 const MODE: u32 = 0o640;
 
@@ -32,6 +35,7 @@ pub(super) struct Directory {
 struct FileWriter {
     file: NamedTempFile,
     path: PathBuf,
+    unsynced_bytes: usize,
 }
 
 impl Directory {
@@ -67,7 +71,7 @@ impl Directory {
         let top = self.root.join(key.split_once('/').map_or("", |(top, _)| top));
         let mut builder = tempfile::Builder::new();
         let file = builder.prefix(UNFINISHED).permissions(fs::Permissions::from_mode(MODE)).tempfile_in(top)?;
-        Ok(FileWriter { file, path })
+        Ok(FileWriter { file, path, unsynced_bytes: 0 })
     }
 
     fn entries(&self, directory: &str) -> Result<impl Iterator<Item = io::Result<fs::DirEntry>>, Failure> {
@@ -138,16 +142,26 @@ impl Store for Directory {
     }
 }
 
-impl ObjectWriter for FileWriter {
-    fn write(&mut self, chunk: Bytes) -> Result<(), Failure> {
-        self.file.as_file_mut().write_all(&chunk).map_err(other)
-    }
-
-    fn finish(self: Box<Self>) -> Result<(), Failure> {
+impl FileWriter {
+    fn sync(&mut self) -> Result<(), Failure> {
         self.file.as_file().sync_data().map_err(other)?;
+        self.unsynced_bytes = 0;
         // The node will not read it again, so it should not displace the log in the page cache. This is only advice.
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::fadvise(self.file.as_file(), 0, None, rustix::fs::Advice::DontNeed);
+        Ok(())
+    }
+}
+
+impl ObjectWriter for FileWriter {
+    fn write(&mut self, chunk: Bytes) -> Result<(), Failure> {
+        self.file.as_file_mut().write_all(&chunk).map_err(other)?;
+        self.unsynced_bytes += chunk.len();
+        if self.unsynced_bytes < MAX_UNSYNCED_BYTES { Ok(()) } else { self.sync() }
+    }
+
+    fn finish(mut self: Box<Self>) -> Result<(), Failure> {
+        self.sync()?;
         self.file.persist(&self.path).map_err(|error| other(error.error))?;
         self.path.parent().map_or(Ok(()), sync).map_err(other)
     }
