@@ -95,6 +95,10 @@ impl Writes {
         if self.new.is_empty() || !raft.is_leader() {
             return;
         }
+        // A leader that is about to leave would never learn the outcome. Its clients retry at its successor.
+        if !raft.configuration().voters.contains_key(&raft.id()) {
+            return;
+        }
         let new = std::mem::take(&mut self.new);
         self.new_bytes = 0;
         match raft.propose(new.iter().map(|write| write.data.clone()).collect(), wall_ms) {

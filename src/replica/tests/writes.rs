@@ -279,3 +279,15 @@ fn the_number_of_deferred_entries_is_bounded() {
     };
     assert_eq!([receivers(0..1024), receivers(1024..1025)], [1, 2]);
 }
+
+#[test]
+fn a_leader_that_is_leaving_takes_no_write_whose_outcome_it_would_not_learn() {
+    let mut harness = Harness::settled_leader();
+    let now = harness.now();
+    harness.replica.change_members([(TWO, address(TWO).unwrap())].into(), now).unwrap();
+    harness.write(1, "a");
+    harness.settle();
+    (0..3).for_each(|_| harness.replicate());
+    assert_eq!(appended_to_two(&harness), Vec::<Vec<Bytes>>::new());
+    assert_eq!(harness.answer(1), Some(&Err(RequestError::NotLeader { leader: None })));
+}
