@@ -20,7 +20,6 @@
 
 mod history;
 mod known_histories;
-mod record;
 #[cfg(test)]
 mod tests;
 
@@ -37,10 +36,10 @@ use super::{StoreError, SystemDisk};
 use crate::codec;
 use crate::store::disk::file_system::Disk;
 use crate::store::disk::files;
+use crate::store::disk::record::{read, write};
 use crate::types::{Digest, Incarnation, NodeAddr};
 use history::Opening;
 use known_histories::KnownHistories;
-use record::{read, write, write_if_room};
 
 pub(super) const OWN_FILE: &str = "openings";
 pub(super) const ALONE_FILE: &str = "openings-alone";
@@ -289,4 +288,16 @@ pub(super) fn copy_histories(
         }
     }
     write(disk, path, &seen)
+}
+
+/// Returns whether the file was written. On a full disk the node continues without the record, so a rollback of that
+/// period may go undetected.
+fn write_if_room(disk: &Arc<dyn Disk>, path: PathBuf, value: &impl Serialize) -> Result<bool, StoreError> {
+    match write(disk, path, value) {
+        Err(error @ StoreError::DiskFull { .. }) => {
+            tracing::warn!(%error, "cannot record the openings of stores");
+            Ok(false)
+        }
+        written => written.map(|()| true),
+    }
 }

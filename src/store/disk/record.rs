@@ -1,4 +1,4 @@
-//! The format of the files: a version, a value of the codec, and a CRC-32 of both. They are always replaced as a whole.
+//! The format of small files: a version, a value of the codec, and a CRC-32 of both. They are always replaced as a whole.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::store::disk::files::{self, AtomicFile};
 
 const FORMAT_VERSION: u32 = 1;
 
-pub(super) fn write(disk: &Arc<dyn Disk>, path: PathBuf, value: &impl Serialize) -> Result<(), StoreError> {
+pub(in crate::store) fn write(disk: &Arc<dyn Disk>, path: PathBuf, value: &impl Serialize) -> Result<(), StoreError> {
     let mut bytes = FORMAT_VERSION.to_le_bytes().to_vec();
     bytes.extend(codec::encode(value));
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
@@ -22,19 +22,7 @@ pub(super) fn write(disk: &Arc<dyn Disk>, path: PathBuf, value: &impl Serialize)
     draft.publish().map(drop)
 }
 
-/// Returns whether the file was written. On a full disk the node continues without the record, so a rollback of that
-/// period may go undetected.
-pub(super) fn write_if_room(disk: &Arc<dyn Disk>, path: PathBuf, value: &impl Serialize) -> Result<bool, StoreError> {
-    match write(disk, path, value) {
-        Err(error @ StoreError::DiskFull { .. }) => {
-            tracing::warn!(%error, "cannot record the openings of stores");
-            Ok(false)
-        }
-        written => written.map(|()| true),
-    }
-}
-
-pub(super) fn read<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Result<Option<T>, StoreError> {
+pub(in crate::store) fn read<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Result<Option<T>, StoreError> {
     let Some(bytes) = files::read(disk, path)? else { return Ok(None) };
     let damaged = || StoreError::corrupt(path, "its checksum is wrong");
     let (content, checksum) = bytes.split_last_chunk::<4>().ok_or_else(damaged)?;
