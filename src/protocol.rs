@@ -11,12 +11,17 @@
 mod canary;
 mod data;
 mod error;
+#[cfg(feature = "client")]
+pub(crate) mod extension;
 mod fault;
 mod functions;
+#[cfg(feature = "client")]
+pub(crate) mod location;
 mod logs;
 mod membership;
 mod multiplexed;
 mod peer_failure;
+mod probe;
 mod refusal;
 mod session;
 mod status;
@@ -40,6 +45,7 @@ pub use multiplexed::{MAX_MULTIPLEXED_REQUESTS, MAX_MULTIPLEXED_STREAMS, Multipl
 pub use multiplexed::{MAX_NUMBERED, MAX_NUMBERED_STREAMS, NumberedRequest};
 pub use peer_failure::PeerFailure;
 pub(crate) use peer_failure::format_failures;
+pub use probe::ProbeResult;
 pub(crate) use refusal::HostRefusal;
 pub use refusal::{
     INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, NOT_A_CALL, QUERY_WRITES, REQUEST_ID_REUSED,
@@ -162,7 +168,7 @@ pub enum Request {
         /// The peer's name on the node.
         peer: String,
         /// Whether any peer accepts the request, even while some nodes are unreachable. The peer deletes the replicas
-        /// of all members that it knows of and can reach.
+        /// of all members that it can reach. If it is no member itself, only that peer is deleted.
         is_forced: bool,
     },
     /// Transfers leadership. Only the leader accepts it; another peer answers [`RequestError::NotLeader`].

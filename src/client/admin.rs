@@ -5,9 +5,202 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::access::{AccessControl, AccessList};
-use crate::client::{CallError, Client, MembershipError, SessionError};
-use crate::protocol::{CanaryReport, NodeReport, NodeStatus, Reply, Request, RequestError, RunCanary, UpgradeCluster};
+use crate::client::cluster_admin::{Kind, no_such_peer};
+use crate::client::{CallError, Client, ClusterAdmin, MembershipError, SessionError};
+use crate::protocol::{
+    CanaryReport, NodeReport, NodeStatus, PeerFailure, Reply, Request, RequestError, RunCanary, UpgradeCluster,
+};
 use crate::types::{Index, NodeAddr, PeerId};
+
+impl ClusterAdmin {
+    /// Checks that the cluster is available, and returns its leader: a majority still follows it, and its component is
+    /// running. Any client may call this. It wakes an idle cluster.
+    ///
+    /// # Errors
+    /// [`MembershipError`] with the reason why the cluster is unavailable.
+    pub async fn serving_leader(&self, timeout: Duration) -> Result<PeerId, MembershipError> {
+        let leader = self.get_conf(timeout).await?.leader;
+        // A leader answers this from its machine's state, and only after a majority has confirmed its leadership. So a
+        // denial of access proves as much as the access list would.
+        match self.access(timeout).await {
+            Ok(_) | Err(MembershipError::Failed(RequestError::AccessDenied(_))) => Ok(leader),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Transfers leadership of the cluster to the peer `to`. Without `to`, the most up-to-date peer on another node
+    /// gets it. Returns the new leader. Needs an admin certificate, or admin access to the cluster.
+    ///
+    /// # Errors
+    /// [`MembershipError`]. After [`RequestError::NotTransferred`] another peer leads, or the next election decides.
+    pub async fn transfer(&self, to: Option<&PeerId>, timeout: Duration) -> Result<PeerId, MembershipError> {
+        let request =
+            |peer: &PeerId, timeout_ms| Request::Transfer { peer: peer.name().to_owned(), to: to.cloned(), timeout_ms };
+        match self.ask_leader(request, timeout, true).await? {
+            (_, Reply::Transferred { leader }) => Ok(leader),
+            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
+        }
+    }
+
+    /// Returns the access list of the cluster. Needs an admin certificate, or admin access to the cluster.
+    ///
+    /// # Errors
+    /// [`MembershipError`].
+    pub async fn access(&self, timeout: Duration) -> Result<AccessControl, MembershipError> {
+        let request = |peer: &PeerId, timeout_ms| Request::Access { peer: peer.name().to_owned(), timeout_ms };
+        match self.ask_leader(request, timeout, false).await? {
+            (_, Reply::Access(access)) => Ok(access),
+            (leader, _) => Err(MembershipError::Call(CallError::Mismatched { node: leader.node().clone() })),
+        }
+    }
+
+    /// Replaces the access list of the cluster, if the current list was set by the log entry `expected`. Returns the
+    /// log entry that set the new list. From that entry on, writes that the list does not allow are refused, and the
+    /// streams of sessions whose clients may no longer read are closed. Needs an admin certificate, or admin access to
+    /// the cluster.
+    ///
+    /// ```no_run
+    /// # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    /// use zraft::access::{Access, AccessControl};
+    ///
+    /// let admin = client.admin(vec!["kv@10.0.0.1:7400".parse()?, "kv@10.0.0.2:7400".parse()?]);
+    /// let timeout = Duration::from_secs(10);
+    /// let AccessControl { mut list, set_at } = admin.access(timeout).await?;
+    /// list.default = None;
+    /// list.named.insert("alice".to_owned(), Access::Write);
+    /// admin.set_access(&list, set_at, timeout).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`MembershipError`]. After [`RequestError::AccessNotSet`] another list was set in the meantime, and nothing was
+    /// changed. After [`MembershipError::Unknown`] and [`RequestError::Unknown`] the list may have been set, or may
+    /// still be: read it.
+    pub async fn set_access(
+        &self,
+        list: &AccessList,
+        expected: Index,
+        timeout: Duration,
+    ) -> Result<Index, MembershipError> {
+        let request = |peer: &PeerId, timeout_ms| Request::SetAccess {
+            peer: peer.name().to_owned(),
+            expected,
+            list: list.clone(),
+            timeout_ms,
+        };
+        match self.ask_leader(request, timeout, true).await? {
+            (_, Reply::AccessSet { set_at }) => Ok(set_at),
+            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
+        }
+    }
+
+    /// Upgrades the running cluster to another backend. The leader sends the component to the nodes of all reachable
+    /// members, at least a quorum. Then one log entry moves the state on every replica: the new component's `restore`
+    /// receives the old state and `migration`. Commands before that entry run on the old backend, later ones on the new
+    /// backend. Returns that entry, or `None` if the cluster already runs this component. Needs an admin certificate.
+    ///
+    /// # Errors
+    /// [`MembershipError`]. After [`RequestError::NotUpgraded`] all replicas continue with the old backend. After
+    /// [`MembershipError::Unknown`] and [`RequestError::Unknown`] the cluster may have been upgraded, or may still be:
+    /// check its status. This method never retries an upgrade whose answer was lost, because another client may have
+    /// upgraded the cluster further in the meantime.
+    pub async fn upgrade(
+        &self,
+        component: Bytes,
+        migration: Option<Bytes>,
+        timeout: Duration,
+    ) -> Result<Option<Index>, MembershipError> {
+        let upgrade = UpgradeCluster::to(&component, migration);
+        let request = |peer: &PeerId, timeout_ms| Request::Upgrade {
+            peer: peer.name().to_owned(),
+            upgrade: upgrade.clone(),
+            timeout_ms,
+        };
+        match self.ask_leader_with(request, &component, timeout, Kind::Change).await? {
+            (_, Reply::Upgraded { index }) => Ok(index),
+            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
+        }
+    }
+
+    /// Runs a [canary](Client::canary) on the first given peer that runs and does not lead. Returns that peer too.
+    ///
+    /// # Errors
+    /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if the canary cannot start.
+    pub async fn canary(
+        &self,
+        component: Bytes,
+        migration: Option<Bytes>,
+        max_commands: u64,
+        max_time: Duration,
+    ) -> Result<(PeerId, CanaryReport), SessionError> {
+        let (mut peer, location) = self.locate().await?;
+        let others: Vec<_> = self.given.iter().filter(|other| **other != peer).cloned().collect();
+        if location.leader.as_ref() == Some(&location.peer) && !others.is_empty() {
+            peer = self.client.admin(others).locate().await?.0;
+        }
+        let report = self.client.canary(&peer, component, migration, max_commands, max_time).await?;
+        Ok((peer, report))
+    }
+
+    /// Deletes the cluster with all its data. If one of its nodes cannot be reached, nothing is deleted. Unlike other
+    /// calls, this does not follow a cluster that has moved: one of the given peers must still be a member. Needs an
+    /// admin certificate, or admin access to the cluster.
+    ///
+    /// # Errors
+    /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
+    pub async fn delete(&self, timeout: Duration) -> Result<(), MembershipError> {
+        let request = |peer: &PeerId, _| Request::Delete { peer: peer.name().to_owned(), is_forced: false };
+        match self.ask_leader_with(request, &Bytes::new(), timeout, Kind::Deletion).await? {
+            (_, Reply::Deleted) => Ok(()),
+            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
+        }
+    }
+
+    /// Deletes what is left of a cluster that has lost its majority or was only partly deleted: the given peers, and all
+    /// other members whose nodes can be reached. A given peer that is no longer a member is deleted alone, and does not
+    /// affect the cluster. Needs an admin certificate.
+    ///
+    /// # Errors
+    /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
+    pub async fn delete_by_force(&self, timeout: Duration) -> Result<(), MembershipError> {
+        let mut has_deleted = false;
+        let mut unreachable = Vec::new();
+        for peer in &self.given {
+            match self.delete_through(peer, timeout).await {
+                Ok(()) => has_deleted = true,
+                Err(MembershipError::Failed(RequestError::NoSuchPeer { .. })) => {}
+                Err(MembershipError::Call(error)) => unreachable.push((peer.clone(), error)),
+                Err(error) => return Err(error),
+            }
+        }
+
+        if !has_deleted {
+            let first = self.given.first().ok_or_else(|| MembershipError::of_search(SessionError::NoPeers))?;
+            let absent = MembershipError::Failed(no_such_peer(first));
+            return Err(unreachable.pop().map_or(absent, |(_, error)| MembershipError::Call(error)));
+        }
+        let failures = unreachable.into_iter().map(|(peer, error)| PeerFailure { peer, reason: error.to_string() });
+        let failures: Vec<_> = failures.collect();
+        if failures.is_empty() {
+            Ok(())
+        } else {
+            Err(MembershipError::Failed(RequestError::PartlyDeleted { failures }))
+        }
+    }
+
+    async fn delete_through(&self, peer: &PeerId, timeout: Duration) -> Result<(), MembershipError> {
+        let request = Request::Delete { peer: peer.name().to_owned(), is_forced: true };
+        match self.client.call(peer.node(), &request, timeout).await {
+            Ok(Reply::Deleted) => Ok(()),
+            Ok(Reply::Failed(error)) => Err(MembershipError::Failed(error)),
+            Ok(_) => Err(MembershipError::Unknown(CallError::Mismatched { node: peer.node().clone() })),
+            Err(error) if error.may_have_arrived() => Err(MembershipError::Unknown(error)),
+            Err(error) => Err(MembershipError::Call(error)),
+        }
+    }
+}
 
 impl Client {
     const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,128 +241,7 @@ impl Client {
     pub async fn members(&self, peer: &PeerId) -> Result<Vec<PeerId>, SessionError> {
         let status = self.status(peer.node()).await.map_err(SessionError::Call)?;
         let found = status.peers.into_iter().find(|status| status.peer.name() == peer.name());
-        let no_such_peer = || RequestError::NoSuchPeer { name: peer.name().to_owned(), node: peer.node().clone() };
-        Ok(found.ok_or_else(|| SessionError::Failed(no_such_peer()))?.members)
-    }
-
-    /// Checks that a cluster is available, and returns its leader: a majority still follows it, and its component is
-    /// running. `peer` is any peer of the cluster. Any client may call this. It wakes an idle cluster.
-    ///
-    /// # Errors
-    /// [`MembershipError`] with the reason why the cluster is unavailable.
-    pub async fn serving_leader(&self, peer: &PeerId, timeout: Duration) -> Result<PeerId, MembershipError> {
-        let leader = self.get_conf(peer, timeout).await?.leader;
-        // A leader answers this from its machine's state, and only after a majority has confirmed its leadership. So a
-        // denial of access proves as much as the access list would.
-        match self.access(&leader, timeout).await {
-            Ok(_) | Err(MembershipError::Failed(RequestError::AccessDenied(_))) => Ok(leader),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Transfers leadership of a cluster to the peer `to`. Without `to`, the most up-to-date peer on another node gets
-    /// it. `peer` is any peer of the cluster. Returns the new leader. Needs an admin certificate, or admin access to
-    /// the cluster.
-    ///
-    /// # Errors
-    /// [`MembershipError`]. After [`RequestError::NotTransferred`] another peer leads, or the next election decides.
-    pub async fn transfer(
-        &self,
-        peer: &PeerId,
-        to: Option<&PeerId>,
-        timeout: Duration,
-    ) -> Result<PeerId, MembershipError> {
-        let request =
-            |peer: &PeerId, timeout_ms| Request::Transfer { peer: peer.name().to_owned(), to: to.cloned(), timeout_ms };
-        match self.ask_leader(peer, request, timeout, true).await? {
-            (_, Reply::Transferred { leader }) => Ok(leader),
-            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
-        }
-    }
-
-    /// Returns the access list of a cluster. `peer` is any of its peers. Needs an admin certificate, or admin access to
-    /// the cluster.
-    ///
-    /// # Errors
-    /// [`MembershipError`].
-    pub async fn access(&self, peer: &PeerId, timeout: Duration) -> Result<AccessControl, MembershipError> {
-        let request = |peer: &PeerId, timeout_ms| Request::Access { peer: peer.name().to_owned(), timeout_ms };
-        match self.ask_leader(peer, request, timeout, false).await? {
-            (_, Reply::Access(access)) => Ok(access),
-            (leader, _) => Err(MembershipError::Call(CallError::Mismatched { node: leader.node().clone() })),
-        }
-    }
-
-    /// Replaces the access list of a cluster, if the current list was set by the log entry `expected`. `peer` is any
-    /// peer of the cluster. Returns the log entry that set the new list. From that entry on, writes that the list does
-    /// not allow are refused, and the streams of sessions whose clients may no longer read are closed. Needs an admin
-    /// certificate, or admin access to the cluster.
-    ///
-    /// ```no_run
-    /// # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// use std::time::Duration;
-    /// use zraft::access::{Access, AccessControl};
-    ///
-    /// let (peer, timeout) = ("kv@10.0.0.1:7400".parse()?, Duration::from_secs(10));
-    /// let AccessControl { mut list, set_at } = client.access(&peer, timeout).await?;
-    /// list.default = None;
-    /// list.named.insert("alice".to_owned(), Access::Write);
-    /// client.set_access(&peer, &list, set_at, timeout).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// [`MembershipError`]. After [`RequestError::AccessNotSet`] another list was set in the meantime, and nothing was
-    /// changed. After [`MembershipError::Unknown`] and [`RequestError::Unknown`] the list may have been set, or may
-    /// still be: read it.
-    pub async fn set_access(
-        &self,
-        peer: &PeerId,
-        list: &AccessList,
-        expected: Index,
-        timeout: Duration,
-    ) -> Result<Index, MembershipError> {
-        let request = |peer: &PeerId, timeout_ms| Request::SetAccess {
-            peer: peer.name().to_owned(),
-            expected,
-            list: list.clone(),
-            timeout_ms,
-        };
-        match self.ask_leader(peer, request, timeout, true).await? {
-            (_, Reply::AccessSet { set_at }) => Ok(set_at),
-            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
-        }
-    }
-
-    /// Upgrades a running cluster to another backend. `peer` is any peer of the cluster. The leader sends the component
-    /// to the nodes of all reachable members, at least a quorum. Then one log entry moves the state on every replica:
-    /// the new component's `restore` receives the old state and `migration`. Commands before that entry run on the old
-    /// backend, later ones on the new backend. Returns that entry, or `None` if the cluster already runs this
-    /// component. Needs an admin certificate.
-    ///
-    /// # Errors
-    /// [`MembershipError`]. After [`RequestError::NotUpgraded`] all replicas continue with the old backend. After
-    /// [`MembershipError::Unknown`] and [`RequestError::Unknown`] the cluster may have been upgraded, or may still be:
-    /// check its status. This method never retries an upgrade whose answer was lost, because another client may have
-    /// upgraded the cluster further in the meantime.
-    pub async fn upgrade(
-        &self,
-        peer: &PeerId,
-        component: Bytes,
-        migration: Option<Bytes>,
-        timeout: Duration,
-    ) -> Result<Option<Index>, MembershipError> {
-        let upgrade = UpgradeCluster::to(&component, migration);
-        let request = |peer: &PeerId, timeout_ms| Request::Upgrade {
-            peer: peer.name().to_owned(),
-            upgrade: upgrade.clone(),
-            timeout_ms,
-        };
-        match self.ask_leader_with(peer, request, &component, timeout, true).await? {
-            (_, Reply::Upgraded { index }) => Ok(index),
-            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
-        }
+        Ok(found.ok_or_else(|| SessionError::Failed(no_such_peer(peer)))?.members)
     }
 
     /// Tries out another backend next to the one of a peer, without changing the cluster. The new backend, the
@@ -196,35 +268,6 @@ impl Client {
             Reply::Canary(report) => Ok(report),
             Reply::Failed(error) => Err(SessionError::Failed(error)),
             _ => Err(SessionError::Call(CallError::Mismatched { node: peer.node().clone() })),
-        }
-    }
-
-    /// Deletes a cluster with all its data. `peer` is any of its peers. If a node of the cluster cannot be reached,
-    /// nothing is deleted. Needs an admin certificate, or admin access to the cluster.
-    ///
-    /// # Errors
-    /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
-    pub async fn delete(&self, peer: &PeerId, timeout: Duration) -> Result<(), MembershipError> {
-        let request = |peer: &PeerId, _| Request::Delete { peer: peer.name().to_owned(), is_forced: false };
-        match self.ask_leader(peer, request, timeout, true).await? {
-            (_, Reply::Deleted) => Ok(()),
-            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
-        }
-    }
-
-    /// Deletes what is left of a cluster that has lost its majority or was only partly deleted: the given peer, and
-    /// those of the other peers it knows whose nodes can be reached. Needs an admin certificate.
-    ///
-    /// # Errors
-    /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
-    pub async fn delete_by_force(&self, peer: &PeerId, timeout: Duration) -> Result<(), MembershipError> {
-        let request = Request::Delete { peer: peer.name().to_owned(), is_forced: true };
-        match self.call(peer.node(), &request, timeout).await {
-            Ok(Reply::Deleted) => Ok(()),
-            Ok(Reply::Failed(error)) => Err(MembershipError::Failed(error)),
-            Ok(_) => Err(MembershipError::Unknown(CallError::Mismatched { node: peer.node().clone() })),
-            Err(error) if error.may_have_arrived() => Err(MembershipError::Unknown(error)),
-            Err(error) => Err(MembershipError::Call(error)),
         }
     }
 }

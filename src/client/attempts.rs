@@ -30,8 +30,9 @@ pub(super) fn pause_after(rounds: u32, shortest: Duration, longest: Duration) ->
 pub(super) struct Reasons(Vec<(PeerId, String)>);
 
 impl Reasons {
-    pub(super) fn has_any(&self) -> bool {
-        !self.0.is_empty()
+    /// Records that another peer was asked, because this one was slow to connect.
+    pub(super) fn note_detour(&mut self, peer: &PeerId) {
+        self.note(peer, format!("{} did not answer a request to connect", peer.node()), true);
     }
 
     /// Records a failed attempt. If `is_cut_short` is set, the peer timed out with less time than usual, which does not

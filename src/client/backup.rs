@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::client::calls::{BODY_CHUNK_BYTES, explained};
 use crate::client::exchange::Exchange;
-use crate::client::{CallError, Client, CreateError, SessionError};
+use crate::client::{CallError, Client, ClusterAdmin, CreateError, SessionError};
 use crate::protocol::{Reply, Request};
 use crate::transport::FrameError;
 use crate::types::{ClusterId, PeerId};
@@ -20,27 +20,31 @@ pub struct BackupDownload(Exchange);
 /// A backup from which a node creates a cluster.
 pub struct BackupUpload(Exchange);
 
-impl Client {
+impl ClusterAdmin {
     /// Starts a backup of a whole cluster: its state, sessions, access list, settings and component. The backup
-    /// includes every write that was acknowledged before this call. `peer` is any peer of the cluster; a follower is
-    /// usually less busy than the leader. Needs an admin certificate, or admin access to the cluster. The node must
-    /// start within `timeout`.
+    /// includes every write that was acknowledged before this call. Needs an admin certificate, or admin access to the
+    /// cluster. The node must start within `timeout`.
+    ///
+    /// The first running peer takes it, so name a follower first: it is usually less busy than the leader.
     ///
     /// # Errors
-    /// [`SessionError::Call`] if the peer's node does not answer, [`SessionError::Failed`] if it refuses to take a
+    /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if it refuses to take a
     /// backup.
-    pub async fn backup(&self, peer: &PeerId, timeout: Duration) -> Result<BackupDownload, SessionError> {
+    pub async fn backup(&self, timeout: Duration) -> Result<BackupDownload, SessionError> {
+        let (peer, _) = self.locate().await?;
         let node = peer.node();
         // The node gives up slightly earlier than the client, so that its own error still arrives.
         let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
         let request = Request::Backup { peer: peer.name().to_owned(), timeout_ms };
-        match Exchange::ask(self, node, &request, timeout).await.map_err(SessionError::Call)? {
+        match Exchange::ask(&self.client, node, &request, timeout).await.map_err(SessionError::Call)? {
             (exchange, Reply::BackupFollows) => Ok(BackupDownload(exchange)),
             (_, Reply::Failed(error)) => Err(SessionError::Failed(explained(error, node, NO_BACKUPS))),
             _ => Err(SessionError::Call(CallError::Mismatched { node: node.clone() })),
         }
     }
+}
 
+impl Client {
     /// Starts restoring a cluster from a backup, which the caller sends with [`BackupUpload::send`]. The cluster gets a
     /// new ID and these peers. The first peer's node coordinates the creation. Needs an admin certificate.
     ///

@@ -160,7 +160,7 @@ impl Client {
         let mut exchanged = timeout_at(silent_at, &mut exchange).await;
         if exchanged.is_err() && silent_at < deadline {
             if node_connection.connection.received_datagrams() == before {
-                node_connection.drain.start();
+                node_connection.drain.suspend(before);
             }
             exchanged = timeout_at(deadline, exchange).await;
         }

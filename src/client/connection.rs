@@ -1,29 +1,38 @@
-//! Connections to nodes. A [`Client`] has one per node. If a connection is lost, drained or silent, the next request
-//! opens a new one, while pending requests keep waiting on the old one.
+//! The [`Client`]: an identity, its connections to nodes, and the clusters that it follows.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::access::Claims;
 use crate::client::CallError;
-use crate::client::drain::DrainState;
 use crate::client::local::LocalNode;
+use crate::client::members::Directory;
 use crate::client::node_connection::{NodeConnection, StreamHandle};
+use crate::client::pool::{self, Pool};
 use crate::client::principal::Principal;
 use crate::codec;
 use crate::protocol::Request;
-use crate::transport::{ConnectError, Credentials, Endpoint, FrameError, Protocol, Role, TransportError};
-use crate::types::NodeAddr;
+use crate::transport::{ConnectError, Credentials, Endpoint, Role, TransportError};
+use crate::types::{NodeAddr, PeerId};
+
+/// How long a call waits for a connection to its preferred peer before it asks one that is already connected.
+const DETOUR_DELAY: Duration = Duration::from_millis(25);
+
+/// How long it waits before it dials the other peers as well, if none of them is connected (compare RFC 8305).
+const PARALLEL_DIAL_DELAY: Duration = Duration::from_millis(75);
 
 /// Connections to any number of nodes. They are opened when first needed and shared by all clones, which are cheap.
+///
+/// A client follows each cluster that it has used when the members change, so a list of peers stays valid after all of
+/// them have been replaced. It does that in the background, on the runtime in which it was created.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientInner>,
+    /// `None` for a client that follows no clusters.
+    pub(super) directory: Option<Arc<Directory>>,
     /// The client on whose behalf this one sends requests.
     on_behalf_of: Option<Arc<Principal>>,
     /// The node in this process, which serves that client without a connection.
@@ -31,11 +40,7 @@ pub struct Client {
 }
 
 struct ClientInner {
-    endpoint: Endpoint,
-    /// The latest connection to each node.
-    connections: Mutex<BTreeMap<NodeAddr, Slot>>,
-    /// The number of connections that have ended so far.
-    losses: Arc<AtomicU64>,
+    pool: Pool,
     /// Bytes of components that were sent so far.
     uploaded_bytes: AtomicU64,
     /// A random number that selects which peer of a cluster is tried first. It spreads clients over the peers, while
@@ -43,27 +48,30 @@ struct ClientInner {
     first_choice: usize,
 }
 
-/// A connection, or why there is none; `None` while it is being opened. All requests wait for the same attempt, which
-/// continues even if they give up.
-type Slot = watch::Receiver<Option<Result<Arc<NodeConnection>, ConnectError>>>;
-
 impl Client {
-    /// Timeout for a node's first response to a new connection. After that, the transport's timeout applies to the
-    /// handshake, which needs several round trips on high-latency links.
-    pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
+    /// Timeout for a node's first response to a new connection.
+    pub(super) const SILENCE_TIMEOUT: Duration = pool::SILENCE_TIMEOUT;
 
     /// Creates a client with this certificate. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// [`TransportError`] if no UDP socket can be opened.
     pub fn new(credentials: Credentials) -> Result<Self, TransportError> {
-        let endpoint = Endpoint::client(credentials)?;
+        let client = Self::on_endpoint(Endpoint::client(credentials)?);
+        Ok(Self { directory: Some(Arc::new(Directory::new())), ..client })
+    }
+
+    /// Creates a client that dials from this endpoint, and follows no clusters.
+    pub(crate) fn on_endpoint(endpoint: Endpoint) -> Self {
         // Without randomness all clients begin with the same peer, which works too.
         let first_choice = getrandom::u32().map_or(0, |random| random as usize);
-        let (connections, losses) = (Mutex::default(), Arc::default());
-        let uploaded_bytes = AtomicU64::new(0);
-        let inner = ClientInner { endpoint, connections, losses, uploaded_bytes, first_choice };
-        Ok(Self { inner: Arc::new(inner), on_behalf_of: None, local: None })
+        let inner = ClientInner { pool: Pool::new(endpoint), uploaded_bytes: AtomicU64::new(0), first_choice };
+        Self { inner: Arc::new(inner), directory: None, on_behalf_of: None, local: None }
+    }
+
+    /// Returns a client with the same connections for the tasks of the directory, which must not keep it alive.
+    pub(super) fn without_directory(&self) -> Self {
+        Self { inner: Arc::clone(&self.inner), directory: None, on_behalf_of: None, local: None }
     }
 
     /// Returns a client that sends requests on behalf of another one, with that client's rights, over the same
@@ -90,13 +98,14 @@ impl Client {
 
     pub(crate) fn acting_as(&self, client: &Role, claims: Claims) -> Self {
         let principal = Principal { identity: client.to_string(), claims };
-        Self { inner: Arc::clone(&self.inner), on_behalf_of: Some(Arc::new(principal)), local: None }
+        Self { on_behalf_of: Some(Arc::new(principal)), local: None, ..self.clone() }
     }
 
-    /// Sends the requests for the node in this process directly to it.
+    /// Sends the requests for the node in this process directly to it. That node knows where its clusters are, so
+    /// the client need not follow them.
     #[cfg(feature = "server")]
     pub(crate) fn with_local(self, local: Arc<dyn LocalNode>) -> Self {
-        Self { local: Some(local), ..self }
+        Self { local: Some(local), directory: None, ..self }
     }
 
     /// Returns the node with this address, if it runs in this process.
@@ -125,7 +134,20 @@ impl Client {
     /// # Errors
     /// [`TransportError::OtherIdentity`] or [`TransportError::Tls`]. The previous certificate then stays in use.
     pub fn renew(&self, credentials: Credentials) -> Result<(), TransportError> {
-        self.inner.endpoint.renew(credentials).map(drop)
+        self.inner.pool.endpoint().renew(credentials).map(drop)
+    }
+
+    /// Returns the latest refusal by a node that had reached a limit on connections. Calls retry such a node until they
+    /// time out, so they might be slow without failing. The first refusal is also logged as a warning.
+    #[must_use]
+    pub fn refused_connection(&self) -> Option<ConnectError> {
+        self.inner.pool.refusal()
+    }
+
+    /// Closes each connection as soon as no request uses it.
+    #[cfg(feature = "server")]
+    pub(crate) fn disconnect(&self) {
+        self.inner.pool.clear();
     }
 
     /// Returns the multiplexed stream to a node, once there is a [connection](Self::node_connection).
@@ -140,11 +162,7 @@ impl Client {
         if self.on_behalf_of.is_some() {
             return None;
         }
-        let connections = self.inner.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*connections.get(node)?.borrow() {
-            Some(Ok(connection)) if !connection.drain.is_draining() => Some(StreamHandle::of(Arc::clone(connection))),
-            _ => None,
-        }
+        self.inner.pool.available(node).map(StreamHandle::of)
     }
 
     /// Encodes a request that begins a stream.
@@ -160,15 +178,10 @@ impl Client {
         node: &NodeAddr,
         timeout: Duration,
     ) -> Result<Arc<NodeConnection>, CallError> {
-        let mut slot = self.slot(node);
-        if let Some(Ok(node_connection)) = &*slot.borrow() {
-            return Ok(Arc::clone(node_connection));
+        if let Some(connection) = self.inner.pool.available(node) {
+            return Ok(connection);
         }
-        let opened = async {
-            // An error means that the attempt was cancelled, because the runtime is shutting down.
-            let opened = slot.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
-            opened.unwrap_or_else(|| Err(ConnectError::EndpointClosed { node: node.clone() }))
-        };
+        let opened = self.inner.pool.connect(node);
         let opened = if timeout < Self::SILENCE_TIMEOUT {
             let timed_out = || Err(ConnectError::Timeout { node: node.clone(), after: timeout });
             Box::pin(tokio::time::timeout(timeout, opened)).await.unwrap_or_else(|_| timed_out())
@@ -178,84 +191,58 @@ impl Client {
         Ok(opened?)
     }
 
-    /// Starts opening a connection.
-    fn open(&self, node: &NodeAddr) -> Slot {
-        let (sender, slot) = watch::channel(None);
-        let (endpoint, node) = (self.inner.endpoint.clone(), node.clone());
-        let drain = DrainState::new(Arc::clone(&self.inner.losses));
-        tokio::spawn(async move {
-            let opening = async {
-                let connection = endpoint.connect_unless_silent(&node, Protocol::Client, Self::SILENCE_TIMEOUT).await?;
-                let unreachable =
-                    |error: FrameError| ConnectError::Unreachable { node: node.clone(), reason: error.to_string() };
-                Ok(Arc::new(NodeConnection::open(node.clone(), connection, drain).await.map_err(unreachable)?))
-            };
-            tokio::select! {
-                opened = opening => drop(sender.send_replace(Some(opened))),
-                // The client was dropped.
-                () = sender.closed() => {}
+    /// Connects to the preferred peer's node. Returns one of the others instead if that takes long: the preferred peer
+    /// might be a dead leader, and the others will know its successor.
+    pub(super) async fn connect_or_detour(
+        &self,
+        preferred: &PeerId,
+        others: Vec<PeerId>,
+        timeout: Duration,
+    ) -> Result<Option<PeerId>, CallError> {
+        if self.is_connected(preferred.node()) {
+            return Ok(None);
+        }
+        let connected = || others.iter().position(|other| self.is_connected(other.node()));
+        let detour = async {
+            for delay in [DETOUR_DELAY, PARALLEL_DIAL_DELAY - DETOUR_DELAY] {
+                sleep(delay).await;
+                if let Some(position) = connected() {
+                    return position;
+                }
             }
-        });
-        slot
+            self.inner.pool.connect_any(others.iter().map(PeerId::node).collect()).await
+        };
+        tokio::select! {
+            biased;
+            connection = self.node_connection(preferred.node(), timeout) => connection.map(|_| None),
+            position = detour => Ok(Some(others[position].clone())),
+        }
     }
 
-    /// The number of connections that have ended so far. While it stays the same, there is no need to call
+    /// How often a connection has become unavailable. While this stays the same, there is no need to call
     /// [`take_lost`](Self::take_lost).
     pub(super) fn losses(&self) -> u64 {
-        self.inner.losses.load(Ordering::Acquire)
+        self.inner.pool.losses()
     }
 
-    /// Returns whether the connection to a node has ended: it was lost, or the node is silent or shutting down. Forgets
-    /// the connection, so that each loss is reported once.
+    /// Returns whether the connection to a node has become unavailable: it was lost, or the node is silent or shutting
+    /// down. Each loss is reported once.
     pub(super) fn take_lost(&self, node: &NodeAddr) -> bool {
-        let mut connections = self.inner.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_lost = connections.get(node).is_some_and(|slot| is_draining(slot) == Some(true));
-        if has_lost {
-            connections.remove(node);
-        }
-        has_lost
+        self.inner.pool.take_lost(node)
     }
 
     /// Returns whether there is a usable connection to a node.
     pub(super) fn is_connected(&self, node: &NodeAddr) -> bool {
-        let connections = self.inner.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        self.local(node).is_some() || connections.get(node).is_some_and(|slot| is_draining(slot) == Some(false))
+        self.local(node).is_some() || self.inner.pool.available(node).is_some()
     }
 
     /// Tries to connect to a node in the background, for later requests.
     pub(super) fn dial(&self, node: &NodeAddr) {
         if self.local(node).is_none() {
             // A request that needs the connection will report the error.
-            drop(self.slot(node));
+            drop(self.inner.pool.connect(node));
         }
     }
-
-    /// Returns the slot of the node's current connection. Starts opening one if there is none or it has ended.
-    fn slot(&self, node: &NodeAddr) -> Slot {
-        let mut connections = self.inner.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        match connections.get(node) {
-            Some(slot) if is_usable(slot) => slot.clone(),
-            _ => {
-                let slot = self.open(node);
-                connections.insert(node.clone(), slot.clone());
-                slot
-            }
-        }
-    }
-}
-
-/// Whether new requests should wait for this connection, or use it.
-fn is_usable(slot: &Slot) -> bool {
-    match &*slot.borrow() {
-        Some(Ok(node_connection)) => !node_connection.drain.is_draining(),
-        Some(Err(_)) => false,
-        None => true,
-    }
-}
-
-/// Whether a connection must not be used for new requests; `None` if none was ever established.
-fn is_draining(slot: &Slot) -> Option<bool> {
-    slot.borrow().as_ref()?.as_ref().ok().map(|node_connection| node_connection.drain.is_draining())
 }
 
 #[cfg(all(test, feature = "server"))]

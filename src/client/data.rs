@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::client::calls::explained;
 use crate::client::exchange::Exchange;
-use crate::client::{CallError, Client, MembershipError, SessionError, SessionOptions};
+use crate::client::{CallError, ClusterAdmin, MembershipError, SessionError, SessionOptions};
 use crate::codec;
 use crate::description::{Description, guess_json};
 use crate::protocol::{
@@ -41,29 +41,24 @@ pub struct Tables {
 
 /// Sends changes to the data of a service, and follows its leader.
 pub struct DataWriter {
-    client: Client,
-    /// The peer to ask first comes first.
-    peers: Vec<PeerId>,
+    admin: ClusterAdmin,
+    leader: PeerId,
 }
 
-impl Client {
+impl ClusterAdmin {
     /// Starts to read data of a service at one of its peers. The data includes every write that was acknowledged before
     /// this call. The node must start within `timeout`.
     ///
     /// # Errors
-    /// [`SessionError::Call`] if the peer's node does not answer, [`SessionError::Failed`] if it refuses.
-    pub async fn read_data(
-        &self,
-        peer: &PeerId,
-        read: DataRead,
-        timeout: Duration,
-    ) -> Result<DataDownload, SessionError> {
+    /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if it refuses.
+    pub async fn read_data(&self, read: DataRead, timeout: Duration) -> Result<DataDownload, SessionError> {
+        let (peer, _) = self.locate().await?;
         let node = peer.node();
         // The node gives up slightly earlier than the client, so that its own error still arrives.
         let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
         let request = Request::ReadData { peer: peer.name().to_owned(), read, timeout_ms };
         let mismatched = || SessionError::Call(CallError::Mismatched { node: node.clone() });
-        match Exchange::ask(self, node, &request, timeout).await.map_err(SessionError::Call)? {
+        match Exchange::ask(&self.client, node, &request, timeout).await.map_err(SessionError::Call)? {
             (exchange, Reply::DataFollows { index, description }) => {
                 let description =
                     description.as_deref().map(Description::parse).transpose().map_err(|_| mismatched())?;
@@ -78,8 +73,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`read_data`](Self::read_data).
-    pub async fn tables(&self, peer: &PeerId, max_rows: u64, timeout: Duration) -> Result<Tables, SessionError> {
-        let mut download = self.read_data(peer, DataRead::Tables { max_rows }, timeout).await?;
+    pub async fn tables(&self, max_rows: u64, timeout: Duration) -> Result<Tables, SessionError> {
+        let mut download = self.read_data(DataRead::Tables { max_rows }, timeout).await?;
         let DataPart::Tables(sizes) = download.part().await? else { return Err(download.mismatched()) };
         Ok(Tables { index: download.index, description: download.description, sizes })
     }
@@ -90,24 +85,18 @@ impl Client {
     ///
     /// # Errors
     /// See [`read_data`](Self::read_data).
-    pub async fn plan_upgrade(
-        &self,
-        peer: &PeerId,
-        target: UpgradeTarget,
-        timeout: Duration,
-    ) -> Result<UpgradePlan, SessionError> {
-        let mut download = self.read_data(peer, DataRead::Plan(target), timeout).await?;
+    pub async fn plan_upgrade(&self, target: UpgradeTarget, timeout: Duration) -> Result<UpgradePlan, SessionError> {
+        let mut download = self.read_data(DataRead::Plan(target), timeout).await?;
         let DataPart::Plan(plan) = download.part().await? else { return Err(download.mismatched()) };
         Ok(plan)
     }
 
-    /// Returns a writer for the cluster of a peer.
+    /// Returns a writer for the cluster.
     ///
     /// # Errors
-    /// See [`members`](Self::members).
-    pub async fn data_writer(&self, peer: &PeerId) -> Result<DataWriter, SessionError> {
-        let others = self.members(peer).await?.into_iter().filter(|other| other != peer);
-        Ok(DataWriter { client: self.clone(), peers: [peer.clone()].into_iter().chain(others).collect() })
+    /// See [`read_data`](Self::read_data).
+    pub async fn data_writer(&self) -> Result<DataWriter, SessionError> {
+        Ok(DataWriter { admin: self.clone(), leader: self.locate().await?.0 })
     }
 }
 
@@ -162,13 +151,13 @@ impl DataDownload {
 }
 
 impl DataWriter {
-    /// How long one peer gets before the next is asked.
+    /// How long a leader gets before the change is sent again.
     const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
     /// The peer that has last answered as the leader.
     #[must_use]
     pub fn leader(&self) -> &PeerId {
-        &self.peers[0]
+        &self.leader
     }
 
     /// Applies a change of up to [`MAX_DATA_WRITE_BYTES`](crate::protocol::MAX_DATA_WRITE_BYTES). If its outcome is
@@ -186,7 +175,7 @@ impl DataWriter {
         let (deadline, mut unknown) = (Instant::now() + timeout, None);
         loop {
             let limit = deadline.saturating_duration_since(Instant::now()).min(Self::ATTEMPT_TIMEOUT);
-            let error = match self.client.ask_leader(self.leader(), request, limit, true).await {
+            let error = match self.admin.ask_leader(request, limit, true).await {
                 Ok((leader, reply)) => return self.answered(leader, reply),
                 Err(error) => error.explained(NO_DATA),
             };
@@ -202,14 +191,12 @@ impl DataWriter {
             if Instant::now() >= deadline {
                 return Err(unknown.or(error).expect("the attempt has failed with one of them"));
             }
-            self.peers.rotate_left(1);
         }
     }
 
     fn answered(&mut self, leader: PeerId, reply: Reply) -> Result<DataWritten, MembershipError> {
         let mismatched = MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() });
-        self.peers.retain(|peer| *peer != leader);
-        self.peers.insert(0, leader);
+        self.leader = leader;
         match reply {
             Reply::Written { reply: Ok(written), .. } => codec::decode(&written).map_err(|_| mismatched),
             _ => Err(mismatched),

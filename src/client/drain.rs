@@ -1,48 +1,100 @@
 //! When a client stops sending new requests on a connection.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::transport::Connection;
 
-/// Whether a connection is being drained: new requests go elsewhere, and pending requests continue. Draining starts
-/// when the connection is lost, or when the node is silent or announces its shutdown.
+/// Whether a connection takes new requests. Pending requests continue in any case.
+///
+/// A connection is *drained* for good when it is lost, or when its node announces its shutdown. It is *suspended* while
+/// its node is silent: the node might only have paused, and new handshakes from all its clients would pause it again.
 #[derive(Clone)]
-pub(super) struct DrainState {
-    is_draining: Arc<AtomicBool>,
-    started: Arc<Notify>,
-    /// The number of the client's connections that have ended so far.
+pub(super) struct DrainState(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    is_draining: AtomicBool,
+    silence: Mutex<Option<Silence>>,
+    changed: Notify,
+    /// How often any of the client's connections has become unavailable.
     losses: Arc<AtomicU64>,
+}
+
+/// When a connection was suspended, and how many datagrams had arrived by then.
+#[derive(Clone, Copy)]
+pub(super) struct Silence {
+    pub(super) since: Instant,
+    pub(super) received: u64,
 }
 
 impl DrainState {
     pub(super) fn new(losses: Arc<AtomicU64>) -> Self {
-        Self { is_draining: Arc::default(), started: Arc::default(), losses }
+        Self(Arc::new(Shared { losses, ..Shared::default() }))
+    }
+
+    pub(super) fn is_available(&self) -> bool {
+        !self.is_draining() && self.silence().is_none()
     }
 
     pub(super) fn is_draining(&self) -> bool {
-        self.is_draining.load(Ordering::Acquire)
+        self.0.is_draining.load(Ordering::Acquire)
     }
 
+    pub(super) fn silence(&self) -> Option<Silence> {
+        *self.0.silence.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts draining.
     pub(super) fn start(&self) {
-        if !self.is_draining.swap(true, Ordering::AcqRel) {
-            self.losses.fetch_add(1, Ordering::Release);
-            self.started.notify_waiters();
+        if !self.0.is_draining.swap(true, Ordering::AcqRel) {
+            self.report_loss();
         }
+    }
+
+    /// Records that nothing has arrived after `received` datagrams, although something was sent.
+    pub(super) fn suspend(&self, received: u64) {
+        let mut silence = self.0.silence.lock().unwrap_or_else(PoisonError::into_inner);
+        if silence.is_none_or(|silence| silence.received != received) {
+            *silence = Some(Silence { since: Instant::now(), received });
+            self.report_loss();
+        }
+    }
+
+    pub(super) fn resume(&self) {
+        *self.0.silence.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Waits until draining starts. Cancel safe.
     pub(super) async fn started(&self) {
-        let mut started = pin!(self.started.notified());
-        // Register for the notification first, so that none is missed between the check and the wait.
-        started.as_mut().enable();
-        if !self.is_draining() {
-            started.await;
+        self.wait_until(Self::is_draining).await;
+    }
+
+    /// Waits until the connection is drained or suspended. Cancel safe.
+    pub(super) async fn unavailable(&self) {
+        self.wait_until(|state| !state.is_available()).await;
+    }
+
+    async fn wait_until(&self, holds: fn(&Self) -> bool) {
+        loop {
+            let mut changed = pin!(self.0.changed.notified());
+            // Register for the notification first, so that none is missed between the check and the wait.
+            changed.as_mut().enable();
+            if holds(self) {
+                return;
+            }
+            changed.await;
         }
+    }
+
+    fn report_loss(&self) {
+        self.0.losses.fetch_add(1, Ordering::Release);
+        self.0.changed.notify_waiters();
     }
 }
 

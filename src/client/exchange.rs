@@ -44,11 +44,16 @@ impl Exchange {
         request: &Request,
         timeout: Duration,
     ) -> Result<Self, CallError> {
-        let connection = client.node_connection(node, timeout).await?;
+        Self::on(client.node_connection(node, timeout).await?, &client.encode(request)).await
+    }
+
+    /// Opens a stream, and sends an encoded request.
+    pub(super) async fn on(connection: Arc<NodeConnection>, request: &[u8]) -> Result<Self, CallError> {
+        let node = &connection.node;
         let lost = |source| CallError::Lost { node: node.clone(), source };
         let (send, recv) = connection.connection.open_bi().await.map_err(|error| lost(error.into()))?;
         let (mut writer, reader) = (FrameWriter::new(send, MAX_FRAME_BYTES), FrameReader::new(recv, MAX_FRAME_BYTES));
-        writer.write(&client.encode(request)).await.map_err(lost)?;
+        writer.write(request).await.map_err(lost)?;
         Ok(Self { node: node.clone(), writer, reader, connection })
     }
 

@@ -74,6 +74,8 @@ pub struct LightSession {
     peers: Mutex<PeerSelector>,
     /// Whether this is a node's session whose first peer runs in the same process.
     begins_with_own: bool,
+    /// Whether only one peer was given.
+    has_one_peer: bool,
 }
 
 /// An applied write.
@@ -159,7 +161,8 @@ enum RetryDecision {
 }
 
 impl LightSession {
-    /// Creates a light session with the cluster of these peers. A subset of the cluster's peers is enough.
+    /// Creates a light session with the cluster of these peers. One reachable peer is enough: the session learns the
+    /// others, and follows the cluster when they change.
     #[must_use]
     pub fn new(client: Client, peers: Vec<PeerId>) -> Self {
         Self::with_options(client, peers, SessionOptions::default())
@@ -170,21 +173,28 @@ impl LightSession {
     /// # Errors
     /// [`SessionError::Call`] if the peer's node does not answer, [`SessionError::Failed`] if it has no such peer.
     pub async fn connect(client: Client, peer: &PeerId) -> Result<Self, SessionError> {
-        let members = client.members(peer).await?;
+        let (_, location) = client.admin(vec![peer.clone()]).locate().await?;
+        let members = location.members.into_iter().collect();
         Ok(Self::new(client, members))
     }
 
     /// Like [`new`](Self::new), with other timeouts.
     #[must_use]
     pub fn with_options(client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
-        let peers = Mutex::new(PeerSelector::new(peers, client.first_choice(), options));
-        Self { client, options, peers, begins_with_own: false }
+        let first = client.first_choice();
+        Self::beginning_with(first, client, peers, options)
+    }
+
+    fn beginning_with(first: usize, client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
+        let has_one_peer = peers.len() == 1;
+        let peers = Mutex::new(PeerSelector::new(client.follow(peers, first), first, options));
+        Self { client, options, peers, begins_with_own: false, has_one_peer }
     }
 
     /// Like [`with_options`](Self::with_options), but starts at the first peer, which is the node's own.
     #[cfg(feature = "server")]
     pub(crate) fn beginning_with_first(client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
-        Self { client, options, peers: Mutex::new(PeerSelector::new(peers, 0, options)), begins_with_own: true }
+        Self { begins_with_own: true, ..Self::beginning_with(0, client, peers, options) }
     }
 
     /// Applies a command, at most once.
@@ -274,14 +284,10 @@ impl LightSession {
         self.options
     }
 
-    /// Which of the [known peers](Self::known_peers) to ask first.
-    pub(super) fn first_choice(&self) -> usize {
-        if self.begins_with_own { 0 } else { self.client.first_choice() }
-    }
-
-    /// The peers that are currently known.
-    pub(super) fn known_peers(&self) -> Vec<PeerId> {
-        self.peers().ids().cloned().collect()
+    /// Returns another selector for the same cluster, which prefers no leader.
+    pub(super) fn selector(&self) -> PeerSelector {
+        let first = if self.begins_with_own { 0 } else { self.client.first_choice() };
+        PeerSelector::new(self.peers().members(), first, self.options)
     }
 
     /// Returns the leader, if it is known.
@@ -355,7 +361,10 @@ impl LightSession {
             attempts.is_cut_short = timeout < attempt_timeout;
             let result = match first.take() {
                 Some(result) => result,
-                None => self.attempt(&peer, &request, (timeout, deadline), kind).await,
+                None => match self.connect_to(&mut peer, timeout, &mut attempts.reasons).await {
+                    Ok(()) => self.attempt(&peer, &request, (timeout, deadline), kind).await,
+                    Err(error) => Err(error),
+                },
             };
             let is_later = match self.handle_result((&peer, began), result, kind, attempts)? {
                 Ok(reply) => return Ok(reply),
@@ -368,7 +377,7 @@ impl LightSession {
             if self.peers().all_failed(&attempts.failed) {
                 let may_recover = attempts.failed.iter().any(|(_, error)| may_recover(error));
                 if is_over || !may_recover {
-                    return Err(SessionError::AllFailed(std::mem::take(&mut attempts.failed)));
+                    return Err(self.all_failed(std::mem::take(&mut attempts.failed)));
                 }
             }
             if is_over {
@@ -381,6 +390,26 @@ impl LightSession {
             }
             began = Instant::now();
             peer = self.choose()?;
+        }
+    }
+
+    /// Connects to a peer, or replaces it with one that is connected sooner.
+    async fn connect_to(&self, peer: &mut PeerId, timeout: Duration, reasons: &mut Reasons) -> Result<(), CallError> {
+        let others = self.peers().alternatives(peer);
+        if let Some(other) = self.client.connect_or_detour(peer, others, timeout).await? {
+            self.peers().lost_leader();
+            reasons.note_detour(&std::mem::replace(peer, other));
+        }
+        Ok(())
+    }
+
+    /// The error of a call that has failed at every peer. A caller that has named one peer learns if it does not exist.
+    fn all_failed(&self, failed: Vec<(PeerId, CallError)>) -> SessionError {
+        let is_absent = |error: &CallError| matches!(error, CallError::Absent(RequestError::NoSuchPeer { .. }));
+        let is_missing = self.has_one_peer && failed.iter().all(|(_, error)| is_absent(error));
+        match failed.first() {
+            Some((_, CallError::Absent(error))) if is_missing => SessionError::Failed(error.clone()),
+            _ => SessionError::AllFailed(failed),
         }
     }
 
@@ -426,7 +455,7 @@ impl LightSession {
                 Ok(Err(self.fail_over((peer, began), error, attempts)))
             }
             // The peer may have left the cluster; the others may still be members.
-            Ok(Reply::Failed(error @ RequestError::NoSuchPeer { .. })) if self.peers().len() > 1 => {
+            Ok(Reply::Failed(error @ RequestError::NoSuchPeer { .. })) => {
                 let error = CallError::Absent(error);
                 Ok(Err(self.fail_over((peer, began), error, attempts)))
             }

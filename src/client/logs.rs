@@ -11,7 +11,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use crate::client::calls::explained;
-use crate::client::{CallError, Client, MembershipError};
+use crate::client::members::Members;
+use crate::client::{CallError, Client, ClusterAdmin, MembershipError};
 use crate::protocol::{LogCursor, LogPage, LogRecord, LogScope, MAX_PEERS, Reply, Request, RequestError};
 use crate::types::PeerId;
 use position::Position;
@@ -64,6 +65,8 @@ pub enum LogEvent {
 pub struct Logs {
     client: Client,
     members: Vec<PeerId>,
+    /// Leads to the new members if all of the old ones are replaced at once.
+    followed: Members,
     /// The peers whose local logs are read.
     contacts: BTreeMap<PeerId, Contact>,
     position: Position,
@@ -92,17 +95,19 @@ struct Feed {
     pause: Duration,
 }
 
-impl Client {
-    /// Reads what the peers of a cluster keep of their component's logs. `peer` is any of them, and must be running.
-    /// Needs an admin certificate, or admin access to the cluster.
+impl ClusterAdmin {
+    /// Reads what the peers of the cluster keep of their component's logs. Needs an admin certificate, or admin access
+    /// to the cluster.
     ///
     /// # Errors
-    /// [`MembershipError`] if `peer` does not answer, or refuses. Other peers that do are [`LogEvent::Unreachable`].
-    pub async fn logs(&self, peer: &PeerId) -> Result<Logs, MembershipError> {
-        let feed = Feed::new(peer.clone(), LogScope::Replicated);
-        let page = feed.read(self).await?;
+    /// [`MembershipError`] if no peer answers, or the first refuses. Other peers that do are [`LogEvent::Unreachable`].
+    pub async fn logs(&self) -> Result<Logs, MembershipError> {
+        let (peer, _) = self.locate().await.map_err(MembershipError::of_search)?;
+        let feed = Feed::new(peer, LogScope::Replicated);
+        let page = feed.read(&self.client).await?;
         let mut logs = Logs {
-            client: self.clone(),
+            client: self.client.clone(),
+            followed: self.members.clone(),
             members: Vec::new(),
             contacts: BTreeMap::new(),
             position: Position::default(),
@@ -206,6 +211,10 @@ impl Logs {
     }
 
     fn on_error(&mut self, feed: Feed, error: MembershipError) -> Result<(), MembershipError> {
+        let followed = self.followed.borrow().clone();
+        if !self.members.iter().any(|member| followed.contains(member)) {
+            self.set_members(followed);
+        }
         if !self.members.contains(&feed.peer) {
             self.contacts.remove(&feed.peer);
             return Ok(());

@@ -2,12 +2,13 @@
 //!
 //! A *cluster* replicates one WebAssembly component, which is a backend or a service. Its members are *peers*: replicas
 //! on different nodes, each written `name@host:port`. A client needs a certificate and the names of some peers. It
-//! finds the leader automatically and follows it after a failover.
+//! finds the leader automatically and follows the cluster through failovers and changes of its members.
 //!
-//! - [`Client`] connects to nodes and administers clusters: it [creates](Client::create) them, reads their
-//!   [status](Client::status), and changes their [peers](Client::set_new_conf), [access list](Client::set_access) and
-//!   [component](Client::upgrade). It also takes [backups](Client::backup) and [restores](Client::restore) them,
-//!   and [reads](Client::read_data) and [imports](Client::data_writer) the rows of services.
+//! - [`Client`] connects to nodes, reads their [status](Client::status), and [creates](Client::create) and
+//!   [restores](Client::restore) clusters.
+//! - [`ClusterAdmin`] changes a cluster's [peers](ClusterAdmin::set_new_conf), [access list](ClusterAdmin::set_access)
+//!   and [component](ClusterAdmin::upgrade). It also takes [backups](ClusterAdmin::backup), and
+//!   [reads](ClusterAdmin::read_data) and [imports](ClusterAdmin::data_writer) the rows of services.
 //! - [`LightSession`] writes and reads. The servers keep no state for it, so the outcome of a write may be unknown if
 //!   the connection breaks, unless it has a request ID ([`LightSession::write_once`]).
 //! - [`Session`] runs each write exactly once and in order. Its ephemeral data is removed when it ends, and its
@@ -135,6 +136,7 @@ mod attempts;
 mod backup;
 mod calls;
 mod client_streams;
+mod cluster_admin;
 mod connection;
 mod creation;
 mod data;
@@ -145,21 +147,29 @@ pub mod kv_api;
 mod kv_session;
 mod light_session;
 pub(crate) mod local;
+mod locate;
 mod logs;
+mod may_stop;
+mod members;
 mod membership;
 mod multiplexed;
 mod node_connection;
 mod peers;
+mod pool;
 mod principal;
 mod refusal;
 mod service;
 pub mod session;
 mod settings;
+mod shorthands;
+#[cfg(feature = "server")]
+pub(crate) mod survey;
 mod timers;
 mod typed;
 
 pub use backup::{BackupDownload, BackupUpload};
 pub use calls::CallError;
+pub use cluster_admin::{ClusterAdmin, MembershipError};
 pub use connection::Client;
 pub use creation::{CreateError, Created, NewCluster};
 pub use data::{DataDownload, DataWriter, Tables};
@@ -168,7 +178,6 @@ pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
 pub use kv_session::{KvSession, KvWatched, KvWatchedPrefix};
 pub use light_session::{LightSession, SessionError, SessionOptions, Written};
 pub use logs::{LogEvent, Logs};
-pub use membership::MembershipError;
 pub use refusal::CallRefusal;
 pub use service::{Called, Live, LiveAnswer, Prepared, Service, ServiceError};
 pub use session::{Ending, Notice, Notices, PendingWrite, Session, SessionFailure, SessionTicket, Watched};

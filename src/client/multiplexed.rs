@@ -141,9 +141,9 @@ pub(super) struct SessionStream {
 
 impl MultiplexedStream {
     /// Opens the stream, on behalf of a client if this node forwards its requests. Must be called within a tokio
-    /// runtime. `drain` is started when the node is silent or the stream ends. It starts before the pending requests
-    /// fail, so that their callers already see the connection as unusable. The end of a client's stream does not affect
-    /// the connection.
+    /// runtime. `drain` is suspended when the node is silent, and started when the stream ends. That happens before the
+    /// pending requests fail, so that their callers already see the connection as unusable. The end of a client's stream
+    /// does not affect the connection.
     pub(super) async fn open(
         connection: &Connection,
         drain: DrainState,
@@ -431,7 +431,7 @@ impl StreamInner {
         }
         state.driver = Some(context.waker().clone());
         if let Some(silent_for) = silent_for {
-            self.drain.start();
+            self.drain.suspend(self.connection.received_datagrams());
             let sessions = state.sessions.values();
             let handlers: Vec<_> = sessions.filter_map(|it| Some((it.handler.upgrade()?, it.stream))).collect();
             for pending in state.take_failed_by_silence() {

@@ -1,16 +1,23 @@
 //! A client's connection to a node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::client_streams::{ClientStreams, Opening};
-use crate::client::drain::DrainState;
+use crate::client::drain::{DrainState, Silence};
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
 use crate::client::principal::Principal;
 use crate::transport::{Connection, FrameError};
 use crate::types::NodeAddr;
+
+/// How often a suspended connection is checked for a sign of life.
+const RESUME_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How often a suspended connection is probed. QUIC's own retransmissions back off exponentially.
+const SUSPENDED_PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A connection to a node, with its multiplexed stream.
 pub(super) struct NodeConnection {
@@ -41,6 +48,34 @@ impl NodeConnection {
         });
         let client_streams = ClientStreams::default();
         Ok(Self { node, connection, multiplexed, drain, client_streams, _shutdown_listener: shutdown_listener })
+    }
+
+    /// Waits until a silent node is heard again, and resumes the connection. Waits forever if the connection has ended.
+    pub(super) async fn resumed(&self, silence: Silence) {
+        let heard = || async {
+            // The datagram might be the one that ends the connection.
+            while self.connection.received_datagrams() == silence.received || self.connection.is_closed() {
+                sleep(RESUME_INTERVAL).await;
+            }
+        };
+        while timeout(SUSPENDED_PROBE_INTERVAL, heard()).await.is_err() {
+            self.multiplexed.probe();
+        }
+        self.drain.resume();
+    }
+
+    /// Waits until the connection is drained or suspended. Probes the node whenever nothing has arrived for `interval`,
+    /// because a client that only listens would not notice its silence.
+    pub(super) async fn unavailable(&self, interval: Duration) {
+        loop {
+            let received = self.connection.received_datagrams();
+            if timeout(interval, self.drain.unavailable()).await.is_ok() {
+                return;
+            }
+            if self.connection.received_datagrams() == received {
+                self.multiplexed.probe();
+            }
+        }
     }
 
     /// Returns the multiplexed stream for a forwarded client, or the connection's own.

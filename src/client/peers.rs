@@ -9,10 +9,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::SessionOptions;
+use crate::client::members::Members;
 use crate::types::{NodeAddr, PeerId};
 
 /// The known peers of a cluster, the leader, and recent failures.
 pub(super) struct PeerSelector {
+    members: Members,
+    /// The members as of the last choice, and the leaders that peers have named since.
     peers: Vec<PeerHealth>,
     options: SessionOptions,
     leader: Option<PeerId>,
@@ -46,9 +49,9 @@ impl PeerHealth {
 
 impl PeerSelector {
     /// The search for a peer begins with number `first`, taken modulo the number of peers.
-    pub(super) fn new(peers: Vec<PeerId>, first: usize, options: SessionOptions) -> Self {
-        let peers = peers.into_iter().map(PeerHealth::new).collect();
-        Self { peers, options, leader: None, last_responder: None, next: first, losses: 0 }
+    pub(super) fn new(mut members: Members, first: usize, options: SessionOptions) -> Self {
+        let peers = members.borrow_and_update().iter().cloned().map(PeerHealth::new).collect();
+        Self { members, peers, options, leader: None, last_responder: None, next: first, losses: 0 }
     }
 
     /// Returns the leader, if it is known; otherwise the peer that answered last; otherwise the next peer that has not
@@ -77,12 +80,36 @@ impl PeerSelector {
         losses: u64,
         mut has_lost: impl FnMut(&NodeAddr) -> bool,
     ) -> Option<PeerId> {
+        self.update_members();
         if std::mem::replace(&mut self.losses, losses) != losses {
             let ids = self.peers.iter().map(|peer| &peer.id);
             let lost: Vec<_> = ids.filter(|peer| has_lost(peer.node())).cloned().collect();
             lost.iter().for_each(|peer| self.attempt_failed((peer, Instant::now()), true));
         }
         self.choose()
+    }
+
+    /// Adds the peers that have joined, and forgets those that have left.
+    fn update_members(&mut self) {
+        if !self.members.has_changed().unwrap_or(false) {
+            return;
+        }
+        let members = self.members.borrow_and_update().clone();
+        self.peers.retain(|peer| members.contains(&peer.id));
+        self.leader.take_if(|leader| !members.contains(leader));
+        self.last_responder.take_if(|peer| !members.contains(peer));
+        self.learn(members);
+    }
+
+    /// The peers that can be asked in place of `chosen`.
+    pub(super) fn alternatives(&self, chosen: &PeerId) -> Vec<PeerId> {
+        let others = self.peers.iter().filter(|peer| peer.id != *chosen);
+        others.filter(|peer| !peer.has_failed_within(self.options.fail_timeout)).map(|peer| peer.id.clone()).collect()
+    }
+
+    /// The members, for another selector of the same cluster.
+    pub(super) fn members(&self) -> Members {
+        self.members.clone()
     }
 
     /// Prefers the first peer again if the preferred peer has not answered within `window`, unless the first has just
@@ -98,11 +125,6 @@ impl PeerSelector {
             self.leader = None;
             self.last_responder = Some(first.id.clone());
         }
-    }
-
-    /// The known peers.
-    pub(super) fn ids(&self) -> impl Iterator<Item = &PeerId> {
-        self.peers.iter().map(|peer| &peer.id)
     }
 
     /// Adds those of these peers that are not known.
@@ -178,14 +200,15 @@ impl PeerSelector {
         is_usable
     }
 
-    /// Records that the peer that was asked knows no leader. Another peer might know it.
+    /// Prefers no peer any more: the one that was asked knows no leader, or is slow to connect.
     pub(super) fn lost_leader(&mut self) {
         self.leader = None;
         self.last_responder = None;
     }
 
     /// Returns whether each peer is among the failed attempts.
-    pub(super) fn all_failed<E>(&self, attempts: &[(PeerId, E)]) -> bool {
+    pub(super) fn all_failed<E>(&mut self, attempts: &[(PeerId, E)]) -> bool {
+        self.update_members();
         self.peers.iter().all(|peer| attempts.iter().any(|(failed, _)| *failed == peer.id))
     }
 }
@@ -200,7 +223,7 @@ mod tests {
 
     fn peers(fail_timeout: Duration) -> PeerSelector {
         let options = SessionOptions { fail_timeout, leader_fail_timeout: fail_timeout, ..SessionOptions::default() };
-        PeerSelector::new(vec![peer("a"), peer("b"), peer("c")], 3, options)
+        PeerSelector::new(tokio::sync::watch::channel(vec![peer("a"), peer("b"), peer("c")]).1, 3, options)
     }
 
     #[test]
@@ -337,7 +360,7 @@ mod tests {
 
     #[test]
     fn all_have_failed_only_if_each_has_failed() {
-        let peers = peers(Duration::MAX);
+        let mut peers = peers(Duration::MAX);
         let failure = |name: &str| (peer(name), "failed");
         assert!(!peers.all_failed(&[failure("a"), failure("b"), failure("a")]));
         assert!(peers.all_failed(&[failure("c"), failure("a"), failure("b")]));
@@ -345,7 +368,7 @@ mod tests {
 
     #[test]
     fn without_peers_none_is_chosen() {
-        let mut peers = PeerSelector::new(vec![], 0, SessionOptions::default());
+        let mut peers = PeerSelector::new(tokio::sync::watch::channel(Vec::new()).1, 0, SessionOptions::default());
         assert!(peers.choose().is_none());
     }
 }

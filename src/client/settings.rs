@@ -3,25 +3,23 @@
 use std::time::Duration;
 
 use crate::client::calls::explained;
-use crate::client::{CallError, Client, MembershipError};
+use crate::client::{CallError, ClusterAdmin, MembershipError};
 use crate::protocol::{Reply, Request};
 use crate::settings::{ClusterSettings, Setting};
 use crate::types::PeerId;
 
-impl Client {
-    /// Returns the settings of a cluster. `peer` is any of its peers. Needs an admin certificate, or admin access to
-    /// the cluster.
+impl ClusterAdmin {
+    /// Returns the settings of the cluster. Needs an admin certificate, or admin access to the cluster.
     ///
     /// # Errors
     /// [`MembershipError`].
-    pub async fn settings(&self, peer: &PeerId, timeout: Duration) -> Result<ClusterSettings, MembershipError> {
-        self.change_settings(peer, &[], timeout).await
+    pub async fn settings(&self, timeout: Duration) -> Result<ClusterSettings, MembershipError> {
+        self.change_settings(&[], timeout).await
     }
 
-    /// Changes some settings of a running cluster in one log entry, and returns all settings. The others keep their
-    /// values, so concurrent changes of different settings do not undo each other. `peer` is any peer of the cluster.
-    /// Needs an admin certificate, or admin access to the cluster, and
-    /// [feature level](crate::feature_level::FeatureLevel::SETTINGS) 6.
+    /// Changes some settings of the running cluster in one log entry, and returns all settings. The others keep their
+    /// values, so concurrent changes of different settings do not undo each other. Needs an admin certificate, or admin
+    /// access to the cluster, and [feature level](crate::feature_level::FeatureLevel::SETTINGS) 6.
     ///
     /// ```no_run
     /// # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -29,7 +27,8 @@ impl Client {
     /// use zraft::settings::Setting;
     ///
     /// let changes = [Setting::MemoryBytes(10 << 30), Setting::EphemeralCalls(false)];
-    /// client.change_settings(&"shop@10.0.0.1:7400".parse()?, &changes, Duration::from_secs(10)).await?;
+    /// let admin = client.admin(vec!["shop@10.0.0.1:7400".parse()?]);
+    /// admin.change_settings(&changes, Duration::from_secs(10)).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -42,7 +41,6 @@ impl Client {
     /// [`RequestError::Unknown`]: crate::protocol::RequestError::Unknown
     pub async fn change_settings(
         &self,
-        peer: &PeerId,
         changes: &[Setting],
         timeout: Duration,
     ) -> Result<ClusterSettings, MembershipError> {
@@ -51,7 +49,7 @@ impl Client {
             changes: changes.to_vec(),
             timeout_ms,
         };
-        let answer = self.ask_leader(peer, request, timeout, !changes.is_empty()).await;
+        let answer = self.ask_leader(request, timeout, !changes.is_empty()).await;
         let (leader, reply) = answer.map_err(|error| error.explained("cannot show or change settings"))?;
         let settings = match reply {
             Reply::Settings(json) => serde_json::from_str(&json).ok(),

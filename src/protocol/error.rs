@@ -9,13 +9,14 @@ use crate::types::{Index, NodeAddr, PeerId};
 /// Why a request failed, and whether it might have changed anything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RequestError {
-    /// Only the leader accepts this request. Nothing was changed.
+    /// Only the leader accepts this request, or the node no longer has the peer but knows where its cluster is. Nothing
+    /// was changed.
     #[error(
         "this peer is not the leader{}",
         match leader { Some(leader) => format!("; {leader} is"), None => String::new() }
     )]
     NotLeader {
-        /// The leader, if this peer knows it.
+        /// The leader, if this peer knows it. A node without the peer names any member.
         leader: Option<PeerId>,
     },
     /// The peer reached no leader in time. Nothing was changed.

@@ -12,13 +12,16 @@ use super::*;
 use crate::access::AccessList;
 use crate::client::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::multiplexed::{HandlerRef, OnSilence, StreamHandler};
+use crate::client::{LightSession, SessionOptions};
 use crate::codec;
 use crate::protocol::{
-    MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionRequest,
+    MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, Membership, MultiplexedRequest, Reply, Request, RequestError,
+    SessionRequest,
 };
 use crate::transport::issue::CertificateAuthority;
 use crate::transport::{
-    Connection, ConnectionLost, FrameReader, FrameWriter, Limits, MultiplexedReader, MultiplexedWriter, bind,
+    Connection, ConnectionLost, FrameError, FrameReader, FrameWriter, Limits, MultiplexedReader, MultiplexedWriter,
+    bind,
 };
 use crate::types::{Index, PeerId};
 
@@ -35,7 +38,15 @@ async fn run_node(endpoint: Endpoint, streams: Arc<AtomicUsize>) {
         tokio::spawn(async move {
             let mut writer = FrameWriter::new(send, MAX_FRAME_BYTES);
             let mut reader = FrameReader::new(recv, MAX_FRAME_BYTES);
-            let reply = match codec::decode(&reader.next().await.unwrap().unwrap()).unwrap() {
+            let Ok(request) = codec::decode(&reader.next().await.unwrap().unwrap()) else { return };
+            let reply = match request {
+                Request::Members { .. } => Reply::Members(Membership {
+                    leader: "kv@a:1".parse().unwrap(),
+                    index: Index(1),
+                    peers: Vec::new(),
+                    joining: Vec::new(),
+                    leaving: Vec::new(),
+                }),
                 Request::Numbered => return answer_multiplexed(&connection, reader, writer).await,
                 Request::SetAccess { expected, .. } if has_refused.swap(true, Ordering::SeqCst) => {
                     Reply::AccessSet { set_at: expected.next() }
@@ -149,6 +160,40 @@ async fn a_silent_node_is_skipped_and_a_slow_one_is_not() {
         tokio::join!(call, async { tokio::time::timeout(TIMEOUT, loss).await.expect("the silent node is skipped") });
     let expected = Reply::Answered { reply: Ok(Bytes::from_static(b"b")) };
     assert_eq!(answer.unwrap(), expected, "the pending call is still answered");
+}
+
+#[tokio::test]
+async fn the_connection_to_a_node_that_has_paused_is_used_again() {
+    let front = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let advertised = front.local_addr().unwrap().to_string().parse().unwrap();
+    let (client, node, address, _) = client_and_node(Some(advertised));
+    let is_cut = Arc::new(AtomicBool::new(false));
+    tokio::spawn(proxy(front, address, Arc::clone(&is_cut)));
+    let before = Arc::downgrade(&client.node_connection(&node, TIMEOUT).await.unwrap());
+
+    is_cut.store(true, Ordering::SeqCst);
+    client.ask(&node, &query("a"), TIMEOUT, OnSilence::Fail).await.unwrap().await.unwrap_err();
+    assert!(client.take_lost(&node));
+    let unsent = client.call(&node, &query("b"), Duration::from_millis(20)).await.unwrap_err();
+    assert!(!unsent.may_have_arrived(), "nothing is sent to a silent node: {unsent}");
+
+    is_cut.store(false, Ordering::SeqCst);
+    let after = client.node_connection(&node, TIMEOUT).await.unwrap();
+    assert!(before.ptr_eq(&Arc::downgrade(&after)));
+    assert_eq!(client.call(&node, &query("c"), TIMEOUT).await.unwrap(), Reply::Answered { reply: Ok("c".into()) });
+}
+
+#[tokio::test]
+async fn a_call_does_not_wait_for_a_dead_peer_while_another_is_connected() {
+    let (client, node, ..) = client_and_node(None);
+    client.call(&node, &query("a"), TIMEOUT).await.unwrap();
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let dead = format!("kv@{}", socket.local_addr().unwrap()).parse().unwrap();
+    // The call's time is up before the connection to the dead peer fails.
+    let request_timeout = Client::SILENCE_TIMEOUT - Duration::from_millis(1);
+    let options = SessionOptions { request_timeout, ..SessionOptions::default() };
+    let session = LightSession::beginning_with_first(client, vec![dead, PeerId::new("kv", node).unwrap()], options);
+    assert_eq!(session.query("b").await.unwrap(), "b");
 }
 
 #[tokio::test]

@@ -137,8 +137,8 @@ impl Future for PendingWrite {
 }
 
 impl Session {
-    /// Opens a session. It expires if the cluster does not hear from this client for `timeout`. A subset of the
-    /// cluster's peers is enough.
+    /// Opens a session. It expires if the cluster does not hear from this client for `timeout`. One reachable peer is
+    /// enough: the session learns the others, and follows the cluster when they change.
     ///
     /// # Errors
     /// [`SessionFailure::AllFailed`], [`SessionFailure::Failed`], [`SessionFailure::NoPeers`] or

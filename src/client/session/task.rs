@@ -70,9 +70,12 @@ impl Task {
     /// Maximum backoff between attempts to reach the cluster.
     const MAX_PAUSE: Duration = Duration::from_secs(1);
 
+    /// The backoff begins after this many rounds through all peers, so that it does not prolong an ordinary failover.
+    const QUICK_ROUNDS: u32 = 4;
+
     pub(super) fn new(config: SessionConfig, shared: Arc<SharedSession>, notices: mpsc::Sender<Notice>) -> Self {
         // The first choice does not matter: every session ends up at the leader.
-        let peers = PeerSelector::new(config.peers.clone(), 0, config.options);
+        let peers = PeerSelector::new(config.client.follow(config.peers.clone(), 0), 0, config.options);
         Self { config, peers, shared, dialing: None, notices, failed: Vec::new(), attempts: 0, names_epoch: false }
     }
 
@@ -209,7 +212,7 @@ impl Task {
     fn pause(&self) -> Duration {
         let rounds = self.attempts / u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
         let max_pause = Self::MAX_PAUSE.min(Duration::from_millis(self.config.timeout_ms) / 4);
-        pause_after(rounds, self.config.options.retry_pause, max_pause)
+        pause_after(rounds.saturating_sub(Self::QUICK_ROUNDS), self.config.options.retry_pause, max_pause)
     }
 
     fn dial(&mut self, pause: Duration) {
@@ -231,10 +234,15 @@ impl Task {
         self.names_epoch = matches!(start, SessionStart::ResumeInEpoch { .. });
         let (client, after) = (self.config.client.clone(), self.config.options.attempt_timeout);
         let shared = Arc::clone(&self.shared);
+        let others = self.peers.alternatives(&peer);
         self.dialing = Some(Box::pin(async move {
             tokio::time::sleep(pause).await;
             let began = Instant::now();
             // Connecting has its own timeouts, which allow for high-latency links.
+            let peer = match client.connect_or_detour(&peer, others, Client::SILENCE_TIMEOUT).await {
+                Ok(detour) => detour.unwrap_or(peer),
+                Err(error) => return (peer, began, Err(AttachError::Call(error))),
+            };
             let node = match Connected::to(&client, peer.node()).await {
                 Ok(node) => node,
                 Err(error) => return (peer, began, Err(AttachError::Call(error))),

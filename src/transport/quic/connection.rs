@@ -145,6 +145,11 @@ impl Connection {
         tokio::time::timeout(within, asked).await.is_ok_and(|answer| answer.is_some())
     }
 
+    /// Whether the connection was closed or lost.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.quic.close_reason().is_some()
+    }
+
     /// Waits until the connection is lost and returns the reason.
     pub async fn closed(&self) -> ConnectionLost {
         self.quic.closed().await.into()

@@ -1,10 +1,11 @@
 //! Receives the answers to a live query, failing over from peer to peer.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 
 use crate::client::attempts::{Reasons, is_too_late, pause_after, reason_of};
 use crate::client::calls::explained;
@@ -45,6 +46,8 @@ pub(super) struct Follower {
 enum Ended {
     /// The peer has failed. `is_lost` is set if its node might be down.
     Failed { is_lost: bool, reason: String },
+    /// The node no longer has the peer, and has named a member.
+    Moved(PeerId),
     /// An upgrade has changed or removed the function.
     InterfaceChanged,
     /// Other peers would refuse too.
@@ -70,7 +73,7 @@ impl Follower {
     pub(super) fn new(query: Arc<LiveQuery>, mailbox: Arc<Mailbox>) -> Self {
         let session = query.service.session();
         // Any peer can answer, so start at the client's random choice to spread the load.
-        let peers = PeerSelector::new(session.known_peers(), session.first_choice(), session.options());
+        let peers = session.selector();
         let call = Arc::clone(&query.call);
         let (answering_since, failing_since, reasons) = (None, Instant::now(), Reasons::default());
         Self { query, mailbox, call, peers, attempts: 0, answering_since, failing_since, reasons }
@@ -86,15 +89,12 @@ impl Follower {
         let mut timeout = self.session().options().request_timeout;
         loop {
             let client = self.session().client().clone();
-            // Other calls might have discovered new peers.
-            let known = self.session().known_peers();
-            self.peers.learn(known);
             let chosen = self.peers.choose_unless_lost(client.losses(), |node| client.take_lost(node));
-            let Some(peer) = chosen else { return ServiceError::Session(SessionError::NoPeers) };
+            let Some(mut peer) = chosen else { return ServiceError::Session(SessionError::NoPeers) };
             let began = Instant::now();
             let SessionOptions { request_timeout, attempt_timeout, retry_pause, .. } = self.session().options();
             let left = request_timeout.max(timeout).saturating_sub(self.failing_since.elapsed());
-            let Err(ended) = self.ask(&peer, attempt_timeout.min(left)).await;
+            let Err(ended) = self.ask(&mut peer, attempt_timeout.min(left)).await;
             if let Some(since) = self.answering_since.take() {
                 self.failing_since = Instant::now();
                 timeout = failover_timeout;
@@ -106,6 +106,11 @@ impl Follower {
                     if let Err(error) = Box::pin(self.prepare_with_refresh(&peer)).await {
                         return error;
                     }
+                }
+                Ended::Moved(member) => {
+                    self.peers.failed(&peer);
+                    self.reasons.note(&peer, format!("its cluster is at {member}"), false);
+                    self.peers.learn(vec![member]);
                 }
                 Ended::Failed { is_lost, reason } => {
                     self.peers.attempt_failed((&peer, began), is_lost);
@@ -126,9 +131,13 @@ impl Follower {
         }
     }
 
-    /// Receives answers from one peer until it stops serving the query.
-    async fn ask(&mut self, peer: &PeerId, timeout: Duration) -> Result<Infallible, Ended> {
+    /// Receives answers from one peer until it stops serving the query. A peer that is slow to connect is replaced.
+    async fn ask(&mut self, peer: &mut PeerId, timeout: Duration) -> Result<Infallible, Ended> {
         let client = self.session().client().clone();
+        if let Some(other) = Box::pin(client.connect_or_detour(peer, self.peers.alternatives(peer), timeout)).await? {
+            self.peers.lost_leader();
+            self.reasons.note_detour(&std::mem::replace(peer, other));
+        }
         if let Some(local) = client.local(peer.node()) {
             return self.ask_local(&**local, peer, timeout).await;
         }
@@ -144,22 +153,14 @@ impl Follower {
         self.receive(peer, first, None)?;
         self.peers.succeeded(peer, false);
         let node = Arc::clone(&exchange.connection);
-        let mut received = node.connection.received_datagrams();
-        let mut probes = interval(PROBE_INTERVAL);
-        probes.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut unavailable = pin!(node.unavailable(PROBE_INTERVAL));
         loop {
             tokio::select! {
                 reply = exchange.reply() => self.receive(peer, reply?, None)?,
-                () = node.drain.started() => {
+                () = &mut unavailable => {
                     // The node is stopping or silent. The other peers are at least as up to date.
                     let reason = "its node is silent, or stops".to_owned();
                     return Err(Ended::Failed { is_lost: true, reason });
-                }
-                _ = probes.tick() => {
-                    let before = std::mem::replace(&mut received, node.connection.received_datagrams());
-                    if before == received {
-                        node.multiplexed.probe();
-                    }
                 }
             }
         }
@@ -235,7 +236,8 @@ fn refused(peer: &PeerId, error: RequestError, has_others: bool) -> Ended {
             }
         }
         RequestError::NoSuchPeer { .. } if has_others => Ended::Failed { is_lost: false, reason: error.to_string() },
-        RequestError::NotLeader { .. }
+        RequestError::NotLeader { leader: Some(member) } => Ended::Moved(member),
+        RequestError::NotLeader { leader: None }
         | RequestError::NoLeader
         | RequestError::Overloaded
         | RequestError::PeerStopped { .. }

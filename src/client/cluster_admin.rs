@@ -1,0 +1,286 @@
+//! Finds the peer that gets an administrative request.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::client::attempts::{Reasons, is_too_late, reason_of};
+use crate::client::drain::MIN_SILENCE_TIMEOUT;
+use crate::client::light_session::node_timeout_ms;
+use crate::client::members::Members;
+use crate::client::peers::PeerSelector;
+use crate::client::{CallError, Client, SessionError, SessionOptions};
+use crate::protocol::location::{Location, Presence};
+use crate::protocol::{ChangeRefusal, MAX_PEERS, Reply, Request, RequestError};
+use crate::types::PeerId;
+
+/// Maximum number of peers that are asked in search of a running one.
+const MAX_ASKED: usize = 4 * MAX_PEERS;
+
+/// Administers one cluster. Its calls skip the peers that are down, and follow the cluster when its members change.
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct ClusterAdmin {
+    pub(super) client: Client,
+    pub(super) given: Vec<PeerId>,
+    pub(super) members: Members,
+    /// The peer that has last answered as the leader.
+    leader: Arc<Mutex<Option<PeerId>>>,
+}
+
+/// Why an administrative request to a cluster's leader failed, or may have failed.
+#[derive(Debug, thiserror::Error)]
+pub enum MembershipError {
+    /// The peers were not changed, or not yet. [`ChangeRefusal`] gives the reason, and whether the change [has
+    /// begun](ChangeRefusal::has_begun).
+    #[error(transparent)]
+    NotChanged(ChangeRefusal),
+    /// No leader answered in time. Nothing was changed.
+    #[error("no leader answered within {} ms: {last}", after.as_millis())]
+    Timeout {
+        /// The time spent.
+        after: Duration,
+        /// The last error of each peer.
+        last: String,
+    },
+    /// The connection to the leader broke after the request was sent. The request may have been carried out, or may
+    /// still be: check the cluster's status.
+    #[error("it is not known whether the request was carried out: {0}")]
+    Unknown(CallError),
+    /// The cluster refused the request, and would refuse it again. Nothing was changed, except possibly after
+    /// [`RequestError::Unknown`].
+    #[error(transparent)]
+    Failed(RequestError),
+    /// No known peer could be reached. Nothing was changed.
+    #[error(transparent)]
+    Call(CallError),
+}
+
+impl MembershipError {
+    /// Converts the error of a search for a peer.
+    pub(super) fn of_search(error: SessionError) -> Self {
+        match error {
+            SessionError::Call(error) => Self::Call(error),
+            SessionError::Failed(error) => Self::Failed(error),
+            error => Self::Failed(RequestError::Invalid { reason: error.to_string() }),
+        }
+    }
+}
+
+impl Client {
+    /// Returns the administrative calls for the cluster of these peers. One reachable peer is enough.
+    #[must_use]
+    pub fn admin(&self, peers: Vec<PeerId>) -> ClusterAdmin {
+        ClusterAdmin {
+            client: self.clone(),
+            members: self.follow(peers.clone(), 0),
+            given: peers,
+            leader: Arc::default(),
+        }
+    }
+}
+
+impl ClusterAdmin {
+    /// Returns a running peer, and its view. Prefers those that are in contact with a leader, in the given order.
+    pub(crate) async fn locate(&self) -> Result<(PeerId, Location), SessionError> {
+        let mut candidates = VecDeque::from(self.members.borrow().clone());
+        let mut asked = Vec::new();
+        let mut unconfirmed = None;
+        let mut unreachable = None;
+        while let Some(peer) = candidates.pop_front().filter(|_| asked.len() < MAX_ASKED) {
+            if asked.contains(&peer) {
+                continue;
+            }
+            asked.push(peer.clone());
+            match self.client.locate(&peer).await {
+                Ok(Some(location)) if location.is_current() => return Ok((peer, location)),
+                Ok(Some(location)) if location.presence != Presence::Deleted => {
+                    candidates.extend(location.members.iter().cloned());
+                    unconfirmed = unconfirmed.or(location.incarnation().map(|_| (peer, location)));
+                }
+                Ok(_) => {}
+                Err(error) => unreachable = unreachable.or(Some(SessionError::Call(error))),
+            }
+        }
+
+        let absent =
+            || self.given.first().map_or(SessionError::NoPeers, |peer| SessionError::Failed(no_such_peer(peer)));
+        unconfirmed.ok_or_else(|| unreachable.unwrap_or_else(absent))
+    }
+
+    /// Sends a request to one peer after another, until a leader answers or the time is up.
+    pub(super) async fn ask_leader(
+        &self,
+        request: impl Fn(&PeerId, u64) -> Request,
+        timeout: Duration,
+        is_change: bool,
+    ) -> Result<(PeerId, Reply), MembershipError> {
+        let kind = if is_change { Kind::Change } else { Kind::Read };
+        self.ask_leader_with(request, &Bytes::new(), timeout, kind).await
+    }
+
+    /// Like [`ask_leader`](Self::ask_leader), with a body after the request.
+    pub(super) async fn ask_leader_with(
+        &self,
+        request: impl Fn(&PeerId, u64) -> Request,
+        body: &Bytes,
+        timeout: Duration,
+        kind: Kind,
+    ) -> Result<(PeerId, Reply), MembershipError> {
+        let options = SessionOptions::default();
+        let members = if kind == Kind::Deletion { watch::channel(self.given.clone()).1 } else { self.members.clone() };
+        let mut call = LeaderCall {
+            client: &self.client,
+            peers: PeerSelector::new(members, 0, options),
+            deadline: Instant::now() + timeout,
+            timeout,
+            reasons: Reasons::default(),
+            failed: Vec::new(),
+            has_connected: false,
+        };
+        let leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(leader) = leader.filter(|leader| call.peers.members().borrow().contains(leader)) {
+            call.peers.succeeded(&leader, true);
+        }
+
+        loop {
+            if let Some((leader, reply)) = call.attempt(&request, body, kind).await? {
+                *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(leader.clone());
+                return Ok((leader, reply));
+            }
+            if call.peers.all_failed(&call.failed) {
+                // A peer that cannot be reached might exist, even if the others do not.
+                let unreachable = call.failed.iter().position(|(_, error)| matches!(error, MembershipError::Call(_)));
+                return Err(call.failed.swap_remove(unreachable.unwrap_or(0)).1);
+            }
+            tokio::time::sleep(options.retry_pause.min(call.time_left())).await;
+            if is_too_late(call.deadline, timeout) {
+                return Err(MembershipError::Timeout { after: timeout, last: call.reasons.to_string() });
+            }
+        }
+    }
+}
+
+pub(super) fn no_such_peer(peer: &PeerId) -> RequestError {
+    RequestError::NoSuchPeer { name: peer.name().to_owned(), node: peer.node().clone() }
+}
+
+/// Determines where a request may go, and whether it can be retried.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Read,
+    Change,
+    /// A change that goes only to the given peers and their leader. A caller who names a former member means that one.
+    Deletion,
+}
+
+/// The attempts to reach the leader with one request.
+struct LeaderCall<'a> {
+    client: &'a Client,
+    peers: PeerSelector,
+    deadline: Instant,
+    timeout: Duration,
+    reasons: Reasons,
+    /// The peers that are not worth waiting for.
+    failed: Vec<(PeerId, MembershipError)>,
+    has_connected: bool,
+}
+
+impl LeaderCall<'_> {
+    /// Returns the leader and its reply, a final error, or `None` if another attempt might succeed.
+    async fn attempt(
+        &mut self,
+        request: impl Fn(&PeerId, u64) -> Request,
+        body: &Bytes,
+        kind: Kind,
+    ) -> Result<Option<(PeerId, Reply)>, MembershipError> {
+        let chosen = self.peers.choose_unless_lost(self.client.losses(), |node| self.client.take_lost(node));
+        let mut peer = chosen.ok_or_else(|| MembershipError::of_search(SessionError::NoPeers))?;
+        let began = Instant::now();
+
+        // A change that gets no answer cannot be retried, so it goes only to a node that has just answered.
+        let harmless = |peer: &PeerId, timeout_ms| match kind {
+            Kind::Read => request(peer, timeout_ms),
+            Kind::Change | Kind::Deletion => Request::Members { peer: peer.name().to_owned() },
+        };
+        let mut answer = self.read(&mut peer, harmless).await;
+        if matches!((kind, &answer), (Kind::Change, Ok(Reply::Members(_))) | (Kind::Deletion, Ok(_))) {
+            let limit = self.time_left();
+            answer = match self
+                .client
+                .call_with_body(peer.node(), &request(&peer, node_timeout_ms(limit)), body, limit)
+                .await
+            {
+                Err(error) if error.may_have_arrived() => return Err(MembershipError::Unknown(error)),
+                answer => answer,
+            };
+        }
+
+        self.failed.retain(|(failed, _)| *failed != peer);
+        match answer {
+            Ok(Reply::Failed(error)) => self.refused(peer, error)?,
+            Ok(reply) => return Ok(Some((peer, reply))),
+            Err(error) => self.unanswered(peer, began, error),
+        }
+        Ok(None)
+    }
+
+    /// Sends a request that can be retried. A peer that is slow to connect is replaced.
+    async fn read(&mut self, peer: &mut PeerId, request: impl Fn(&PeerId, u64) -> Request) -> Result<Reply, CallError> {
+        let limit = self.time_left().min(SessionOptions::default().attempt_timeout);
+        if let Some(other) = self.client.connect_or_detour(peer, self.peers.alternatives(peer), limit).await? {
+            self.reasons.note_detour(&std::mem::replace(peer, other));
+        }
+        let connection = self.client.node_connection(peer.node(), limit).await?;
+        self.has_connected = true;
+
+        let request = request(peer, node_timeout_ms(limit));
+        let began = Instant::now();
+        tokio::select! {
+            biased;
+            answer = self.client.call(peer.node(), &request, limit) => answer,
+            () = connection.unavailable(MIN_SILENCE_TIMEOUT) => {
+                Err(CallError::Timeout { node: peer.node().clone(), after: began.elapsed() })
+            }
+        }
+    }
+
+    /// Fails if other attempts would be refused too.
+    fn refused(&mut self, peer: PeerId, error: RequestError) -> Result<(), MembershipError> {
+        self.reasons.note(&peer, reason_of(&error), false);
+        let has_time = !is_too_late(self.deadline, self.timeout);
+        match error {
+            RequestError::NotLeader { leader: Some(leader) } => {
+                self.client.dial(leader.node());
+                self.peers.follow_leader_hint(leader, |node| self.client.is_connected(node));
+            }
+            RequestError::NotLeader { leader: None } => self.peers.lost_leader(),
+            RequestError::NotChanged(ChangeRefusal::NotStable) | RequestError::NotApplied if has_time => {}
+            RequestError::NotChanged(refusal) => return Err(MembershipError::NotChanged(refusal)),
+            RequestError::Stopping | RequestError::NoSuchPeer { .. } | RequestError::PeerStopped { .. } => {
+                self.peers.failed(&peer);
+                self.failed.push((peer, MembershipError::Failed(error)));
+            }
+            error => return Err(MembershipError::Failed(error)),
+        }
+        Ok(())
+    }
+
+    fn unanswered(&mut self, peer: PeerId, began: Instant, error: CallError) {
+        self.peers.attempt_failed((&peer, began), error.is_loss());
+        self.reasons.note(&peer, error.to_string(), error.is_timeout() && is_too_late(self.deadline, self.timeout));
+        // A node that was connected a moment ago might only have paused or restarted.
+        let may_recover = self.has_connected && (error.is_timeout() || matches!(error, CallError::Lost { .. }));
+        if !may_recover {
+            self.failed.push((peer, MembershipError::Call(error)));
+        }
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}

@@ -1,0 +1,115 @@
+//! What a client has learned about the members of one cluster.
+
+use std::collections::BTreeSet;
+
+use crate::protocol::MAX_PEERS;
+use crate::protocol::location::{Location, Presence};
+use crate::types::{ClusterId, PeerId};
+
+/// Maximum number of learned peers: enough for all members during a change, and as many from outdated views.
+pub(super) const MAX_KNOWN_PEERS: usize = 4 * MAX_PEERS;
+
+/// A list of peers stands for the first cluster that is found there, until that cluster is gone.
+pub(super) struct ClusterView {
+    given: Vec<PeerId>,
+    /// The given peers that were members once. The others might be aliases, such as tunnels, so they are never dropped.
+    confirmed: BTreeSet<PeerId>,
+    members: Vec<PeerId>,
+    cluster: Option<ClusterId>,
+    /// The cluster that was followed before. Former members point to it until they notice that it is gone.
+    previous: Option<ClusterId>,
+}
+
+impl ClusterView {
+    pub(super) fn new(given: Vec<PeerId>) -> Self {
+        Self { given, confirmed: BTreeSet::new(), members: Vec::new(), cluster: None, previous: None }
+    }
+
+    /// The peers that get requests. The given ones come first.
+    pub(super) fn peers(&self) -> Vec<PeerId> {
+        let mut peers = self.candidates();
+        if !self.members.is_empty() {
+            peers.retain(|peer| self.members.contains(peer) || !self.confirmed.contains(peer));
+        }
+        peers
+    }
+
+    /// The peers whose nodes might know where the cluster is.
+    pub(super) fn candidates(&self) -> Vec<PeerId> {
+        let learned = self.members.iter().filter(|member| !self.given.contains(member));
+        self.given.iter().chain(learned).cloned().collect()
+    }
+
+    /// Returns whether the location is that of the followed cluster. Otherwise it is ignored.
+    pub(super) fn learn(&mut self, location: &Location) -> bool {
+        let is_gone = self.previous == Some(location.cluster) && !location.is_current();
+        if is_gone || *self.cluster.get_or_insert(location.cluster) != location.cluster {
+            return false;
+        }
+        if location.presence == Presence::Deleted {
+            self.start_over();
+            return true;
+        }
+
+        // An outdated view can add peers, but it cannot tell which of the others have left.
+        self.members.retain(|member| !location.is_current() && !location.members.contains(member));
+        self.members.splice(..0, location.members.iter().cloned());
+        self.members.truncate(MAX_KNOWN_PEERS);
+        if location.presence == Presence::Left {
+            self.members.retain(|member| *member != location.peer);
+        }
+
+        let named = self.given.iter().filter(|peer| **peer == location.peer || location.members.contains(peer));
+        self.confirmed.extend(named.cloned());
+        true
+    }
+
+    /// Stops following a cluster of which no peer was found, if another one has its name now, such as its restored copy.
+    pub(super) fn give_way_to(&mut self, successor: &Location) {
+        if self.peers().iter().any(|peer| peer.name() == successor.peer.name()) {
+            self.start_over();
+        }
+    }
+
+    fn start_over(&mut self) {
+        *self = Self { previous: self.cluster, ..Self::new(std::mem::take(&mut self.given)) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::location::testing::{CURRENT, UNCONFIRMED, location, peers};
+
+    #[test]
+    fn members_replace_the_given_peers_except_aliases() {
+        let mut view = ClusterView::new(peers("az"));
+        view.learn(&location(1, 'a', CURRENT, "abc"));
+        assert_eq!(view.peers(), peers("azbc"));
+        view.learn(&location(1, 'd', CURRENT, "def"));
+        assert_eq!(view.peers(), peers("zdef"));
+    }
+
+    #[test]
+    fn an_outdated_view_drops_no_member() {
+        let mut view = ClusterView::new(peers("d"));
+        view.learn(&location(1, 'd', CURRENT, "cde"));
+        view.learn(&location(1, 'c', UNCONFIRMED, "abc"));
+        assert_eq!(view.peers(), peers("dabce"));
+    }
+
+    #[test]
+    fn another_cluster_is_followed_only_after_the_first_is_deleted() {
+        let mut view = ClusterView::new(peers("a"));
+        let moved = location(1, 'a', Presence::Left, "de");
+        let other = location(2, 'a', CURRENT, "ab");
+        view.learn(&moved);
+        assert!(!view.learn(&other));
+        assert_eq!(view.peers(), peers("de"));
+
+        view.learn(&location(1, 'd', Presence::Deleted, "de"));
+        assert!(!view.learn(&moved));
+        assert!(view.learn(&other));
+        assert_eq!(view.peers(), peers("ab"));
+    }
+}

@@ -1,0 +1,202 @@
+//! The connections of a client, one per node.
+//!
+//! If a connection is lost or drained, the next request opens a new one, while pending requests keep waiting on the old
+//! one. If it is [suspended](DrainState), the next request waits until the node answers on it again.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, sleep_until};
+
+use crate::client::drain::DrainState;
+use crate::client::node_connection::NodeConnection;
+use crate::transport::{CloseCode, ConnectError, Endpoint, FrameError, Protocol};
+use crate::types::NodeAddr;
+
+/// Timeout for a node's first response to a new connection. After that, the transport's timeout applies to the
+/// handshake, which needs several round trips on high-latency links.
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// After a connection has been suspended for this long, a new one is tried as well: the node might have a new address.
+const REDIAL_AFTER: Duration = Duration::from_secs(2);
+
+/// The latest connection to each node.
+pub(super) struct Pool {
+    dialer: Dialer,
+    slots: Mutex<BTreeMap<NodeAddr, Slot>>,
+}
+
+/// A connection, or why there is none; `None` while it is being opened. All requests wait for the same attempt, which
+/// continues even if they give up.
+type Slot = watch::Receiver<Option<Result<Arc<NodeConnection>, NotConnected>>>;
+
+#[derive(Clone)]
+struct NotConnected {
+    error: ConnectError,
+    /// The connection that the next attempt tries to resume.
+    suspended: Option<Arc<NodeConnection>>,
+}
+
+#[derive(Clone)]
+struct Dialer {
+    endpoint: Endpoint,
+    /// How often a connection has become unavailable.
+    losses: Arc<AtomicU64>,
+    /// The latest refusal by a node that had reached a limit on connections.
+    refusal: Arc<Mutex<Option<ConnectError>>>,
+}
+
+impl Pool {
+    pub(super) fn new(endpoint: Endpoint) -> Self {
+        Self { dialer: Dialer { endpoint, losses: Arc::default(), refusal: Arc::default() }, slots: Mutex::default() }
+    }
+
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        &self.dialer.endpoint
+    }
+
+    pub(super) fn losses(&self) -> u64 {
+        self.dialer.losses.load(Ordering::Acquire)
+    }
+
+    pub(super) fn refusal(&self) -> Option<ConnectError> {
+        self.dialer.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the connection to a node, if it takes requests now.
+    pub(super) fn available(&self, node: &NodeAddr) -> Option<Arc<NodeConnection>> {
+        established(self.slots().get(node)?).filter(|connection| connection.drain.is_available())
+    }
+
+    /// Starts connecting to a node if necessary. The returned future waits for the connection.
+    pub(super) fn connect(
+        &self,
+        node: &NodeAddr,
+    ) -> impl Future<Output = Result<Arc<NodeConnection>, ConnectError>> + use<> {
+        let mut slot = self.slot(&mut self.slots(), node);
+        let node = node.clone();
+        async move {
+            // An error means that the attempt was cancelled, because the runtime is shutting down.
+            let opened = slot.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
+            opened.ok_or(ConnectError::EndpointClosed { node })?.map_err(|failure| failure.error)
+        }
+    }
+
+    /// Connects to all these nodes, and returns the position of the first that succeeds. Waits forever if none does.
+    pub(super) async fn connect_any(&self, nodes: Vec<&NodeAddr>) -> usize {
+        let mut attempts: Vec<_> = nodes.into_iter().map(|node| Some(Box::pin(self.connect(node)))).collect();
+        poll_fn(|context| {
+            for (position, attempt) in attempts.iter_mut().enumerate() {
+                match attempt.as_mut().map(|attempt| attempt.as_mut().poll(context)) {
+                    Some(Poll::Ready(Ok(_))) => return Poll::Ready(position),
+                    Some(Poll::Ready(Err(_))) => *attempt = None,
+                    Some(Poll::Pending) | None => {}
+                }
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Returns whether the connection to a node has become unavailable. Each loss is reported once.
+    pub(super) fn take_lost(&self, node: &NodeAddr) -> bool {
+        let mut slots = self.slots();
+        let connection = slots.get(node).and_then(established);
+        let Some(lost) = connection.filter(|connection| !connection.drain.is_available()) else { return false };
+        if lost.drain.is_draining() {
+            slots.remove(node);
+        } else {
+            self.slot(&mut slots, node);
+        }
+        true
+    }
+
+    /// Closes each connection as soon as no request uses it.
+    #[cfg(feature = "server")]
+    pub(super) fn clear(&self) {
+        self.slots().clear();
+    }
+
+    /// Returns the slot of the node's current connection. Starts opening or resuming one if none is available.
+    fn slot(&self, slots: &mut BTreeMap<NodeAddr, Slot>, node: &NodeAddr) -> Slot {
+        let mut previous = None;
+        if let Some(slot) = slots.get(node) {
+            previous = match &*slot.borrow() {
+                Some(Ok(connection)) if !connection.drain.is_available() => Some(Arc::clone(connection)),
+                Some(Err(failure)) => failure.suspended.clone(),
+                Some(Ok(_)) | None => return slot.clone(),
+            };
+        }
+
+        let (sender, slot) = watch::channel(None);
+        let suspended = previous.filter(|connection| !connection.drain.is_draining());
+        let opening = self.dialer.clone().resume_or_dial(node.clone(), suspended.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                opened = opening => {
+                    sender.send_replace(Some(opened.map_err(|error| NotConnected { error, suspended })));
+                }
+                // The client was dropped.
+                () = sender.closed() => {}
+            }
+        });
+        slots.insert(node.clone(), slot.clone());
+        slot
+    }
+
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<NodeAddr, Slot>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Dialer {
+    async fn resume_or_dial(
+        self,
+        node: NodeAddr,
+        suspended: Option<Arc<NodeConnection>>,
+    ) -> Result<Arc<NodeConnection>, ConnectError> {
+        let Some((silence, suspended)) = suspended.and_then(|it| Some((it.drain.silence()?, it))) else {
+            return self.dial(&node).await;
+        };
+        let redialing = async {
+            tokio::select! {
+                () = suspended.drain.started() => {}
+                () = sleep_until(silence.since + REDIAL_AFTER) => {}
+                () = sleep(SILENCE_TIMEOUT) => {
+                    return Err(ConnectError::Timeout { node: node.clone(), after: SILENCE_TIMEOUT });
+                }
+            }
+            self.dial(&node).await
+        };
+        tokio::select! {
+            biased;
+            () = suspended.resumed(silence) => Ok(Arc::clone(&suspended)),
+            dialed = redialing => dialed,
+        }
+    }
+
+    async fn dial(&self, node: &NodeAddr) -> Result<Arc<NodeConnection>, ConnectError> {
+        let connected = self.endpoint.connect_unless_silent(node, Protocol::Client, SILENCE_TIMEOUT).await;
+        if let Err(error @ ConnectError::NotAdmitted { code: CloseCode::LIMIT, .. }) = &connected {
+            // Calls retry, and might succeed in the end. Their caller would see nothing but the delay.
+            let earlier = self.refusal.lock().unwrap_or_else(PoisonError::into_inner).replace(error.clone());
+            if earlier.is_none() {
+                tracing::warn!(%error, "a node has too many connections; calls wait until it has room");
+            }
+        }
+
+        let opened = NodeConnection::open(node.clone(), connected?, DrainState::new(Arc::clone(&self.losses))).await;
+        let unreachable =
+            |error: FrameError| ConnectError::Unreachable { node: node.clone(), reason: error.to_string() };
+        opened.map(Arc::new).map_err(unreachable)
+    }
+}
+
+fn established(slot: &Slot) -> Option<Arc<NodeConnection>> {
+    slot.borrow().as_ref()?.as_ref().ok().cloned()
+}

@@ -1,0 +1,62 @@
+//! The requests that were added after version 0.2.0.
+//!
+//! [`Request`] and [`Reply`] are public and exhaustive, so a new variant would break programs. On the wire, each of them
+//! has one more variant, with the tag [`TAG`], which holds the private enum of this module. Add new variants at the end
+//! of those enums. Nodes that lack a request answer [`RequestError::Invalid`](super::RequestError::Invalid).
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{self, DecodeError};
+use crate::protocol::location::{Location, Survey, SurveyAnswer};
+use crate::protocol::{Reply, Request};
+
+/// Above all tags of the public enums, and small enough to be encoded as one byte.
+const TAG: u8 = 128;
+
+/// A message as it travels.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Wire<P, E> {
+    Public(P),
+    Extension(E),
+}
+
+pub(crate) type WireRequest = Wire<Request, ExtensionRequest>;
+pub(crate) type WireReply = Wire<Reply, ExtensionReply>;
+
+/// Each of these has a stream of its own. Like [`Request::Status`], they are open to all clients, and wake no cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ExtensionRequest {
+    /// Asks where the cluster of the peer with this name is.
+    Locate {
+        peer: String,
+        /// While this is still true, the node delays its answer for up to `wait_ms`.
+        known: Option<Box<Location>>,
+        wait_ms: u64,
+    },
+    /// Asks what the node knows about some clusters, and which other nodes it knows.
+    Survey(Survey),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ExtensionReply {
+    /// `None` if the node knows nothing of that name.
+    Location(Option<Location>),
+    Survey(SurveyAnswer),
+}
+
+impl<P: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Wire<P, E> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        match self {
+            Self::Public(message) => codec::encode(message),
+            Self::Extension(message) => codec::encode(&(TAG, message)),
+        }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        match bytes {
+            [TAG, message @ ..] => codec::decode(message).map(Self::Extension),
+            _ => codec::decode(bytes).map(Self::Public),
+        }
+    }
+}
