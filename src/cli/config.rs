@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::cli::compile;
 use crate::cli::output::{Failure, Output, complain};
-use crate::node::{Config, Node, Settings, path_parser};
+use crate::node::{AllSettings, Config, Node, path_parser};
 
 /// An example with every setting.
 const EXAMPLE: &str = include_str!("../../docs/zraft.toml");
@@ -22,7 +22,7 @@ pub(super) enum ConfigCommand {
         #[arg(value_name = "FILE", env = "ZRAFT_CONFIG", value_parser = path_parser())]
         config: PathBuf,
         #[command(flatten)]
-        settings: Box<Settings>,
+        settings: Box<AllSettings>,
     },
     /// Print an example configuration with every setting, its meaning and its default.
     Example,
@@ -32,9 +32,9 @@ impl ConfigCommand {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         match self {
             Self::Check { config: path, settings } => {
-                let settings = settings.or(Settings::load(&path)?);
-                let (archive_targets, config) =
-                    (settings.target_locations()?, settings.into_config(compile::compiler()?)?);
+                let settings = settings.or(AllSettings::load(&path)?);
+                let options = settings.options()?;
+                let config = settings.base.into_config(compile::compiler()?)?;
                 if let Some(objection) = config.credentials.objection(SystemTime::now()) {
                     return Err(Failure::usage(format!("others would refuse connections with this node: {objection}")));
                 }
@@ -47,11 +47,16 @@ impl ConfigCommand {
                 warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
                 let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
-                let targets: String = archive_targets.into_iter().map(target).collect();
+                let targets: String = options.archive_targets.into_iter().map(target).collect();
+                let readiness = format!(
+                    "seed_nodes = {}\nready_grace_ms = {}\n",
+                    json!(options.seed_nodes),
+                    options.ready_grace.as_millis()
+                );
                 let running = if is_running { "\nthe node runs now, so its log was not checked" } else { "" };
                 let http = http.map(|http| format!("{http}\n")).unwrap_or_default();
                 let text = format!(
-                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{targets}{http}{tuning}",
+                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{readiness}{targets}{http}{tuning}",
                     path.display(),
                     log_dir.display(),
                     snapshot_dir.display(),

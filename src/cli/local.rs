@@ -14,7 +14,8 @@ use crate::cli::component_file::BUNDLED_KV;
 use crate::cli::output::Failure;
 use crate::client::{Client, NewCluster};
 use crate::node::{
-    ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, TargetLocations, Tuning, possible_connections,
+    ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
+    possible_connections,
 };
 use crate::settings::Settings;
 use crate::transport::issue::CertificateAuthority;
@@ -97,7 +98,9 @@ impl LocalCluster {
             compiler: compile::compiler()?,
             native: BTreeMap::new(),
         };
-        self.nodes[number] = Some(Node::start_with_targets(config, self.archive_targets()?)?);
+        // No rollout waits for these nodes.
+        let options = NodeOptions::default().archive_targets(self.archive_targets()?).ready_grace(Duration::ZERO);
+        self.nodes[number] = Some(Node::start_with(config, options)?);
         Ok(())
     }
 

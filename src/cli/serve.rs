@@ -10,7 +10,7 @@ use crate::cli::logging::log;
 use crate::cli::output::Failure;
 use crate::cli::runtime::runtime;
 use crate::cli::signals::Signals;
-use crate::node::{Config, ConfigError, Node, Settings, path_parser};
+use crate::node::{AllSettings, Config, ConfigError, Node, path_parser};
 use crate::transport::TlsError;
 
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub(super) struct Serve {
     #[arg(long, value_name = "FILE", env = "ZRAFT_CONFIG", value_parser = path_parser())]
     config: Option<PathBuf>,
     #[command(flatten)]
-    settings: Settings,
+    settings: AllSettings,
 }
 
 /// How often a node checks whether its certificate has become valid.
@@ -27,15 +27,17 @@ const CERTIFICATE_POLL: Duration = Duration::from_secs(1);
 
 impl Serve {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let file = self.config.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
+        let file = self.config.as_deref().map(AllSettings::load).transpose()?.unwrap_or_default();
         let (settings, compiler) = (self.settings.or(file), compile::compiler()?);
-        log("info", settings.log_format.unwrap_or_default());
+        log("info", settings.base.log_format.unwrap_or_default());
         #[cfg(feature = "planted")]
         inject()?;
-        let targets = settings.target_locations()?;
-        let config =
-            when_valid(|| settings.clone().into_config(compiler.clone()), || std::thread::sleep(CERTIFICATE_POLL))?;
-        let node = Node::start_with_targets(config, targets)?;
+        let options = settings.options()?;
+        let config = when_valid(
+            || settings.base.clone().into_config(compiler.clone()),
+            || std::thread::sleep(CERTIFICATE_POLL),
+        )?;
+        let node = Node::start_with(config, options)?;
         stop_on_signal(&node)?;
         Ok(node.wait()?)
     }

@@ -50,6 +50,7 @@
 //! | `event_loop`, `peer` | the event loop, with one file per subject, and its state for each peer |
 //! | `workers` | the machines of backends and services, and the threads that run them |
 //! | `coordinator` | operations that span nodes: creating, restoring, changing, upgrading and deleting clusters |
+//! | `discovery` | the clusters that count on a lost peer here, and where those of former peers are |
 //! | `backup`, `restoration` | a backup from the files of a running peer, and a machine from a backup |
 //! | `archiving` | the tasks with which leaders upload to the archives of their clusters |
 //! | `snapshot_transfer` | sending snapshots to other nodes |
@@ -65,6 +66,7 @@ mod backup;
 mod components;
 mod config;
 mod coordinator;
+mod discovery;
 mod error;
 mod event_loop;
 mod http;
@@ -89,6 +91,8 @@ use std::thread::JoinHandle;
 use tokio::sync::mpsc;
 
 pub use crate::archive::Location as ArchiveLocation;
+pub use config::options::NodeOptions;
+pub(crate) use config::settings::extended::AllSettings;
 pub use config::settings::{ArchiveTargets, Issuers, Origins, Settings, TargetLocations};
 pub(crate) use config::settings::{parse_millis, parse_size, parse_switch, path_parser};
 pub use config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
@@ -130,7 +134,7 @@ impl Node {
     /// # Errors
     /// [`NodeError`] if the certificate, the files or an address cannot be used.
     pub fn start(config: Config) -> Result<Self, NodeError> {
-        Self::start_with_targets(config, TargetLocations::new())
+        Self::start_with(config, NodeOptions::default())
     }
 
     /// Starts a node whose clusters can keep archives in these targets.
@@ -138,6 +142,14 @@ impl Node {
     /// # Errors
     /// As for [`start`](Self::start).
     pub fn start_with_targets(config: Config, targets: TargetLocations) -> Result<Self, NodeError> {
+        Self::start_with(config, NodeOptions::default().archive_targets(targets))
+    }
+
+    /// Starts a node with further options.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub fn start_with(config: Config, options: NodeOptions) -> Result<Self, NodeError> {
         check_identity(&config)?;
         let address = config.node.clone();
         let (events, inbox) = mpsc::channel(MAX_EVENTS);
@@ -145,7 +157,7 @@ impl Node {
         let sender = events.clone();
         let thread = std::thread::Builder::new().name("zraft-node".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let result = runtime.block_on(run(config, targets, sender, inbox, ready));
+            let result = runtime.block_on(run(config, options, sender, inbox, ready));
             // A component call that never returns must not prevent the node from exiting.
             runtime.shutdown_background();
             result

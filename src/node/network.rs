@@ -86,6 +86,12 @@ impl Network {
         }
     }
 
+    /// The nodes whose links are not broken.
+    pub(super) fn live_nodes(&self) -> impl Iterator<Item = &NodeAddr> {
+        let is_broken = |link: &PeerLink| matches!(link.status().state, LinkState::Down { .. });
+        self.links.iter().filter(move |(_, link)| !is_broken(link)).map(|(node, _)| node)
+    }
+
     /// Drops links that have been broken for a long time, unless their node is needed.
     pub(super) fn drop_broken_links(&mut self, is_needed: impl Fn(&NodeAddr) -> bool) {
         let is_broken = |link: &PeerLink| match link.status().state {

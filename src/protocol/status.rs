@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::feature_level::FeatureLevel;
-use crate::protocol::{FunctionUsage, UpgradeStatus};
+use crate::protocol::{FunctionUsage, ProbeResult, UpgradeStatus};
 use crate::types::{ClusterId, Digest, HashChain, Incarnation, Index, NodeAddr, PeerId, RoleName, Term};
 
 /// The state of a node.
@@ -138,6 +138,10 @@ pub struct NodeReport {
     pub archive_targets: BTreeMap<String, String>,
     /// The archives of the clusters that the node leads, by the peer's name.
     pub archives: BTreeMap<String, ArchiveStatus>,
+    /// Whether the node has caught up, as `/readyz` reports it; `None` before version 0.3.0.
+    pub ready: Option<ProbeResult>,
+    /// Whether the node should get requests, as `/servingz` reports it; `None` before version 0.3.0.
+    pub serving: Option<ProbeResult>,
 }
 
 /// A cluster's archive, as the leader that writes it knows it.

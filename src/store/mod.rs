@@ -34,6 +34,7 @@
 //! log_dir/log.ahead                                    the WAL: batches that the database does not have yet
 //! log_dir/head                                         the number of the newest batch, to detect that it was lost
 //! log_dir/openings, openings-alone, openings-seen      see `rollback_detection`
+//! log_dir/hints                                        where the clusters of former peers are
 //! log_dir/components/<digest>.wasm
 //! snapshot_dir/node                                    the address of the node that owns the directory
 //! snapshot_dir/<incarnation>/<index>-<term>.snap
@@ -54,6 +55,8 @@ mod components;
 mod disk;
 mod engine;
 mod error;
+#[cfg(feature = "server")]
+mod hints;
 mod log;
 mod offline;
 mod options;
@@ -85,6 +88,8 @@ pub use engine::StorageEngine;
 pub use engine::queue::{Completion, MAX_QUEUED_BYTES, Operation};
 pub use engine::writer::DurableSink;
 pub use error::StoreError;
+#[cfg(feature = "server")]
+pub(crate) use hints::HintFile;
 pub use log::offline_changes::RecoveredPeer;
 pub use log::read_only::ReadOnlyLog;
 pub use log::recovery::StoredPeer;

@@ -91,7 +91,7 @@ fn start(count: usize, settings: &str) -> Nodes {
 
 fn start_node(nodes: &mut Nodes, number: usize, settings: &str) {
     let address = nodes.address(number).to_string();
-    nodes.start_node_with(number, &format!("http_addr = \"{address}\"\n{settings}"));
+    nodes.start_node_with(number, &format!("http_addr = \"{address}\"\nready_grace_ms = 0\n{settings}"));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_node_answers_probes_and_scrapes_and_says_what_is_wrong_with_a_request() {
     let nodes = start(1, "");
     let address = nodes.address(0).as_str();
     assert_eq!(get(address, "/livez").json()["alive"], true);
-    until("the cluster is ready", || get(address, "/readyz/kv").status == 200);
+    until("the cluster is ready", || ["/readyz/kv", "/readyz"].iter().all(|path| get(address, path).status == 200));
     let ready = get(address, "/readyz");
     assert_eq!((ready.status, &ready.json()["clusters"]["kv"]["ready"]), (200, &Value::Bool(true)));
     let unknown = get(address, "/readyz/other");

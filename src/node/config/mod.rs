@@ -2,6 +2,7 @@
 
 mod archive_targets;
 mod issuers;
+pub(super) mod options;
 mod origins;
 pub(super) mod settings;
 mod written;

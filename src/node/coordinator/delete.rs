@@ -3,32 +3,112 @@
 //! The leader's node first checks that the nodes of all peers respond, and only then asks them to delete their peers.
 //! Otherwise a node that is down could come back to a cluster that the others have forgotten. A forced deletion skips
 //! this check. A peer that survives it has no majority and does no harm.
+//!
+//! Any peer can be asked for a forced deletion, so its list of members might be outdated. Its node first asks the others.
+//! If the peer turns out to be a former member, only that one is deleted.
 
 use bytes::Bytes;
 
+use crate::client::survey::{Findings, Reach};
 use crate::node::coordinator::Coordinator;
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::BulkRequest;
-use crate::protocol::RequestError;
+use crate::protocol::location::Location;
+use crate::protocol::{PeerFailure, RequestError};
+use crate::raft::Raft;
+use crate::types::{Incarnation, PeerId};
 
 impl Coordinator {
     /// Deletes the cluster of a peer on this node.
     pub(in crate::node) async fn delete(&self, peer: String, is_forced: bool) -> Result<(), RequestError> {
-        let planned = self.ask(|reply| Event::PlanDeletion { peer, is_forced, reply }).await;
-        let spec = planned.map_err(|_| RequestError::Stopping)??;
-        if !is_forced {
+        let own = self.hosted(&peer).await?;
+        let mut spec = self.ask_loop(|reply| Event::PlanDeletion { peer, is_forced, reply }).await??;
+        let mut failures = Vec::new();
+        if is_forced {
+            let findings = self.survey_cluster(spec.cluster, Reach::AllNodes).await?;
+            failures = select_peers(&own, &findings, &mut spec.peers);
+        } else {
             // Discarding an empty list changes nothing, but shows that the node responds.
             let failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;
             if !failures.is_empty() {
                 return Err(RequestError::NotDeleted { failures });
             }
         }
-        let failures = self.discard_peers(&spec).await;
+
+        // The request names all members, from which a node sees that the whole cluster ends. But it only goes to the nodes
+        // that have answered: any other might know that the cluster has continued without this peer.
+        let request = BulkRequest::Discard(spec.incarnations());
+        spec.peers.retain(|(_, peer)| failures.iter().all(|failure| failure.peer != *peer));
+        failures.extend(self.call_all_nodes(&spec, &request, Bytes::new()).await);
         if failures.is_empty() {
-            tracing::info!(cluster = %spec.cluster, "deleted a cluster");
+            tracing::info!(cluster = %spec.cluster, peers = spec.peers.len(), "deleted the peers of a cluster");
             Ok(())
         } else {
             Err(RequestError::PartlyDeleted { failures })
         }
+    }
+}
+
+/// Corrects `peers`, the members in the log of the peer `own`, for a forced deletion. Returns the unreachable ones.
+fn select_peers(own: &Location, findings: &Findings, peers: &mut Vec<(Incarnation, PeerId)>) -> Vec<PeerFailure> {
+    // A forced recovery keeps the cluster's ID, but its two sides have no members in common.
+    let is_same_side = |view: &&Location| {
+        !Raft::is_recovered_between(own.term, view.term) && !Raft::is_recovered_between(view.term, own.term)
+    };
+    let views = || findings.of(own.cluster).filter(is_same_side);
+    let latest = views().max_by_key(|view| (view.is_current(), view.index)).unwrap_or(own);
+
+    if !latest.members.contains(&own.peer) {
+        peers.retain(|(incarnation, _)| own.incarnation() == Some(*incarnation));
+        return Vec::new();
+    }
+
+    peers.retain(|(_, peer)| latest.members.contains(peer));
+    peers.extend(views().filter_map(|view| Some((view.incarnation()?, view.peer.clone()))));
+    peers.sort_unstable();
+    peers.dedup();
+    let unreachable =
+        |peer: &PeerId| Some(PeerFailure { peer: peer.clone(), reason: findings.failed.get(peer.node())?.to_string() });
+    latest.members.iter().filter_map(unreachable).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::survey::testing::findings;
+    use crate::protocol::location::Presence;
+    use crate::protocol::location::testing::{location, peer};
+    use crate::types::{Index, Term};
+
+    fn view(node: char, index: u64, members: &str) -> Location {
+        Location { index: Index(index), ..location(1, node, Presence::Unconfirmed(Incarnation(node.into())), members) }
+    }
+
+    /// The nodes of the peers that a forced deletion through `a` selects, and of the unreachable members.
+    fn selected(own_index: u64, others: &[Location], failed: &str) -> [String; 2] {
+        let own = view('a', own_index, "abc");
+        let mut peers = "abc".chars().map(|node| (Incarnation(node.into()), peer(node))).collect();
+        let failures = select_peers(&own, &findings(others.iter().chain([&own]).cloned(), failed), &mut peers);
+        [
+            peers.iter().map(|(_, peer)| peer.node().host()).collect(),
+            failures.iter().map(|failure| failure.peer.node().host()).collect(),
+        ]
+    }
+
+    #[test]
+    fn a_peer_that_has_left_or_never_joined_is_deleted_alone() {
+        assert_eq!(selected(1, &[view('b', 1, "abc"), view('c', 5, "bcd")], "d"), ["a", ""]);
+        assert_eq!(selected(0, &[view('b', 1, "bc")], ""), ["a", ""]);
+    }
+
+    #[test]
+    fn a_member_that_is_behind_also_deletes_the_peers_that_have_joined_since() {
+        assert_eq!(selected(1, &[view('b', 5, "abde"), view('d', 5, "abde")], "ce"), ["abd", "e"]);
+    }
+
+    #[test]
+    fn a_recovered_cluster_is_spared() {
+        let recovered = Location { term: Term(u64::MAX), ..view('d', 9, "ad") };
+        assert_eq!(selected(1, &[recovered], ""), ["abc", ""]);
     }
 }

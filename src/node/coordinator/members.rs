@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::access::AccessList;
@@ -25,6 +26,7 @@ use crate::node::messages::plan::{MembershipChange, MembershipPlan};
 use crate::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
 use crate::node::timing::wall_clock_ms;
 use crate::protocol::{ChangeMembers, ChangeRefusal, MAX_PEERS, PeerFailure, RequestError};
+use crate::transport::Role;
 use crate::types::{Digest, Incarnation, PeerId};
 
 /// Time for a leader to hear from all live peers: enough to reconnect and exchange a few heartbeats.
@@ -33,10 +35,15 @@ const CONTACT_WAIT: Duration = Duration::from_secs(1);
 /// How long the reply to the client waits for unneeded peers to be discarded.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long it waits for removed peers to be deleted, and how often it asks their nodes.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
+const REMOVAL_POLL: Duration = Duration::from_millis(20);
+
 impl Coordinator {
     /// Changes the peers of the cluster of a peer on this node.
     pub(in crate::node) async fn change_members(
         &self,
+        identity: &Role,
         peer: String,
         change: ChangeMembers,
         timeout: Duration,
@@ -45,7 +52,29 @@ impl Coordinator {
         check_peers(&change.new)?;
         let new: BTreeSet<_> = change.new.iter().cloned().collect();
         let plan = self.plan_change(&peer, &change, deadline).await?;
-        if plan.is_done { Ok(()) } else { self.carry_out_plan(&plan, &new, deadline).await }
+        if plan.is_done {
+            return Ok(());
+        }
+        if !identity.is_admin() {
+            self.check_names_are_own(&plan, &new).await?;
+        }
+        self.carry_out_plan(&plan, &new, deadline).await?;
+
+        let mut removals = JoinSet::new();
+        for (incarnation, peer) in plan.voters.iter().filter(|(_, peer)| !new.contains(peer)) {
+            removals.spawn(self.clone().until_removed(*incarnation, peer.clone()));
+        }
+        // The leader answers no removal checks while the plan exists.
+        drop(plan);
+        let _ = tokio::time::timeout(REMOVAL_TIMEOUT.min(time_left(deadline)), removals.join_all()).await;
+        Ok(())
+    }
+
+    /// Waits until a former member is gone from its node, so that its name is free there, or until the node fails.
+    async fn until_removed(self, incarnation: Incarnation, peer: PeerId) {
+        while self.locate(&peer).await.is_some_and(|location| location.incarnation() == Some(incarnation)) {
+            tokio::time::sleep(REMOVAL_POLL).await;
+        }
     }
 
     /// Asks the leader whether a change may begin. If the cluster already has the desired peers, this asks again after
@@ -183,7 +212,7 @@ impl Coordinator {
         read.map_err(|_| RequestError::Stopping)?.map_err(|error| RequestError::Invalid { reason: reason(error) })
     }
 
-    async fn ask_loop<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, RequestError> {
+    pub(super) async fn ask_loop<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, RequestError> {
         self.ask(event).await.map_err(|_| RequestError::Stopping)
     }
 }

@@ -12,7 +12,9 @@ pub(super) mod components;
 pub(super) mod create;
 pub(super) mod delete;
 pub(super) mod members;
+mod names;
 pub(super) mod restore;
+mod survey;
 pub(super) mod upgrade;
 
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use crate::client::Client;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Genesis;
 use crate::node::components::ComponentRegistry;
@@ -51,6 +54,8 @@ const STOPPING: &str = "the node is stopping";
 pub(in crate::node) struct Coordinator {
     node: NodeAddr,
     pub(in crate::node) endpoint: Endpoint,
+    /// Asks other nodes what any client may ask.
+    pub(in crate::node) client: Client,
     pub(in crate::node) events: mpsc::Sender<Event>,
     registry: Arc<ComponentRegistry>,
     /// Only one component is compiled and test-started at a time.
@@ -78,6 +83,7 @@ impl Coordinator {
         let slots = |count| Arc::new(Semaphore::new(count));
         Self {
             node,
+            client: Client::on_endpoint(endpoint.clone()),
             endpoint,
             events,
             registry,
@@ -149,6 +155,7 @@ impl Coordinator {
 
     async fn prepare(&self, spec: ClusterSpec, component: Bytes) -> Result<(), NodeCallError> {
         let (genesis, node) = (spec.genesis(), self.node.clone());
+        self.check_names_are_free(&spec).await?;
         let to_reserve = spec.clone();
         let failures = self.ask(|reply| Event::ReservePeers { spec: to_reserve.into(), reply }).await?;
         if !failures.is_empty() {

@@ -14,7 +14,7 @@ use crate::store::{Completion, StoreError};
 use crate::types::{Incarnation, LogPosition};
 
 impl EventLoop {
-    /// Handles a write, or the creation of a peer, that has become durable.
+    /// Handles a write, or the creation or removal of a peer, that has become durable.
     pub(super) fn store_completed(&mut self, completion: Completion) {
         match completion {
             Completion::Written(incarnation, token) => {
@@ -29,7 +29,7 @@ impl EventLoop {
                 self.delete_old_snapshots(incarnation);
             }
             Completion::Created(incarnation) => self.peer_created(incarnation),
-            Completion::Removed(_) => {}
+            Completion::Removed(incarnation) => self.peer_removed(incarnation),
         }
     }
 

@@ -11,6 +11,10 @@ use crate::types::PeerId;
 impl EventLoop {
     /// Lists all peers of a cluster according to its leader or, for a forced deletion, according to the named peer.
     pub(super) fn plan_deletion(&mut self, name: &str, is_forced: bool) -> Result<ClusterSpec, RequestError> {
+        // No redirect: a client that names a former member means only that one.
+        if self.hosted(name).is_none() {
+            return Err(RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() });
+        }
         let (this, peer) = if is_forced { self.peer_named(name)? } else { self.leader_named(name)? };
         let raft = peer.replica.raft();
         let configuration = raft.configuration();

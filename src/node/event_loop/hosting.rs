@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::node::event_loop::state::{EventLoop, StartingPeers};
 use crate::node::messages::wire::{ClusterSpec, PeerRecord};
@@ -21,7 +21,8 @@ use crate::node::peer::usage::PeerUsage;
 use crate::node::timing::to_ms;
 use crate::node::workers::host::MachineHost;
 use crate::node::workers::job::MachineJob;
-use crate::protocol::{PeerFailure, RequestError};
+use crate::protocol::PeerFailure;
+use crate::protocol::location::{Location, Presence};
 use crate::raft::{PersistentState, WriteToken};
 use crate::replica::Replica;
 use crate::types::{Digest, Incarnation};
@@ -56,6 +57,9 @@ impl EventLoop {
         self.parts.workers.add(incarnation, host);
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
         let name = record.peer.name().to_owned();
+        self.parts.discovery.departures.remove(&name);
+        self.parts.discovery.unchecked_names.insert(name.clone());
+        self.have_absent_peers_changed = true;
         if replica.is_rolled_back() {
             // Its replacement might already own the name.
             self.by_name.entry(name).or_insert(incarnation);
@@ -76,6 +80,8 @@ impl EventLoop {
             snapshot_failure: None,
             durable_write: WriteToken::default(),
             directory,
+            has_caught_up: false,
+            location_version: watch::Sender::default(),
             contacts: Contacts::default(),
             log_holds: LogHolds::default(),
             archive: PeerArchive::default(),
@@ -93,7 +99,12 @@ impl EventLoop {
             // It might have been leader before the restart.
             peer.replica.doubt_configuration(self.leader_wait_ticks(), true);
         }
+        // Followers would otherwise connect to each other only when their first election needs it.
+        for node in peer.other_nodes(&self.parts.node) {
+            self.parts.network.greet(node);
+        }
         self.peers.insert(incarnation, peer);
+        self.catching_up.insert(incarnation, None);
         self.publish_admission(incarnation);
         self.quiescence.add(incarnation);
         self.touched.insert(incarnation);
@@ -160,30 +171,68 @@ impl EventLoop {
         peer.replica.reach_common_level(now)
     }
 
-    /// Deletes peers, whether they are reserved, being created, or hosted.
-    pub(super) fn discard_peers(&mut self, incarnations: &[Incarnation]) {
+    /// Deletes peers, whether they are reserved, being created, or hosted. Replies once no restart can bring them back.
+    pub(super) fn discard_peers(&mut self, incarnations: &[Incarnation], reply: oneshot::Sender<()>) {
         self.reservations.discard(incarnations);
         let discarded = self.starting.extract_if(.., |starting| starting.spec.contains_any(incarnations));
         let missing: Vec<_> = discarded.flat_map(|starting| starting.missing).collect();
+        let mut removed = BTreeSet::new();
         for (incarnation, record) in missing {
             self.release_name(record.peer.name(), incarnation);
             self.parts.store.remove_peer(incarnation);
+            removed.insert(incarnation);
         }
+
         for incarnation in incarnations {
-            self.remove_peer(*incarnation);
+            let Some(peer) = self.peers.get(incarnation) else { continue };
+            // Otherwise the cluster continues: this is a former member, or one that has failed to join.
+            let mut voters = peer.replica.raft().configuration().voters.keys().peekable();
+            let is_whole_cluster = voters.peek().is_some() && voters.all(|voter| incarnations.contains(voter));
+            let departure = if is_whole_cluster {
+                Location { presence: Presence::Deleted, ..peer.location() }
+            } else {
+                peer.location_after_removal()
+            };
+            self.remove_peer(*incarnation, departure);
+            removed.insert(*incarnation);
         }
         self.delete_unused_components();
+
+        if removed.is_empty() {
+            let _ = reply.send(());
+        } else {
+            self.discarding.push((removed, reply));
+        }
     }
 
-    /// Removes a hosted peer and its files.
-    pub(super) fn remove_peer(&mut self, incarnation: Incarnation) {
+    /// Handles the removal of a peer that has become durable.
+    pub(super) fn peer_removed(&mut self, incarnation: Incarnation) {
+        let done = self.discarding.extract_if(.., |(peers, _)| peers.remove(&incarnation) && peers.is_empty());
+        for (_, reply) in done {
+            let _ = reply.send(());
+        }
+    }
+
+    /// Removes a hosted peer and its files, and remembers what has become of its cluster.
+    pub(super) fn remove_peer(&mut self, incarnation: Incarnation, departure: Location) {
         let Some(peer) = self.peers.remove(&incarnation) else { return };
         self.quiescence.remove(incarnation);
         let name = peer.record.peer.name();
+        if departure.presence == Presence::Left {
+            // First, so that the HTTP listener never takes the cluster for deleted.
+            self.admissions.add_elsewhere(name);
+        }
+        self.have_absent_peers_changed = true;
         self.release_name(name, incarnation);
         self.parts.workers.remove(incarnation);
         self.parts.store.remove_peer(incarnation);
-        let error = RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() };
+
+        // A replacement that has failed to join leaves the peer missing, as before.
+        let is_missing = departure.presence == Presence::Left && self.parts.discovery.missing.contains(peer.cluster());
+        if !self.by_name.contains_key(name) && (peer.has_caught_up || !is_missing) {
+            self.parts.discovery.departures.add(departure, self.round_times.compared.wall_ms);
+        }
+        let error = self.absence_error(name);
         self.fail_clients(incarnation, &error);
     }
 

@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::plan::{MembershipChange, MembershipPlan};
+use crate::node::messages::wire::{NodeFrame, RemovalCheck, RemovalCheckFrame};
 use crate::node::peer::membership_change::WaitingChange;
 use crate::protocol::{ChangeMembers, ChangeRefusal, Membership, RequestError};
 use crate::raft::MembershipError;
@@ -42,6 +43,7 @@ impl EventLoop {
         let MembershipChange { leader, term, before, voters, timeout_ms } = change;
         let now = self.now_of(leader);
         let target = voters.keys().copied().collect();
+        let removed = before.voters.clone().into_iter().filter(|(voter, _)| !voters.contains_key(voter)).collect();
         let begun = match self.running_peer(leader) {
             None => Err(ChangeRefusal::LeaderChanged),
             Some(peer) if peer.replica.raft().term() != term => Err(ChangeRefusal::LeaderChanged),
@@ -52,7 +54,7 @@ impl EventLoop {
         match (begun, self.peers.get_mut(&leader)) {
             (Ok(first_step), Some(peer)) => {
                 let deadline_ms = now.monotonic_ms.saturating_add(timeout_ms);
-                let waiting = WaitingChange { first_step, target, deadline_ms, reply };
+                let waiting = WaitingChange { first_step, target, removed, deadline_ms, reply };
                 // This change might have superseded another one whose client is still waiting.
                 if let Some(withdrawn) = peer.membership_change.waiting.replace(waiting) {
                     let overtaken = ChangeRefusal::Overtaken { now: peer.membership().peers };
@@ -68,10 +70,18 @@ impl EventLoop {
     pub(super) fn finish_membership_change(&mut self, incarnation: Incarnation) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         let Some(waiting) = peer.membership_change.waiting.take() else { return };
-        match peer.change_result(&waiting) {
-            Some(result) => drop(waiting.reply.send(result.map_err(RequestError::NotChanged))),
-            None => peer.membership_change.waiting = Some(waiting),
+        let Some(result) = peer.change_result(&waiting) else {
+            peer.membership_change.waiting = Some(waiting);
+            return;
+        };
+
+        // The removed peers rarely see their removal committed, and would ask only after two election timeouts.
+        for (to, removed) in waiting.removed.iter().filter(|(to, _)| result.is_ok() && *to != incarnation) {
+            let content = RemovalCheck::Left { term: peer.replica.raft().term() };
+            let frame = RemovalCheckFrame { cluster: peer.cluster(), from: incarnation, to: *to, content };
+            self.parts.network.send(removed.node(), false, &NodeFrame::RemovalCheck(frame));
         }
+        let _ = waiting.reply.send(result.map_err(RequestError::NotChanged));
     }
 
     /// Replies to the clients whose timeout has passed. Their changes continue.

@@ -11,14 +11,17 @@ use crate::protocol::RequestError;
 use crate::types::Incarnation;
 
 impl EventLoop {
-    /// Only copies numbers and formats nothing, so it costs as little as a few requests, even with a thousand clusters.
+    /// Mostly copies numbers, so it costs as little as a few requests, even with a thousand clusters.
     pub(super) fn metrics(&self) -> NodeMetrics {
         let peers = self.by_name.values().filter_map(|incarnation| Some((incarnation, self.peers.get(incarnation)?)));
         let of_peer = |(incarnation, peer): (&Incarnation, &HostedPeer)| {
-            let not_ready = peer.not_ready(self.startup_progress.is_waiting(*incarnation), &self.full_disks);
+            let not_ready = self.not_ready(*incarnation, peer);
             peer.metrics(not_ready, |node| self.quiescence.is_alive(node), self.now().monotonic_ms)
         };
+        let ready = self.readiness();
         NodeMetrics {
+            serving: self.serving(&ready),
+            ready,
             clusters: peers.map(of_peer).collect(),
             is_stopping: self.shutdown.is_some(),
             is_disk_full: self.full_disks.contains(&self.parts.node),

@@ -10,10 +10,10 @@
 //!
 //! `state` defines the state. Most other files add methods to it:
 //!
-//! - clients: `requests`, `sessions`, `live_queries`, `abandoned_queries`, `status`, `metrics`
+//! - clients: `requests`, `sessions`, `live_queries`, `abandoned_queries`, `locations`, `status`, `metrics`, `probes`
 //! - replicas: `effects` carries out their effects, `completions` reports the results, `peer_messages` delivers
 //!   messages
-//! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`
+//! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
 //!   `backup`, `archive`
 //! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `store_histories`, `shutdown`
@@ -37,9 +37,11 @@ pub(super) mod hosting;
 pub(super) mod leader_transfer;
 pub(super) mod live_queries;
 pub(super) mod liveness;
+mod locations;
 pub(super) mod membership;
 pub(super) mod metrics;
 pub(super) mod peer_messages;
+mod probes;
 pub(super) mod quiescence;
 pub(super) mod recovery;
 pub(super) mod removal_check;
@@ -51,6 +53,7 @@ pub(super) mod shutdown;
 pub(super) mod state;
 pub(super) mod status;
 pub(super) mod store_histories;
+mod surveys;
 pub(super) mod upgrade;
 pub(super) mod wakes;
 
@@ -198,6 +201,11 @@ impl EventLoop {
         self.tick_quiescence();
         self.exchange_time();
         self.tick_removal_checks();
+        self.tick_catching_up();
+        self.tick_surveys();
+        if std::mem::take(&mut self.have_absent_peers_changed) {
+            self.publish_absent_peers();
+        }
         self.expire_membership_changes(now.monotonic_ms);
         self.replace_rolled_back_peers(now.monotonic_ms);
         if self.reservations.expire(now.monotonic_ms) {
@@ -266,6 +274,8 @@ impl EventLoop {
             Event::Status { reply } => drop(reply.send(self.status())),
             Event::Report { reply } => drop(reply.send(self.report())),
             Event::Metrics { reply } => drop(reply.send(self.metrics())),
+            Event::Locate { peer, reply } => drop(reply.send(self.locate(&peer))),
+            Event::Survey { survey, reply } => drop(reply.send(self.answer_survey(&survey))),
             Event::Time { reply } => drop(reply.send(self.now().wall_ms)),
 
             // From other nodes.
@@ -287,10 +297,8 @@ impl EventLoop {
             // From the coordinator.
             Event::ReservePeers { spec, reply } => drop(reply.send(self.reserve_peers(*spec))),
             Event::StartPeers { id, reply } => self.start_peers(id, reply),
-            Event::DiscardPeers { peers, reply } => {
-                self.discard_peers(&peers);
-                let _ = reply.send(());
-            }
+            Event::DiscardPeers { peers, reply } => self.discard_peers(&peers, reply),
+            Event::Surveyed(surveyed) => self.survey_ended(*surveyed),
             Event::Campaign { peers } => self.campaign(&peers),
             Event::ReachCommonLevel { peer, reply } => drop(reply.send(self.reach_common_level(peer))),
             Event::Members { peer, reply } => drop(reply.send(self.membership(&peer))),

@@ -3,11 +3,8 @@
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::{ClusterSpec, NodeFrame, RemovalCheck, RemovalCheckFrame};
 use crate::node::peer::HostedPeer;
-use crate::node::timing::ELECTION_TICKS;
+use crate::node::timing::LEADERLESS_TICKS;
 use crate::types::{Incarnation, NodeAddr};
-
-/// Ticks without a leader after which a peer asks whether it is still a member: two election timeouts.
-const ASK_TICKS: u32 = 2 * ELECTION_TICKS;
 
 impl EventLoop {
     /// Makes peers that have long been leaderless ask the peers they know whether they are still members. Stopped peers
@@ -20,7 +17,9 @@ impl EventLoop {
             let is_leaderless = peer.stopped.is_some() || peer.replica.raft().leader().is_none();
             peer.directory.leaderless_ticks =
                 if is_leaderless { peer.directory.leaderless_ticks.saturating_add(1) } else { 0 };
-            if !is_leaderless || !peer.directory.leaderless_ticks.is_multiple_of(ASK_TICKS) {
+            peer.directory.found_cluster.take_if(|_| !is_leaderless);
+            peer.announce_location();
+            if !is_leaderless || !peer.directory.leaderless_ticks.is_multiple_of(LEADERLESS_TICKS) {
                 continue;
             }
             let members = peer.replica.raft().configuration().members();
@@ -31,10 +30,12 @@ impl EventLoop {
                 let frame = RemovalCheckFrame { cluster: peer.cluster(), from: *this, to: *to, content };
                 self.parts.network.send(node, true, &NodeFrame::RemovalCheck(frame));
             }
+            let content = RemovalCheck::OpenRequest;
+            let frame = RemovalCheckFrame { cluster: peer.cluster(), from: *this, to: *this, content };
             if peer.may_be_forgotten(&self.parts.node) {
-                let (cluster, content) = (peer.cluster(), RemovalCheck::OpenRequest);
-                let frame = RemovalCheckFrame { cluster, from: *this, to: *this, content };
                 self.parts.network.send_to_all(&NodeFrame::RemovalCheck(frame));
+            } else if let Some(node) = peer.found_leader() {
+                self.parts.network.send(node, true, &NodeFrame::RemovalCheck(frame));
             }
             if !peer.replica.raft().has_forked() {
                 asking.push(*this);
@@ -55,7 +56,7 @@ impl EventLoop {
         let RemovalCheckFrame { cluster, from: other, to, content } = frame;
         let is_leader = |(_, peer): &(&Incarnation, &HostedPeer)| peer.cluster() == cluster && peer.knows_members();
         let this = match content {
-            // The sender knows no other member, so the request goes to the leader, if that is on this node.
+            // The sender does not know the leader's ID, so the request goes to whichever peer leads on this node.
             RemovalCheck::OpenRequest if to == other => self.peers.iter().find(is_leader).map_or(to, |(this, _)| *this),
             _ => to,
         };
@@ -75,7 +76,8 @@ impl EventLoop {
             }
             RemovalCheck::Left { term } => {
                 let is_forgotten = peer.may_be_forgotten(&self.parts.node);
-                let is_genuine = is_forgotten || peer.known_node(other) == Some(from);
+                let is_found = peer.found_leader() == Some(from) && peer.shares_history_with(term);
+                let is_genuine = is_forgotten || is_found || peer.known_node(other) == Some(from);
                 if !is_genuine || peer.directory.introduced_term > term {
                     return;
                 }
@@ -99,7 +101,9 @@ impl EventLoop {
             return;
         }
         peer.update_members();
+        peer.announce_location();
         if peer.has_left(incarnation) {
+            self.finish_membership_change(incarnation);
             self.remove_former_member(incarnation);
         }
     }
@@ -125,11 +129,9 @@ impl EventLoop {
     }
 
     pub(super) fn remove_former_member(&mut self, incarnation: Incarnation) {
-        if let Some(peer) = self.peers.get(&incarnation) {
-            let cluster = peer.cluster();
-            tracing::info!(peer = %peer.record.peer, %cluster, "the peer has left its cluster and is removed");
-        }
-        self.remove_peer(incarnation);
+        let Some(peer) = self.peers.get(&incarnation) else { return };
+        tracing::info!(peer = %peer.record.peer, cluster = %peer.cluster(), "the peer has left its cluster and is removed");
+        self.remove_peer(incarnation, peer.location_after_removal());
         self.delete_unused_components();
     }
 }

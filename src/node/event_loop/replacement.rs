@@ -20,7 +20,7 @@ use crate::node::timing::to_ms;
 use crate::protocol::ChangeMembers;
 use crate::raft::Raft;
 use crate::replica::PeerMessage;
-use crate::types::{LogPosition, NodeAddr, PeerId};
+use crate::types::{ClusterId, LogPosition, NodeAddr, PeerId};
 
 /// How long a leader waits before it replaces a peer. While a cluster is being deleted, its nodes remove their peers
 /// one by one, and those must not be replaced.
@@ -72,10 +72,23 @@ impl EventLoop {
             return;
         }
         if let Some(envelope) = Raft::rolled_back_reply(&frame.message.envelope, LogPosition::ZERO) {
+            self.note_missing_peer(frame.cluster, from);
             let message = PeerMessage { envelope, piggyback: None };
             let is_disk_full = self.full_disks.contains(&self.parts.node);
             let frame = PeerFrame { cluster: frame.cluster, message, is_disk_full };
             self.parts.network.send(from, true, &NodeFrame::Peer(frame));
+        }
+    }
+
+    /// Makes the node unready, unless the leader's message was for a peer that has just left or been replaced.
+    fn note_missing_peer(&mut self, cluster: ClusterId, leader: &NodeAddr) {
+        let discovery = &mut self.parts.discovery;
+        let is_accounted_for = discovery.missing.contains(cluster)
+            || discovery.departures.all().any(|location| location.cluster == cluster)
+            || self.peers.values().any(|peer| peer.cluster() == cluster && peer.has_caught_up);
+        if !is_accounted_for {
+            discovery.missing.heard_from_leader(cluster, leader);
+            self.have_absent_peers_changed = true;
         }
     }
 

@@ -138,12 +138,11 @@ impl EventLoop {
         request: RequestKind,
         reply: ReplyTo,
     ) -> Option<(Ticket, &mut HostedPeer)> {
-        let named = self.by_name.get(name).and_then(|peer| Some((*peer, self.peers.get_mut(peer)?)));
-        let Some((incarnation, peer)) = named else {
-            let error = RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() };
-            refuse(&self.parts.latencies, request, reply, error);
+        let Some(incarnation) = self.by_name.get(name).copied().filter(|peer| self.peers.contains_key(peer)) else {
+            refuse(&self.parts.latencies, request, reply, self.absence_error(name));
             return None;
         };
+        let peer = self.peers.get_mut(&incarnation).expect("the peer is hosted");
         if let Some(reason) = peer.stopped.clone() {
             refuse(&self.parts.latencies, request, reply, RequestError::PeerStopped { reason });
             return None;

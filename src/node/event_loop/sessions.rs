@@ -24,7 +24,7 @@ impl EventLoop {
     ) {
         let named = self.by_name.get(name).and_then(|peer| Some((*peer, self.peers.get(peer)?)));
         let Some((incarnation, peer)) = named else {
-            return sender.end(RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() });
+            return sender.end(self.absence_error(name));
         };
         let stopped = peer.stopped.clone().map(|reason| RequestError::PeerStopped { reason });
         // For a resumed session, the replica checks the client's access after confirming that it leads.

@@ -12,6 +12,7 @@ use crate::node::archiving::Archiving;
 use crate::node::components::ComponentRegistry;
 use crate::node::config::Isolation;
 use crate::node::coordinator::Coordinator;
+use crate::node::discovery::Discovery;
 use crate::node::event_loop::liveness::Quiescence;
 use crate::node::event_loop::reservations::Reservations;
 use crate::node::messages::admissions::Admissions;
@@ -64,6 +65,7 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) capture_budget: CaptureBudget,
     pub(in crate::node) feature_level: FeatureLevel,
     pub(in crate::node) network: Network,
+    pub(in crate::node) discovery: Discovery,
     pub(in crate::node) store_histories: StoreHistories,
     pub(in crate::node) snapshot_transfers: SnapshotTransfers,
     pub(in crate::node) coordinator: Coordinator,
@@ -89,6 +91,12 @@ pub(in crate::node) struct EventLoop {
     pub(super) reservations: Reservations,
     /// Peers that are being created.
     pub(super) starting: Vec<StartingPeers>,
+    /// The coordinators that wait until the removal of these peers is durable.
+    pub(super) discarding: Vec<(BTreeSet<Incarnation>, oneshot::Sender<()>)>,
+    /// The peers that have not caught up, each with the read that will prove it: see `probes`.
+    pub(super) catching_up: BTreeMap<Incarnation, Option<oneshot::Receiver<Reply>>>,
+    /// Whether a peer has left, returned or gone missing since the last tick.
+    pub(super) have_absent_peers_changed: bool,
 
     /// The clients that are waiting for a replica's reply.
     pub(super) waiting_clients: HashMap<Ticket, WaitingClient, BuildHasherDefault<IdHasher>>,
@@ -213,6 +221,9 @@ impl EventLoop {
             admission_versions: BTreeMap::new(),
             reservations: Reservations::default(),
             starting: Vec::new(),
+            discarding: Vec::new(),
+            catching_up: BTreeMap::new(),
+            have_absent_peers_changed: true,
             waiting_clients: HashMap::default(),
             next_ticket: 0,
             session_streams: HashMap::new(),
@@ -240,6 +251,10 @@ impl EventLoop {
             }
         }
         event_loop.greet_known_nodes();
+        // The seed nodes can then name this one to others.
+        for seed in &event_loop.parts.discovery.seeds {
+            event_loop.parts.network.greet(seed);
+        }
         event_loop
     }
 
@@ -267,9 +282,10 @@ impl EventLoop {
     }
 
     pub(super) fn peer_named(&mut self, name: &str) -> Result<(Incarnation, &mut HostedPeer), RequestError> {
-        let no_such_peer = || RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() };
-        let incarnation = *self.by_name.get(name).ok_or_else(no_such_peer)?;
-        Ok((incarnation, self.peers.get_mut(&incarnation).ok_or_else(no_such_peer)?))
+        match self.by_name.get(name).copied().filter(|peer| self.peers.contains_key(peer)) {
+            Some(incarnation) => Ok((incarnation, self.peers.get_mut(&incarnation).expect("the peer is hosted"))),
+            None => Err(self.absence_error(name)),
+        }
     }
 
     /// The peer with this name, if it leads its cluster.

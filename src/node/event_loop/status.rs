@@ -45,6 +45,7 @@ impl EventLoop {
             self.parts.store_histories.warnings(),
             self.clocks.compared.warnings(),
             self.replacement_warnings(),
+            self.survey_warnings(),
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
             named().filter_map(failure_warning).collect(),
             credentials.warnings(SystemTime::now()),
@@ -57,7 +58,10 @@ impl EventLoop {
             |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.service_usage()?));
         let archive = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.archive_status(now_ms)?));
         let no_rollback_reason = self.parts.registry.check_rollback().err();
+        let ready = self.readiness();
         NodeReport {
+            serving: Some(self.serving(&ready)),
+            ready: Some(ready),
             rollback: no_rollback_reason.is_none(),
             no_rollback_reason,
             warnings: warnings.concat(),

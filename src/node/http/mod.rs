@@ -94,6 +94,9 @@ fn router(state: HttpState, page: Router<HttpState>) -> Router {
 }
 
 async fn not_found(uri: Uri) -> Problem {
-    let detail = format!("there is no {}; there are /v1/CLUSTER/…, /livez, /readyz, /metrics and /console", uri.path());
+    let detail = format!(
+        "there is no {}; there are /v1/CLUSTER/…, /livez, /readyz, /servingz, /maystopz, /metrics and /console",
+        uri.path()
+    );
     Problem::new(StatusCode::NOT_FOUND, detail)
 }

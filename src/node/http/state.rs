@@ -24,7 +24,7 @@ use crate::node::telemetry::latencies::Latencies;
 use crate::node::telemetry::metrics::NodeMetrics;
 use crate::node::telemetry::recent::{LoadSample, RecentEvent};
 use crate::node::timing::wall_clock_ms;
-use crate::protocol::{NodeReport, NodeStatus, Reply, Request, RequestError};
+use crate::protocol::{NodeReport, NodeStatus, ProbeResult, Reply, Request, RequestError};
 use crate::transport::{Credentials, Endpoint};
 use crate::types::NodeAddr;
 
@@ -65,6 +65,7 @@ struct Shared {
     status: Coalesced<Result<Arc<NodeStatus>, Problem>>,
     report: Coalesced<Result<Arc<NodeReport>, Problem>>,
     metrics: Coalesced<Result<Arc<NodeMetrics>, Problem>>,
+    may_stop: Coalesced<Result<Arc<ProbeResult>, Problem>>,
     exposition: Coalesced<Result<Bytes, Problem>>,
 }
 
@@ -98,6 +99,7 @@ impl HttpState {
             status: Coalesced::default(),
             report: Coalesced::default(),
             metrics: Coalesced::default(),
+            may_stop: Coalesced::default(),
             exposition: Coalesced::default(),
         }))
     }
@@ -152,6 +154,19 @@ impl HttpState {
     pub(in crate::node) async fn metrics(&self) -> Result<Arc<NodeMetrics>, Problem> {
         let asking = ask(self.parts()?.listener.events().clone(), |reply| Event::Metrics { reply });
         self.0.metrics.get(asking).await.unwrap_or_else(|| Err(panicked()))
+    }
+
+    /// Asks the other nodes whether this one may stop.
+    pub(super) async fn may_stop(&self) -> Result<Arc<ProbeResult>, Problem> {
+        let parts = self.parts()?;
+        let listener = Arc::clone(&parts.listener);
+        let runtime = parts.runtime.clone();
+        let asking = async move {
+            // The connections to other nodes belong to the node's runtime.
+            let result = runtime.spawn(async move { listener.may_stop().await }).await;
+            Ok(Arc::new(result.unwrap_or(Err(RequestError::Stopping))?))
+        };
+        self.0.may_stop.get(asking).await.unwrap_or_else(|| Err(panicked()))
     }
 
     /// Fails if the event loop does not respond. Probes in quick succession share one reply, so that they do not wait

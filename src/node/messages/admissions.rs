@@ -13,7 +13,11 @@ use crate::types::Digest;
 
 /// One [`Admission`] for each peer of this node, by the peer's name. Cheap to clone.
 #[derive(Clone, Default)]
-pub(in crate::node) struct Admissions(Arc<RwLock<BTreeMap<String, watch::Sender<Arc<Admission>>>>>);
+pub(in crate::node) struct Admissions {
+    by_peer: Arc<RwLock<BTreeMap<String, watch::Sender<Arc<Admission>>>>>,
+    /// The names of former and lost peers whose clusters run on other nodes.
+    elsewhere: Arc<RwLock<BTreeSet<String>>>,
+}
 
 /// How a cluster admits callers, as of the last entry that this node's peer has applied. While it replays its log after
 /// a restart, what that might still change is `None`.
@@ -27,7 +31,7 @@ pub(in crate::node) struct Admission {
 impl Admissions {
     pub(in crate::node) fn publish(&self, peer: &str, component: Option<Digest>, admits_anonymous: Option<bool>) {
         let admission = Arc::new(Admission { component, admits_anonymous, claim_names: OnceCell::new() });
-        let mut by_peer = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut by_peer = self.by_peer.write().unwrap_or_else(PoisonError::into_inner);
         let sender =
             by_peer.entry(peer.to_owned()).or_insert_with(|| watch::Sender::new(Arc::clone(&admission))).clone();
         // Waking thousands of streams must not block readers.
@@ -36,12 +40,24 @@ impl Admissions {
     }
 
     pub(in crate::node) fn remove(&self, peer: &str) {
-        let removed = self.0.write().unwrap_or_else(PoisonError::into_inner).remove(peer);
+        let removed = self.by_peer.write().unwrap_or_else(PoisonError::into_inner).remove(peer);
         drop(removed);
+    }
+
+    pub(in crate::node) fn set_elsewhere(&self, names: BTreeSet<String>) {
+        *self.elsewhere.write().unwrap_or_else(PoisonError::into_inner) = names;
+    }
+
+    pub(in crate::node) fn add_elsewhere(&self, name: &str) {
+        self.elsewhere.write().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned());
+    }
+
+    pub(in crate::node) fn is_elsewhere(&self, name: &str) -> bool {
+        self.elsewhere.read().unwrap_or_else(PoisonError::into_inner).contains(name)
     }
 
     /// The admission of a peer, which the receiver follows until the peer is removed.
     pub(in crate::node) fn of(&self, peer: &str) -> Option<watch::Receiver<Arc<Admission>>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(peer).map(watch::Sender::subscribe)
+        self.by_peer.read().unwrap_or_else(PoisonError::into_inner).get(peer).map(watch::Sender::subscribe)
     }
 }

@@ -4,9 +4,10 @@
 //! This module imports no handler, so every sender of events can depend on it.
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::access::{AccessList, SharedClaims};
+use crate::client::survey::Findings;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Command, MachineView};
 use crate::node::messages::admissions::Admissions;
@@ -22,6 +23,7 @@ use crate::node::telemetry::refusals::Refusal;
 use crate::node::telemetry::request_trace::RequestTrace;
 use crate::node::workers::canary::CanaryOrder;
 use crate::node::workers::job::MachineEvent;
+use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{
     ChangeMembers, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, NodeStatus, PeerFailure, RequestError,
     SessionRequest, SessionStart, TimerPage,
@@ -130,6 +132,10 @@ pub(in crate::node) enum Event {
     Report { reply: oneshot::Sender<NodeReport> },
     /// Returns the node's metrics.
     Metrics { reply: oneshot::Sender<NodeMetrics> },
+    /// Returns where the cluster of a name is and, if its peer is here, a receiver that reports when that changes.
+    Locate { peer: String, reply: oneshot::Sender<WatchedLocation> },
+    /// Returns what this node knows about some clusters.
+    Survey { survey: Box<Survey>, reply: oneshot::Sender<SurveyAnswer> },
     /// Returns the time that new entries get. It differs from the system time if the system clock is wrong.
     Time { reply: oneshot::Sender<u64> },
 
@@ -163,7 +169,9 @@ pub(in crate::node) enum Event {
     ReservePeers { spec: Box<ClusterSpec>, reply: oneshot::Sender<Vec<PeerFailure>> },
     /// Creates the peers that were reserved under this ID.
     StartPeers { id: Incarnation, reply: oneshot::Sender<Result<(), String>> },
-    /// Deletes peers, or their reservations.
+    /// The other nodes have answered a survey.
+    Surveyed(Box<Surveyed>),
+    /// Deletes peers, or their reservations. The reply is sent once that is durable.
     DiscardPeers { peers: Vec<Incarnation>, reply: oneshot::Sender<()> },
     /// Makes these peers campaign immediately if they know no leader. Sent when all peers of a new cluster have
     /// started, or when a leader's process has exited.
@@ -246,6 +254,17 @@ impl Event {
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         Self::Query { peer, client, claims: claims.clone(), request, timeout_ms, reply }
     }
+}
+
+/// The reply to [`Event::Locate`].
+pub(in crate::node) type WatchedLocation = (Option<Location>, Option<watch::Receiver<(Index, bool)>>);
+
+/// A survey of the other nodes, and its result.
+pub(in crate::node) struct Surveyed {
+    pub(in crate::node) survey: Survey,
+    pub(in crate::node) findings: Findings,
+    /// On the node's monotonic clock.
+    pub(in crate::node) began_ms: u64,
 }
 
 /// What an administrator's command changes.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::messages::wire::Introduction;
+use crate::protocol::location::Location;
 use crate::types::{Incarnation, Index, NodeAddr, PeerId, Term};
 
 /// Maximum number of unknown peers whose nodes are tracked.
@@ -28,6 +29,8 @@ pub(in crate::node) struct PeerDirectory {
     pub(in crate::node) former_members: BTreeSet<Incarnation>,
     /// The index of the latest configuration that includes this peer, or zero if there has been none.
     pub(in crate::node) last_member_at: Index,
+    /// While the peer has no leader, the view of another peer that has one.
+    pub(in crate::node) found_cluster: Option<Box<Location>>,
     /// Ticks without a leader.
     pub(in crate::node) leaderless_ticks: u32,
 }

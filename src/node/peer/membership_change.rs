@@ -6,7 +6,7 @@ use std::sync::Weak;
 use tokio::sync::oneshot;
 
 use crate::protocol::RequestError;
-use crate::types::{Incarnation, Index};
+use crate::types::{Incarnation, Index, PeerId};
 
 /// A leader's current membership change. There is at most one at a time.
 #[derive(Default)]
@@ -25,6 +25,8 @@ pub(in crate::node) struct WaitingChange {
     pub(in crate::node) first_step: Index,
     /// The desired voters.
     pub(in crate::node) target: BTreeSet<Incarnation>,
+    /// The voters that the change removes.
+    pub(in crate::node) removed: Vec<(Incarnation, PeerId)>,
     pub(in crate::node) deadline_ms: u64,
     pub(in crate::node) reply: oneshot::Sender<Result<(), RequestError>>,
 }

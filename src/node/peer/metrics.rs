@@ -3,11 +3,12 @@
 use crate::node::peer::HostedPeer;
 use crate::node::safety::disk_space::FullDisks;
 use crate::node::telemetry::metrics::{ClusterMetrics, LeaderMetrics};
+use crate::protocol::SnapshotProgress;
 use crate::raft;
 use crate::types::{Incarnation, NodeAddr};
 
 impl HostedPeer {
-    /// Collects the peer's metrics. `not_ready` is the result of [`not_ready`](Self::not_ready). `is_alive` reports the
+    /// Collects the peer's metrics. `not_ready` is why it fails `/readyz`, if it does. `is_alive` reports the
     /// liveness of other nodes, which a quiescent peer does not track itself.
     pub(in crate::node) fn metrics(
         &self,
@@ -54,7 +55,20 @@ impl HostedPeer {
         }
     }
 
-    /// Returns why this peer cannot serve clients or accept writes, or `None` if it is ready. `is_starting` says
+    /// Describes how this peer is behind its cluster, if it is.
+    pub(in crate::node) fn lag(&self, receiving: Option<SnapshotProgress>) -> Option<String> {
+        if let Some(SnapshotProgress { done_bytes, total_bytes, .. }) = receiving {
+            let percent = done_bytes.saturating_mul(100) / total_bytes.max(1);
+            return Some(format!("its peer here is receiving a snapshot ({percent}%)"));
+        }
+        if self.has_caught_up {
+            return None;
+        }
+        let state = if self.votes() { "is catching up with the leader" } else { "is joining, and does not vote yet" };
+        Some(format!("its peer here {state}"))
+    }
+
+    /// Returns why this peer cannot serve clients or accept writes, apart from its lag. `is_starting` says
     /// whether its machine is still being built after the node's startup.
     pub(in crate::node) fn not_ready(&self, is_starting: bool, full_disks: &FullDisks) -> Option<String> {
         if let Some(reason) = &self.stopped {

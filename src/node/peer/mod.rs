@@ -6,6 +6,7 @@
 //! - `membership`: the cluster's members, and whether they may be changed; `membership_change` has the state of a
 //!   change.
 //! - `removal_check`: whose messages the peer accepts, and whether it is still a member; `directory` has the state.
+//! - `location`: what clients and other nodes learn about the members.
 //! - `components`: which components the peer needs.
 //! - `contacts`: when the other members were last heard from.
 //! - `metrics`: the peer's metrics, including the counters in `usage`.
@@ -18,6 +19,7 @@ pub(super) mod components;
 pub(super) mod contacts;
 pub(super) mod directory;
 pub(super) mod live_clients;
+pub(super) mod location;
 pub(super) mod log_holds;
 pub(super) mod membership;
 pub(super) mod membership_change;
@@ -30,7 +32,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::node::components::MissingComponent;
 use crate::node::messages::wire::PeerRecord;
@@ -47,7 +49,7 @@ use crate::protocol::RequestError;
 use crate::raft::WriteToken;
 use crate::replica::Replica;
 use crate::store::StoredPeer;
-use crate::types::{Digest, LogPosition, PeerId};
+use crate::types::{Digest, Index, LogPosition, PeerId};
 
 /// A peer that this node hosts.
 pub(in crate::node) struct HostedPeer {
@@ -75,6 +77,10 @@ pub(in crate::node) struct HostedPeer {
     pub(in crate::node) durable_write: WriteToken,
     /// What the peer knows about the cluster's other peers in addition to its log.
     pub(in crate::node) directory: PeerDirectory,
+    /// Whether the peer has been a voter with all committed entries at some moment since the node started.
+    pub(in crate::node) has_caught_up: bool,
+    /// Changes with the peer's location: the index of its configuration, and whether it is current.
+    pub(in crate::node) location_version: watch::Sender<(Index, bool)>,
     pub(in crate::node) contacts: Contacts,
     /// The backups for which the peer keeps its log.
     pub(in crate::node) log_holds: LogHolds,

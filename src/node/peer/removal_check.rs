@@ -9,11 +9,12 @@
 //!
 //! **Removed peers.** A removed peer must find out, so that its node can delete its files. Usually its own log shows
 //! it. If it missed the last entries, it stops hearing from a leader, and asks the peers that it knows: the *removal
-//! check*. Only a leader replies, and only a reply from a known peer is trusted. The reply is definitive, because a
+//! check*. Its node also searches for the cluster (`event_loop::surveys`), so that it can ask a leader that joined
+//! later. Only a leader replies, and only a reply from one of these is trusted. The reply is definitive, because a
 //! replica ID is created for one change, which one leader proposes in one term. If a leader of that or a later term
 //! does not have the ID among its members, it never will. The leader does not reply while a change is being
-//! coordinated, since new peers exist before they are in its log. If all the peers that a removed peer knows are gone
-//! too, it stays, which does no harm.
+//! coordinated, since new peers exist before they are in its log. If no node knows where the cluster is, the peer
+//! stays until an operator deletes it.
 //!
 //! A peer that is alone according to its files has no other peer to ask. If the files are an older copy, its cluster
 //! might have grown since and continued without it. It therefore asks all nodes that its own node is connected to, and
@@ -105,6 +106,17 @@ impl HostedPeer {
         let raft = self.replica.raft();
         let is_outdated = (raft.doubts_configuration() || raft.is_rolled_back()) && !raft.has_forked();
         is_outdated && self.other_nodes(this_node).next().is_none()
+    }
+
+    /// The node of the leader that a search has found, while this peer has none.
+    pub(in crate::node) fn found_leader(&self) -> Option<&NodeAddr> {
+        self.directory.found_cluster.as_ref()?.leader.as_ref().map(PeerId::node)
+    }
+
+    /// Whether no forced recovery lies between this peer and `term`. Across one, either side might have the only copy
+    /// of acknowledged writes.
+    pub(in crate::node) fn shares_history_with(&self, term: Term) -> bool {
+        !self.is_from_before(term) && !Raft::is_recovered_between(term, self.replica.raft().term())
     }
 
     /// Whether this peer is a leader that knows for certain who is a member.

@@ -14,6 +14,7 @@ use crate::node::server::live::LiveRequest;
 use crate::node::server::multiplexed::MultiplexedServer;
 use crate::node::server::quota::Quota;
 use crate::node::server::stream_slots::{StreamLimit, StreamSlots};
+use crate::protocol::extension::{Wire, WireRequest};
 use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, Role, SendStream};
 
@@ -70,8 +71,12 @@ impl Listener {
             Err(FrameError::OverBudget) => return refuse(writer, RequestError::Overloaded).await,
             Err(error) => return Err(error),
         };
-        let request = match codec::decode::<Request>(&frame) {
-            Ok(request) => request,
+        let request = match WireRequest::decode(&frame) {
+            Ok(Wire::Public(request)) => request,
+            Ok(Wire::Extension(request)) => {
+                drop(frame);
+                return Box::pin(self.serve_extension(quota, request, writer)).await;
+            }
             Err(error) => return refuse(writer, invalid(error.to_string())).await,
         };
         let (client, claims, request) = match request {

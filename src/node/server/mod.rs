@@ -15,6 +15,7 @@ pub(super) mod administration;
 pub(super) mod backups;
 pub(super) mod clients;
 mod data_requests;
+mod extension;
 pub(super) mod limits;
 pub(super) mod live;
 pub(super) mod local;
@@ -38,7 +39,7 @@ use crate::node::safety::store_histories::StoreHistories;
 use crate::node::server::quota::Quotas;
 use crate::node::telemetry::recent::Recent;
 use crate::node::telemetry::refusals::RefusalLog;
-use crate::protocol::RequestError;
+use crate::protocol::{ProbeResult, RequestError};
 use crate::replica::SessionStreamId;
 use crate::transport::{CloseCode, Endpoint, Incoming, Protocol, Role};
 use crate::types::NodeAddr;
@@ -113,6 +114,12 @@ impl Listener {
 
     pub(super) fn endpoint(&self) -> &Endpoint {
         &self.coordinator.endpoint
+    }
+
+    /// Asks the other nodes whether this one may stop.
+    pub(super) async fn may_stop(&self) -> Result<ProbeResult, RequestError> {
+        let status = self.ask(|reply| Event::Status { reply }).await?;
+        Ok(self.coordinator.client.may_stop_with(&status).await)
     }
 
     /// Serves connections until the endpoint is closed.

@@ -81,6 +81,10 @@ impl Listener {
                 }
                 Ok(Reply::Report(report.to_string()))
             }
+            // Before the check of access, which would redirect the client of a former member to the live cluster.
+            Request::Delete { peer, is_forced: false } if let Err(error) = self.coordinator.hosted(&peer).await => {
+                Err(error)
+            }
             request if let Err(error) = self.authorize(identity, &request).await => Err(error),
             Request::Members { peer } => {
                 let members = self.ask(|reply| Event::Members { peer, reply }).await;
@@ -108,7 +112,9 @@ impl Listener {
             Request::ChangeMembers { peer, change, timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
                 let coordinator = self.coordinator.clone();
-                let changing = tokio::spawn(async move { coordinator.change_members(peer, change, timeout).await });
+                let identity = identity.clone();
+                let changing =
+                    tokio::spawn(async move { coordinator.change_members(&identity, peer, change, timeout).await });
                 let changed = changing.await.unwrap_or(Err(RequestError::Stopping));
                 changed.map(|()| Reply::MembersChanged)
             }

@@ -16,9 +16,10 @@ use tokio::task::JoinHandle;
 use crate::machine::Factory;
 use crate::node::archiving::Archiving;
 use crate::node::components::ComponentRegistry;
-use crate::node::config::settings::TargetLocations;
+use crate::node::config::options::NodeOptions;
 use crate::node::config::{Config, Isolation, Listen};
 use crate::node::coordinator::Coordinator;
+use crate::node::discovery::{Discovery, hints};
 use crate::node::error::NodeError;
 use crate::node::event_loop::Ended;
 use crate::node::event_loop::state::{EventLoop, Parts};
@@ -43,7 +44,7 @@ use crate::node::workers::backend::capture::CaptureBudget;
 use crate::node::workers::pool::{WorkerPool, WorkerThreads};
 use crate::raft;
 use crate::store::{
-    COMPILED_FOLDER, Completion, DurableSink, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer,
+    COMPILED_FOLDER, Completion, DurableSink, HintFile, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer,
 };
 use crate::transport;
 use crate::transport::{Endpoint, Limits, TransportError};
@@ -56,7 +57,7 @@ const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 /// Starts the node's parts, runs its event loop, and stops the parts again.
 pub(in crate::node) async fn run(
     mut config: Config,
-    targets: TargetLocations,
+    options: NodeOptions,
     events: mpsc::Sender<Event>,
     inbox: mpsc::Receiver<Event>,
     ready: SyncSender<()>,
@@ -67,9 +68,10 @@ pub(in crate::node) async fn run(
     let (store, peers) = open_store_with_retry(&config, &events).await?;
     let (node, credentials) = (config.node.clone(), config.credentials.clone());
     let min_free_bytes = config.tuning.min_free_bytes;
-    let archiving = Archiving::new(targets, store.clone(), min_free_bytes, events.clone());
+    let discovery = Discovery::new(&node, &options, hints::open(HintFile::in_dir(&config.log_dir), !peers.is_empty()));
+    let archiving = Archiving::new(options.archive_targets, store.clone(), min_free_bytes, events.clone());
     let watching_disk = disk_space::watch(store.clone(), min_free_bytes, Arc::clone(&archiving), events.clone());
-    let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, archiving, events)?;
+    let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, archiving, discovery, events)?;
     let listener = Listener::new(
         parts.coordinator.clone(),
         transfer_thread.address.clone(),
@@ -112,6 +114,7 @@ fn start_parts(
     store: Store,
     peers: &[RestoredPeer],
     archiving: Arc<Archiving>,
+    discovery: Discovery,
     events: mpsc::Sender<Event>,
 ) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
     let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER))?;
@@ -163,6 +166,7 @@ fn start_parts(
         capture_budget: CaptureBudget::new(),
         feature_level: tuning.feature_level,
         network: Network::new(endpoint.clone(), store_histories.greeting(), events.clone()),
+        discovery,
         store_histories,
         snapshot_transfers,
         coordinator,

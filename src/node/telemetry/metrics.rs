@@ -1,7 +1,7 @@
 //! A snapshot of the metrics of a node and its clusters. The event loop only copies the numbers; the caller formats
 //! them on its own thread.
 
-use crate::protocol::ServiceUsage;
+use crate::protocol::{ProbeResult, ServiceUsage};
 use crate::types::PeerId;
 
 /// A node and its clusters.
@@ -9,6 +9,8 @@ use crate::types::PeerId;
 pub(in crate::node) struct NodeMetrics {
     /// One entry per peer, sorted by name.
     pub(in crate::node) clusters: Vec<ClusterMetrics>,
+    pub(in crate::node) ready: ProbeResult,
+    pub(in crate::node) serving: ProbeResult,
     pub(in crate::node) is_stopping: bool,
     pub(in crate::node) is_disk_full: bool,
     /// Number of peers whose machine is still being built after startup.

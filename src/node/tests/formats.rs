@@ -25,10 +25,13 @@ use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Command, Fault, Genesis, Key,
     Machine, Moment, NoOtherBackends, Origin, Ruling, Rulings, SessionTerms, StartError, StateReader,
 };
+use crate::node::discovery::hints::Hints;
 use crate::node::messages::wire::{
     BulkReply, BulkRequest, ClusterSpec, Introduction, NodeFrame, PeerFrame, PeerRecord, RemovalCheck,
     RemovalCheckFrame, SnapshotOffer,
 };
+use crate::protocol::extension::{ExtensionReply, ExtensionRequest, WireReply, WireRequest};
+use crate::protocol::location::{Presence, Survey, testing};
 use crate::protocol::{
     BackendFault, CanaryDifference, CanaryEnd, CanaryReport, ChangeMembers, ChangeRefusal, CreateCluster, DataItem,
     DataPart, DataRead, DataWrite, DataWritten, FollowerStatus, GuestFault, Lifetime, LogCaller, LogCursor, LogLevel,
@@ -659,4 +662,31 @@ fn formats_between_clients_and_nodes_have_not_changed() {
     golden.add_each("MultiplexedRequest", multiplexed_requests());
     golden.add_each("SessionEvent", session_events());
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/tests/clients.golden"));
+}
+
+#[test]
+fn extensions_and_hints() {
+    let location = |presence| testing::location(1, 'a', presence, "bc");
+    let presences = [testing::CURRENT, testing::UNCONFIRMED, Presence::Missing, Presence::Left, Presence::Deleted];
+    let node = peer().node().clone();
+    let survey =
+        Survey { clusters: [ClusterId(1)].into(), names: ["kv".to_owned()].into(), member_on: Some(node.clone()) };
+    let answer = survey.answer(node.clone(), presences.map(location).into_iter(), [node].into());
+    let known = Some(Box::new(location(testing::CURRENT)));
+
+    let mut golden = Golden::default();
+    for request in
+        [ExtensionRequest::Locate { peer: "kv".to_owned(), known, wait_ms: 300 }, ExtensionRequest::Survey(survey)]
+    {
+        let bytes = WireRequest::Extension(request).encode();
+        assert!(codec::decode::<Request>(&bytes).is_err(), "earlier versions refuse it");
+        golden.add_bytes("request", &bytes);
+    }
+    for reply in [ExtensionReply::Location(None), ExtensionReply::Survey(answer)] {
+        golden.add_bytes("reply", &WireReply::Extension(reply).encode());
+    }
+    let mut hints = Hints { may_lack_peers: true, ..Hints::default() };
+    hints.departures.add(location(Presence::Left), 7);
+    golden.add("hints", &hints);
+    golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/tests/extensions.golden"));
 }

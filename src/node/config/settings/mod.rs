@@ -1,14 +1,16 @@
 //! A node's settings as an operator provides them: flags, environment variables and a TOML file, in that order of
 //! precedence. [`Settings::into_config`] validates them and builds a [`Config`].
 //!
-//! Add each new setting to `docs/reference/settings.md` and `docs/zraft.toml` too; a test checks both.
+//! New settings go into `extended`, and into `docs/reference/settings.md` and `docs/zraft.toml`; a test checks both.
+
+pub(in crate::node) mod extended;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use clap::Args as _;
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::feature_level::FeatureLevel;
 pub use crate::node::config::archive_targets::{ArchiveTargets, TargetLocations};
@@ -200,14 +202,19 @@ impl Settings {
     /// Reads a TOML file. Relative paths in it are resolved against its directory.
     ///
     /// # Errors
-    /// [`ConfigError`] if the file cannot be read, is not valid TOML, or has an unknown key.
+    /// [`ConfigError`] if the file cannot be read, is not valid TOML, or has a key that is not a field of this type.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        Self::load_beside(path, &[]).map(|(settings, IgnoredAny)| settings)
+    }
+
+    /// Reads a file that can also have the keys of another type.
+    fn load_beside<T: DeserializeOwned>(path: &Path, other_keys: &[String]) -> Result<(Self, T), ConfigError> {
         let unreadable =
             |source| ConfigError::Read { path: path.to_owned(), source: permission::explain(path, source) };
         let bytes = std::fs::read(path).map_err(unreadable)?;
         let invalid = |reason: String| ConfigError::Parse { path: path.to_owned(), reason };
         let text = text_file::decode(&bytes).map_err(|reason| invalid(reason.to_owned()))?;
-        let known = Self::keys();
+        let known = [&Self::keys(), other_keys].concat();
         let parse_error = |error: toml::de::Error| {
             let correction =
                 error.span().and_then(|span| suggest_correction(&text, span.start, &known)).unwrap_or_default();
@@ -219,8 +226,17 @@ impl Settings {
             return Err(ConfigError::UnknownKey { path, suggestion: most_similar(&key, known), key });
         }
         // Parse the text again instead of converting the table, so that errors have line numbers.
-        let mut settings: Self =
-            toml::from_str(&text).map_err(|error| invalid(error.to_string().trim_end().to_owned()))?;
+        let wrong_value = |mut error: toml::de::Error| {
+            error.set_input(Some(&text));
+            invalid(error.to_string().trim_end().to_owned())
+        };
+        let others = toml::from_str(&text).map_err(wrong_value)?;
+        let mut own = toml::de::DeTable::parse(&text).map_err(wrong_value)?;
+        for key in other_keys {
+            own.get_mut().remove(key.as_str());
+        }
+        let mut settings = Self::deserialize(toml::de::Deserializer::from(own)).map_err(wrong_value)?;
+
         let dir = path.parent().unwrap_or(Path::new(""));
         let paths = [
             ("log_dir", &mut settings.log_dir),
@@ -242,14 +258,13 @@ impl Settings {
         if let Some(targets) = &mut settings.archive_targets {
             targets.resolve_paths(dir).map_err(|reason| invalid(format!("archive_targets: {reason}")))?;
         }
-        Ok(settings)
+        Ok((settings, others))
     }
 
     /// The keys of all settings, in the order of the fields.
     #[must_use]
     pub fn keys() -> Vec<String> {
-        let flags = Self::augment_args(clap::Command::new("settings"));
-        flags.get_arguments().map(|flag| flag.get_id().to_string()).collect()
+        keys_of::<Self>()
     }
 
     /// Fills in the settings that are not set from `fallback`.
@@ -297,7 +312,7 @@ impl Settings {
         }
     }
 
-    /// Validates the archive targets, for [`Node::start_with_targets`](crate::node::Node::start_with_targets).
+    /// Validates the archive targets, for [`NodeOptions`](crate::node::NodeOptions).
     ///
     /// # Errors
     /// [`ConfigError`] names the target that is wrong.
@@ -381,6 +396,11 @@ impl Settings {
             native: BTreeMap::new(),
         })
     }
+}
+
+fn keys_of<T: clap::Args>() -> Vec<String> {
+    let flags = T::augment_args(clap::Command::new("settings"));
+    flags.get_arguments().map(|flag| flag.get_id().to_string()).collect()
 }
 
 /// Suggests a correction for the invalid TOML line at `position`. Usually its value has no quotes, or the wrong kind.
@@ -510,12 +530,17 @@ mod tests {
     fn every_setting_is_documented_and_in_the_example() {
         let (documented, example) =
             (include_str!("../../../../docs/reference/settings.md"), include_str!("../../../../docs/zraft.toml"));
-        for key in Settings::keys() {
+        for key in keys_of::<extended::AllSettings>() {
             assert!(documented.contains(&format!("| `{key}` |")), "{key} is not documented");
             let is_shown = example.lines().any(|line| line.trim_start_matches("# ").starts_with(&format!("{key} = ")));
             assert!(is_shown, "{key} is not in the example");
         }
-        let settings: Settings = toml::from_str(example).unwrap();
+        let load = |text: &str| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, text).unwrap();
+            extended::AllSettings::load(file.path()).unwrap().base
+        };
+        let settings = load(example);
         assert_eq!(settings.node.unwrap().as_str(), "10.0.0.1:7400");
         // The settings that are commented out show the defaults.
         let commented: String = example
@@ -523,7 +548,7 @@ mod tests {
             .filter_map(|line| line.strip_prefix("# "))
             .filter(|line| line.contains(" = "))
             .fold(String::new(), |all, line| all + line + "\n");
-        let settings: Settings = toml::from_str(&commented).unwrap();
+        let settings = load(&commented);
         let default = Tuning::default();
         assert_eq!(settings.election_timeout_ms, Some(default.election_timeout_ms));
         assert_eq!(

@@ -153,6 +153,12 @@ impl Gateway {
     }
 
     fn no_such_peer(&self, name: &str) -> ApiError {
+        // Clients and proxies take 404 as final, and try another node after 503.
+        if self.0.admissions.get().is_some_and(|admissions| admissions.is_elsewhere(name)) {
+            let detail =
+                format!("the cluster '{name}' runs on other nodes, and has no peer on this one: try another node");
+            return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail);
+        }
         RequestError::NoSuchPeer { name: name.to_owned(), node: self.0.http.node().clone() }.into()
     }
 

@@ -1,0 +1,48 @@
+//! The options of a node that [`Config`](super::Config) has no fields for.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::node::config::archive_targets::TargetLocations;
+use crate::types::NodeAddr;
+
+/// Further options of a node, for [`Node::start_with`](crate::node::Node::start_with). Later versions add their options
+/// here, which breaks no program.
+#[derive(Clone, Debug)]
+pub struct NodeOptions {
+    pub(crate) archive_targets: TargetLocations,
+    pub(crate) seed_nodes: BTreeSet<NodeAddr>,
+    pub(crate) ready_grace: Duration,
+}
+
+impl Default for NodeOptions {
+    fn default() -> Self {
+        Self {
+            archive_targets: TargetLocations::new(),
+            seed_nodes: BTreeSet::new(),
+            ready_grace: Duration::from_secs(10),
+        }
+    }
+}
+
+impl NodeOptions {
+    /// Sets the places where clusters can keep their archives. Default: none.
+    #[must_use]
+    pub fn archive_targets(self, archive_targets: TargetLocations) -> Self {
+        Self { archive_targets, ..self }
+    }
+
+    /// Sets the advertised addresses of other nodes. A node that starts without peers is ready only once they have said
+    /// which clusters count on it. The list may include the node itself. Default: none.
+    #[must_use]
+    pub fn seed_nodes(self, nodes: impl IntoIterator<Item = NodeAddr>) -> Self {
+        Self { seed_nodes: nodes.into_iter().collect(), ..self }
+    }
+
+    /// Sets how long a node that starts without peers waits for leaders to reach it, unless a seed node has clusters.
+    /// Default: 10 s.
+    #[must_use]
+    pub fn ready_grace(self, ready_grace: Duration) -> Self {
+        Self { ready_grace, ..self }
+    }
+}

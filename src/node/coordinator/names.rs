@@ -1,0 +1,67 @@
+//! Keeps one cluster from taking another's name. Requests are routed by name, so it would receive the other's writes.
+
+use std::collections::BTreeSet;
+
+use crate::client::survey::Reach;
+use crate::node::coordinator::Coordinator;
+use crate::node::messages::plan::MembershipPlan;
+use crate::node::messages::wire::ClusterSpec;
+use crate::node::network::NodeCallError;
+use crate::protocol::location::{Location, Presence, Survey};
+use crate::protocol::{PeerFailure, RequestError};
+use crate::types::PeerId;
+
+impl Coordinator {
+    /// Checks a change by a client that administers only this cluster: its new peers must have a name that this cluster
+    /// has, and no other.
+    pub(super) async fn check_names_are_own(
+        &self,
+        plan: &MembershipPlan,
+        new: &BTreeSet<PeerId>,
+    ) -> Result<(), RequestError> {
+        let refused = |peer: &PeerId, problem: String| RequestError::Invalid {
+            reason: format!("adding {peer} needs an admin certificate, because {problem}"),
+        };
+        let own: BTreeSet<_> = plan.voters.values().map(PeerId::name).collect();
+        let added: Vec<_> = new.iter().filter(|peer| !plan.voters.values().any(|voter| voter == *peer)).collect();
+        if let Some(peer) = added.iter().find(|peer| !own.contains(peer.name())) {
+            let own = Vec::from_iter(own).join("' or '");
+            return Err(refused(peer, format!("the peers of this cluster are named '{own}'")));
+        }
+        if added.is_empty() {
+            return Ok(());
+        }
+
+        let survey = Survey { names: added.iter().map(|peer| peer.name().to_owned()).collect(), ..Survey::default() };
+        let nodes = added.iter().map(|peer| peer.node().clone()).collect();
+        let findings = self.survey(survey, nodes, Reach::AllNodes).await?;
+        for other in findings.peers().filter(|view| view.cluster != plan.genesis.cluster) {
+            if let Some(peer) = added.iter().find(|peer| peer.name() == other.peer.name()) {
+                return Err(refused(peer, format!("{} belongs to another cluster of that name", other.peer)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no new peer on this node takes the name of a former or lost one whose cluster still runs under that
+    /// name. Clients of that cluster still come here.
+    pub(super) async fn check_names_are_free(&self, spec: &ClusterSpec) -> Result<(), NodeCallError> {
+        let is_claim =
+            |it: &Location| matches!(it.presence, Presence::Left | Presence::Missing) && it.cluster != spec.cluster;
+        for (_, peer) in spec.peers.iter().filter(|(_, peer)| *peer.node() == self.node) {
+            let Some(claim) = self.locate(peer).await.filter(is_claim) else { continue };
+            let findings = self.survey_cluster(claim.cluster, Reach::Members).await;
+            let findings = findings.map_err(|error| NodeCallError::Refused(error.to_string()))?;
+            if let Some(owner) = findings.peers().find(|view| view.is_current() && view.peer.name() == peer.name()) {
+                let reason = format!(
+                    "this node redirects the clients of '{}' to another cluster, that of {}: choose another name, or \
+                     delete that cluster",
+                    peer.name(),
+                    owner.peer
+                );
+                return Err(NodeCallError::Peers(vec![PeerFailure { peer: peer.clone(), reason }]));
+            }
+        }
+        Ok(())
+    }
+}

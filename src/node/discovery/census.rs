@@ -1,0 +1,101 @@
+//! Decides when a node that started without peers knows which ones it should have.
+//!
+//! It cannot tell a new installation from a lost disk, nor a dead node from one that it is cut off from. So each seed
+//! node must answer, and so must each node on which the answers name a member. Without seed nodes, or if they are empty
+//! too, it also waits for a grace period, in which the nodes that count on it connect to it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::client::survey::Findings;
+use crate::types::NodeAddr;
+
+pub(in crate::node) struct Census {
+    seeds: BTreeSet<NodeAddr>,
+    grace: Duration,
+    obstacle: Obstacle,
+}
+
+/// Why a census is not complete.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Obstacle {
+    #[error("it is asking the other nodes")]
+    Asking,
+    #[error("it waits {} ms for their leaders to reach it (ready_grace_ms)", .0.as_millis())]
+    Grace(Duration),
+    #[error("{error}; if {node} is gone for good, remove it from seed_nodes")]
+    SilentSeed { node: NodeAddr, error: String },
+    #[error("{error}; if {node} is gone for good, move its peers with `zraft replace`")]
+    SilentMember { node: NodeAddr, error: String },
+    #[error("{0} is only another name of a node; seed_nodes needs advertised addresses")]
+    Alias(NodeAddr),
+}
+
+impl Census {
+    pub(in crate::node) fn new(seeds: BTreeSet<NodeAddr>, grace: Duration) -> Self {
+        Self { seeds, grace, obstacle: Obstacle::Asking }
+    }
+
+    /// Returns whether a survey of all nodes completes the census. It began when the node had been running for `uptime`.
+    pub(in crate::node) fn is_completed_by(&mut self, findings: &Findings, uptime: Duration) -> bool {
+        let Some(obstacle) = self.obstacle_in(findings, uptime) else { return true };
+        self.obstacle = obstacle;
+        false
+    }
+
+    /// Why the node is not ready.
+    pub(in crate::node) fn reason(&self) -> String {
+        format!("the node started without peers, and does not know yet which clusters count on it: {}", self.obstacle)
+    }
+
+    /// The same, if an operator might have to act.
+    pub(in crate::node) fn warning(&self) -> Option<String> {
+        (!matches!(self.obstacle, Obstacle::Asking | Obstacle::Grace(_))).then(|| self.reason())
+    }
+
+    fn obstacle_in(&self, findings: &Findings, uptime: Duration) -> Option<Obstacle> {
+        if let Some(node) = self.seeds.difference(&findings.answered).next().cloned() {
+            return Some(match findings.failed.get(&node) {
+                Some(error) => Obstacle::SilentSeed { node, error: error.to_string() },
+                None => Obstacle::Alias(node),
+            });
+        }
+        if self.seeds.is_disjoint(&findings.member_nodes) && uptime < self.grace {
+            return Some(Obstacle::Grace(self.grace));
+        }
+        if self.seeds.is_empty() {
+            return None;
+        }
+        let (node, error) = findings.failed.iter().find(|(node, _)| findings.member_nodes.contains(node))?;
+        Some(Obstacle::SilentMember { node: node.clone(), error: error.to_string() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::survey::testing::{findings, nodes};
+
+    const GRACE: Duration = Duration::from_secs(10);
+
+    fn obstacle(seeds: &str, [answered, failed, members]: [&str; 3], uptime: Duration) -> Option<Obstacle> {
+        let findings = Findings { answered: nodes(answered), member_nodes: nodes(members), ..findings([], failed) };
+        Census::new(nodes(seeds), GRACE).obstacle_in(&findings, uptime)
+    }
+
+    #[test]
+    fn no_amount_of_waiting_replaces_an_answer() {
+        assert!(matches!(obstacle("bc", ["b", "c", ""], Duration::MAX), Some(Obstacle::SilentSeed { .. })));
+        assert!(matches!(obstacle("b", ["b", "c", "bc"], Duration::MAX), Some(Obstacle::SilentMember { .. })));
+        assert!(matches!(obstacle("z", ["b", "", "b"], Duration::MAX), Some(Obstacle::Alias(_))));
+        assert_eq!(obstacle("b", ["bc", "d", "bc"], Duration::ZERO), None);
+    }
+
+    #[test]
+    fn without_a_seed_that_has_clusters_the_grace_period_applies() {
+        for (seeds, survey) in [("", ["b", "c", "bc"]), ("bc", ["bc", "", ""])] {
+            assert_eq!(obstacle(seeds, survey, GRACE / 2), Some(Obstacle::Grace(GRACE)));
+            assert_eq!(obstacle(seeds, survey, GRACE), None);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Tells clients and other nodes where clusters are, including those that no longer have a peer here.
+
+use std::collections::BTreeSet;
+
+use crate::node::event_loop::state::EventLoop;
+use crate::node::messages::event::WatchedLocation;
+use crate::node::peer::HostedPeer;
+use crate::protocol::RequestError;
+use crate::protocol::location::{Location, Presence, Survey, SurveyAnswer};
+use crate::types::{ClusterId, NodeAddr};
+
+impl EventLoop {
+    /// Returns the location for a name. If the peer is here, the receiver reports when that changes.
+    pub(super) fn locate(&self, name: &str) -> WatchedLocation {
+        match self.hosted(name) {
+            Some(peer) => (Some(peer.location()), Some(peer.location_version.subscribe())),
+            None => (self.absent_location(name), None),
+        }
+    }
+
+    pub(super) fn answer_survey(&self, survey: &Survey) -> SurveyAnswer {
+        let hosted = self.peers.values().map(HostedPeer::location);
+        let all = hosted.chain(self.missing_locations()).chain(self.parts.discovery.departures.all().cloned());
+        survey.answer(self.parts.node.clone(), all, self.known_nodes())
+    }
+
+    /// The error for a request to a peer that is not here. Clients of all versions follow the redirect.
+    pub(super) fn absence_error(&self, name: &str) -> RequestError {
+        let location = self.absent_location(name).filter(|location| location.presence != Presence::Deleted);
+        let others = location.iter().flat_map(|it| it.members.iter().filter(|member| **member != it.peer));
+        let others: Vec<_> = others.collect();
+        // Any one of them might be down, so the choice varies.
+        match (self.round_us as usize).checked_rem(others.len()) {
+            Some(choice) => RequestError::NotLeader { leader: Some(others[choice].clone()) },
+            None => RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() },
+        }
+    }
+
+    /// The peers that other nodes count on, and that do not exist.
+    pub(super) fn missing_locations(&self) -> Vec<Location> {
+        let mut locations = self.parts.discovery.missing.locations(|_| true);
+        locations.retain(|location| self.hosted_of(location.cluster, location.peer.name()).is_none());
+        locations
+    }
+
+    pub(super) fn hosted(&self, name: &str) -> Option<&HostedPeer> {
+        self.peers.get(self.by_name.get(name)?)
+    }
+
+    pub(super) fn hosted_of(&self, cluster: ClusterId, name: &str) -> Option<&HostedPeer> {
+        self.hosted(name).filter(|peer| peer.cluster() == cluster)
+    }
+
+    /// Passes changes of the absent peers on to the disk and the HTTP listener.
+    pub(super) fn publish_absent_peers(&self) {
+        let discovery = &self.parts.discovery;
+        discovery.save();
+        let missing = discovery.missing.locations(|_| true);
+        let has_its_name = |it: &&Location| it.members.iter().any(|member| member.name() == it.peer.name());
+        let elsewhere = discovery.departures.moved().filter(has_its_name).chain(&missing);
+        self.admissions.set_elsewhere(elsewhere.map(|location| location.peer.name().to_owned()).collect());
+    }
+
+    fn absent_location(&self, name: &str) -> Option<Location> {
+        let discovery = &self.parts.discovery;
+        discovery.missing.locations(|missing| missing == name).pop().or_else(|| discovery.departures.get(name).cloned())
+    }
+
+    fn known_nodes(&self) -> BTreeSet<NodeAddr> {
+        self.parts.network.live_nodes().chain(&self.parts.discovery.seeds).cloned().collect()
+    }
+}

@@ -1,0 +1,101 @@
+//! Decides whether this node has caught up, and whether it should get requests.
+//!
+//! A follower cannot see how far it is behind, because its leader only tells it of commits that it has. So each peer
+//! proves once that it has caught up, by completing a linearizable read as a voter.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use crate::node::event_loop::state::{EventLoop, RequestKind};
+use crate::node::peer::HostedPeer;
+use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, ProbeResult, Reply};
+use crate::replica::Wanted;
+use crate::types::Incarnation;
+
+impl EventLoop {
+    /// Starts the reads of the peers that have not caught up, and looks at their results.
+    pub(super) fn tick_catching_up(&mut self) {
+        for (incarnation, mut read) in std::mem::take(&mut self.catching_up) {
+            let Some(peer) = self.peers.get_mut(&incarnation) else { continue };
+            match read.as_mut().map(oneshot::Receiver::try_recv) {
+                Some(Ok(Reply::Access(_))) if peer.votes() => {
+                    peer.has_caught_up = true;
+                    peer.announce_location();
+                    continue;
+                }
+                Some(Err(TryRecvError::Empty)) => {}
+                _ => read = self.begin_catch_up_read(incarnation),
+            }
+            self.catching_up.insert(incarnation, read);
+        }
+    }
+
+    /// Why a peer is not ready, if it is not.
+    pub(super) fn not_ready(&self, incarnation: Incarnation, peer: &HostedPeer) -> Option<String> {
+        let not_serving = peer.not_ready(self.startup_progress.is_waiting(incarnation), &self.full_disks);
+        not_serving.or_else(|| peer.lag(self.parts.snapshot_transfers.received_by(incarnation)))
+    }
+
+    /// Whether every peer that the node should have exists, votes and has caught up.
+    pub(super) fn readiness(&self) -> ProbeResult {
+        let mut result = ProbeResult::of_all(self.cluster_readiness());
+        let discovery = &self.parts.discovery;
+        let unnamed = discovery.missing.unnamed().next().map(|(cluster, leader)| {
+            format!("the leader of cluster {cluster}, on {leader}, counts on a peer that this node does not have")
+        });
+        let of_census = discovery.census.as_ref().map(|census| census.reason());
+        result.failure = self.stopping().or(of_census).or(result.failure).or(unnamed);
+        result
+    }
+
+    /// Whether the node is of use to a load balancer: it is ready, or at least one of its clusters is.
+    pub(super) fn serving(&self, readiness: &ProbeResult) -> ProbeResult {
+        let mut result = readiness.clone();
+        if result.clusters.values().any(Option::is_none) {
+            result.failure = self.stopping();
+        }
+        result
+    }
+
+    fn stopping(&self) -> Option<String> {
+        self.shutdown.as_ref().map(|_| "the node is stopping".to_owned())
+    }
+
+    fn cluster_readiness(&self) -> BTreeMap<String, Option<String>> {
+        let mut clusters = BTreeMap::new();
+        for (name, incarnation) in &self.by_name {
+            let being_created = || Some("its peer here is being created".to_owned());
+            let peer = self.peers.get(incarnation);
+            clusters.insert(name.clone(), peer.map_or_else(being_created, |peer| self.not_ready(*incarnation, peer)));
+        }
+        for location in self.missing_locations() {
+            let next = if self.hosted(location.peer.name()).is_some() {
+                "another cluster has taken its name"
+            } else if location.leader.is_some() {
+                "its leader has not replaced it yet"
+            } else {
+                "there is no leader to replace it"
+            };
+            let reason = format!("the files of its peer here are gone, and {next}");
+            clusters.insert(location.peer.name().to_owned(), Some(reason));
+        }
+        clusters
+    }
+
+    /// Returns `None` if a read could prove nothing yet.
+    fn begin_catch_up_read(&mut self, incarnation: Incarnation) -> Option<oneshot::Receiver<Reply>> {
+        let peer = self.peers.get(&incarnation)?;
+        let name = peer.record.peer.name();
+        // A read that waits for a starting machine would have a second one built for queries.
+        let has_started = !self.startup_progress.is_waiting(incarnation) && peer.replica.raft().leader().is_some();
+        if !has_started || !peer.votes() || !peer.applies_entries() || self.by_name.get(name) != Some(&incarnation) {
+            return None;
+        }
+
+        let name = name.to_owned();
+        let (reply, read) = oneshot::channel();
+        self.query(&name, None, RequestKind::Access, Wanted::Access, MAX_REQUEST_TIMEOUT_MS, reply.into());
+        Some(read)
+    }
+}

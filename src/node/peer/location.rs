@@ -1,0 +1,70 @@
+//! What a peer tells clients and other nodes about its cluster's members.
+
+use std::collections::BTreeSet;
+
+use crate::node::peer::HostedPeer;
+use crate::node::timing::LEADERLESS_TICKS;
+use crate::protocol::location::{Location, Presence};
+use crate::raft::Configuration;
+use crate::types::Index;
+
+impl HostedPeer {
+    pub(in crate::node) fn location(&self) -> Location {
+        let raft = self.replica.raft();
+        let Configuration { voters, outgoing, learners, .. } = raft.configuration();
+        let mut members: BTreeSet<_> =
+            [voters, outgoing, learners].into_iter().flat_map(|it| it.values()).cloned().collect();
+        let mut index = raft.configuration_index();
+
+        // The log of a joining peer is empty, or shows the members of long ago.
+        let has_joined = raft.configuration().contains(raft.id()) || self.directory.last_member_at > Index::ZERO;
+        if let Some(introduction) = self.record.introduction.as_ref().filter(|_| !has_joined) {
+            members = introduction.peers.values().cloned().collect();
+            index = Index::ZERO;
+        }
+
+        let presence = if self.is_current() { Presence::Current } else { Presence::Unconfirmed };
+        Location {
+            peer: self.record.peer.clone(),
+            cluster: self.cluster(),
+            presence: presence(raft.id()),
+            members,
+            index,
+            term: raft.term(),
+            leader: self.replica.leader(),
+        }
+    }
+
+    /// Where the cluster continues after this peer's removal.
+    pub(in crate::node) fn location_after_removal(&self) -> Location {
+        let mut location = self.location();
+        if let Some(found) = &self.directory.found_cluster {
+            location = Location { peer: location.peer, ..Location::clone(found) };
+        }
+        location.members.remove(&location.peer);
+        Location { presence: Presence::Left, ..location }
+    }
+
+    /// Wakes the clients that wait for a change of the location.
+    pub(in crate::node) fn announce_location(&self) {
+        let version = (self.replica.raft().configuration_index(), self.is_current());
+        self.location_version.send_if_modified(|announced| std::mem::replace(announced, version) != version);
+    }
+
+    /// Whether the peer has had no leader for longer than an election takes.
+    pub(in crate::node) fn is_long_leaderless(&self) -> bool {
+        self.directory.leaderless_ticks >= LEADERLESS_TICKS
+    }
+
+    /// Whether the peer is a voter, and no earlier configuration can still need the peer that it replaces.
+    pub(in crate::node) fn votes(&self) -> bool {
+        let raft = self.replica.raft();
+        let configuration = raft.configuration();
+        let is_committed = raft.committed().index >= raft.configuration_index();
+        configuration.is_voter(raft.id()) && !configuration.is_joint() && is_committed
+    }
+
+    fn is_current(&self) -> bool {
+        self.has_caught_up && self.stopped.is_none() && !self.is_long_leaderless()
+    }
+}

@@ -1,0 +1,81 @@
+//! Serves the requests of [`protocol::extension`](crate::protocol::extension).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::node::messages::event::Event;
+use crate::node::server::Listener;
+use crate::node::server::quota::Quota;
+use crate::protocol::extension::{ExtensionReply, ExtensionRequest, WireReply};
+use crate::protocol::location::Location;
+use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
+use crate::transport::{FrameError, FrameWriter};
+
+/// What a request that waits for a new location is charged, in bytes.
+const WAITING_BYTES: usize = 2 << 10;
+
+impl Listener {
+    /// A shutdown does not wait for these requests: they change nothing, and their clients ask another node.
+    pub(super) async fn serve_extension(
+        &self,
+        quota: &Arc<Quota>,
+        request: ExtensionRequest,
+        mut writer: FrameWriter,
+    ) -> Result<(), FrameError> {
+        let answer = tokio::select! {
+            answer = self.answer_extension(quota, request) => answer,
+            () = writer.abandoned() => return Ok(()),
+        };
+
+        let refusal = |error| WireReply::Public(Reply::Failed(error));
+        let mut reply = answer.map_or_else(refusal, WireReply::Extension).encode();
+        let mut charge = quota.bytes().charge();
+        if !charge.add(reply.len()) {
+            reply = refusal(RequestError::Overloaded).encode();
+        }
+        writer.write(&reply).await?;
+        writer.finish();
+        Ok(())
+    }
+
+    async fn answer_extension(
+        &self,
+        quota: &Arc<Quota>,
+        request: ExtensionRequest,
+    ) -> Result<ExtensionReply, RequestError> {
+        match request {
+            ExtensionRequest::Locate { peer, known, wait_ms } => {
+                // Every client of an identity has one of these waiting, so they must not use up its requests.
+                let mut charge = quota.bytes().charge();
+                if !charge.add(WAITING_BYTES) {
+                    return Err(RequestError::Overloaded);
+                }
+                let wait = Duration::from_millis(wait_ms.min(MAX_REQUEST_TIMEOUT_MS));
+                self.locate(&peer, known, wait).await.map(ExtensionReply::Location)
+            }
+            ExtensionRequest::Survey(survey) => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.ask(|reply| Event::Survey { survey: Box::new(survey), reply }).await.map(ExtensionReply::Survey)
+            }
+        }
+    }
+
+    /// Returns a location as soon as it differs from the `known` one, or after `wait`.
+    async fn locate(
+        &self,
+        peer: &str,
+        known: Option<Box<Location>>,
+        wait: Duration,
+    ) -> Result<Option<Location>, RequestError> {
+        let deadline = tokio::time::Instant::now() + wait;
+        loop {
+            let (location, changes) = self.ask(|reply| Event::Locate { peer: peer.to_owned(), reply }).await?;
+            let is_known = location.as_ref().zip(known.as_ref()).is_some_and(|(now, known)| now.is_equivalent(known));
+            let Some(mut changes) = changes.filter(|_| is_known) else { return Ok(location) };
+            // The receiver also wakes when the peer is removed.
+            if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
+                return Ok(location);
+            }
+        }
+    }
+}
