@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::access::{
     ANONYMOUS, Access, AccessControl, AccessList, AccessListError, AccessParseError, is_client_name, is_name,
 };
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::client::Client;
@@ -20,8 +20,8 @@ const DEFAULT_TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Debug, Args)]
 pub(super) struct AccessCommand {
-    /// Any peer of the cluster: name@host:port.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
     /// Grant a client access: NAME=read, NAME=write (includes read) or NAME=admin (includes write). NAME is the name in
     /// its certificate, or ISSUER#SUBJECT. May be repeated.
     #[arg(long, value_name = "NAME=ACCESS")]
@@ -98,13 +98,13 @@ impl AccessCommand {
         let timeout = Duration::from_millis(self.timeout_ms);
         block_on(async {
             let client = self.identity.client()?;
-            let mut access = client.access(&self.peer, timeout).await?;
+            let mut access = self.peers.admin(&client).access(timeout).await?;
             let is_change =
                 !self.grant.is_empty() || !self.revoke.is_empty() || self.default.or(self.anonymous).is_some();
             if is_change {
                 self.change(&mut access.list)?;
                 access.list.check().map_err(|error| Failure::usage(error.to_string()))?;
-                access.set_at = client.set_access(&self.peer, &access.list, access.set_at, timeout).await?;
+                access.set_at = self.peers.admin(&client).set_access(&access.list, access.set_at, timeout).await?;
             }
             output.result(as_text(&access), &as_json(&access));
             Ok(())

@@ -19,13 +19,12 @@ use tokio::sync::mpsc;
 
 use crate::cli::backup::contents::Contents;
 use crate::cli::backup::files::{CHUNKS_AHEAD, Target};
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
 use crate::client::BackupDownload;
 use crate::node::{RateLimiter, parse_size};
-use crate::types::PeerId;
 
 /// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.
 const MIN_RATE: u64 = 1 << 20;
@@ -35,9 +34,9 @@ const MIN_RATE: u64 = 1 << 20;
 pub(super) struct Backup {
     #[command(subcommand)]
     command: Option<BackupCommand>,
-    /// The peer that takes the backup, preferably a follower: name@host:port.
+    /// One or more peers, separated by commas: name@host:port. The first running one takes the backup; prefer a follower.
     #[arg(required = true)]
-    peer: Option<PeerId>,
+    peers: Option<Peers>,
     /// The output file, or `-` for standard output. It replaces an existing file only once it is complete.
     #[arg(required = true)]
     file: Option<PathBuf>,
@@ -60,16 +59,16 @@ enum BackupCommand {
 
 impl Backup {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let (peer, file) = match (self.command, self.peer, self.file) {
+        let (peers, file) = match (self.command, self.peers, self.file) {
             (Some(BackupCommand::Check(check)), ..) => return check.run(output),
-            (None, Some(peer), Some(file)) => (peer, file),
+            (None, Some(peers), Some(file)) => (peers, file),
             (None, ..) => return Err(Failure::usage("specify a peer and a file")),
         };
         let target = Target::open(&file)?;
         let contents = block_on(async {
             let mut signals = Signals::listen_with_hangup()?;
             let client = self.identity.client()?;
-            let download = client.backup(&peer, Duration::from_millis(self.timeout_ms)).await?;
+            let download = peers.admin(&client).backup(Duration::from_millis(self.timeout_ms)).await?;
             let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
             let writing = tokio::task::spawn_blocking(move || target.receive(chunks));
             let received = tokio::select! {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::access::{AccessListError, Claims, is_client_name};
 use crate::cli::output::Failure;
 use crate::cli::token::claim;
-use crate::client::{Client, LightSession, SessionOptions};
+use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions};
 use crate::node::path_parser;
 use crate::transport::{Credentials, TlsError, TlsFiles};
 use crate::types::{ParseError, PeerId};
@@ -111,6 +111,20 @@ impl Cluster {
 /// Some peers of a cluster, parsed from `name@host:port`, separated by commas.
 #[derive(Clone, Debug)]
 pub(super) struct Peers(pub(super) Vec<PeerId>);
+
+impl Peers {
+    /// The administrative calls for their cluster.
+    pub(super) fn admin(&self, client: &Client) -> ClusterAdmin {
+        client.admin(self.0.clone())
+    }
+}
+
+impl std::fmt::Display for Peers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let names: Vec<_> = self.0.iter().map(ToString::to_string).collect();
+        f.write_str(&names.join(","))
+    }
+}
 
 impl std::str::FromStr for Peers {
     type Err = ParseError;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::members::names;
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
+use crate::client::Client;
 use crate::protocol::PeerStatus;
 use crate::types::{ClusterId, NodeAddr, PeerId};
 
@@ -71,8 +72,8 @@ fn as_json(cluster: ClusterId, peers: &[PeerStatus]) -> Value {
 
 #[derive(Debug, Args)]
 pub(super) struct Transfer {
-    /// Any peer of the cluster: name@host:port.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
     /// The new leader. [default: the most up-to-date peer on another node]
     #[arg(long, value_name = "PEER")]
     to: Option<PeerId>,
@@ -87,7 +88,7 @@ impl Transfer {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let timeout = Duration::from_millis(self.timeout_ms);
         block_on(async {
-            let leader = self.identity.client()?.transfer(&self.peer, self.to.as_ref(), timeout).await?;
+            let leader = self.peers.admin(&self.identity.client()?).transfer(self.to.as_ref(), timeout).await?;
             output.result(format_args!("{leader} leads"), &json!({ "leader": leader.to_string() }));
             Ok(())
         })
@@ -96,12 +97,13 @@ impl Transfer {
 
 #[derive(Debug, Args)]
 pub(super) struct Delete {
-    /// Any peer of the cluster: name@host:port.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
     /// Confirm the deletion. The data of all peers is lost.
     #[arg(long)]
     yes: bool,
-    /// Delete the reachable peers of a cluster that has lost its majority or was only partly deleted.
+    /// Delete the reachable peers of a cluster that has lost its majority or was only partly deleted. A peer that is no
+    /// longer a member is deleted alone.
     #[arg(long)]
     force: bool,
     /// Timeout in milliseconds.
@@ -114,7 +116,7 @@ pub(super) struct Delete {
 impl Delete {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         if !self.yes {
-            let peer = &self.peer;
+            let peer = &self.peers;
             return Err(Failure::usage(format!(
                 "this deletes the cluster of {peer} with all its data; add --yes to confirm (`zraft members {peer}` \
                  shows its peers)"
@@ -123,12 +125,34 @@ impl Delete {
         let timeout = Duration::from_millis(self.timeout_ms);
         block_on(async {
             let client = self.identity.client()?;
-            match self.force {
-                true => client.delete_by_force(&self.peer, timeout).await?,
-                false => client.delete(&self.peer, timeout).await?,
+            let admin = self.peers.admin(&client);
+            let deleted = if self.force { admin.delete_by_force(timeout).await } else { admin.delete(timeout).await };
+
+            let peers = &self.peers;
+            let may_continue = self.force || deleted.is_err();
+            let remaining = if may_continue { remaining_members(&client, peers).await } else { None };
+            match (deleted, remaining) {
+                (Ok(()), None) => {
+                    output.result(format_args!("deleted the cluster of {peers}"), &json!({ "deleted": true }))
+                }
+                (Ok(()), Some(members)) => output.result(
+                    format_args!("deleted only {peers}, which was no member; its cluster continues as {members}"),
+                    &json!({ "deleted": true, "continues": members.0 }),
+                ),
+                (Err(error), None) => return Err(error.into()),
+                (Err(error), Some(members)) => {
+                    let advice = format!("{peers} is no member; to delete the whole cluster, name one of {members}");
+                    return Err(Failure::from(error).with_advice(&advice));
+                }
             }
-            output.result(format_args!("deleted the cluster of {}", self.peer), &json!({ "deleted": true }));
             Ok(())
         })
     }
+}
+
+/// The members of the cluster, if it exists and none of these peers is among them.
+async fn remaining_members(client: &Client, peers: &Peers) -> Option<Peers> {
+    let (asked, location) = peers.admin(client).locate().await.ok()?;
+    let has_left = |peer: &PeerId| *peer != asked && !location.members.contains(peer);
+    peers.0.iter().all(has_left).then(|| Peers(location.members.into_iter().collect()))
 }

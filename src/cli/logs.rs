@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::printable::in_line;
 use crate::cli::runtime::block_on;
@@ -14,8 +14,8 @@ use crate::types::PeerId;
 
 #[derive(Debug, Args)]
 pub(super) struct Logs {
-    /// Any peer of the cluster: name@host:port.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
     /// Keep showing new lines, also when nodes restart.
     #[arg(long, short)]
     follow: bool,
@@ -32,7 +32,7 @@ pub(super) struct Logs {
 impl Logs {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         block_on(async {
-            let mut logs = self.identity.client()?.logs(&self.peer).await?;
+            let mut logs = self.peers.admin(&self.identity.client()?).logs().await?;
             let mut is_read = logs.take_recent().iter().all(|event| self.show(event, output));
             while self.follow && is_read {
                 is_read = self.show(&logs.next().await?, output);

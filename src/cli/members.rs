@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cli::connect::{Identity, Peers};
+use crate::cli::namesakes::warn_of_namesakes;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
 use crate::cli::runtime::block_on;
@@ -15,8 +16,8 @@ use crate::types::PeerId;
 
 #[derive(Debug, Args)]
 pub(super) struct Members {
-    /// Any peer of the cluster: name@host:port.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
     /// The new set of peers, separated by commas. Added peers are created on their nodes, and omitted ones are deleted.
     #[arg(long, value_name = "PEERS", requires = "from")]
     set: Option<Peers>,
@@ -35,15 +36,20 @@ impl Members {
         let timeout = Duration::from_millis(self.timeout_ms);
         block_on(async {
             let client = self.identity.client()?;
+            let admin = self.peers.admin(&client);
             if let (Some(Peers(new)), Some(Peers(old))) = (&self.set, &self.from) {
-                let changing = client.set_new_conf(&self.peer, new, old, timeout);
-                let waiting = async || state_transfers(&client, &self.peer, "the new peers are prepared").await;
+                let changing = admin.set_new_conf(new, old, timeout);
+                let waiting = async || match admin.locate().await {
+                    Ok((peer, _)) => state_transfers(&client, &peer, "the new peers are prepared").await,
+                    Err(error) => error.to_string(),
+                };
                 progress::during(changing, waiting).await?;
+                warn_of_namesakes(&client, new).await;
                 let new: Vec<_> = names(new);
                 output.result(format_args!("the peers are now {}", new.join(" ")), &json!({ "peers": new }));
                 return Ok(());
             }
-            let membership = client.get_conf(&self.peer, timeout).await?;
+            let membership = admin.get_conf(timeout).await?;
             output.result(as_text(&membership), &as_json(&membership));
             Ok(())
         })

@@ -29,6 +29,7 @@ mod logging;
 mod logs;
 mod man;
 mod members;
+mod namesakes;
 mod output;
 mod printable;
 mod progress;

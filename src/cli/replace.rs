@@ -1,6 +1,6 @@
 //! `zraft replace`: replaces the peers of a node in all their clusters.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,15 +12,17 @@ use crate::cli::connect::Identity;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
 use crate::cli::runtime::block_on;
+use crate::client::survey::Reach;
 use crate::client::{Client, MembershipError};
-use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, PeerStatus, RequestError};
+use crate::protocol::location::{Location, Presence, Survey};
+use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, NodeReport, PeerStatus, RequestError};
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
 
 /// Number of clusters that are changed concurrently. Each might have to send its whole state to a new peer.
 const MAX_CONCURRENT: usize = 8;
 
-/// Maximum number of nodes to query for their clusters.
-const MAX_NODES: usize = 1024;
+/// How long each node may take to name its clusters.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often to poll a cluster whose change has to wait.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -29,9 +31,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub(super) struct Replace {
     /// The node whose peers are replaced: host:port.
     node: NodeAddr,
-    /// Any other node that shares a cluster with it. The remaining nodes are discovered from there.
-    #[arg(long, value_name = "NODE")]
-    via: NodeAddr,
+    /// One or more other nodes, separated by commas. The remaining nodes are discovered from there.
+    #[arg(long, value_name = "NODES", required = true, value_delimiter = ',')]
+    via: Vec<NodeAddr>,
     /// The node that hosts the new peers. [default: the same node, whose files were lost or rolled back]
     #[arg(long, value_name = "NODE")]
     with: Option<NodeAddr>,
@@ -47,8 +49,8 @@ pub(super) struct Replace {
 struct Lost {
     cluster: ClusterId,
     peer: PeerId,
-    /// A member on another node.
-    other: PeerId,
+    /// The members, those on other nodes first.
+    members: Vec<PeerId>,
     /// The ID of the peer that is currently on the node, if any.
     before: Option<Incarnation>,
 }
@@ -66,11 +68,11 @@ impl Replace {
         let (node, timeout) = (self.node.clone(), Duration::from_millis(self.timeout_ms));
         block_on(async {
             let client = self.identity.client()?;
-            let lost = find_peers(&client, &node, &self.via).await?;
-            if lost.is_empty() {
+            let (lost, unchecked) = find_peers(&client, &node, &self.via).await?;
+            if lost.is_empty() && unchecked.is_empty() {
+                let via = joined(&self.via);
                 return Err(Failure::absent(format!(
-                    "no cluster that can be found through {} has a peer on {node}",
-                    self.via
+                    "no cluster that can be found through {via} has a peer on {node}"
                 )));
             }
             let with = self.with.unwrap_or_else(|| node.clone());
@@ -94,7 +96,12 @@ impl Replace {
                 }
             }
             match failed {
-                0 => Ok(()),
+                0 if unchecked.is_empty() => Ok(()),
+                0 => Err(Failure::unfinished(format!(
+                    "{node} might have further peers, in clusters with {}, which did not answer; run this again once those \
+                     nodes are back or replaced",
+                    joined(&unchecked)
+                ))),
                 _ => Err(Failure::unfinished(format!("{failed} of {} peers are not replaced", lost.len()))),
             }
         })
@@ -115,33 +122,40 @@ fn show(lost: &Lost, outcome: &Outcome, output: Output) {
     output.result(text, &json);
 }
 
-/// Finds all peers on a node by querying the other members of their clusters. Starts with `via`, continues with the
-/// nodes of the clusters found there, and so on.
-async fn find_peers(client: &Client, node: &NodeAddr, via: &NodeAddr) -> Result<Vec<Lost>, Failure> {
-    let on_node = client.status(node).await.map(|status| status.peers).unwrap_or_default();
-    let (mut seen, mut next) = (BTreeSet::from([node.clone(), via.clone()]), VecDeque::from([via.clone()]));
-    let mut found = BTreeMap::new();
-    while let Some(other) = next.pop_front() {
-        let status = match client.status(&other).await {
-            Ok(status) => status,
-            Err(error) if other == *via => return Err(error.into()),
-            Err(_) => continue,
-        };
-        for PeerStatus { peer: other, members, cluster, .. } in status.peers {
-            for member in members {
-                if seen.len() < MAX_NODES && seen.insert(member.node().clone()) {
-                    next.push_back(member.node().clone());
-                }
-                if member.node() == node {
-                    let before = on_node.iter().find(|status| is_there(status, cluster, &member));
-                    let before = before.map(|status| status.incarnation);
-                    let lost = Lost { cluster, peer: member.clone(), other: other.clone(), before };
-                    found.entry((cluster, member)).or_insert(lost);
-                }
-            }
+/// Finds all peers on a node, by asking it, `via`, and all nodes that they know. Also returns the silent nodes that
+/// might know of more.
+async fn find_peers(client: &Client, node: &NodeAddr, via: &[NodeAddr]) -> Result<(Vec<Lost>, Vec<NodeAddr>), Failure> {
+    let mut survey = Survey { member_on: Some(node.clone()), ..Survey::default() };
+    let nodes = via.iter().chain([node]).cloned().collect();
+    let mut first = client.survey(survey.clone(), None, nodes, Reach::AllNodes, NODE_TIMEOUT).await;
+    if via.iter().all(|via| first.failed.contains_key(via))
+        && let Some(error) = first.failed.remove(&via[0])
+    {
+        return Err(error.into());
+    }
+    // Some of those views might be outdated. The newer ones do not name the node, so they were not selected.
+    survey.clusters = first.clusters.into_keys().collect();
+    let findings = client.survey(survey, None, first.answered, Reach::Members, NODE_TIMEOUT).await;
+
+    let mut lost = Vec::new();
+    let latest = findings.clusters.keys().filter_map(|cluster| findings.latest(*cluster));
+    for view in latest.filter(|view| view.presence != Presence::Deleted) {
+        let mut members: Vec<_> = view.members.iter().cloned().collect();
+        members.sort_by_key(|member| member.node() == node);
+        for peer in members.iter().filter(|member| member.node() == node) {
+            let before = findings.of(view.cluster).filter(|view| view.peer == *peer).find_map(Location::incarnation);
+            lost.push(Lost { cluster: view.cluster, peer: peer.clone(), members: members.clone(), before });
         }
     }
-    Ok(found.into_values().collect())
+    // A node that is ready has named all of its peers itself.
+    let is_ready = |report: NodeReport| report.ready.is_some_and(|ready| ready.failure.is_none());
+    let is_complete = findings.answered.contains(node) && client.report(node).await.is_ok_and(is_ready);
+    let silent = first.member_nodes.difference(&findings.answered).filter(|silent| *silent != node && !is_complete);
+    Ok((lost, silent.cloned().collect()))
+}
+
+fn joined(nodes: &[NodeAddr]) -> String {
+    nodes.iter().map(NodeAddr::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// Replaces a peer with a new one on the node `with`, and waits until the new peer has joined.
@@ -173,7 +187,8 @@ async fn replace(client: &Client, lost: &Lost, with: NodeAddr, timeout: Duration
 /// that has lost its files.
 async fn set_members(client: &Client, lost: &Lost, new: &PeerId, left: Duration) -> Result<(), MembershipError> {
     let timeout = left.clamp(RETRY_PAUSE, Duration::from_millis(MAX_REQUEST_TIMEOUT_MS));
-    let membership = client.get_conf(&lost.other, timeout).await?;
+    let admin = client.admin(lost.members.clone());
+    let membership = admin.get_conf(timeout).await?;
     if !membership.is_stable() {
         return Err(MembershipError::NotChanged(ChangeRefusal::InProgress));
     }
@@ -184,7 +199,7 @@ async fn set_members(client: &Client, lost: &Lost, new: &PeerId, left: Duration)
     }
     let renamed = old.iter().map(|peer| if *peer == lost.peer { new } else { peer }).cloned().collect::<BTreeSet<_>>();
     let wanted: Vec<_> = renamed.into_iter().collect();
-    client.set_new_conf(&lost.other, &wanted, &old, timeout).await
+    admin.set_new_conf(&wanted, &old, timeout).await
 }
 
 /// The ID of the new peer, once it takes part in its cluster.
@@ -211,6 +226,7 @@ fn may_pass(refusal: &ChangeRefusal) -> bool {
             | ChangeRefusal::NotStable
             | ChangeRefusal::LeaderChanged
             | ChangeRefusal::NewerExists
+            | ChangeRefusal::Unfinished
             | ChangeRefusal::PeersChanged { .. }
     )
 }

@@ -44,7 +44,8 @@ impl Session {
         block_on(async {
             let client = self.identity.client()?;
             let peers = match self.peers.0.as_slice() {
-                [peer] => client.members(peer).await?,
+                // The session would learn the members too, but this tells a wrong name from an unreachable cluster.
+                [peer] => self.peers.admin(&client).locate().await.map(|_| vec![peer.clone()])?,
                 peers => peers.to_vec(),
             };
             let timeout = Duration::from_millis(self.timeout_ms);

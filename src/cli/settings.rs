@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::cli::units;
@@ -19,8 +19,8 @@ const TIMEOUT_MS: u64 = 60_000;
 
 #[derive(Debug, Args)]
 pub(super) struct SettingsCommand {
-    /// Any peer of the cluster: name@host:port.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
     /// Timeout in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS)]
     timeout_ms: u64,
@@ -109,7 +109,7 @@ impl SettingsCommand {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let (changes, timeout) = (self.flags.changes()?, Duration::from_millis(self.timeout_ms));
         block_on(async {
-            let settings = self.identity.client()?.change_settings(&self.peer, &changes, timeout).await?.list();
+            let settings = self.peers.admin(&self.identity.client()?).change_settings(&changes, timeout).await?.list();
             let json: Value =
                 settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
             output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);

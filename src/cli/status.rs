@@ -21,8 +21,8 @@ use crate::types::{HashChain, Index, NodeAddr, ParseError, PeerId};
 
 #[derive(Debug, Args)]
 pub(super) struct Status {
-    /// Nodes (host:port), or single peers (name@host:port).
-    #[arg(required = true)]
+    /// Nodes (host:port), or single peers (name@host:port), separated by spaces or commas.
+    #[arg(required = true, value_delimiter = ',')]
     targets: Vec<StatusTarget>,
     #[command(flatten)]
     identity: Identity,
@@ -91,6 +91,9 @@ fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String 
     });
     if status.is_disk_full {
         text.push_str("\n  DISK FULL: writes are refused until there is room");
+    }
+    if let Some(reason) = report.ready.as_ref().and_then(|ready| ready.failure.as_ref()) {
+        text.push_str(&format!("\n  not ready: {reason}"));
     }
     if status.starting > 0 {
         text.push_str(&format!("\n  STARTING: {} peers are still restoring their state", status.starting));

@@ -5,19 +5,18 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::printable::in_line;
 use crate::cli::runtime::block_on;
 use crate::cli::units::{size, utc};
 use crate::client::Client;
 use crate::protocol::{TimerAction, TimerFailure, TimerInfo, TimerPage};
-use crate::types::PeerId;
 
 #[derive(Debug, Args)]
 pub(super) struct Timers {
-    /// Any peer of the cluster: name@host:port.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
     /// List only timers that have failed and are waiting for a retry.
     #[arg(long)]
     failing: bool,
@@ -57,7 +56,7 @@ impl Timers {
         while left > 0 {
             let limit = u16::try_from(left).unwrap_or(u16::MAX).min(TimerPage::MAX_LIMIT);
             let page = TimerPage { after, only_failing: self.failing, limit };
-            let mut timers = client.timers(&self.peer, &page, Duration::from_millis(self.timeout_ms)).await?;
+            let mut timers = self.peers.admin(client).timers(&page, Duration::from_millis(self.timeout_ms)).await?;
             let is_read = timers.iter().all(|timer| output.next_result(as_text(timer), &as_json(timer)));
             if !is_read || timers.len() < limit.into() {
                 break;
@@ -70,19 +69,19 @@ impl Timers {
 
     async fn change(&self, client: &Client, name: &str, action: TimerAction, output: Output) -> Result<(), Failure> {
         let shown = in_line(name.as_bytes());
-        if !client.change_timer(&self.peer, name, action, Duration::from_millis(self.timeout_ms)).await? {
+        if !self.peers.admin(client).change_timer(name, action, Duration::from_millis(self.timeout_ms)).await? {
             return Err(Failure::absent(format!(
                 "there is no timer '{shown}'; `zraft timers {}` lists them",
-                self.peer
+                self.peers
             )));
         }
         let has_timers = async || {
-            let settings = client.settings(&self.peer, Duration::from_millis(self.timeout_ms)).await;
+            let settings = self.peers.admin(client).settings(Duration::from_millis(self.timeout_ms)).await;
             settings.map_or(true, |settings| settings.extended.timers)
         };
         let text = match action {
             TimerAction::Run if !has_timers().await => {
-                format!("timer '{shown}' is due now, but waits for `zraft settings {} --timers on`", self.peer)
+                format!("timer '{shown}' is due now, but waits for `zraft settings {} --timers on`", self.peers)
             }
             TimerAction::Run => format!("timer '{shown}' is due now"),
             TimerAction::Drop => format!("dropped timer '{shown}'"),

@@ -11,7 +11,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::component_file::{COMPILING, component_progress, is_described, read_component};
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
@@ -22,8 +22,9 @@ use crate::types::{Digest, PeerId};
 
 #[derive(Debug, Args)]
 pub(super) struct Upgrade {
-    /// Any peer of the cluster: name@host:port. With --canary, a peer that is not the leader: its node runs the canary.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port. With --canary, the first one that does
+    /// not lead runs the canary.
+    peers: Peers,
     /// The new component: a file, or a bundled one (`kv`, `lock`, `queue`, `counter`, `seats`).
     #[arg(long, visible_alias = "service", value_name = "FILE")]
     backend: PathBuf,
@@ -63,13 +64,14 @@ impl Upgrade {
         if migration.as_ref().is_some_and(|migration| migration.len() > MAX_MIGRATION_BYTES) {
             return Err(Failure::usage(format!("--migrate takes at most {MAX_MIGRATION_BYTES} bytes")));
         }
-        let (peer, digest, timeout) = (self.peer, Digest::of(&component), Duration::from_millis(self.timeout_ms));
+        let (peers, digest, timeout) = (self.peers, Digest::of(&component), Duration::from_millis(self.timeout_ms));
         let size_bytes = component.len() as u64;
         if self.canary {
             let max_time = Duration::from_millis(self.canary_ms);
-            let report = block_on(async {
+            let (peer, report) = block_on(async {
                 let client = self.identity.client()?;
-                let running = client.canary(&peer, component, migration, self.commands, max_time);
+                let admin = peers.admin(&client);
+                let running = admin.canary(component, migration, self.commands, max_time);
                 Ok(progress::during(running, async || component_progress(&client, size_bytes, "the canary runs"))
                     .await?)
             })?;
@@ -80,8 +82,9 @@ impl Upgrade {
         let target = has_plan.then(|| plan::target(&component, self.drop)).transpose()?;
         block_on(async {
             let client = self.identity.client()?;
+            let admin = peers.admin(&client);
             let plan = match &target {
-                Some(target) => client.plan_upgrade(&peer, target.clone(), timeout).await?,
+                Some(target) => admin.plan_upgrade(target.clone(), timeout).await?,
                 None => UpgradePlan::default(),
             };
             plan::show(&plan, output)?;
@@ -93,16 +96,15 @@ impl Upgrade {
                 output.result(text, &json!({ "backend": digest.to_string(), "changes": plan.changes }));
                 return Ok(());
             }
-            let asked = match target.filter(|_| plan.needs_preparation) {
-                Some(target) => plan::prepare(&client, &peer, target, timeout).await?,
-                None => peer.clone(),
-            };
-            let upgrading = client.upgrade(&asked, component, migration, timeout);
+            if let Some(target) = target.filter(|_| plan.needs_preparation) {
+                plan::prepare(&admin, target, timeout).await?;
+            }
+            let upgrading = admin.upgrade(component, migration, timeout);
             let index =
                 progress::during(upgrading, async || component_progress(&client, size_bytes, COMPILING)).await?;
             let text = match index {
-                Some(index) => format!("the cluster of {peer} runs {digest} from entry {index} on"),
-                None => format!("the cluster of {peer} already runs {digest}"),
+                Some(index) => format!("the cluster of {peers} runs {digest} from entry {index} on"),
+                None => format!("the cluster of {peers} already runs {digest}"),
             };
             output.result(
                 text,

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::history::parse_duration;
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::progress::Progress;
@@ -23,8 +23,8 @@ const FAILURE_GRACE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 struct Cluster {
-    /// Any peer of the cluster: name@host:port.
-    peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
     /// Timeout in milliseconds, for each request and for waiting for uploads.
     #[arg(long, value_name = "MS", default_value_t = 60_000)]
     timeout_ms: u64,
@@ -74,7 +74,7 @@ impl On {
         let changes: Vec<_> = retention.into_iter().chain([Setting::ArchiveTarget(Some(target))]).collect();
         let settings = cluster.change(&client, &changes).await?;
         let status = cluster.caught_up(&client, target).await.map_err(|reason| {
-            let peer = &cluster.peer;
+            let peer = &cluster.peers;
             Failure::unfinished(format!(
                 "the archive is on, but {reason}; `zraft archive status {peer}` shows its progress"
             ))
@@ -109,7 +109,7 @@ impl Status {
         let Some(target) = settings.archive_target else {
             return Err(Failure::absent(format!(
                 "the cluster has no archive: `zraft archive on {}` begins one",
-                cluster.peer
+                cluster.peers
             )));
         };
         let status = match self.wait {
@@ -130,12 +130,12 @@ impl Cluster {
     }
 
     async fn change(&self, client: &Client, changes: &[Setting]) -> Result<ExtendedSettings, Failure> {
-        Ok(client.change_settings(&self.peer, changes, self.timeout()).await?.extended)
+        Ok(self.peers.admin(client).change_settings(changes, self.timeout()).await?.extended)
     }
 
     /// Any member can become the leader, so the nodes of all must have the target.
     async fn choose_target(&self, client: &Client, mut wanted: Option<TargetName>) -> Result<TargetName, Failure> {
-        let membership = client.get_conf(&self.peer, self.timeout()).await?;
+        let membership = self.peers.admin(client).get_conf(self.timeout()).await?;
         let mut first_location = None;
         for node in membership.peers.iter().chain(&membership.joining).map(PeerId::node) {
             let targets = match client.report(node).await {
@@ -176,7 +176,7 @@ impl Cluster {
     async fn status(&self, client: &Client, target: TargetName) -> Result<ArchiveStatus, Failure> {
         let deadline = Instant::now() + self.timeout();
         loop {
-            let leader = client.get_conf(&self.peer, self.timeout()).await?.leader;
+            let leader = self.peers.admin(client).get_conf(self.timeout()).await?.leader;
             let status = client.report(leader.node()).await?.archives.remove(leader.name());
             match status.filter(|status| status.target == target.to_string()) {
                 Some(status) => return Ok(status),
@@ -210,7 +210,7 @@ impl Cluster {
     }
 
     async fn applied(&self, client: &Client) -> Result<Index, Failure> {
-        let leader = client.serving_leader(&self.peer, self.timeout()).await?;
+        let leader = self.peers.admin(client).serving_leader(self.timeout()).await?;
         let peers = client.status(leader.node()).await?.peers;
         let applied = peers.iter().find(|peer| peer.peer == leader).map(|peer| peer.applied);
         applied.ok_or_else(|| Failure::failed(format!("{leader} has just been removed")))

@@ -7,12 +7,11 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use crate::cli::connect::Identity;
+use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::Failure;
 use crate::client::{Client, DataDownload};
 use crate::description::{Description, Table};
 use crate::protocol::DataRead;
-use crate::types::PeerId;
 
 /// The name of standard input and standard output.
 pub(super) const STANDARD: &str = "-";
@@ -35,8 +34,8 @@ impl Format {
 /// The cluster whose data a command uses.
 #[derive(Debug, Args)]
 pub(super) struct Source {
-    /// Any peer of the cluster: name@host:port.
-    pub(super) peer: PeerId,
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    pub(super) peers: Peers,
     /// Timeout of each request in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 60_000)]
     timeout_ms: u64,
@@ -50,11 +49,11 @@ impl Source {
     }
 
     pub(super) async fn description(&self, client: &Client) -> Result<Option<Description>, Failure> {
-        Ok(client.tables(&self.peer, 0, self.timeout()).await?.description)
+        Ok(self.peers.admin(client).tables(0, self.timeout()).await?.description)
     }
 
     pub(super) async fn read(&self, client: &Client, read: DataRead) -> Result<DataDownload, Failure> {
-        Ok(client.read_data(&self.peer, read, self.timeout()).await?)
+        Ok(self.peers.admin(client).read_data(read, self.timeout()).await?)
     }
 }
 

@@ -99,7 +99,7 @@ impl Import {
                 return Ok(());
             }
         }
-        let (writer, items, lines) = (client.data_writer(&self.source.peer).await?, Vec::new(), Vec::new());
+        let (writer, items, lines) = (self.source.peers.admin(&client).data_writer().await?, Vec::new(), Vec::new());
         let mut batches = Batches { source: &self.source, writer, items, lines, bytes: 0, imported: 0 };
         let LeftOut { of_sessions, expired } = self.send(self.open(&description, table)?, &mut batches).await?;
         let mut text = format!("imported {}", counted(batches.imported));

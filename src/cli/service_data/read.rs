@@ -27,8 +27,8 @@ pub(in crate::cli) struct Tables {
 
 impl Tables {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let Source { peer, identity, .. } = &self.source;
-        let tables = identity.client()?.tables(peer, u64::MAX, self.source.timeout()).await?;
+        let Source { peers, identity, .. } = &self.source;
+        let tables = peers.admin(&identity.client()?).tables(u64::MAX, self.source.timeout()).await?;
         for TableSize { name, rows, bytes, .. } in &tables.sizes {
             let table = tables.description.as_ref().and_then(|description| description.table(name));
             let mut lines = vec![format!("{}: {rows} rows, {}", in_line(name.as_bytes()), size(*bytes))];
@@ -215,7 +215,7 @@ struct Selection(Option<Table>);
 
 impl Selection {
     async fn of(source: &Source, client: &Client, name: &str) -> Result<Self, Failure> {
-        let tables = client.tables(&source.peer, 0, source.timeout()).await?;
+        let tables = source.peers.admin(client).tables(0, source.timeout()).await?;
         match &tables.description {
             Some(description) if description.table(name).is_some() => Ok(Self(description.table(name).cloned())),
             _ if tables.sizes.iter().any(|size| size.name == name) => Ok(Self(None)),

@@ -5,10 +5,9 @@ use std::time::Duration;
 use crate::cli::output::{Failure, Output};
 use crate::cli::printable::in_line;
 use crate::cli::progress::Progress;
-use crate::client::Client;
+use crate::client::ClusterAdmin;
 use crate::protocol::{DataWrite, DataWritten, UpgradePlan, UpgradeTarget};
 use crate::settings::Budgets;
-use crate::types::PeerId;
 use crate::wasm::Inspection;
 
 /// Compiles a service here, to learn its description.
@@ -35,20 +34,14 @@ pub(in crate::cli) fn show(plan: &UpgradePlan, output: Output) -> Result<(), Fai
     Err(Failure::failed(format!("the upgrade would lose or misread data, so nothing was changed:{refusals}")))
 }
 
-/// Fills new indexes and checks rows, one piece per entry. Returns the leader, since the node of `peer` may be gone by
-/// then. `timeout` applies to each piece.
-pub(super) async fn prepare(
-    client: &Client,
-    peer: &PeerId,
-    target: UpgradeTarget,
-    timeout: Duration,
-) -> Result<PeerId, Failure> {
-    let (mut writer, mut progress) = (client.data_writer(peer).await?, Progress::begin());
+/// Fills new indexes and checks rows, one piece per entry. `timeout` applies to each piece.
+pub(super) async fn prepare(admin: &ClusterAdmin, target: UpgradeTarget, timeout: Duration) -> Result<(), Failure> {
+    let (mut writer, mut progress) = (admin.data_writer().await?, Progress::begin());
     let piece = DataWrite::Prepare(target);
     let interrupted = |error| Failure::from(error).with_advice("the old component serves; run this again to continue");
     loop {
         match writer.write(&piece, timeout).await.map_err(interrupted)? {
-            DataWritten::Done => return Ok(writer.leader().clone()),
+            DataWritten::Done => return Ok(()),
             DataWritten::Preparing { table, rows } => progress.show(|| format!("preparing {table}: {rows} rows")),
             DataWritten::Refused { reason, .. } => {
                 return Err(Failure::failed(format!("the cluster keeps the old component: {reason}")));
