@@ -250,6 +250,28 @@ impl Nodes {
         self.run_ok(&arguments);
     }
 
+    /// Returns the peers called `name` on some nodes, as commands take them.
+    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
+    pub fn list(&self, name: &str, numbers: &[usize]) -> String {
+        let peers: Vec<_> = numbers.iter().map(|number| format!("{name}@{}", self.addresses[*number])).collect();
+        peers.join(",")
+    }
+
+    /// Creates a key-value cluster on some nodes, in which `key` is `value`.
+    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
+    pub fn create_kv_on(&self, name: &str, numbers: &[usize], options: &[&str]) {
+        let peers = self.list(name, numbers);
+        self.run_ok(&[&["create", "--backend", "kv"], options, &peers.split(',').collect::<Vec<_>>()].concat());
+        self.run_ok(&["kv", "put", &peers, "key", "value"]);
+    }
+
+    /// Moves the peers called `name` to other nodes.
+    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
+    pub fn move_peers(&self, name: &str, from: &[usize], to: &[usize]) {
+        let from = self.list(name, from);
+        self.run_ok(&["members", &from, "--from", &from, "--set", &self.list(name, to)]);
+    }
+
     /// Puts a precompiled component into the cache of every node that has been started. Compilation takes seconds, and
     /// few tests are about it.
     pub fn provide_compiled(&self, component: &[u8]) {

@@ -1,0 +1,51 @@
+//! A name belongs to its cluster.
+
+use crate::harness::{Nodes, until};
+
+#[test]
+fn the_admin_of_one_cluster_gets_no_name_of_another() {
+    let nodes = Nodes::start(3);
+    nodes.create_kv_on("alice", &[0], &["--grant", "alice=admin"]);
+    nodes.create_kv_on("bob", &[0, 1], &[]);
+    let own = nodes.list("alice", &[0]);
+    let add = |name| {
+        let new = format!("{own},{}", nodes.list(name, &[2]));
+        let output = nodes.zraft(&["members", &own, "--as", "alice", "--from", &own, "--set", &new]);
+        if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+    };
+    assert!(add("bob").unwrap_err().contains("the peers of this cluster are named 'alice'"));
+
+    nodes.create_kv_on("alice", &[1], &[]);
+    assert!(add("alice").unwrap_err().contains("belongs to another cluster"));
+    nodes.run_ok(&["delete", &nodes.list("alice", &[1]), "--yes"]);
+    add("alice").unwrap();
+}
+
+#[test]
+fn a_name_that_is_used_twice_is_reported_until_one_cluster_is_deleted() {
+    let nodes = Nodes::start(2);
+    nodes.create_kv_on("all", &[0, 1], &[]);
+    nodes.create_kv_on("t", &[0], &[]);
+    let created = nodes.zraft(&["create", &nodes.list("t", &[1]), "--backend", "kv"]);
+    assert!(created.status.success());
+    assert!(String::from_utf8(created.stderr).unwrap().contains(&format!("warning: {}", nodes.list("t", &[0]))));
+
+    let warns = || nodes.run_ok(&["status", nodes.address(1).as_str()]).contains("two clusters are named 't'");
+    until("the node warns", warns);
+    nodes.run_ok(&["delete", &nodes.list("t", &[0]), "--yes"]);
+    until("the warning is gone", || !warns());
+}
+
+#[test]
+fn a_cluster_that_has_moved_keeps_its_name_on_its_former_node() {
+    let nodes = Nodes::start(2);
+    nodes.create_kv_on("t", &[0], &[]);
+    nodes.move_peers("t", &[0], &[1]);
+    until("the former peer is gone", || nodes.status(&nodes.peers("t")[0]).is_none());
+    until("the new one is ready", || nodes.zraft(&["health", "--ready", &nodes.list("t", &[1])]).status.success());
+
+    let refusal = nodes.run_err(1, &["create", &nodes.list("t", &[0]), "--backend", "kv"]);
+    assert!(refusal.contains("redirects the clients of 't'"), "{refusal}");
+    nodes.run_ok(&["delete", &nodes.list("t", &[1]), "--yes"]);
+    nodes.create_kv_on("t", &[0], &[]);
+}

@@ -1,0 +1,105 @@
+//! The probes tell the truth, over HTTP and in `zraft health`. `rollouts` relies on them.
+
+use crate::harness::{Nodes, runtime, until};
+use crate::http::get;
+
+const READY: [&str; 2] = ["/readyz", "--ready"];
+const SERVING: [&str; 2] = ["/servingz", "--serving"];
+const MAY_STOP: [&str; 2] = ["/maystopz", "--may-stop"];
+
+/// Starts one of three nodes that name each other as seeds.
+fn start(nodes: &mut Nodes, number: usize, settings: &str) {
+    let seeds: Vec<_> = (0..3).map(|seed| nodes.address(seed).as_str()).collect();
+    let common = format!("http_addr = '{}'\nseed_nodes = {seeds:?}\nready_grace_ms = 0", seeds[number]);
+    nodes.start_node_with(number, &format!("{common}\n{settings}"));
+}
+
+fn installation(settings: &str) -> Nodes {
+    let mut nodes = Nodes::prepare(3);
+    (0..3).for_each(|number| start(&mut nodes, number, settings));
+    (0..3).for_each(|number| until_passes(&nodes, number, READY));
+    nodes
+}
+
+fn until_passes(nodes: &Nodes, number: usize, [route, flag]: [&str; 2]) {
+    let node = nodes.address(number).as_str();
+    until(route, || get(node, route).status == 200 && nodes.zraft(&["health", node, flag]).status.success());
+}
+
+/// Waits until a probe gives this reason. It must not pass meanwhile.
+fn fails_with(nodes: &Nodes, number: usize, [route, flag]: [&str; 2], reason: &str) {
+    let node = nodes.address(number).as_str();
+    until(reason, || {
+        let answer = get(node, route);
+        assert_eq!(answer.status, 503, "{}", answer.body);
+        answer.body.contains(reason)
+    });
+    nodes.run_err(1, &["health", node, flag, "--timeout-ms", "30000"]);
+}
+
+fn wipe(nodes: &mut Nodes, number: usize) {
+    nodes.kill(number);
+    std::fs::remove_dir_all(nodes.data(number)).unwrap();
+}
+
+#[test]
+fn an_empty_node_is_not_ready_while_a_cluster_counts_on_it_even_after_another_restart() {
+    let mut nodes = installation("");
+    nodes.create_kv_on("healthy", &[0, 1, 2], &[]);
+    nodes.create_kv_on("sick", &[0, 2], &[]);
+    wipe(&mut nodes, 2);
+    nodes.kill(1);
+    start(&mut nodes, 2, "");
+    fails_with(&nodes, 2, READY, "remove it from seed_nodes");
+    fails_with(&nodes, 2, SERVING, "does not know yet");
+
+    start(&mut nodes, 1, "");
+    until_passes(&nodes, 2, SERVING);
+    for damages_hints in [false, true] {
+        nodes.kill(2);
+        if damages_hints {
+            std::fs::write(nodes.data(2).join("hints"), "damaged").unwrap();
+        }
+        start(&mut nodes, 2, "");
+        fails_with(&nodes, 2, READY, "sick: the files of its peer here are gone");
+    }
+    nodes.run_ok(&["delete", &nodes.list("sick", &[0]), "--yes", "--force"]);
+    until_passes(&nodes, 2, READY);
+}
+
+#[test]
+fn without_seed_nodes_an_empty_node_waits_for_leaders() {
+    let mut nodes = Nodes::prepare(1);
+    nodes.start_node_with(0, &format!("http_addr = '{}'\nready_grace_ms = '60min'", nodes.address(0)));
+    fails_with(&nodes, 0, READY, "ready_grace_ms");
+}
+
+#[test]
+fn a_node_that_receives_a_snapshot_is_not_ready_and_no_other_may_stop() {
+    let mut nodes = installation("snapshot_bytes_per_second = '64KiB'");
+    nodes.create_kv_on("t", &[0, 1, 2], &["--max-log-count", "10", "--kept-log-count", "1", "--min-log-percent", "1"]);
+    until_passes(&nodes, 1, MAY_STOP);
+    nodes.terminate(2);
+    let needs_third = format!("down or behind: {}", nodes.list("t", &[2]));
+    fails_with(&nodes, 1, MAY_STOP, &needs_third);
+
+    runtime().block_on(async {
+        let kv = nodes.kv("t");
+        for number in 0..40 {
+            kv.put(number.to_string(), vec![number; 300_000]).await.unwrap();
+        }
+    });
+    let is_compacted = |peer| nodes.status(peer).is_some_and(|status| status["first"].as_u64() > Some(25));
+    let peers = nodes.peers("t");
+    until("the logs are compacted", || peers[..2].iter().all(is_compacted));
+    start(&mut nodes, 2, "");
+    fails_with(&nodes, 2, READY, "receiving a snapshot");
+    fails_with(&nodes, 1, MAY_STOP, &needs_third);
+    until_passes(&nodes, 2, MAY_STOP);
+
+    // All nodes restart, now without the limit.
+    (0..3).for_each(|number| nodes.kill(number));
+    (0..3).for_each(|number| start(&mut nodes, number, ""));
+    (0..3).for_each(|number| until_passes(&nodes, number, READY));
+    until_passes(&nodes, 1, MAY_STOP);
+}
