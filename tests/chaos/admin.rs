@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use zraft::client::{Client, LightSession, MembershipError, Service, SessionOptions};
 use zraft::protocol::{ArchiveStatus, NodeReport, NodeStatus, PeerStatus, ServiceUsage, TimerInfo, TimerPage};
 use zraft::transport::{Credentials, TlsFiles};
@@ -72,6 +74,26 @@ impl Admin {
     /// Waits until a node responds.
     pub async fn until_answers(&self, node: usize) -> Result<(), String> {
         until_some(&format!("node {node} answers"), async || self.status(node).await.map(drop)).await
+    }
+
+    /// Waits until a node answers an HTTP probe with status 200.
+    pub async fn until_probe(&self, node: usize, path: &str) -> Result<(), String> {
+        let passes = async || self.probe(node, path).await.filter(|answer| answer.starts_with("HTTP/1.1 200"));
+        let Err(error) = until_some(&format!("node {node} passes {path}"), passes).await else { return Ok(()) };
+        let answer = self.probe(node, path).await.unwrap_or_default();
+        Err(format!("{error}: {}", answer.lines().last().unwrap_or("it does not answer")))
+    }
+
+    async fn probe(&self, node: usize, path: &str) -> Option<String> {
+        let address = self.nodes[node].as_str();
+        let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+        let exchange = async {
+            let mut stream = TcpStream::connect(address).await?;
+            stream.write_all(request.as_bytes()).await?;
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).await.map(|_| answer)
+        };
+        tokio::time::timeout(CALL_TIMEOUT, exchange).await.ok()?.ok()
     }
 
     /// Waits until the cluster's peer on `node` satisfies `is_met` or has left the cluster. `what` describes the
@@ -156,8 +178,9 @@ impl Admin {
                 return Ok(());
             }
             let peers = |nodes: &[usize]| nodes.iter().map(|node| self.peer_on(cluster, *node)).collect::<Vec<_>>();
-            // Peers that stay in the cluster know its leader.
-            for node in old.iter().filter(|node| new.contains(node)) {
+            // Prefer peers that stay in the cluster, since the others might be down.
+            let all_leave = !old.iter().any(|node| new.contains(node));
+            for node in old.iter().filter(|node| all_leave || new.contains(node)) {
                 let asked = self.peer_on(cluster, *node);
                 match self.client.set_new_conf(&asked, &peers(new), &peers(&old), timeout).await {
                     Ok(()) => return Ok(()),

@@ -1,7 +1,5 @@
 //! Runs the workloads on a dedicated thread, so that blocking in the harness does not delay clients.
 
-use std::time::Instant;
-
 use tokio::sync::oneshot;
 
 use crate::history::{History, Recorder};
@@ -16,13 +14,13 @@ pub struct Clients {
 
 impl Clients {
     /// Creates the clusters and starts the clients.
-    pub async fn start(target: Target, seed: u64, start: Instant) -> Result<Self, String> {
+    pub async fn start(target: Target, seed: u64, recorder: Recorder) -> Result<Self, String> {
         let ((stop, stopped), (send_history, history), (started, has_started)) =
             (oneshot::channel(), oneshot::channel(), oneshot::channel());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot make a runtime: {error}"))?;
         let run = async move {
-            let workloads = Workloads::start(target, seed, Recorder::new(start)).await;
+            let workloads = Workloads::start(target, seed, recorder).await;
             // A send fails only if the harness has aborted the run.
             match workloads {
                 Ok(workloads) => {

@@ -27,10 +27,10 @@ pub async fn measure(options: &Options, one_way: Duration, seed: u64) -> Result<
     nodes.set(&format!("election_timeout_ms = {}\n", election_timeout.as_millis()))?;
     let everywhere = network.rules().everywhere();
     network.rules().begin(Effect::Delay { by: one_way, jitter: Duration::ZERO }, everywhere);
-    for node in 0..nodes.count() {
+    for node in nodes.all() {
         nodes.start(node)?;
     }
-    for node in 0..nodes.count() {
+    for node in nodes.all() {
         admin.until_answers(node).await?;
     }
     let peers: Vec<_> = (0..nodes.count()).map(|node| admin.peer_on(CLUSTER, node)).collect();

@@ -434,6 +434,25 @@ impl Recorder {
         self.history().successes_since(Duration::ZERO).into_values().min().unwrap_or_default()
     }
 
+    /// Returns the clients that had successful operations before `since_ns`, but none that began later. Live queries
+    /// do not count, because they are silent while their answer stays the same.
+    #[must_use]
+    pub fn stalled_clients(&self, since_ns: u64) -> BTreeMap<u32, Workload> {
+        let mut stalled = BTreeMap::new();
+        for operation in &self.history().operations {
+            let is_live = matches!(operation.call, Call::Told { .. } | Call::EndLive { .. });
+            if is_live || !matches!(operation.outcome, Outcome::Ok(_)) {
+                continue;
+            }
+            if operation.called_ns < since_ns {
+                stalled.insert(operation.client, operation.workload);
+            } else {
+                stalled.remove(&operation.client);
+            }
+        }
+        stalled
+    }
+
     /// Takes everything that was recorded.
     #[must_use]
     pub fn take(&self) -> History {

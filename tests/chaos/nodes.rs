@@ -1,8 +1,10 @@
 //! The node processes. Each runs the real binary with its own namespace, disk and clock. The settings are the defaults,
-//! except that nodes have one wasm worker, serve HTTP, share an archive target, and get more time to compile.
+//! except that nodes have one wasm worker, serve HTTP, share an archive target, name their seed nodes, and get more
+//! time to compile.
 
 use std::cell::{RefCell, RefMut};
 use std::fs;
+use std::ops::Range;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
@@ -18,6 +20,9 @@ use crate::disk::Disk;
 use crate::net::Network;
 use crate::program::Program;
 use crate::shell;
+
+/// The number of reserve nodes. They have peers only during a move, and no fault stops or damages them.
+pub const RESERVES: usize = 3;
 
 /// The interval at which the harness polls for process exit.
 const POLL: Duration = Duration::from_millis(20);
@@ -53,6 +58,7 @@ struct State {
 
 impl Nodes {
     /// Prepares certificates, configurations, disks and clocks. `dir` is kept after the run, `scratch` is not.
+    /// `count` includes the reserve nodes.
     pub fn prepare(
         network: &Network,
         count: usize,
@@ -99,11 +105,13 @@ impl Nodes {
     ///
     /// Every second node gives each call of a service a fresh instance, so that hash chains compare the two ways.
     pub fn set(&self, settings: &str) -> Result<(), String> {
+        let seeds: Vec<_> = self.nodes[..self.count()].iter().map(|node| node.address.as_str()).collect();
+        let settings = format!("seed_nodes = {seeds:?}\n{settings}");
         self.nodes.iter().enumerate().try_for_each(|(number, Node { address, .. })| {
             let http =
                 format!("http_addr = \"{address}\"\nhttp_tls = \"proxy\"\nhttp_token_keys = \"certs/token.pem\"\n");
             let rollback = if number % 2 == 1 { "rollback = false\n" } else { "" };
-            self.write_config(number, &self.config(number), &self.data(number), &(http + rollback + settings))
+            self.write_config(number, &self.config(number), &self.data(number), &(http + rollback + &settings))
         })
     }
 
@@ -120,12 +128,22 @@ impl Nodes {
         fs::write(to, text).map_err(|error| format!("a node's configuration: {error}"))
     }
 
+    /// Returns the number of regular nodes. The reserve nodes are numbered after them.
     pub fn count(&self) -> usize {
-        self.nodes.len()
+        self.nodes.len() - RESERVES
     }
 
-    pub fn addresses(&self) -> Vec<NodeAddr> {
-        self.nodes.iter().map(|node| node.address.clone()).collect()
+    pub fn reserves(&self) -> Range<usize> {
+        self.count()..self.nodes.len()
+    }
+
+    /// Returns the regular nodes and the reserve nodes.
+    pub fn all(&self) -> Range<usize> {
+        0..self.nodes.len()
+    }
+
+    pub fn addresses(&self, numbers: Range<usize>) -> Vec<NodeAddr> {
+        self.nodes[numbers].iter().map(|node| node.address.clone()).collect()
     }
 
     /// Returns a node's data directory.
@@ -185,6 +203,22 @@ impl Nodes {
     /// Copies the files of a stopped node.
     pub fn copy_files(&self, number: usize) -> Result<FilesCopy, String> {
         FilesCopy::take(&self.data(number), self.scratch.join(format!("copy-{number}")))
+    }
+
+    /// Gives a running node the components that other nodes have compiled. On a busy machine, a fault would take
+    /// minutes if several nodes had to compile them all.
+    pub fn provide_compiled(&self, number: usize) {
+        let cache = |node| self.data(node).join("compiled");
+        let partial = self.disk(number).path().join("partial");
+        for file in self.all().flat_map(|node| fs::read_dir(cache(node))).flatten().flatten() {
+            let to = cache(number).join(file.file_name());
+            if to.extension().is_some_and(|extension| extension == "cwasm") && !to.exists() {
+                // A power cut might follow.
+                let copied = fs::copy(file.path(), &partial).and_then(|_| fs::File::open(&partial)?.sync_all());
+                // The owner can delete the file at any time. The node then compiles the component itself.
+                let _ = copied.and_then(|()| fs::rename(&partial, to));
+            }
+        }
     }
 
     /// Starts a clone from a copy of a node's files, with that node's name and certificate, in the spare namespace.

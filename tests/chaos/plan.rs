@@ -88,6 +88,10 @@ pub enum Kind {
     FailingTimers,
     /// The directory to which all nodes archive is missing, replaced by a file, or full.
     ArchiveOutage,
+    /// All clusters move to the reserve nodes, the other nodes are switched off for a while, and the clusters return.
+    Move,
+    /// All nodes restart with empty disks, each as soon as the previous one reports that it is ready.
+    ReplaceDisks,
 }
 
 /// The scope of a kind of fault. It determines which faults may overlap.
@@ -111,7 +115,7 @@ enum Class {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 35] = [
         Self::Kill,
         Self::StopLeader,
         Self::PartitionHalves,
@@ -145,6 +149,8 @@ impl Kind {
         Self::MassExpiry,
         Self::FailingTimers,
         Self::ArchiveOutage,
+        Self::Move,
+        Self::ReplaceDisks,
     ];
 
     /// Returns the name used on the command line and in reports.
@@ -183,6 +189,8 @@ impl Kind {
             Self::MassExpiry => "mass-expiry",
             Self::FailingTimers => "failing-timers",
             Self::ArchiveOutage => "archive-outage",
+            Self::Move => "move",
+            Self::ReplaceDisks => "replace-disks",
         }
     }
 
@@ -194,6 +202,7 @@ impl Kind {
     /// - A node that runs from an older copy might vote for a candidate that lacks entries the node had acknowledged.
     ///   Until it has caught up, only the other nodes have those entries, so no other fault may stop or isolate a node
     ///   or change the leader.
+    /// - A client cannot find a cluster that left all its nodes while the client was cut off.
     pub fn may_overlap(self, other: Self) -> bool {
         if self == other {
             return false;
@@ -208,6 +217,9 @@ impl Kind {
         }
         if is_either(Self::runs_old_copy) {
             return is_either(Self::keeps_all_connected);
+        }
+        if is_either(|kind| kind == Self::Move) {
+            return is_either(|kind| matches!(kind, Self::Delay | Self::Reorder | Self::Duplicate));
         }
         // While one of three nodes is down for a long time, a paused or isolated leader cannot be replaced.
         if is_either(Self::needs_successor) && is_either(Self::is_long) {
@@ -276,7 +288,7 @@ impl Kind {
             | Self::Snapshot
             | Self::MassExpiry
             | Self::FailingTimers => Class::Cluster,
-            Self::RestartAll | Self::PowerCut => Class::All,
+            Self::RestartAll | Self::PowerCut | Self::Move | Self::ReplaceDisks => Class::All,
             Self::ArchiveOutage => Class::Target,
         }
     }

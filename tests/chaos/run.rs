@@ -9,15 +9,17 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use tokio::sync::watch;
+
 use crate::admin::Admin;
 use crate::archive::{self, samples};
 use crate::background::Background;
 use crate::check::{self, Outcome, Verdict};
 use crate::clients::Clients;
-use crate::history::History;
+use crate::history::{History, Recorder};
 use crate::nemesis::Nemesis;
 use crate::net::{self, Network};
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, RESERVES};
 use crate::plan::{Kind, Plan};
 use crate::program::Program;
 use crate::report::{self, RunInfo};
@@ -49,10 +51,11 @@ impl Stage {
         remove_leftovers()?;
         let dir = report_dir(options, seed)?;
         let scratch = Scratch::make()?;
-        let network = Network::make(options.nodes.into(), seed)?;
+        let count = usize::from(options.nodes) + RESERVES;
+        let network = Network::make(count, seed)?;
         let program = Program::with_copy(&options.binary, options.planted.clone(), scratch.path())?;
-        let nodes = Nodes::prepare(&network, options.nodes.into(), program, &dir, scratch.path())?;
-        let admin = Admin::new(&nodes.admin(), nodes.addresses())?;
+        let nodes = Nodes::prepare(&network, count, program, &dir, scratch.path())?;
+        let admin = Admin::new(&nodes.admin(), nodes.addresses(nodes.all()))?;
         Ok(Self { nodes, network, admin, scratch, dir })
     }
 }
@@ -66,10 +69,10 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         kinds.retain(|kind| !matches!(kind, Kind::PowerCut | Kind::ThinDisk));
     }
     let mut facts = facts(options, &nodes)?;
-    for node in 0..nodes.count() {
+    for node in nodes.all() {
         nodes.start(node)?;
     }
-    for node in 0..nodes.count() {
+    for node in nodes.all() {
         admin.until_answers(node).await?;
         if let Some(bug) = &options.planted
             && !nodes.log(node)?.contains(INJECTED_BUG_LOG_LINE)
@@ -81,17 +84,21 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         }
     }
     let start = Instant::now();
+    let recorder = Recorder::new(start);
+    let addresses = nodes.addresses(0..nodes.count());
+    let http_nodes = watch::Sender::new(addresses.clone());
     let target = Target {
-        addresses: nodes.addresses(),
+        addresses,
+        http_nodes: http_nodes.subscribe(),
         tls: nodes.client(),
         admin: nodes.admin(),
         token: nodes.token()?,
         seats: options.seats.clone(),
     };
     let poisoned = poison::create(&admin, &target).await?;
-    let clients = Clients::start(target, seed, start).await?;
+    let clients = Clients::start(target, seed, recorder.clone()).await?;
     let clusters = clients.clusters().iter().chain([&poisoned]).map(cluster).collect();
-    let world = Rc::new(World::new(nodes, network, admin, clusters, scratch));
+    let world = Rc::new(World::new(nodes, network, admin, clusters, recorder, http_nodes, scratch));
     println!("{} nodes, clusters {}, report in {}", options.nodes, names(&world), dir.display());
     for cluster in &world.clusters {
         archive::turn_on(&world, &cluster.name).await?;

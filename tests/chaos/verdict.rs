@@ -17,7 +17,7 @@ pub fn without_effect(kinds: &[Kind], records: &[FaultRecord]) -> Option<String>
 /// Reports log lines that must never appear.
 pub fn wrong_in_logs(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
-    for node in 0..world.nodes.count() {
+    for node in world.nodes.all() {
         match world.nodes.log(node) {
             Ok(log) => {
                 let find = |word: &str| log.lines().find(|line| line.contains(word)).map(str::to_owned);

@@ -8,8 +8,11 @@ use bytes::Bytes;
 use rand::Rng as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand_chacha::ChaCha8Rng;
+use tokio::sync::watch;
+use zraft::types::NodeAddr;
 
 use crate::admin::Admin;
+use crate::history::Recorder;
 use crate::net::Network;
 use crate::nodes::Nodes;
 use crate::scratch::Scratch;
@@ -29,6 +32,10 @@ pub struct World {
     pub network: Network,
     pub admin: Admin,
     pub clusters: Vec<Cluster>,
+    /// What the clients have done so far.
+    pub recorder: Recorder,
+    /// The nodes that HTTP clients use.
+    pub http_nodes: watch::Sender<Vec<NodeAddr>>,
     /// The nodes that are currently claimed by a fault.
     claims: Rc<RefCell<BTreeSet<usize>>>,
     /// The nodes whose files were damaged. Their peers are allowed to enter quarantine.
@@ -44,8 +51,26 @@ pub struct Claim {
 }
 
 impl World {
-    pub fn new(nodes: Nodes, network: Network, admin: Admin, clusters: Vec<Cluster>, scratch: Scratch) -> Self {
-        Self { nodes, network, admin, clusters, claims: Rc::default(), damaged: RefCell::default(), scratch }
+    pub fn new(
+        nodes: Nodes,
+        network: Network,
+        admin: Admin,
+        clusters: Vec<Cluster>,
+        recorder: Recorder,
+        http_nodes: watch::Sender<Vec<NodeAddr>>,
+        scratch: Scratch,
+    ) -> Self {
+        Self {
+            nodes,
+            network,
+            admin,
+            clusters,
+            recorder,
+            http_nodes,
+            claims: Rc::default(),
+            damaged: RefCell::default(),
+            scratch,
+        }
     }
 
     /// Returns a random cluster.

@@ -41,7 +41,7 @@ pub async fn audit(
 ) -> Result<Audit, String> {
     let (nodes, begin) = (&world.nodes, Instant::now());
     let archives = complete_archives(world).await?;
-    let logs = (0..nodes.count()).map(|node| nodes.log(node)).collect::<Result<String, _>>()?;
+    let logs = nodes.all().map(|node| nodes.log(node)).collect::<Result<String, _>>()?;
     let mut failures = Vec::new();
     for archive in &archives {
         let results = [commands::verify(nodes, archive), check_windows(archive, &logs, faults)];

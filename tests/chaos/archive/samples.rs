@@ -24,7 +24,7 @@ pub type Samples = BTreeMap<String, BTreeSet<Sample>>;
 
 /// Polls all nodes until it is stopped. Each has its own loop, so that one that hangs does not thin out the samples.
 pub async fn collect(world: Rc<World>, stop: Stop) -> Samples {
-    let of_nodes = join_all((0..world.nodes.count()).map(|node| poll(&world, node, &stop))).await;
+    let of_nodes = join_all(world.nodes.all().map(|node| poll(&world, node, &stop))).await;
     let mut samples = Samples::new();
     for (cluster, sample) in of_nodes.into_iter().flatten() {
         samples.entry(cluster).or_default().insert(sample);

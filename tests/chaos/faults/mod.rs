@@ -5,12 +5,14 @@ mod damage;
 mod deadlines;
 mod disks;
 mod files;
+mod moves;
 mod network;
 mod outage;
 #[path = "../../../src/store/disk/page_format.rs"]
 #[allow(dead_code, reason = "the harness only walks the pages")]
 mod page_format;
 mod processes;
+mod rollout;
 mod states;
 mod tracer;
 
@@ -89,5 +91,7 @@ pub async fn apply(world: &World, planned: &Planned) -> FaultResult {
         Kind::MassExpiry => context.mass_expiry().await,
         Kind::FailingTimers => context.failing_timers().await,
         Kind::ArchiveOutage => context.archive_outage().await,
+        Kind::Move => context.move_clusters().await,
+        Kind::ReplaceDisks => context.replace_disks().await,
     }
 }

@@ -34,7 +34,7 @@ impl Drop for DisturbanceGuard {
 }
 
 impl FaultContext<'_> {
-    fn nodes(&self) -> Vec<usize> {
+    pub(super) fn nodes(&self) -> Vec<usize> {
         (0..self.world.nodes.count()).collect()
     }
 
@@ -146,7 +146,7 @@ fn one_way(from: &[usize], to: &[usize]) -> Vec<Path> {
     from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))).collect()
 }
 
-fn both_ways(left: &[usize], right: &[usize]) -> Vec<Path> {
+pub(super) fn both_ways(left: &[usize], right: &[usize]) -> Vec<Path> {
     [one_way(left, right), one_way(right, left)].concat()
 }
 

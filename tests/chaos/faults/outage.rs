@@ -30,7 +30,7 @@ impl FaultContext<'_> {
             let resumed = async || world.admin.archive(&cluster.name).await.filter(has_resumed);
             until_some(&format!("the archive of {} resumes", cluster.name), resumed).await?;
         }
-        let nodes: Vec<_> = (0..world.nodes.count()).filter(|node| after[*node] > before[*node]).collect();
+        let nodes: Vec<_> = world.nodes.all().filter(|node| after[*node] > before[*node]).collect();
         let (failures, seconds) = (after.iter().sum::<usize>() - before.iter().sum::<usize>(), self.duration.as_secs());
         let proof = format!("the target was {what} for {seconds} s: {failures} leaders failed to upload, all resumed");
         AppliedFault::of(nodes, if failures > 0 { proof } else { String::new() })
@@ -39,6 +39,6 @@ impl FaultContext<'_> {
     /// Returns how often each node has reported that its uploads began to fail.
     fn failed_uploads(&self) -> Result<Vec<usize>, String> {
         let nodes = &self.world.nodes;
-        (0..nodes.count()).map(|node| Ok(nodes.log(node)?.matches(FAILURE_LOG_LINE).count())).collect()
+        nodes.all().map(|node| Ok(nodes.log(node)?.matches(FAILURE_LOG_LINE).count())).collect()
     }
 }

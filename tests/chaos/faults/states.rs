@@ -100,7 +100,7 @@ impl FaultContext<'_> {
         let node = claim.node;
         let Some(before) = world.admin.peer(cluster, node).await else { return Ok(None) };
         let service = world.admin.service(cluster).await?;
-        let disk = Disk::mount_new(world.scratch.path(), world.nodes.count())?;
+        let disk = Disk::mount_new(world.scratch.path(), world.nodes.all().end)?;
         world.nodes.kill(node)?;
         let moved = MovedSnapshots::to(&disk, &world.nodes, node)?;
         world.nodes.start(node)?;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use zraft::transport::TlsFiles;
 
 use super::report::{self, RunInfo};
@@ -42,9 +42,11 @@ fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History,
     let nodes = &mut Nodes::prepare(3);
     nodes.run_ok(&["cert", "token-key"]);
     (0..3).for_each(|number| start(nodes, number));
+    let addresses: Vec<_> = (0..3).map(|number| nodes.address(number).clone()).collect();
     let target = Target {
         seats: Vec::new(),
-        addresses: (0..3).map(|number| nodes.address(number).clone()).collect(),
+        http_nodes: watch::channel(addresses.clone()).1,
+        addresses,
         tls: TlsFiles::in_folder(&nodes.certs(), "alice"),
         admin: TlsFiles::in_folder(&nodes.certs(), "admin"),
         token: nodes.run_ok(&["token", "alice"]),

@@ -38,8 +38,16 @@ fn a_fault_without_effect_is_repeated_after_the_next_one() {
 
 #[test]
 fn one_node_at_a_time_loses_data_and_no_fault_of_a_node_overlaps_a_restart_of_all() {
-    let losses =
-        [Kind::Wipe, Kind::BitFlip, Kind::FsyncError, Kind::ThinDisk, Kind::OldCopy, Kind::ClonedNode, Kind::StateFlip];
+    let losses = [
+        Kind::Wipe,
+        Kind::BitFlip,
+        Kind::FsyncError,
+        Kind::ThinDisk,
+        Kind::OldCopy,
+        Kind::ClonedNode,
+        Kind::StateFlip,
+        Kind::ReplaceDisks,
+    ];
     for (left, right) in losses.iter().flat_map(|left| losses.map(|right| (*left, right))) {
         assert!(!left.may_overlap(right), "{left:?} with {right:?}");
     }
@@ -59,6 +67,12 @@ fn while_a_node_runs_from_an_older_copy_all_others_stay_up_and_connected() {
         let beside: Vec<_> = Kind::ALL.into_iter().filter(|other| kind.may_overlap(*other)).collect();
         assert_eq!(beside, [Kind::Reorder, Kind::Duplicate, Kind::Upgrade, Kind::ArchiveOutage]);
     }
+}
+
+#[test]
+fn no_packets_are_dropped_while_clusters_move() {
+    let beside: Vec<_> = Kind::ALL.into_iter().filter(|kind| kind.may_overlap(Kind::Move)).collect();
+    assert_eq!(beside, [Kind::Delay, Kind::Reorder, Kind::Duplicate, Kind::ArchiveOutage]);
 }
 
 #[test]

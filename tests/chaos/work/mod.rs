@@ -56,8 +56,10 @@ const MAX_END: Duration = Duration::from_secs(240);
 /// The nodes, and the certificates to use.
 #[derive(Clone)]
 pub struct Target {
-    /// All nodes. Clusters are created on the first three, and the others can join later.
+    /// The nodes that QUIC clients are given. Clusters are created on the first three, and the others can join later.
     pub addresses: Vec<NodeAddr>,
+    /// The nodes that HTTP clients use. They cannot follow a cluster, so this list stands in for a load balancer.
+    pub http_nodes: watch::Receiver<Vec<NodeAddr>>,
     /// A client's certificate.
     pub tls: TlsFiles,
     /// An admin's certificate.

@@ -133,7 +133,8 @@ impl Worker {
 
     /// Returns the cluster's HTTP endpoint on a random node.
     pub fn endpoint(&mut self, cluster: &'static str) -> Endpoint {
-        let Target { addresses, token, .. } = &self.shared.target;
+        let Target { http_nodes, token, .. } = &self.shared.target;
+        let addresses = http_nodes.borrow();
         let address = addresses[self.rng.random_range(0..addresses.len())].to_string();
         Endpoint { address, cluster, token: token.clone(), timeout: OPTIONS.request_timeout }
     }
