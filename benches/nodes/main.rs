@@ -12,6 +12,7 @@
 //! cargo bench --bench nodes -- native        # writes with kv as a component and natively; two minutes
 //! cargo bench --bench nodes -- failover      # time without writes after losing the leader; seven minutes
 //! cargo bench --bench nodes -- failover 3600 # with an hour of full load first, which must cause no election
+//! cargo bench --bench nodes -- new-client    # the first write of a client that starts as the leader dies; a minute
 //! cargo bench --bench nodes -- idle          # 1, 100 and 1,000 unused clusters; ten minutes
 //! cargo bench --bench nodes -- start         # a node's start with a full kv and a long log; four minutes
 //! cargo bench --bench nodes -- start 100     # with 100 MB
@@ -56,6 +57,7 @@ mod long_queries;
 #[path = "../common/native.rs"]
 mod native;
 mod neighbours;
+mod new_client;
 mod rows;
 mod scrape;
 mod service_state;
@@ -75,7 +77,7 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB] | rows [COUNT] | described | archive | history";
+const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | new-client | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB] | rows [COUNT] | described | archive | history";
 
 fn main() -> ExitCode {
     // Cargo adds `--bench`.
@@ -93,6 +95,7 @@ fn main() -> ExitCode {
         ["idle"] => idle::measure(data_dir().path()),
         ["failover"] => failover::measure(data_dir().path(), failover::LOAD_SECONDS),
         ["failover", seconds] => failover::measure(data_dir().path(), seconds.parse().expect(USAGE)),
+        ["new-client"] => new_client::measure(data_dir().path()),
         ["start"] => start::measure(data_dir().path(), large::FULL_MEGABYTES),
         ["start", megabytes] => start::measure(data_dir().path(), megabytes.parse().expect(USAGE)),
         ["backup"] => backup::measure(data_dir().path(), large::FULL_MEGABYTES),
