@@ -1,0 +1,74 @@
+"""Compares the public APIs with the listings of the last release."""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import python_api
+import rust_api
+from rules import Fact, find_breaks, parse
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parent.parent
+
+# Each function takes the released listing, and returns the current one.
+APIS: dict[str, Callable[[set[Fact]], set[Fact]]] = {
+    "rust-crate": lambda released: list_crate(ROOT, "zraft", released),
+    "rust-backend-sdk": lambda released: list_crate(ROOT / "guests/sdk", "zraft_backend", released, "--all-features"),
+    "rust-service-sdk": lambda released: list_crate(ROOT / "guests/service", "zraft_service", released),
+    "python-client": lambda _: python_api.list_api(ROOT / "clients/python/src/zraft_client"),
+    "python-sdk": lambda _: python_api.list_api(ROOT / "guests/python/src/zraft_service"),
+    "typescript-client": lambda _: list_typescript(ROOT / "clients/typescript"),
+    "typescript-sdk": lambda _: list_typescript(ROOT / "guests/typescript"),
+}
+
+
+def main() -> None:
+    """Reports all breaks, and fails if there are any."""
+    parser = argparse.ArgumentParser(prog="tests/api/check", description=__doc__)
+    parser.add_argument("--freeze", action="store_true", help="at a release: add what is new to the listings")
+    parser.add_argument("--only", nargs="+", choices=APIS, default=list(APIS), metavar="API", help=", ".join(APIS))
+    arguments = parser.parse_args()
+    is_broken = False
+
+    for name in arguments.only:
+        file = HERE / "released" / f"{name}.txt"
+        is_first = arguments.freeze and not file.exists()
+        released = set() if is_first else parse(file.read_text())
+        current = APIS[name](released)
+        breaks = [] if is_first else find_breaks(released, current)
+
+        print(f"--- {name}: {'BROKEN' if breaks else 'compatible'}", *breaks, sep="\n", flush=True)
+        is_broken |= bool(breaks)
+        if arguments.freeze and not breaks:
+            file.write_text("".join(f"{fact}\n" for fact in sorted(current)))
+
+    if is_broken:
+        sys.exit('What was released must keep working. See "The public API" in docs/internals/contributing.md.')
+
+
+def list_crate(directory: Path, crate: str, released: set[Fact], *flags: str) -> set[Fact]:
+    """Lists the library of a Cargo package."""
+    metadata = json.loads(
+        subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=directory)
+    )
+    file = Path(metadata["target_directory"]) / "doc" / f"{crate}.json"
+    file.unlink(missing_ok=True)
+
+    # The flag for rustdoc also keeps cargo from taking the HTML of an earlier `cargo doc` for the result.
+    command = ["cargo", "rustdoc", "--quiet", "--locked", "--lib", *flags, "--", "--cap-lints=allow"]
+    subprocess.check_call(command, cwd=directory, env={**os.environ, "RUSTDOC": str(HERE / "rustdoc-json")})
+    return rust_api.list_api(file, released)
+
+
+def list_typescript(directory: Path) -> set[Fact]:
+    """Lists an npm package."""
+    return parse(subprocess.check_output(["node", HERE / "typescript_api.cjs", directory], text=True))
+
+
+if __name__ == "__main__":
+    main()
