@@ -24,6 +24,7 @@ mod history;
 mod input;
 mod kv;
 mod lifecycle;
+mod list;
 mod local;
 mod logging;
 mod logs;
@@ -121,7 +122,7 @@ enum Command {
     /// List the timers of a service, or run or drop one.
     Timers(timers::Timers),
     /// List the clusters that nodes host.
-    List(lifecycle::List),
+    List(list::List),
     /// Upgrade a running cluster to another component, or test the upgrade.
     Upgrade(upgrade::Upgrade),
     /// Transfer leadership of a cluster to another peer.
