@@ -1,22 +1,30 @@
 //! `zraft list`: finds the clusters that nodes host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::cli::connect::Identity;
 use crate::cli::members::names;
-use crate::cli::output::{Failure, Output};
+use crate::cli::output::{Failure, Output, complain};
 use crate::cli::runtime::block_on;
+use crate::client::{CallError, Client};
 use crate::protocol::PeerStatus;
-use crate::types::{ClusterId, NodeAddr};
+use crate::types::{ClusterId, NodeAddr, PeerId};
+
+/// Maximum number of nodes that are asked besides the given ones.
+const MAX_DISCOVERED_NODES: usize = 1024;
 
 #[derive(Debug, Args)]
 pub(super) struct List {
-    /// The nodes to ask: host:port.
+    /// The nodes to ask: host:port. The other nodes of their clusters are asked too.
     #[arg(required = true)]
     nodes: Vec<NodeAddr>,
+    /// Ask only the given nodes.
+    #[arg(long)]
+    no_discovery: bool,
     #[command(flatten)]
     identity: Identity,
 }
@@ -24,42 +32,84 @@ pub(super) struct List {
 impl List {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         block_on(async {
-            let client = self.identity.client()?;
-            let mut clusters: BTreeMap<ClusterId, Vec<PeerStatus>> = BTreeMap::new();
-            let mut unreachable = None;
-            for node in &self.nodes {
-                match client.status(node).await {
-                    Ok(status) => {
-                        status.peers.into_iter().for_each(|peer| clusters.entry(peer.cluster).or_default().push(peer));
-                    }
-                    Err(error) => {
-                        output.say(format_args!("node {node}: {error}"));
-                        unreachable = Some(error);
-                    }
-                }
-            }
-            let lines: Vec<_> = clusters.iter().map(|(cluster, peers)| as_text(*cluster, peers)).collect();
+            let (peers, unreachable) = self.ask_nodes(&self.identity.client()?).await;
+            let clusters = latest_of_each_cluster(peers);
+
+            let lines: Vec<_> = clusters.iter().map(as_text).collect();
             let text = if lines.is_empty() { "no clusters".to_owned() } else { lines.join("\n") };
-            let all: Vec<_> = clusters.iter().map(|(cluster, peers)| as_json(*cluster, peers)).collect();
+            let all: Vec<_> = clusters.iter().map(as_json).collect();
             output.result(text, &json!({ "clusters": all }));
+            warn_of_shared_names(&clusters);
             unreachable.map_or(Ok(()), |error| Err(error.into()))
         })
     }
+
+    /// Returns the peers of all nodes that answer, and the error of a given node that does not.
+    async fn ask_nodes(&self, client: &Client) -> (Vec<PeerStatus>, Option<CallError>) {
+        let mut pending: BTreeSet<_> = self.nodes.iter().cloned().collect();
+        let max_nodes = pending.len() + if self.no_discovery { 0 } else { MAX_DISCOVERED_NODES };
+        let mut asked = BTreeSet::new();
+        let mut peers = Vec::new();
+        let mut unreachable = None;
+        while !pending.is_empty() {
+            let statuses = join_all(pending.iter().map(|node| client.status(node))).await;
+            for (node, status) in pending.iter().zip(statuses) {
+                match status {
+                    Ok(status) => peers.extend(status.peers),
+                    Err(error) => {
+                        complain(format_args!("warning: clusters of node {node} may be missing: {error}"));
+                        if self.nodes.contains(node) {
+                            unreachable = Some(error);
+                        }
+                    }
+                }
+            }
+
+            asked.append(&mut pending);
+            let members = peers.iter().flat_map(|peer| peer.members.iter().chain(&peer.joining));
+            let known: BTreeSet<_> = members.map(|member| member.node().clone()).collect();
+            pending.extend(known.difference(&asked).take(max_nodes - asked.len()).cloned());
+        }
+        (peers, unreachable)
+    }
 }
 
-/// The status of the peer with the highest term, which has the most recent view of its cluster.
-fn latest(peers: &[PeerStatus]) -> &PeerStatus {
-    peers.iter().max_by_key(|peer| (peer.term, peer.leader.is_some())).expect("each listed cluster has a peer")
+/// Keeps the peer with the most recent view of each cluster, and sorts them by name.
+fn latest_of_each_cluster(mut peers: Vec<PeerStatus>) -> Vec<PeerStatus> {
+    peers.sort_by_key(|peer| (peer.term, peer.leader.is_some(), peer.commit));
+    let latest: BTreeMap<ClusterId, _> = peers.into_iter().map(|peer| (peer.cluster, peer)).collect();
+    let mut clusters: Vec<_> = latest.into_values().collect();
+    clusters.sort_by_cached_key(|cluster| peer_names(cluster).join(","));
+    clusters
 }
 
-fn as_text(cluster: ClusterId, peers: &[PeerStatus]) -> String {
-    let PeerStatus { leader, members, component, .. } = latest(peers);
+/// The distinct names of a cluster's peers, sorted. Most clusters have one.
+fn peer_names(status: &PeerStatus) -> Vec<&str> {
+    let names: BTreeSet<_> = status.members.iter().chain([&status.peer]).map(PeerId::name).collect();
+    names.into_iter().collect()
+}
+
+fn warn_of_shared_names(clusters: &[PeerStatus]) {
+    let mut by_name: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for status in clusters {
+        for name in peer_names(status) {
+            by_name.entry(name).or_default().push(status.cluster.to_string());
+        }
+    }
+    for (name, ids) in by_name.iter().filter(|(_, ids)| ids.len() > 1) {
+        complain(format_args!("warning: {} different clusters are named '{name}': {}", ids.len(), ids.join(", ")));
+    }
+}
+
+fn as_text(status: &PeerStatus) -> String {
+    let PeerStatus { cluster, leader, members, component, .. } = status;
+    let name = peer_names(status).join(",");
     let leader = leader.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
-    format!("cluster {cluster}\n  peers {}\n  leader {leader}\n  backend {component}", names(members).join(" "))
+    format!("{name}  leader {leader}  peers {}  cluster {cluster}  backend {component}", names(members).join(","))
 }
 
-fn as_json(cluster: ClusterId, peers: &[PeerStatus]) -> Value {
-    let PeerStatus { leader, members, component, .. } = latest(peers);
+fn as_json(status: &PeerStatus) -> Value {
+    let PeerStatus { cluster, leader, members, component, .. } = status;
     json!({
         "cluster": cluster.to_string(),
         "peers": names(members),

@@ -11,6 +11,24 @@ fn list(nodes: &Nodes) -> Vec<Value> {
 }
 
 #[test]
+fn list_finds_other_nodes_sorts_by_name_and_warns_of_a_shared_name() {
+    let mut nodes = Nodes::start(3);
+    nodes.create("c", "kv", &[]);
+    for (name, number) in [("b", 1), ("a", 2), ("b", 2)] {
+        nodes.run_ok(&["create", "--backend", "kv", &nodes.peers(name)[number].to_string()]);
+    }
+    let first = nodes.address(0).to_string();
+    let names = |listed: String| listed.lines().map(|line| &line[..1]).collect::<String>();
+    assert_eq!(names(nodes.run_ok(&["list", &first])), "abbc");
+    assert_eq!(names(nodes.run_ok(&["list", &first, "--no-discovery"])), "c");
+    assert!(nodes.run_err(0, &["list", &first]).contains("2 different clusters are named 'b'"));
+
+    nodes.kill(2);
+    assert!(nodes.run_err(0, &["list", &first]).contains("may be missing"));
+    nodes.run_err(4, &["list", &first, nodes.address(2).as_str()]);
+}
+
+#[test]
 fn clusters_are_listed_and_leadership_is_transferred() {
     let nodes = Nodes::start(3);
     nodes.create("kv", "kv", &[]);
