@@ -4,6 +4,8 @@
 //! `NAME.pem` is a certificate and `NAME-key.pem` its private key. `ca.pem` and `ca-key.pem` belong to the CA, and
 //! `crl.pem` is its revocation list. `token.pem` is the public key that belongs to `token-key.pem`, which signs tokens.
 
+mod previous;
+
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,7 +13,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::cli::output::{Failure, Output};
+use crate::cli::cert::previous::Previous;
+use crate::cli::output::{Failure, Output, complain};
 use crate::node::path_parser;
 use crate::transport::TlsFiles;
 use crate::transport::issue::{CertificateAuthority, Issued};
@@ -41,9 +44,13 @@ pub(super) enum Cert {
     Node {
         /// The node's advertised address: host:port.
         node: NodeAddr,
-        /// An additional host name or IP address of the node. May be repeated.
+        /// An additional host name or IP address of the node. May be repeated. With --replace, it is added to the
+        /// names of the existing certificate.
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
+        /// Leave out this name of the existing certificate. May be repeated.
+        #[arg(long = "drop-host", value_name = "HOST", requires = "replace")]
+        dropped: Vec<String>,
         #[command(flatten)]
         renewal: Renewal,
         #[command(flatten)]
@@ -101,6 +108,10 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
+    fn previous(&self, dir: &CertDir, name: &str) -> Result<Previous, Failure> {
+        if self.replace { Previous::read(&TlsFiles::in_folder(&dir.dir, name).cert) } else { Ok(Previous::default()) }
+    }
+
     fn overwrite(&self) -> OverwritePolicy {
         if self.replace { OverwritePolicy::Replace } else { OverwritePolicy::Keep }
     }
@@ -121,14 +132,29 @@ impl Cert {
                 let authority = CertificateAuthority::create(&new_ca_name()?, days).map_err(refused)?;
                 store(&dir.dir, CA, authority.pem(), OverwritePolicy::Keep)?
             }
-            Self::Node { node, hosts, renewal, dir, days } => {
-                let issued = dir.authority()?.issue_node(&node, &hosts, days).map_err(refused)?;
-                store(&dir.dir, &file_name(&node), &issued, renewal.overwrite())?
+            Self::Node { node, hosts, dropped, renewal, dir, days } => {
+                let authority = dir.authority()?;
+                let name = file_name(&node);
+                let mut hosts = renewal.previous(&dir, &name)?.other_hosts(&node, &hosts, &dropped)?;
+                let issued = authority.issue_node(&node, &hosts, days).map_err(refused)?;
+                let written = store(&dir.dir, &name, &issued, renewal.overwrite())?;
+                hosts.insert(0, node.host().to_owned());
+                report_written(&written, &hosts, output);
+                return Ok(());
             }
             Self::Client { name, admin, renewal, dir, days } => {
                 let authority = dir.authority()?;
+                let previous = renewal.previous(&dir, &name)?;
                 let issue = if admin { CertificateAuthority::issue_admin } else { CertificateAuthority::issue_client };
-                store(&dir.dir, &name, &issue(&authority, &name, days).map_err(refused)?, renewal.overwrite())?
+                let written =
+                    store(&dir.dir, &name, &issue(&authority, &name, days).map_err(refused)?, renewal.overwrite())?;
+                if previous.is_admin && !admin {
+                    complain(format_args!(
+                        "warning: {name} was an administrator, and the new certificate is that of an ordinary client; \
+                         to keep the role, run this again with --admin"
+                    ));
+                }
+                written
             }
             Self::TokenKey { renewal, dir } => {
                 let pair = SigningKey::create().map_err(Failure::failed)?;
@@ -136,10 +162,21 @@ impl Cert {
             }
             Self::Revoke { cert, dir } => return dir.revoke(&cert, output),
         };
-        let (cert, key) = (written.cert.display().to_string(), written.key.display().to_string());
-        output.result(format_args!("wrote {cert} and {key}"), &json!({ "cert": cert, "key": key }));
+        report_written(&written, &[], output);
         Ok(())
     }
+}
+
+fn report_written(written: &TlsFiles, hosts: &[String], output: Output) {
+    let cert = written.cert.display().to_string();
+    let key = written.key.display().to_string();
+    let mut text = format!("wrote {cert} and {key}");
+    let mut json = json!({ "cert": cert, "key": key });
+    if !hosts.is_empty() {
+        text.push_str(&format!("\nnames: {}", hosts.join(", ")));
+        json["hosts"] = json!(hosts);
+    }
+    output.result(text, &json);
 }
 
 impl CertDir {

@@ -168,3 +168,20 @@ fn certificates_that_do_not_fit_together_leave_the_present_ones_in_use() {
     until_renewed(&nodes, 0, 1);
     nodes.run_ok(&["status", nodes.address(0).as_str()]);
 }
+
+#[test]
+fn a_renewal_keeps_names_and_warns_of_what_it_loses() {
+    let nodes = Nodes::prepare(1);
+    let renew = ["cert", "node", "--replace", nodes.address(0).as_str()];
+    let names = |flags: &[&str]| nodes.run_ok(&[&renew, flags].concat()).lines().last().unwrap().to_owned();
+    names(&["--host", "db.example", "--host", "::1", "--host", "10.8.0.1"]);
+    assert_eq!(names(&[]), "names: 127.0.0.1, 10.8.0.1, ::1, db.example");
+    names(&["--host", "new", "--drop-host", "DB.example", "--drop-host", "0::1"]);
+    assert_eq!(names(&[]), "names: 127.0.0.1, 10.8.0.1, new");
+
+    replace(&nodes.certs().join(format!("{}.pem", stem(&nodes, 0))), "damaged");
+    assert!(nodes.run_err(0, &renew).contains("has only the names"));
+    assert_eq!(nodes.run_err(0, &["cert", "client", "admin", "--replace", "--admin"]), "");
+    assert!(nodes.run_err(0, &["cert", "client", "admin", "--replace"]).contains("was an administrator"));
+    assert!(nodes.run_err(2, &["cert", "client", "ca", "--replace"]).contains("belongs to a CA"));
+}
