@@ -162,8 +162,10 @@ fn certificates_that_do_not_fit_together_leave_the_present_ones_in_use() {
     let own = fs::read_to_string(&key).unwrap();
     replace(&key, &fs::read_to_string(nodes.certs().join("alice-key.pem")).unwrap());
     until("the node complains", || nodes.log(0).contains("the certificates on disk cannot be used"));
-    nodes.run_ok(&["status", nodes.address(0).as_str()]);
+    let warns = || nodes.run_ok(&["status", nodes.address(0).as_str()]).contains("on disk cannot be used");
+    until("the status warns", warns);
     replace(&key, &own);
+    until("the warning ends", || !warns());
     nodes.run_ok(&["cert", "node", "--replace", nodes.address(0).as_str()]);
     until_renewed(&nodes, 0, 1);
     nodes.run_ok(&["status", nodes.address(0).as_str()]);

@@ -319,6 +319,7 @@ impl EventLoop {
             }
             Event::StoreFailed(error) => return Some(Ended::StoreFailed(error)),
             Event::DiskFull(is_full) => self.disk_full_changed(is_full),
+            Event::CertificateWarning(warning) => self.certificate_warning = warning,
             Event::LogRead { incarnation, read, entries } => self.entries_read(incarnation, read, entries),
             Event::Machine { incarnation, event } => self.handle_machine_event(incarnation, *event),
             Event::SnapshotSent { from, to, ok } => {

@@ -118,6 +118,8 @@ pub(in crate::node) struct EventLoop {
     pub(super) startup_progress: StartupProgress,
     pub(super) full_disks: FullDisks,
     pub(super) architectures: Architectures,
+    /// Set while the certificates on disk cannot be used.
+    pub(super) certificate_warning: Option<String>,
     /// Set while the node shuts down.
     pub(super) shutdown: Option<Shutdown>,
     /// The origin of the monotonic clock.
@@ -234,6 +236,7 @@ impl EventLoop {
             jobs: Vec::new(),
             full_disks: FullDisks::default(),
             architectures: Architectures::default(),
+            certificate_warning: None,
             shutdown: None,
             started_at: Instant::now(),
             clocks,

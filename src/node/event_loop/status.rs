@@ -49,6 +49,7 @@ impl EventLoop {
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
             named().filter_map(failure_warning).collect(),
             credentials.warnings(SystemTime::now()),
+            self.certificate_warning.iter().cloned().collect(),
             self.parts.snapshot_transfers.warnings(),
             self.architectures.warnings(&sharing),
             silence_warnings(&contacts),

@@ -210,6 +210,8 @@ pub(in crate::node) enum Event {
     StoreFailed(StoreError),
     /// The disk has become full, or has free space again.
     DiskFull(bool),
+    /// Why the certificates on disk were rejected, or `None` once they are usable again.
+    CertificateWarning(Option<String>),
     /// Entries were read from the store.
     LogRead { incarnation: Incarnation, read: LogRead, entries: Result<Vec<Entry>, StoreError> },
     /// An event from a peer's machine.

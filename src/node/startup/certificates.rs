@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use tokio::sync::mpsc;
+
 use crate::node::http::listener::server::HttpControl;
+use crate::node::messages::event::Event;
 use crate::transport::{Credentials, Endpoint, TransportError};
 
 /// How often the files are read.
@@ -11,9 +14,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the same problem with the certificate is logged.
 const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 
+const REJECTED: &str = "the certificates on disk cannot be used; the node keeps the old ones";
+
 /// Renews the credentials of the endpoints and the HTTP listener, if any, whenever their files change. Runs until the
 /// node stops.
-pub(in crate::node) async fn watch(endpoints: [Endpoint; 2], http: Option<HttpControl>, mut credentials: Credentials) {
+pub(in crate::node) async fn watch(
+    endpoints: [Endpoint; 2],
+    http: Option<HttpControl>,
+    mut credentials: Credentials,
+    events: mpsc::Sender<Event>,
+) {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let (mut last_failure, mut warned) = (None, None);
     loop {
@@ -34,9 +44,16 @@ pub(in crate::node) async fn watch(endpoints: [Endpoint; 2], http: Option<HttpCo
         if let Err(reason) = &renewed
             && last_failure.as_ref() != Some(reason)
         {
-            tracing::warn!(reason, "the certificates on disk cannot be used; the node keeps the old ones");
+            tracing::warn!(reason, "{REJECTED}");
         }
-        last_failure = renewed.err();
+
+        let failure = renewed.err();
+        if failure != last_failure {
+            let warning = failure.as_ref().map(|reason| format!("{REJECTED}: {reason}"));
+            // Sending only fails if the event loop has ended.
+            let _ = events.send(Event::CertificateWarning(warning)).await;
+        }
+        last_failure = failure;
     }
 }
 

@@ -71,7 +71,7 @@ pub(in crate::node) async fn run(
     let discovery = Discovery::new(&node, &options, hints::open(HintFile::in_dir(&config.log_dir), !peers.is_empty()));
     let archiving = Archiving::new(options.archive_targets, store.clone(), min_free_bytes, events.clone());
     let watching_disk = disk_space::watch(store.clone(), min_free_bytes, Arc::clone(&archiving), events.clone());
-    let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, archiving, discovery, events)?;
+    let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, archiving, discovery, events.clone())?;
     let listener = Listener::new(
         parts.coordinator.clone(),
         transfer_thread.address.clone(),
@@ -92,7 +92,7 @@ pub(in crate::node) async fn run(
         tokio::spawn(listener.run()),
         tokio::spawn(watching_disk),
         tokio::spawn(scrubbing),
-        tokio::spawn(certificates::watch(endpoints, http_control, credentials)),
+        tokio::spawn(certificates::watch(endpoints, http_control, credentials, events)),
         tokio::spawn(recent.sample(latencies)),
     ];
     let listening_on = endpoint.local_addr()?;
