@@ -44,7 +44,19 @@ impl Identity {
                 name = self.name,
             ))
         };
-        Credentials::load(&TlsFiles::in_folder(&self.certs, &self.name)).map_err(hint)
+        let loaded = Credentials::load(&TlsFiles::in_folder(&self.certs, &self.name));
+        match self.files_of_node() {
+            Some(files) if loaded.is_err() => Ok(Credentials::load(&files)?),
+            _ => loaded.map_err(hint),
+        }
+    }
+
+    /// For `--as node`, the files that the environment configures for a node. A container's health check has no shell
+    /// that could pass them as arguments.
+    fn files_of_node(&self) -> Option<TlsFiles> {
+        let path = |variable| std::env::var_os(variable).map(PathBuf::from);
+        let files = TlsFiles { ca: path("ZRAFT_CA")?, cert: path("ZRAFT_CERT")?, key: path("ZRAFT_KEY")?, crl: None };
+        (self.name == "node").then_some(files)
     }
 }
 

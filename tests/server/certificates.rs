@@ -187,3 +187,14 @@ fn a_renewal_keeps_names_and_warns_of_what_it_loses() {
     assert!(nodes.run_err(0, &["cert", "client", "admin", "--replace"]).contains("was an administrator"));
     assert!(nodes.run_err(2, &["cert", "client", "ca", "--replace"]).contains("belongs to a CA"));
 }
+
+#[test]
+fn a_health_check_as_the_node_uses_the_files_that_its_environment_names() {
+    let nodes = Nodes::start(1);
+    let TlsFiles { ca, cert, key, .. } = TlsFiles::in_folder(&nodes.certs(), &stem(&nodes, 0));
+    for (name, code) in [("node", 0), ("misspelled", 2)] {
+        let mut check = nodes.command(&["health", nodes.address(0).as_str(), "--as", name, "--timeout-ms", "20000"]);
+        check.envs([("ZRAFT_CA", &ca), ("ZRAFT_CERT", &cert), ("ZRAFT_KEY", &key)]);
+        assert_eq!(check.output().unwrap().status.code(), Some(code));
+    }
+}
