@@ -212,6 +212,7 @@ impl Nodes {
             .args(arguments)
             .env("ZRAFT_CERTS", self.certs())
             .env_remove("ZRAFT_IDENTITY")
+            .env("XDG_CACHE_HOME", self.dir.path().join("cache"))
             // Replays then compile each component only once, as they do in the scripts of `zraft bisect`.
             .env("ZRAFT_BISECT_COMPILED", self.dir.path().join("compiled"))
             .envs(self.variables.clone());

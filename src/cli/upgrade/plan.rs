@@ -1,17 +1,30 @@
 //! Shows what the upgrade of a service changes, and prepares it while the old component serves.
 
+mod cache;
+
 use std::time::Duration;
 
 use crate::cli::output::{Failure, Output};
 use crate::cli::printable::in_line;
 use crate::cli::progress::Progress;
+use crate::cli::upgrade::plan::cache::TargetCache;
 use crate::client::ClusterAdmin;
 use crate::protocol::{DataWrite, DataWritten, UpgradePlan, UpgradeTarget};
 use crate::settings::Budgets;
+use crate::types::Digest;
 use crate::wasm::Inspection;
 
-/// Compiles a service here, to learn its description.
+/// Returns the description of a service, from the user's cache if possible.
 pub(super) fn target(component: &[u8], drop: Vec<String>) -> Result<UpgradeTarget, Failure> {
+    let target = match TargetCache::of_user() {
+        Some(cache) => cache.get_or_insert(Digest::of(component), || describe(component))?,
+        None => describe(component)?,
+    };
+    Ok(UpgradeTarget { drop, ..target })
+}
+
+/// Compiles a service here, because its description is the result of a call.
+fn describe(component: &[u8]) -> Result<UpgradeTarget, Failure> {
     let inspection = Inspection::of(component, &[], Budgets::default());
     match inspection.map_err(|error| Failure::failed(error.to_string()))? {
         Inspection { refusal: Some(reason), .. } => Err(Failure::failed(format!("nodes would refuse it: {reason}"))),
@@ -19,7 +32,7 @@ pub(super) fn target(component: &[u8], drop: Vec<String>) -> Result<UpgradeTarge
             Err(Failure::usage("only the upgrade of a service has a plan; --canary tests that of a backend"))
         }
         Inspection { description, has_migration, .. } => {
-            Ok(UpgradeTarget { description: description.map(|it| it.to_json()), has_migration, drop })
+            Ok(UpgradeTarget { description: description.map(|it| it.to_json()), has_migration, drop: Vec::new() })
         }
     }
 }
