@@ -18,7 +18,7 @@ use crate::types::{ParseError, PeerId};
 const ATTEMPTS: u32 = 5;
 
 /// The certificate to use.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct Identity {
     /// Directory with the certificates: ca.pem, NAME.pem and NAME-key.pem.
     #[arg(long, env = "ZRAFT_CERTS", value_name = "DIR", default_value = "certs", value_parser = path_parser())]

@@ -1,6 +1,8 @@
 //! `zraft create`: creates a cluster from a component, a backup or an archive.
 
-use std::path::PathBuf;
+mod existing;
+
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
@@ -11,6 +13,7 @@ use crate::cli::access::{DefaultAccess, Grant, complete_list, first_list};
 use crate::cli::backup::restore::Restore;
 use crate::cli::component_file::{COMPILING, component_progress, read_component};
 use crate::cli::connect::Identity;
+use crate::cli::create::existing::{Outcome, Wanted};
 use crate::cli::history::{ReadingFlags, Restored, is_archive, parse_moment, with_moment};
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
@@ -20,7 +23,7 @@ use crate::client::{Created, NewCluster};
 use crate::history::Point;
 use crate::protocol::PeerStatus;
 use crate::settings::{ClusterSettings, Setting};
-use crate::types::PeerId;
+use crate::types::{Digest, PeerId};
 
 #[derive(Debug, Args)]
 pub(super) struct Create {
@@ -43,6 +46,10 @@ pub(super) struct Create {
     at: Option<Point>,
     #[command(flatten)]
     reading: ReadingFlags,
+    /// Succeed without a change if the cluster exists and serves, also if it has moved. Warns if its peers, component,
+    /// settings or access list differ from those given.
+    #[arg(long)]
+    if_absent: bool,
     /// Configuration string for a backend.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
@@ -64,53 +71,86 @@ pub(super) struct Create {
 
 impl Create {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let (peers, identity, changes) = (self.peers, self.identity, self.settings.changes()?);
-        let backend = match (self.from, self.backend) {
-            (Some(from), backend) => {
-                let (first, count) = (peers[0].clone(), peers.len());
-                let has_timers = changes.contains(&Setting::Timers(true));
-                let is_replayed = self.at.is_some() || is_archive(&from);
-                if is_replayed {
-                    block_on(check_nodes(&identity, &peers))?;
-                }
-                let restore = move |from| Restore { peers, from, backend, changes, identity }.run();
-                if !is_replayed {
-                    report_created(&restore(from)?, count, None, output);
-                    return Ok(());
-                }
-                let (created, moment) = with_moment(from, self.at.unwrap_or(Point::Latest), self.reading, restore)?;
-                report_created(&created, count, Some(&moment), output);
-                if !has_timers {
-                    output.say(format_args!("its timers wait for `zraft settings {first} --timers on`"));
-                }
-                output.say(format_args!("it has no archive until `zraft archive on {first}`"));
-                return Ok(());
-            }
-            (None, Some(backend)) => backend,
-            (None, None) => {
-                return Err(Failure::usage("specify a component with --service or --backend, or a backup with --from"));
-            }
+        let wanted = Wanted {
+            peers: self.peers.clone(),
+            identity: self.identity.clone(),
+            changes: self.settings.changes()?,
+            component: None,
+            access: None,
+            may_exist: self.if_absent,
         };
-        let component = read_component(&backend)?;
+        match (self.from.clone(), self.backend.clone()) {
+            (Some(from), _) => self.restore(wanted, from, output),
+            (None, Some(backend)) => self.create(wanted, &backend, output),
+            (None, None) => {
+                Err(Failure::usage("specify a component with --service or --backend, or a backup with --from"))
+            }
+        }
+    }
+
+    fn restore(self, wanted: Wanted, from: PathBuf, output: Output) -> Result<(), Failure> {
+        let first = &self.peers[0];
+        let count = self.peers.len();
+        if let Some(existing) = wanted.find()? {
+            existing.report(output);
+            return Ok(());
+        }
+
+        let has_timers = wanted.changes.contains(&Setting::Timers(true));
+        let restore = move |from: PathBuf| {
+            // A pipe can be read only once.
+            wanted.create(from.is_file(), || {
+                let Wanted { peers, changes, identity, .. } = wanted.clone();
+                Restore { peers, from: from.clone(), backend: self.backend.clone(), changes, identity }.run()
+            })
+        };
+        if self.at.is_none() && !is_archive(&from) {
+            report(&restore(from)?, count, None, output);
+            return Ok(());
+        }
+
+        if !self.if_absent {
+            block_on(check_nodes(&self.identity, &self.peers))?;
+        }
+        let (outcome, moment) = with_moment(from, self.at.unwrap_or(Point::Latest), self.reading, restore)?;
+        report(&outcome, count, Some(&moment), output);
+        if matches!(outcome, Outcome::Created(_)) {
+            if !has_timers {
+                output.say(format_args!("its timers wait for `zraft settings {first} --timers on`"));
+            }
+            output.say(format_args!("it has no archive until `zraft archive on {first}`"));
+        }
+        Ok(())
+    }
+
+    fn create(self, wanted: Wanted, backend: &Path, output: Output) -> Result<(), Failure> {
+        let component = read_component(backend)?;
         let mut settings = ClusterSettings::default();
-        changes.into_iter().for_each(|setting| settings.set(setting));
+        wanted.changes.iter().copied().for_each(|setting| settings.set(setting));
         let named = self.grant.into_iter().map(|Grant(name, access)| (name, access)).collect();
         let mut list = AccessList { default: self.default_access.0, named };
         self.anonymous.give_to_anonymous(&mut list);
         list.check().map_err(|error| Failure::usage(error.to_string()))?;
+
+        let wanted = Wanted { component: Some(Digest::of(&component)), access: Some(list.clone()), ..wanted };
+        if let Some(existing) = wanted.find()? {
+            existing.report(output);
+            return Ok(());
+        }
+
+        let config = Bytes::from(self.config);
         let access = first_list(&list);
-        block_on(async {
-            let client = identity.client()?;
-            let (first, count, size_bytes) = (peers[0].clone(), peers.len(), component.len() as u64);
-            let config = Bytes::from(self.config);
-            let new = NewCluster { config, settings: settings.base, access, ..NewCluster::new(peers, component) };
-            let waiting = async || component_progress(&client, size_bytes, COMPILING);
-            let created = progress::during(client.create(new), waiting).await?;
-            change_after_creation(&client, &first, &settings.extended.changes()).await?;
-            complete_list(&client, &first, &list).await?;
-            report_created(&created, count, None, output);
-            Ok(())
-        })
+        let new = NewCluster { config, settings: settings.base, access, ..NewCluster::new(self.peers, component) };
+        let attempt = async || {
+            let client = self.identity.client()?;
+            let waiting = async || component_progress(&client, new.component.len() as u64, COMPILING);
+            let created = progress::during(client.create(new.clone()), waiting).await?;
+            change_after_creation(&client, &new.peers[0], &settings.extended.changes()).await?;
+            complete_list(&client, &new.peers[0], &list).await?;
+            Ok(created)
+        };
+        report(&wanted.create(true, || block_on(attempt()))?, new.peers.len(), None, output);
+        Ok(())
     }
 }
 
@@ -135,13 +175,16 @@ async fn check_nodes(identity: &Identity, peers: &[PeerId]) -> Result<(), Failur
     Ok(())
 }
 
-/// Prints what was created.
-fn report_created(created: &Created, peer_count: usize, moment: Option<&Restored>, output: Output) {
-    let Created { cluster, leader } = created;
+/// Prints what was created or found.
+fn report(outcome: &Outcome, peer_count: usize, moment: Option<&Restored>, output: Output) {
+    let Created { cluster, leader } = match outcome {
+        Outcome::Created(created) => created,
+        Outcome::Exists(existing) => return existing.report(output),
+    };
     let leader = leader.as_ref().map(ToString::to_string);
     let led_by = leader.as_ref().map_or("no leader yet".to_owned(), |leader| format!("leader {leader}"));
     let mut text = format!("created cluster {cluster} with {peer_count} peers, {led_by}");
-    let mut json = json!({ "cluster": cluster.to_string(), "leader": leader });
+    let mut json = json!({ "cluster": cluster.to_string(), "leader": leader, "created": true });
     if let Some(Restored { moment, continues_after }) = moment {
         text.push_str(&format!("\nits state is that at {moment}\nits own entries follow index {continues_after}"));
         json["restored"] = moment.to_json();

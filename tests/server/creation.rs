@@ -1,5 +1,6 @@
 //! Tests that cluster creation is atomic: it either succeeds on all nodes or leaves nothing behind.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -193,4 +194,45 @@ fn a_new_cluster_does_not_wait_for_an_election_timeout() {
     let write = async { timeout(MAX_WAIT, nodes.kv("kv").put("key", "value")).await };
     runtime().block_on(write).unwrap().unwrap();
     assert_eq!(nodes.leader("kv"), 0, "the first peer stands for election");
+}
+
+#[test]
+fn racing_creations_if_absent_agree_on_one_cluster() {
+    let nodes = Nodes::start(2);
+    let race = |name: &str, source: [&str; 2]| {
+        let peers = nodes.peers(name);
+        let racers = [[&peers[0], &peers[1]], [&peers[1], &peers[0]]].map(|peers| {
+            let mut command = nodes.command(&["create", "--if-absent", "--json"]);
+            command.args(source).args(peers.map(ToString::to_string)).stdout(Stdio::piped()).spawn().unwrap()
+        });
+        let [first, second]: [serde_json::Value; 2] =
+            racers.map(|racer| serde_json::from_slice(&racer.wait_with_output().unwrap().stdout).unwrap());
+        assert_eq!(first["cluster"], second["cluster"], "{first} {second}");
+        assert_ne!(first["created"], second["created"], "{first} {second}");
+    };
+    nodes.provide_compiled(KV);
+    race("kv", ["--backend", "kv"]);
+
+    let backup = nodes.folder().join("kv.backup");
+    nodes.run_ok(&["backup", &nodes.peers("kv")[0].to_string(), backup.to_str().unwrap()]);
+    race("copy", ["--from", backup.to_str().unwrap()]);
+}
+
+#[test]
+fn creation_if_absent_warns_of_differences_and_refuses_what_is_not_one_whole_cluster() {
+    let nodes = Nodes::start(2);
+    let [first, second] = [0, 1].map(|number| nodes.peers("kv")[number].to_string());
+    let create = |code, more: &[&str]| nodes.run_err(code, &[&["create", "--if-absent", &first], more].concat());
+    nodes.run_ok(&["create", &first, "--backend", "kv", "--default-access", "none"]);
+    assert_eq!(create(0, &["--backend", "kv", "--default-access", "none"]), "");
+
+    let warnings = create(0, &[&second, "--backend", "lock", "--max-sessions", "7"]);
+    for part in ["peers", "component", "settings", "access list"] {
+        assert!(warnings.contains(&format!("its {part} differ")), "{warnings}");
+    }
+    // An interrupted creation with these arguments leaves the same list.
+    assert!(create(3, &["--backend", "kv", "--anonymous", "read"]).contains("incomplete"));
+
+    nodes.run_ok(&["create", &second, "--backend", "kv"]);
+    assert!(create(1, &[&second, "--backend", "kv"]).contains("different clusters"));
 }
