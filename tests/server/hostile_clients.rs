@@ -285,7 +285,7 @@ fn one_identity_may_have_only_so_many_connections_and_others_are_served() {
                 Err(error) => break error,
             }
         };
-        assert_eq!(connections.len(), 256, "{refused}");
+        assert_eq!(connections.len(), 2048, "{refused}");
         assert!(refused.to_string().contains("one identity"), "{refused}");
         nodes.run_ok(&["status", "--as", "alice", nodes.address(0).as_str()]);
         drop(connections);

@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use quinn::crypto::rustls::{HandshakeData, QuicServerConfig};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::connection::{Connection, canonical};
 use super::endpoint::Incoming;
 use super::keyring::{Keyring, Keys};
-use super::limits::{ConnectionLimiter, Limits};
+use super::limits::{ConnectionLimiter, ConnectionPermit, LimitReached, Limits, Slot};
 use super::tuning;
 use crate::transport::error::{ConnectionLost, TransportError, alert_of};
 use crate::transport::pki::identity::Role;
@@ -90,7 +90,8 @@ impl Acceptor {
             let Ok(permit) = Arc::clone(&self.handshakes).acquire_owned().await else { return };
             let (acceptor, accepted) = (Arc::clone(&self), accepted.clone());
             tokio::spawn(async move {
-                if let Some(incoming) = acceptor.handle_incoming(incoming).await {
+                let mut permit = Some(permit);
+                if let Some(incoming) = acceptor.handle_incoming(incoming, &mut permit).await {
                     // An error means that the endpoint was dropped: the connection is then closed by its drop.
                     drop(accepted.send(incoming).await);
                 }
@@ -99,10 +100,15 @@ impl Acceptor {
         }
     }
 
-    async fn handle_incoming(&self, incoming: quinn::Incoming) -> Option<Incoming> {
+    async fn handle_incoming(
+        &self,
+        incoming: quinn::Incoming,
+        handshake_permit: &mut Option<OwnedSemaphorePermit>,
+    ) -> Option<Incoming> {
         let remote = canonical(incoming.remote_address());
         let seen = CertificateCell::default();
-        let refused = match tokio::time::timeout(self.timeout, self.perform_handshake(incoming, remote, &seen)).await {
+        let handshake = self.perform_handshake(incoming, remote, &seen, handshake_permit);
+        let refused = match tokio::time::timeout(self.timeout, handshake).await {
             Ok(Ok(incoming)) => return Some(incoming),
             Ok(Err(Failure::Refused(refused))) => refused,
             Ok(Err(Failure::Abandoned(reason))) => {
@@ -133,13 +139,14 @@ impl Acceptor {
         incoming: quinn::Incoming,
         remote: SocketAddr,
         seen: &CertificateCell,
+        handshake_permit: &mut Option<OwnedSemaphorePermit>,
     ) -> Result<Incoming, Failure> {
         let broken = |error: String| Failure::Refused(Rejection { identity: None, reason: error });
         let keys = self.keyring.keys();
         let mut config = config(&keys, Arc::clone(seen)).map_err(|error| broken(error.to_string()))?;
         config.transport_config(Arc::new(tuning::accepting(remote)));
         let connecting = incoming.accept_with(Arc::new(config)).map_err(|error| explain(error, seen))?;
-        let quic = connecting.await.map_err(|error| explain(error, seen))?;
+        let quic = Arc::new(connecting.await.map_err(|error| explain(error, seen))?);
         let Some(identity) = proven_role(seen) else {
             return Err(broken("the handshake ended without a certificate".to_owned()));
         };
@@ -159,16 +166,32 @@ impl Acceptor {
         if !self.protocols.contains(&protocol) {
             return Err(refuse(CloseCode::NOT_ALLOWED, format!("{protocol} is not spoken on this port")));
         }
-        let permit = self.limiter.admit(&identity).map_err(|reason| refuse(CloseCode::LIMIT, reason))?;
+        let slot = Slot { role: identity.clone(), protocol, quic: Arc::downgrade(&quic) };
+        let admitted = self.admit(&slot, handshake_permit).await;
+        let permit = admitted.map_err(|limit| refuse(CloseCode::LIMIT, limit.to_string()))?;
         quic.set_receive_window(tuning::window(protocol).into());
         if identity.is_node() && protocol == Protocol::Client {
             quic.set_max_concurrent_bi_streams(tuning::MAX_BIDI_STREAMS_OF_NODE.into());
         }
         welcome(&quic).await.map_err(Failure::Abandoned)?;
-        let quic = Arc::new(quic);
         self.keyring.watch(&quic, &keys);
         let connection = Connection::new(quic, identity.clone(), protocol, Some(permit));
         Ok(Incoming { identity, remote, protocol, connection })
+    }
+
+    async fn admit(
+        &self,
+        slot: &Slot,
+        handshake_permit: &mut Option<OwnedSemaphorePermit>,
+    ) -> Result<ConnectionPermit, LimitReached> {
+        let limit = match self.limiter.admit(slot) {
+            Ok(permit) => return Ok(permit),
+            Err(limit) => limit,
+        };
+        // The limiter bounds the waiting connections, which must not delay the handshakes of others.
+        drop(handshake_permit.take());
+        self.limiter.swept(limit).await;
+        self.limiter.admit(slot)
     }
 }
 

@@ -1,10 +1,23 @@
 //! Limits on the number of accepted connections, in total and per identity.
+//!
+//! A killed process leaves its connections open until their idle timeout. So a connection that meets a limit starts a
+//! sweep, which probes all connections under that limit. Each new connection may then displace one that is still silent.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use tokio::sync::watch;
+
+use super::probe::{self, Probe};
 use crate::transport::pki::identity::Role;
+use crate::transport::{CloseCode, Protocol};
+
+/// How long the result of a sweep stands before the same limit can start another.
+const SWEEP_PAUSE: Duration = Duration::from_secs(1);
+
+/// Maximum number of new connections that wait for one sweep. Further ones are refused.
+const MAX_WAITING: usize = 512;
 
 /// Bounds on accepted connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,8 +27,7 @@ pub struct Limits {
     pub clients: usize,
     /// Maximum number of connections per client or admin identity.
     pub per_client: usize,
-    /// Maximum number of connections per node, across all protocols. The connections of a killed process count until
-    /// they time out.
+    /// Maximum number of connections per node, across all protocols.
     pub per_node: usize,
     /// Handshake timeout, which keeps silent clients from holding memory.
     pub handshake: Duration,
@@ -23,7 +35,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { clients: 4096, per_client: 256, per_node: 64, handshake: Duration::from_secs(5) }
+        Self { clients: 4096, per_client: 2048, per_node: 64, handshake: Duration::from_secs(5) }
     }
 }
 
@@ -31,54 +43,149 @@ impl Default for Limits {
 #[derive(Debug)]
 pub(super) struct ConnectionLimiter {
     limits: Limits,
-    counts: Mutex<Counts>,
+    state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct State {
     clients: usize,
     by_identity: BTreeMap<Role, usize>,
+    next_id: u64,
+    slots: BTreeMap<u64, Slot>,
+    /// The probes that have timed out, by slot.
+    silent: BTreeMap<u64, Probe>,
+    /// The running and recent sweeps, and whether each has ended.
+    sweeps: BTreeMap<LimitReached, watch::Sender<bool>>,
+}
+
+/// A connection that counts against the limits.
+#[derive(Clone, Debug)]
+pub(super) struct Slot {
+    pub(super) role: Role,
+    pub(super) protocol: Protocol,
+    pub(super) quic: Weak<quinn::Connection>,
+}
+
+/// The limit that forbids another connection.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum LimitReached {
+    #[error("{0} has {1} connections, the most that one identity may have here")]
+    Identity(Role, usize),
+    #[error("this node has {0} client connections, the most it serves")]
+    Clients(usize),
+}
+
+impl LimitReached {
+    fn covers(&self, slot: &Slot) -> bool {
+        match self {
+            Self::Identity(role, _) => slot.role == *role,
+            Self::Clients(_) => !slot.role.is_node(),
+        }
+    }
 }
 
 /// One connection's slot in the [`ConnectionLimiter`]. Dropping it frees the slot.
 #[derive(Debug)]
 pub(super) struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
-    role: Role,
+    id: u64,
 }
 
 impl ConnectionLimiter {
     pub(super) fn new(limits: Limits) -> Arc<Self> {
-        Arc::new(Self { limits, counts: Mutex::default() })
+        Arc::new(Self { limits, state: Mutex::default() })
     }
 
-    /// Admits one more connection of `role`, or returns the limit that forbids it.
-    pub(super) fn admit(self: &Arc<Self>, role: &Role) -> Result<ConnectionPermit, String> {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let held = counts.by_identity.get(role).copied().unwrap_or(0);
-        let allowed = if role.is_node() { self.limits.per_node } else { self.limits.per_client };
-        if held >= allowed {
-            return Err(format!("{role} has {held} connections, the most that one identity may have here"));
-        }
-        if !role.is_node() {
-            if counts.clients >= self.limits.clients {
-                return Err(format!("this node has {} client connections, the most it serves", counts.clients));
+    /// Admits a connection, if necessary in place of one that a sweep has found silent.
+    pub(super) fn admit(self: &Arc<Self>, slot: &Slot) -> Result<ConnectionPermit, LimitReached> {
+        let mut state = self.state();
+        while let Some(limit) = state.limit_reached(&self.limits, &slot.role) {
+            let displaced = state.remove_silent(&limit).ok_or(limit)?;
+            if let Some(quic) = displaced.quic.upgrade() {
+                quic.close(CloseCode::LIMIT.var_int(), b"this connection was silent, and another needed its place");
             }
-            counts.clients += 1;
         }
-        counts.by_identity.insert(role.clone(), held + 1);
-        Ok(ConnectionPermit { limiter: Arc::clone(self), role: role.clone() })
+        Ok(ConnectionPermit { limiter: Arc::clone(self), id: state.insert(slot.clone()) })
+    }
+
+    /// Waits until the connections under a limit have been probed, unless too many others wait for that.
+    pub(super) async fn swept(self: &Arc<Self>, limit: LimitReached) {
+        let start = |limit: &LimitReached| {
+            let ended = watch::Sender::new(false);
+            tokio::spawn(Arc::clone(self).sweep(limit.clone(), ended.clone()));
+            ended
+        };
+        // No more can be admitted than the limit holds, so the limits also bound the waiters of all sweeps together.
+        let (LimitReached::Identity(_, held) | LimitReached::Clients(held)) = limit;
+        let ended = self.state().sweeps.entry(limit).or_insert_with_key(start).clone();
+        if ended.receiver_count() < held.min(MAX_WAITING) {
+            // This cannot fail while the sender is held here.
+            let _ = ended.subscribe().wait_for(|has_ended| *has_ended).await;
+        }
+    }
+
+    async fn sweep(self: Arc<Self>, limit: LimitReached, ended: watch::Sender<bool>) {
+        let send = |(id, slot): (&u64, &Slot)| Some((*id, Probe::send(&slot.quic, slot.protocol)?));
+        let probes = self.state().slots.iter().filter(|(_, slot)| limit.covers(slot)).filter_map(send).collect();
+        let silent = probe::unanswered(probes).await;
+        self.state().mark_silent(silent);
+        ended.send_replace(true);
+
+        tokio::time::sleep(SWEEP_PAUSE).await;
+        self.state().sweeps.remove(&limit);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn limit_reached(&self, limits: &Limits, role: &Role) -> Option<LimitReached> {
+        let held = self.by_identity.get(role).copied().unwrap_or(0);
+        let allowed = if role.is_node() { limits.per_node } else { limits.per_client };
+        if held >= allowed {
+            return Some(LimitReached::Identity(role.clone(), held));
+        }
+        (!role.is_node() && self.clients >= limits.clients).then_some(LimitReached::Clients(self.clients))
+    }
+
+    fn insert(&mut self, slot: Slot) -> u64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        self.clients += usize::from(!slot.role.is_node());
+        *self.by_identity.entry(slot.role.clone()).or_default() += 1;
+        self.slots.insert(id, slot);
+        id
+    }
+
+    /// Returns `None` if the connection was displaced before.
+    fn remove(&mut self, id: u64) -> Option<Slot> {
+        let slot = self.slots.remove(&id)?;
+        self.silent.remove(&id);
+        self.clients -= usize::from(!slot.role.is_node());
+        match self.by_identity.get_mut(&slot.role) {
+            Some(held) if *held > 1 => *held -= 1,
+            _ => drop(self.by_identity.remove(&slot.role)),
+        }
+        Some(slot)
+    }
+
+    fn mark_silent(&mut self, probes: BTreeMap<u64, Probe>) {
+        self.silent.extend(probes.into_iter().filter(|(id, _)| self.slots.contains_key(id)));
+    }
+
+    /// Removes the oldest connection under a limit that is still silent. Forgets the probes that were answered late.
+    fn remove_silent(&mut self, limit: &LimitReached) -> Option<Slot> {
+        let is_covered = |id: &u64, _: &mut Probe| limit.covers(&self.slots[id]);
+        let (id, _) = self.silent.extract_if(.., is_covered).find(|(_, probe)| probe.is_unanswered())?;
+        self.remove(id)
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut counts = self.limiter.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        counts.clients -= usize::from(!self.role.is_node());
-        match counts.by_identity.get_mut(&self.role) {
-            Some(held) if *held > 1 => *held -= 1,
-            _ => drop(counts.by_identity.remove(&self.role)),
-        }
+        self.limiter.state().remove(self.id);
     }
 }
 
@@ -89,13 +196,13 @@ mod tests {
     #[test]
     fn dropped_connections_free_their_place_and_nodes_do_not_count_as_clients() {
         let limiter = ConnectionLimiter::new(Limits { clients: 3, per_client: 2, per_node: 1, ..Limits::default() });
-        let [ann, bob] = ["zraft://client/ann", "zraft://admin/bob"].map(|uri| Role::from_uri(uri).unwrap());
-        let node = Role::from_uri("zraft://node/h:1").unwrap();
+        let slot = |uri| Slot { role: Role::from_uri(uri).unwrap(), protocol: Protocol::Client, quic: Weak::new() };
+        let [ann, bob, node] = ["zraft://client/ann", "zraft://admin/bob", "zraft://node/h:1"].map(slot);
         let first = limiter.admit(&ann).unwrap();
         let _second = limiter.admit(&ann).unwrap();
-        assert!(limiter.admit(&ann).unwrap_err().contains("one identity"));
+        assert!(limiter.admit(&ann).unwrap_err().to_string().contains("one identity"));
         let _third = limiter.admit(&bob).unwrap();
-        assert!(limiter.admit(&bob).unwrap_err().contains("the most it serves"));
+        assert!(limiter.admit(&bob).unwrap_err().to_string().contains("the most it serves"));
         let _node = limiter.admit(&node).unwrap();
         assert!(limiter.admit(&node).is_err());
         drop(first);

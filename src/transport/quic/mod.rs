@@ -7,6 +7,7 @@ pub(super) mod handshake;
 pub(super) mod keyring;
 pub(super) mod limits;
 pub(super) mod peer;
+pub(super) mod probe;
 pub(super) mod process_watch;
 pub(super) mod resolve;
 pub(super) mod tuning;

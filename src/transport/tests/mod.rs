@@ -1,6 +1,7 @@
 //! Tests with real QUIC on 127.0.0.1, on ports that the system chooses.
 
 mod admission;
+mod departures;
 mod links;
 mod offers;
 mod streams;

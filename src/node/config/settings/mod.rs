@@ -184,7 +184,7 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_MAX_CONNECTIONS", value_name = "N", value_parser = written::number::<usize>)]
     #[serde(deserialize_with = "in_file::number")]
     pub max_connections: Option<usize>,
-    /// Maximum number of connections per client, identified by the name in its certificate [default: 256].
+    /// Maximum number of connections per client, identified by the name in its certificate [default: 2048].
     #[arg(long, env = "ZRAFT_MAX_CONNECTIONS_PER_CLIENT", value_name = "N", value_parser = written::number::<usize>)]
     #[serde(deserialize_with = "in_file::number")]
     pub max_connections_per_client: Option<usize>,
