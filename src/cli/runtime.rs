@@ -1,6 +1,7 @@
 //! The async runtime on which a command runs.
 
 use crate::cli::output::Failure;
+use crate::transport::Endpoint;
 
 /// Creates a runtime for one command.
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
@@ -10,14 +11,8 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 
 /// Runs a command, and then closes its connections properly. Nodes would otherwise keep them until their idle timeout.
 pub(super) fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    /// How often to yield afterwards: a dropped connection wakes its task, which wakes the endpoint's task.
-    const CLOSING_TURNS: usize = 16;
     let runtime = runtime()?;
     let result = runtime.block_on(command);
-    runtime.block_on(async {
-        for _ in 0..CLOSING_TURNS {
-            tokio::task::yield_now().await;
-        }
-    });
+    runtime.block_on(Endpoint::close_all_clients());
     result
 }

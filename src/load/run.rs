@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
 use super::{LoadClient, Measurement, Plan, Service};
+use crate::transport::Endpoint;
 
 /// How often progress is reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -180,6 +181,9 @@ impl<S: Service> ClientThread<'_, S> {
             // This always returns an error, because dropping the sender is the signal to stop.
             let _ = stopped.await;
         });
+
+        drop(local);
+        runtime.block_on(Endpoint::close_all_clients());
     }
 }
 

@@ -36,7 +36,7 @@ const MODULES: [(&str, u32); 30] = [
     ("store", 8),
     ("wasm", 8),
     ("transport", 8),
-    ("load", 8),
+    ("load", 9),
     ("archive", 9),
     ("client", 9),
     // Its HTTP listener is a client of the cluster.

@@ -1,5 +1,8 @@
 //! One UDP socket that accepts connections and dials others.
 
+#[cfg(feature = "load")]
+mod closing;
+
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -109,7 +112,10 @@ impl Endpoint {
     pub fn client(credentials: Credentials) -> Result<Self, TransportError> {
         let quic = open(tuning::endpoint(None), None, tuning::bind_any()?)?;
         let (_, accepted) = mpsc::channel(1);
-        Ok(Self::assemble(quic, Arc::new(Keyring::new(credentials)), None, accepted))
+        let endpoint = Self::assemble(quic, Arc::new(Keyring::new(credentials)), None, accepted);
+        #[cfg(feature = "load")]
+        closing::register(&endpoint);
+        Ok(endpoint)
     }
 
     fn assemble(

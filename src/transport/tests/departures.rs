@@ -60,3 +60,13 @@ async fn at_each_limit_only_silent_connections_are_displaced_and_only_as_many_as
         assert!(live.told_to_go_away().now_or_never().is_none(), "neither closed nor told to go away");
     }
 }
+
+#[tokio::test]
+async fn a_runtime_closes_even_the_connections_that_are_still_held() {
+    let ca = authority();
+    let (server, _) = node(&ca);
+    for connection in departed(&server, client(&ca).credentials(), 20, Endpoint::close_all_clients()).await {
+        let lost = within(connection.closed()).await;
+        assert!(lost.to_string().contains("the client has finished"), "{lost}");
+    }
+}
