@@ -15,6 +15,7 @@ use crate::cli::component_file::{COMPILING, component_progress, read_component};
 use crate::cli::connect::Identity;
 use crate::cli::create::existing::{Outcome, Wanted};
 use crate::cli::history::{ReadingFlags, Restored, is_archive, parse_moment, with_moment};
+use crate::cli::namesakes::warn_of_namesakes;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
 use crate::cli::runtime::block_on;
@@ -147,6 +148,7 @@ impl Create {
             let created = progress::during(client.create(new.clone()), waiting).await?;
             change_after_creation(&client, &new.peers[0], &settings.extended.changes()).await?;
             complete_list(&client, &new.peers[0], &list).await?;
+            warn_of_namesakes(&client, &new.peers).await;
             Ok(created)
         };
         report(&wanted.create(true, || block_on(attempt()))?, new.peers.len(), None, output);

@@ -12,6 +12,7 @@ use crate::cli::backup::files::{CHUNKS_AHEAD, Input};
 use crate::cli::component_file::read_component;
 use crate::cli::connect::Identity;
 use crate::cli::members;
+use crate::cli::namesakes::warn_of_namesakes;
 use crate::cli::output::Failure;
 use crate::cli::progress::{self, Progress, amount};
 use crate::cli::runtime::block_on;
@@ -38,11 +39,12 @@ impl Restore {
         block_on(async {
             let client = self.identity.client()?;
             let first = self.peers[0].clone();
-            let cluster = upload(&client, self.peers, saved).await?;
+            let cluster = upload(&client, self.peers.clone(), saved).await?;
             let waiting = async || members::state_transfers(&client, &first, "the cluster elects a leader").await;
             let leader = progress::during(serving_leader(&client, &first), waiting).await;
             // The backup's log must be replayed under its original settings, so the overrides are applied afterwards.
             change_after_creation(&client, &first, &self.changes).await?;
+            warn_of_namesakes(&client, &self.peers).await;
             Ok(Created { cluster, leader })
         })
     }
