@@ -6,12 +6,13 @@ mod report;
 mod service_call;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 
 use crate::cli::connect::{Identity, Peers};
-use crate::cli::output::{Failure, Output};
+use crate::cli::output::{Failure, Output, complain};
 use crate::load::{self, LoadError, Phase, Plan};
 
 use cluster::{BenchedCluster, Requests};
@@ -112,6 +113,9 @@ impl Bench {
         let mut progress = report::ProgressLine::new(output);
         let measured = load::run(cluster, &plan, |phase, second| progress.show(phase, second));
         progress.clear();
+        if let Some(refusal) = cluster.refusal.get() {
+            complain(format_args!("warning: requests have waited for connections: {refusal}"));
+        }
         let measured = measured.map_err(|error| match error {
             LoadError::Plan(_) => Failure::usage(error.to_string()),
             LoadError::Connect(_) | LoadError::Thread(_) => Failure::failed(error.to_string()),
@@ -185,6 +189,7 @@ impl Bench {
             threads: self.threads,
             has_sessions: self.sessions,
             requests,
+            refusal: Arc::default(),
         })
     }
 }

@@ -75,3 +75,12 @@ fn the_functions_of_a_service_are_measured() {
         "what a function returns as an error fails"
     );
 }
+
+#[test]
+fn refused_connections_are_reported() {
+    let mut nodes = Nodes::prepare(1);
+    nodes.start_node_with(0, "max_connections_per_client = 3");
+    nodes.create("kv", "kv", &[]);
+    let output = nodes.zraft(&["bench", &nodes.list("kv", &[0]), "--clients=4", "--connections=4", "--duration=3"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("has 3 connections"), "{output:?}");
+}

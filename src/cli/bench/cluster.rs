@@ -1,6 +1,7 @@
 //! A zraft cluster as the service to measure.
 
 use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use crate::cli::bench::service_call::ServiceCall;
 use crate::client::{self, Client, KvCommand, KvQuery, LightSession, Prepared, Session, SessionOptions};
 use crate::codec;
 use crate::load::{LoadClient, Service, key_name};
-use crate::transport::Credentials;
+use crate::transport::{ConnectError, Credentials};
 use crate::types::PeerId;
 
 /// The timeout of sessions and of requests.
@@ -23,6 +24,8 @@ pub(super) struct BenchedCluster {
     pub(super) threads: usize,
     pub(super) has_sessions: bool,
     pub(super) requests: Requests,
+    /// Set when the clients end, if a node has refused one of their connections.
+    pub(super) refusal: Arc<OnceLock<ConnectError>>,
 }
 
 /// The requests of the clients.
@@ -76,6 +79,16 @@ pub(super) struct ClusterClient {
     requests: Requests,
     /// The service's interface, if the requests are function calls.
     service: Option<client::Service>,
+    connection: Client,
+    refusal: Arc<OnceLock<ConnectError>>,
+}
+
+impl Drop for ClusterClient {
+    fn drop(&mut self) {
+        if let Some(refusal) = self.connection.refused_connection() {
+            self.refusal.get_or_init(|| refusal);
+        }
+    }
 }
 
 impl ClusterClient {
@@ -137,7 +150,13 @@ impl Service for BenchedCluster {
             } else {
                 AnySession::Light(Rc::clone(&shared[number % share]))
             };
-            clients.push(ClusterClient { session, requests: self.requests.clone(), service: service.clone() });
+            clients.push(ClusterClient {
+                session,
+                requests: self.requests.clone(),
+                service: service.clone(),
+                connection: connections[number % share].clone(),
+                refusal: Arc::clone(&self.refusal),
+            });
         }
         Ok(clients)
     }
