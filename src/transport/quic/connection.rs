@@ -15,6 +15,19 @@ use crate::transport::{CloseCode, Protocol};
 /// The size of a probe, which tests whether the other side is alive.
 const PROBE_BYTES: usize = 64;
 
+/// An accepted connection. The identity of the other side is proven, and it may use this protocol.
+#[derive(Debug)]
+pub struct Incoming {
+    /// The identity of the other side.
+    pub identity: Role,
+    /// The address of the other side.
+    pub remote: SocketAddr,
+    /// The purpose of the connection.
+    pub protocol: Protocol,
+    /// The connection.
+    pub connection: Connection,
+}
+
 /// A connection to an identified process. Cheap to clone; dropping the last clone closes it. An accepted connection
 /// counts against the limits of its identity until then, so drop lost connections.
 #[derive(Clone)]

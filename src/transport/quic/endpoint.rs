@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, mpsc};
 
-use super::connection::{Connection, canonical};
+use super::connection::{Connection, Incoming, canonical};
 use super::handshake::Acceptor;
 use super::keyring::Keyring;
 use super::limits::Limits;
@@ -34,19 +34,6 @@ pub struct EndpointOptions {
     pub credentials: Credentials,
     /// Bounds on accepted connections.
     pub limits: Limits,
-}
-
-/// An accepted connection. The identity of the other side is proven, and it may use this protocol.
-#[derive(Debug)]
-pub struct Incoming {
-    /// The identity of the other side.
-    pub identity: Role,
-    /// The address of the other side.
-    pub remote: SocketAddr,
-    /// The purpose of the connection.
-    pub protocol: Protocol,
-    /// The connection.
-    pub connection: Connection,
 }
 
 /// One UDP socket and its connections. Cheap to clone; dropping the last clone closes all connections.

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 use quinn::crypto::rustls::{HandshakeData, QuicServerConfig};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::connection::{Connection, canonical};
-use super::endpoint::Incoming;
+use super::connection::{Connection, Incoming, canonical};
 use super::keyring::{Keyring, Keys};
 use super::limits::{ConnectionLimiter, ConnectionPermit, LimitReached, Limits, Slot};
 use super::tuning;
