@@ -1,5 +1,6 @@
 //! `zraft serve`: runs a node until a signal stops it.
 
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::cli::logging::log;
 use crate::cli::output::Failure;
 use crate::cli::runtime::runtime;
 use crate::cli::signals::Signals;
-use crate::node::{AllSettings, Config, ConfigError, Node, path_parser};
+use crate::node::{AllSettings, Config, ConfigError, HttpConfig, HttpTls, Node, path_parser};
 use crate::transport::TlsError;
 
 #[derive(Debug, Args)]
@@ -18,6 +19,9 @@ pub(super) struct Serve {
     /// TOML file with settings. Flags and environment variables override it.
     #[arg(long, value_name = "FILE", env = "ZRAFT_CONFIG", value_parser = path_parser())]
     config: Option<PathBuf>,
+    /// Unless `http_addr` is set, serve HTTP on 127.0.0.1, at the node's port number, if that TCP port is free.
+    #[arg(long, env = "ZRAFT_LOCAL_HTTP")]
+    local_http: bool,
     #[command(flatten)]
     settings: AllSettings,
 }
@@ -33,14 +37,27 @@ impl Serve {
         #[cfg(feature = "planted")]
         inject()?;
         let options = settings.options()?;
-        let config = when_valid(
+        let mut config = when_valid(
             || settings.base.clone().into_config(compiler.clone()),
             || std::thread::sleep(CERTIFICATE_POLL),
         )?;
+        if self.local_http && config.http.is_none() {
+            config.http = local_http(config.node.port());
+        }
         let node = Node::start_with(config, options)?;
         stop_on_signal(&node)?;
         Ok(node.wait()?)
     }
+}
+
+/// The listener that the packages enable. The operator has not asked for it, so it must not keep the node from starting.
+fn local_http(port: u16) -> Option<HttpConfig> {
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    if let Err(error) = TcpListener::bind(address) {
+        tracing::warn!(%address, %error, "the node serves no HTTP; set `http_addr` to a free address");
+        return None;
+    }
+    Some(HttpConfig::new(address, HttpTls::Auto))
 }
 
 /// Loads the configuration, and waits if the certificate is not valid yet. A host without a battery-backed clock starts

@@ -126,3 +126,16 @@ fn a_node_with_too_little_address_space_does_not_start_and_names_enough() {
     nodes.run_ok(&["kv", "put", &peer, "a", "1"]);
     assert_eq!(nodes.run_ok(&["kv", "get", &peer, "a"]), "1");
 }
+
+#[test]
+fn local_http_listens_if_its_port_is_free_and_the_node_starts_either_way() {
+    let mut nodes = Nodes::prepare(2);
+    nodes.set_variables(&[("ZRAFT_LOCAL_HTTP", "true")]);
+    let _taken = std::net::TcpListener::bind(nodes.address(1).as_str()).unwrap();
+    for number in 0..2 {
+        nodes.start_node(number);
+        nodes.run_ok(&["status", nodes.address(number).as_str()]);
+    }
+    std::net::TcpStream::connect(nodes.address(0).as_str()).unwrap();
+    assert!(nodes.log(1).contains("serves no HTTP"));
+}
