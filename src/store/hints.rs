@@ -6,9 +6,9 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::store::StoreError;
 use crate::store::disk::file_system::{Disk, SystemDisk};
-use crate::store::disk::{files, record};
+use crate::store::disk::files;
+use crate::store::{StoreError, record};
 
 const FILE: &str = "hints";
 

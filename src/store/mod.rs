@@ -61,6 +61,7 @@ mod log;
 mod offline;
 mod options;
 mod peer_dir;
+mod record;
 mod rollback_detection;
 mod snapshot;
 mod snapshot_dir;

@@ -36,7 +36,7 @@ use super::{StoreError, SystemDisk};
 use crate::codec;
 use crate::store::disk::file_system::Disk;
 use crate::store::disk::files;
-use crate::store::disk::record::{read, write};
+use crate::store::record::{read, write};
 use crate::types::{Digest, Incarnation, NodeAddr};
 use history::Opening;
 use known_histories::KnownHistories;

@@ -13,7 +13,6 @@ pub(super) mod lock;
 pub(super) mod page_cache;
 pub(super) mod page_format;
 pub(super) mod preallocation;
-pub(super) mod record;
 pub(super) mod redb_file;
 pub(super) mod space_wait;
 pub(super) mod verified_storage;

@@ -13,7 +13,7 @@ use crate::store::disk::files::{self, AtomicFile};
 
 const FORMAT_VERSION: u32 = 1;
 
-pub(in crate::store) fn write(disk: &Arc<dyn Disk>, path: PathBuf, value: &impl Serialize) -> Result<(), StoreError> {
+pub(super) fn write(disk: &Arc<dyn Disk>, path: PathBuf, value: &impl Serialize) -> Result<(), StoreError> {
     let mut bytes = FORMAT_VERSION.to_le_bytes().to_vec();
     bytes.extend(codec::encode(value));
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
@@ -22,7 +22,7 @@ pub(in crate::store) fn write(disk: &Arc<dyn Disk>, path: PathBuf, value: &impl 
     draft.publish().map(drop)
 }
 
-pub(in crate::store) fn read<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Result<Option<T>, StoreError> {
+pub(super) fn read<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Result<Option<T>, StoreError> {
     let Some(bytes) = files::read(disk, path)? else { return Ok(None) };
     let damaged = || StoreError::corrupt(path, "its checksum is wrong");
     let (content, checksum) = bytes.split_last_chunk::<4>().ok_or_else(damaged)?;
