@@ -71,13 +71,13 @@ impl Delete {
 
             let peers = &self.peers;
             let may_continue = self.force || deleted.is_err();
-            let remaining = if may_continue { remaining_members(&client, peers).await } else { None };
+            let remaining = if may_continue { remaining_members(&client, peers, deleted.is_ok()).await } else { None };
             match (deleted, remaining) {
                 (Ok(()), None) => {
                     output.result(format_args!("deleted the cluster of {peers}"), &json!({ "deleted": true }))
                 }
                 (Ok(()), Some(members)) => output.result(
-                    format_args!("deleted only {peers}, which was no member; its cluster continues as {members}"),
+                    format_args!("deleted only {peers}, a leftover; its cluster continues as {members}"),
                     &json!({ "deleted": true, "continues": members.0 }),
                 ),
                 (Err(error), None) => return Err(error.into()),
@@ -91,9 +91,9 @@ impl Delete {
     }
 }
 
-/// The members of the cluster, if it exists and none of these peers is among them.
-async fn remaining_members(client: &Client, peers: &Peers) -> Option<Peers> {
+/// The members of the cluster, if it continues without these peers.
+async fn remaining_members(client: &Client, peers: &Peers, are_deleted: bool) -> Option<Peers> {
     let (asked, location) = peers.admin(client).locate().await.ok()?;
-    let has_left = |peer: &PeerId| *peer != asked && !location.members.contains(peer);
+    let has_left = |peer: &PeerId| are_deleted || *peer != asked && !location.members.contains(peer);
     peers.0.iter().all(has_left).then(|| Peers(location.members.into_iter().collect()))
 }

@@ -15,6 +15,8 @@ pub(crate) struct Location {
     pub(crate) presence: Presence,
     /// Includes the peers that are joining or leaving.
     pub(crate) members: BTreeSet<PeerId>,
+    /// Their IDs, without that of this peer if its files were rolled back. `None` from nodes of earlier versions.
+    pub(crate) incarnations: Option<BTreeSet<Incarnation>>,
     /// The members are as of this entry.
     pub(crate) index: Index,
     pub(crate) term: Term,
@@ -71,6 +73,15 @@ impl Location {
         }
     }
 
+    /// Whether the peer of `other` is a member in this view, and not merely at the address of one.
+    #[cfg(feature = "server")]
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        match (&self.incarnations, other.incarnation()) {
+            (Some(members), Some(incarnation)) => members.contains(&incarnation),
+            _ => self.members.contains(&other.peer),
+        }
+    }
+
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeAddr> {
         self.members.iter().map(PeerId::node)
     }
@@ -91,6 +102,7 @@ impl From<PeerStatus> for Location {
             cluster: status.cluster,
             presence: presence(status.incarnation),
             members: [status.members, status.joining, status.leaving].into_iter().flatten().collect(),
+            incarnations: None,
             index: status.commit,
             term: status.term,
             leader: status.leader,
@@ -147,6 +159,7 @@ pub(crate) mod testing {
             cluster: ClusterId(cluster),
             presence,
             members: members.chars().map(peer).collect(),
+            incarnations: None,
             index: Index(2),
             term: Term(3),
             leader: None,

@@ -13,7 +13,7 @@ use crate::client::survey::{Findings, Reach};
 use crate::node::coordinator::Coordinator;
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::BulkRequest;
-use crate::protocol::location::Location;
+use crate::protocol::location::{Location, Presence};
 use crate::protocol::{PeerFailure, RequestError};
 use crate::raft::Raft;
 use crate::types::{Incarnation, PeerId};
@@ -24,9 +24,12 @@ impl Coordinator {
         let own = self.hosted(&peer).await?;
         let mut spec = self.ask_loop(|reply| Event::PlanDeletion { peer, is_forced, reply }).await??;
         let mut failures = Vec::new();
+        let mut survivor = None;
         if is_forced {
             let findings = self.survey_cluster(spec.cluster, Reach::AllNodes).await?;
             failures = select_peers(&own, &findings, &mut spec.peers);
+            let is_spared = |view: &&Location| view.incarnation().is_some_and(|peer| !spec.contains_any(&[peer]));
+            survivor = findings.of(spec.cluster).filter(is_spared).max_by_key(|view| view.is_current()).cloned();
         } else {
             // Discarding an empty list changes nothing, but shows that the node responds.
             let failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;
@@ -40,6 +43,11 @@ impl Coordinator {
         let request = BulkRequest::Discard(spec.incarnations());
         spec.peers.retain(|(_, peer)| failures.iter().all(|failure| failure.peer != *peer));
         failures.extend(self.call_all_nodes(&spec, &request, Bytes::new()).await);
+        if let Some(survivor) = survivor {
+            let location = Location { peer: own.peer, presence: Presence::Left, ..survivor };
+            // Sending only fails if the event loop has ended.
+            let _ = self.events.send(Event::ClusterContinues(Box::new(location))).await;
+        }
         if failures.is_empty() {
             tracing::info!(cluster = %spec.cluster, peers = spec.peers.len(), "deleted the peers of a cluster");
             Ok(())
@@ -58,7 +66,10 @@ fn select_peers(own: &Location, findings: &Findings, peers: &mut Vec<(Incarnatio
     let views = || findings.of(own.cluster).filter(is_same_side);
     let latest = views().max_by_key(|view| (view.is_current(), view.index)).unwrap_or(own);
 
-    if !latest.members.contains(&own.peer) {
+    // If a peer is alone in its log and others exist, its files are an older copy.
+    let is_rolled_back = own.members.len() == 1 || !own.includes(own) && latest.is_current();
+    let has_left = !latest.members.contains(&own.peer) || latest.peer != own.peer && !latest.includes(own);
+    if is_rolled_back || has_left {
         peers.retain(|(incarnation, _)| own.incarnation() == Some(*incarnation));
         return Vec::new();
     }
@@ -76,7 +87,6 @@ fn select_peers(own: &Location, findings: &Findings, peers: &mut Vec<(Incarnatio
 mod tests {
     use super::*;
     use crate::client::survey::testing::findings;
-    use crate::protocol::location::Presence;
     use crate::protocol::location::testing::{location, peer};
     use crate::types::{Index, Term};
 
@@ -104,6 +114,22 @@ mod tests {
     #[test]
     fn a_member_that_is_behind_also_deletes_the_peers_that_have_joined_since() {
         assert_eq!(selected(1, &[view('b', 5, "abde"), view('d', 5, "abde")], "ce"), ["abd", "e"]);
+    }
+
+    #[test]
+    fn a_peer_from_older_files_is_deleted_alone_although_its_address_is_a_member() {
+        let with_ids = |ids: &str, view| Location {
+            incarnations: Some(ids.chars().map(|id| Incarnation(id.into())).collect()),
+            ..view
+        };
+        assert_eq!(selected(1, &[with_ids("Abc", view('b', 5, "abc"))], ""), ["a", ""]);
+
+        let live = Location { presence: Presence::Current(Incarnation('b'.into())), ..view('b', 5, "abc") };
+        for own in [view('a', 1, "a"), with_ids("bc", view('a', 1, "abc"))] {
+            let mut peers = vec![(Incarnation('a'.into()), peer('a'))];
+            select_peers(&own, &findings([live.clone()], ""), &mut peers);
+            assert_eq!(peers.len(), 1);
+        }
     }
 
     #[test]

@@ -229,8 +229,8 @@ impl EventLoop {
 
         // A replacement that has failed to join leaves the peer missing, as before.
         let is_missing = departure.presence == Presence::Left && self.parts.discovery.missing.contains(peer.cluster());
-        if !self.by_name.contains_key(name) && (peer.has_caught_up || !is_missing) {
-            self.parts.discovery.departures.add(departure, self.round_times.compared.wall_ms);
+        if peer.has_caught_up || !is_missing {
+            self.record_departure(departure);
         }
         let error = self.absence_error(name);
         self.fail_clients(incarnation, &error);

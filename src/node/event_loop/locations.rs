@@ -51,6 +51,14 @@ impl EventLoop {
         self.hosted(name).filter(|peer| peer.cluster() == cluster)
     }
 
+    /// Remembers a former peer, unless another one has its name.
+    pub(super) fn record_departure(&mut self, location: Location) {
+        if !self.by_name.contains_key(location.peer.name()) {
+            self.parts.discovery.departures.add(location, self.round_times.compared.wall_ms);
+            self.have_absent_peers_changed = true;
+        }
+    }
+
     /// Passes changes of the absent peers on to the disk and the HTTP listener.
     pub(super) fn publish_absent_peers(&self) {
         let discovery = &self.parts.discovery;

@@ -298,6 +298,7 @@ impl EventLoop {
             Event::ReservePeers { spec, reply } => drop(reply.send(self.reserve_peers(*spec))),
             Event::StartPeers { id, reply } => self.start_peers(id, reply),
             Event::DiscardPeers { peers, reply } => self.discard_peers(&peers, reply),
+            Event::ClusterContinues(location) => self.record_departure(*location),
             Event::Surveyed(surveyed) => self.survey_ended(*surveyed),
             Event::Campaign { peers } => self.campaign(&peers),
             Event::ReachCommonLevel { peer, reply } => drop(reply.send(self.reach_common_level(peer))),

@@ -169,6 +169,8 @@ pub(in crate::node) enum Event {
     ReservePeers { spec: Box<ClusterSpec>, reply: oneshot::Sender<Vec<PeerFailure>> },
     /// Creates the peers that were reserved under this ID.
     StartPeers { id: Incarnation, reply: oneshot::Sender<Result<(), String>> },
+    /// A forced deletion has removed a peer, but spared its cluster.
+    ClusterContinues(Box<Location>),
     /// The other nodes have answered a survey.
     Surveyed(Box<Surveyed>),
     /// Deletes peers, or their reservations. The reply is sent once that is durable.

@@ -1,34 +1,35 @@
 //! What a peer tells clients and other nodes about its cluster's members.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use crate::node::peer::HostedPeer;
 use crate::node::timing::LEADERLESS_TICKS;
 use crate::protocol::location::{Location, Presence};
 use crate::raft::Configuration;
-use crate::types::Index;
+use crate::types::{Incarnation, Index};
 
 impl HostedPeer {
     pub(in crate::node) fn location(&self) -> Location {
         let raft = self.replica.raft();
         let Configuration { voters, outgoing, learners, .. } = raft.configuration();
-        let mut members: BTreeSet<_> =
-            [voters, outgoing, learners].into_iter().flat_map(|it| it.values()).cloned().collect();
+        let mut members: BTreeMap<_, _> = voters.iter().chain(outgoing).chain(learners).collect();
         let mut index = raft.configuration_index();
 
         // The log of a joining peer is empty, or shows the members of long ago.
         let has_joined = raft.configuration().contains(raft.id()) || self.directory.last_member_at > Index::ZERO;
         if let Some(introduction) = self.record.introduction.as_ref().filter(|_| !has_joined) {
-            members = introduction.peers.values().cloned().collect();
+            members = introduction.peers.iter().collect();
             index = Index::ZERO;
         }
 
+        let counts = |member: &Incarnation| *member != raft.id() || !raft.is_rolled_back();
         let presence = if self.is_current() { Presence::Current } else { Presence::Unconfirmed };
         Location {
             peer: self.record.peer.clone(),
             cluster: self.cluster(),
             presence: presence(raft.id()),
-            members,
+            incarnations: Some(members.keys().map(|member| **member).filter(counts).collect()),
+            members: members.into_values().cloned().collect(),
             index,
             term: raft.term(),
             leader: self.replica.leader(),
