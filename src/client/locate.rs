@@ -14,6 +14,9 @@ use crate::types::{NodeAddr, PeerId};
 /// How long a node may take to answer, once it is connected.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How often a node of an earlier version is asked for its status instead.
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
+
 impl Client {
     /// Returns what a peer's node knows about its cluster.
     pub(crate) async fn locate(&self, peer: &PeerId) -> Result<Option<Location>, CallError> {
@@ -35,7 +38,7 @@ impl Client {
             Some(_) => Err(CallError::Mismatched { node: peer.node().clone() }),
             None => {
                 // The status of a node with many clusters is expensive, so it must not be polled often.
-                tokio::time::sleep(wait).await;
+                tokio::time::sleep(wait.min(STATUS_INTERVAL)).await;
                 let survey = Survey { names: [name].into(), ..Survey::default() };
                 Ok(self.survey_by_status(peer.node(), &survey).await?.locations.pop())
             }

@@ -47,7 +47,10 @@ impl ClusterView {
             return false;
         }
         if location.presence == Presence::Deleted {
-            self.start_over();
+            // A former member that was deleted by force knows nothing about the rest.
+            if self.members.is_empty() || self.members.contains(&location.peer) {
+                self.start_over();
+            }
             return true;
         }
 
@@ -64,9 +67,10 @@ impl ClusterView {
         true
     }
 
-    /// Stops following a cluster of which no peer was found, if another one has its name now, such as its restored copy.
+    /// Stops following a cluster of which no peer was found, if another one, such as its restored copy, has taken the
+    /// place of a member. Silence alone is no reason: the client might be cut off.
     pub(super) fn give_way_to(&mut self, successor: &Location) {
-        if self.peers().iter().any(|peer| peer.name() == successor.peer.name()) {
+        if self.members.contains(&successor.peer) {
             self.start_over();
         }
     }
@@ -105,6 +109,8 @@ mod tests {
         let other = location(2, 'a', CURRENT, "ab");
         view.learn(&moved);
         assert!(!view.learn(&other));
+        view.give_way_to(&other);
+        view.learn(&location(1, 'a', Presence::Deleted, "abc"));
         assert_eq!(view.peers(), peers("de"));
 
         view.learn(&location(1, 'd', Presence::Deleted, "de"));
