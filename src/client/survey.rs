@@ -30,6 +30,8 @@ pub(crate) struct Findings {
     pub(crate) failed: BTreeMap<NodeAddr, CallError>,
     /// The nodes that have a member of any running cluster.
     pub(crate) member_nodes: BTreeSet<NodeAddr>,
+    /// The nodes that any of the answering ones is connected to.
+    pub(crate) known_nodes: BTreeSet<NodeAddr>,
 }
 
 impl Client {
@@ -110,6 +112,7 @@ impl Findings {
             self.clusters.entry(location.cluster).or_default().push(location);
         }
         self.answered.insert(answer.node);
+        self.known_nodes.extend(answer.known_nodes);
         self.member_nodes.extend(answer.member_nodes);
         nodes
     }

@@ -39,8 +39,7 @@ impl NodeOptions {
         Self { seed_nodes: nodes.into_iter().collect(), ..self }
     }
 
-    /// Sets how long a node that starts without peers waits for leaders to reach it, unless a seed node has clusters.
-    /// Default: 10 s.
+    /// Sets how long a node that starts without peers waits for leaders to reach it. Default: 10 s.
     #[must_use]
     pub fn ready_grace(self, ready_grace: Duration) -> Self {
         Self { ready_grace, ..self }

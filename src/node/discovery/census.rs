@@ -1,8 +1,8 @@
 //! Decides when a node that started without peers knows which ones it should have.
 //!
 //! It cannot tell a new installation from a lost disk, nor a dead node from one that it is cut off from. So each seed
-//! node must answer, and so must each node on which the answers name a member. Without seed nodes, or if they are empty
-//! too, it also waits for a grace period, in which the nodes that count on it connect to it.
+//! node must answer, and so must each node that an answer names as a member or as connected. It also waits for a grace
+//! period, in which the nodes that count on it connect to it. Without seed nodes, that is all that it can do.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -60,13 +60,14 @@ impl Census {
                 None => Obstacle::Alias(node),
             });
         }
-        if self.seeds.is_disjoint(&findings.member_nodes) && uptime < self.grace {
+        if uptime < self.grace {
             return Some(Obstacle::Grace(self.grace));
         }
         if self.seeds.is_empty() {
             return None;
         }
-        let (node, error) = findings.failed.iter().find(|(node, _)| findings.member_nodes.contains(node))?;
+        let is_needed = |node| findings.member_nodes.contains(node) || findings.known_nodes.contains(node);
+        let (node, error) = findings.failed.iter().find(|(node, _)| is_needed(*node))?;
         Some(Obstacle::SilentMember { node: node.clone(), error: error.to_string() })
     }
 }
@@ -88,11 +89,14 @@ mod tests {
         assert!(matches!(obstacle("bc", ["b", "c", ""], Duration::MAX), Some(Obstacle::SilentSeed { .. })));
         assert!(matches!(obstacle("b", ["b", "c", "bc"], Duration::MAX), Some(Obstacle::SilentMember { .. })));
         assert!(matches!(obstacle("z", ["b", "", "b"], Duration::MAX), Some(Obstacle::Alias(_))));
-        assert_eq!(obstacle("b", ["bc", "d", "bc"], Duration::ZERO), None);
+        assert_eq!(obstacle("b", ["bc", "d", "bc"], GRACE), None);
+
+        let known_to_a_seed = Findings { known_nodes: nodes("d"), ..findings([], "d") };
+        assert!(!Census::new(nodes("b"), GRACE).is_completed_by(&known_to_a_seed, Duration::MAX));
     }
 
     #[test]
-    fn without_a_seed_that_has_clusters_the_grace_period_applies() {
+    fn the_grace_period_applies_with_and_without_seeds() {
         for (seeds, survey) in [("", ["b", "c", "bc"]), ("bc", ["bc", "", ""])] {
             assert_eq!(obstacle(seeds, survey, GRACE / 2), Some(Obstacle::Grace(GRACE)));
             assert_eq!(obstacle(seeds, survey, GRACE), None);

@@ -1,13 +1,11 @@
 //! Tells clients and other nodes where clusters are, including those that no longer have a peer here.
 
-use std::collections::BTreeSet;
-
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::WatchedLocation;
 use crate::node::peer::HostedPeer;
 use crate::protocol::RequestError;
 use crate::protocol::location::{Location, Presence, Survey, SurveyAnswer};
-use crate::types::{ClusterId, NodeAddr};
+use crate::types::ClusterId;
 
 impl EventLoop {
     /// Returns the location for a name. If the peer is here, the receiver reports when that changes.
@@ -21,7 +19,7 @@ impl EventLoop {
     pub(super) fn answer_survey(&self, survey: &Survey) -> SurveyAnswer {
         let hosted = self.peers.values().map(HostedPeer::location);
         let all = hosted.chain(self.missing_locations()).chain(self.parts.discovery.departures.all().cloned());
-        survey.answer(self.parts.node.clone(), all, self.known_nodes())
+        survey.answer(self.parts.node.clone(), all, self.parts.network.live_nodes().cloned().collect())
     }
 
     /// The error for a request to a peer that is not here. Clients of all versions follow the redirect.
@@ -72,9 +70,5 @@ impl EventLoop {
     fn absent_location(&self, name: &str) -> Option<Location> {
         let discovery = &self.parts.discovery;
         discovery.missing.locations(|missing| missing == name).pop().or_else(|| discovery.departures.get(name).cloned())
-    }
-
-    fn known_nodes(&self) -> BTreeSet<NodeAddr> {
-        self.parts.network.live_nodes().chain(&self.parts.discovery.seeds).cloned().collect()
     }
 }

@@ -10,6 +10,7 @@ use crate::client::survey::{Findings, Reach};
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::{Event, Surveyed};
 use crate::node::peer::HostedPeer;
+use crate::node::timing::LEADERLESS_TICKS;
 use crate::protocol::location::{Location, Presence, Survey};
 
 /// The pause between two surveys while the node's readiness depends on them, in milliseconds.
@@ -17,6 +18,9 @@ const URGENT_PAUSE_MS: u64 = 500;
 
 /// The pause between two surveys that only keep hints up to date, in milliseconds.
 const ROUTINE_PAUSE_MS: u64 = 4_000;
+
+/// A peer that has had no leader for longer than this gets only routine surveys, which cost every node some work.
+const URGENT_LEADERLESS_TICKS: u32 = 10 * LEADERLESS_TICKS;
 
 impl EventLoop {
     /// Starts a survey if one is due.
@@ -28,13 +32,18 @@ impl EventLoop {
             return;
         }
         let active = self.quiescence.active.iter().filter_map(|peer| self.peers.get(peer));
-        let leaderless = active.filter(|peer| peer.is_long_leaderless()).map(HostedPeer::cluster);
-        let mut clusters: BTreeSet<_> = leaderless.chain(discovery.missing.clusters()).collect();
-        let is_urgent = discovery.census.is_some() || !clusters.is_empty() || !discovery.unchecked_names.is_empty();
+        let leaderless = active.filter(|peer| peer.is_long_leaderless());
+        let is_urgent = discovery.census.is_some()
+            || !discovery.missing.is_empty()
+            || !discovery.unchecked_names.is_empty()
+            || leaderless.clone().any(|peer| peer.directory.leaderless_ticks < URGENT_LEADERLESS_TICKS);
         if !is_urgent && pause_ms < ROUTINE_PAUSE_MS {
             return;
         }
 
+        let mut clusters: BTreeSet<_> =
+            leaderless.map(HostedPeer::cluster).chain(discovery.missing.clusters()).collect();
+        let reach = if is_urgent || !clusters.is_empty() { Reach::AllNodes } else { Reach::Members };
         let discovery = &mut self.parts.discovery;
         clusters.extend(discovery.departures.moved().map(|location| location.cluster));
         let mut names = std::mem::take(&mut discovery.unchecked_names);
@@ -48,8 +57,8 @@ impl EventLoop {
         discovery.surveyed_ms = None;
         let survey = Survey { clusters, names, member_on: discovery.census.as_ref().map(|_| self.parts.node.clone()) };
         let leaders = discovery.missing.unnamed().map(|(_, leader)| leader);
-        let nodes = leaders.chain(discovery.namesakes.values().map(|peer| peer.node())).cloned().collect();
-        let reach = if is_urgent { Reach::AllNodes } else { Reach::Members };
+        let seeds = discovery.seeds.iter().filter(|_| discovery.census.is_some());
+        let nodes = leaders.chain(seeds).chain(discovery.namesakes.values().map(|peer| peer.node())).cloned().collect();
         let coordinator = self.parts.coordinator.clone();
         tokio::spawn(async move {
             // Both only fail if the event loop has ended.

@@ -28,8 +28,7 @@ struct AddedSettings {
     /// they have said which clusters count on it [default: none].
     #[arg(long, env = "ZRAFT_SEED_NODES", value_name = "NODES", value_parser = written::parsed::<NodeList>)]
     seed_nodes: Option<NodeList>,
-    /// How long a node that starts without peers waits for leaders to reach it, unless a seed node has clusters
-    /// [default: 10000].
+    /// How long a node that starts without peers waits for leaders to reach it [default: 10000].
     #[arg(long, env = "ZRAFT_READY_GRACE_MS", value_name = "MS", value_parser = written::millis::<u64>)]
     #[serde(deserialize_with = "in_file::millis")]
     ready_grace_ms: Option<u64>,
