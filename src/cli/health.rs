@@ -33,6 +33,9 @@ pub(super) struct Health {
     /// Check that each cluster of the node keeps a current majority without it. Asks the other nodes too.
     #[arg(long, group = "probe")]
     may_stop: bool,
+    /// Ignore the clusters with these names, separated by commas.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "probe", conflicts_with = "serving")]
+    exclude: Vec<String>,
     /// Overall timeout in milliseconds. [default: 800, or 10000 with --may-stop]
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u64>,
@@ -87,11 +90,11 @@ impl Health {
         let probe = probes.into_iter().find_map(|(is_chosen, probe)| is_chosen.then_some(probe));
         match (&self.target, probe) {
             (Target::Node(node), None) => drop(client.status(node).await?),
-            (Target::Node(node), Some(probe)) => probe.check(client, node, None).await?,
+            (Target::Node(node), Some(probe)) => probe.check(client, node, None, &self.exclude).await?,
             (Target::Peers(peers), None) => return check_cluster(client, peers, timeout, output).await,
             (Target::Peers(peers), Some(Probe::Ready)) => {
                 for peer in &peers.0 {
-                    Probe::Ready.check(client, peer.node(), Some(peer.name())).await?;
+                    Probe::Ready.check(client, peer.node(), Some(peer.name()), &self.exclude).await?;
                 }
             }
             (Target::Peers(_), Some(_)) => {
@@ -106,7 +109,13 @@ impl Health {
 
 impl Probe {
     /// Checks a node, or only its peer with this name.
-    async fn check(self, client: &Client, node: &NodeAddr, name: Option<&str>) -> Result<(), Failure> {
+    async fn check(
+        self,
+        client: &Client,
+        node: &NodeAddr,
+        name: Option<&str>,
+        excluded: &[String],
+    ) -> Result<(), Failure> {
         let result = match self {
             Self::Ready => client.report(node).await?.ready,
             Self::Serving => client.report(node).await?.serving,
@@ -120,6 +129,7 @@ impl Probe {
                 result.only(name).ok_or_else(|| Failure::absent(format!("there is no peer '{name}' on {node}")))?;
         }
         result
+            .excluding(excluded)
             .failure
             .map_or(Ok(()), |reason| Err(Failure::failed(format!("{node} {}: {reason}", self.verdict(false)))))
     }

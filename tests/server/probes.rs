@@ -52,9 +52,14 @@ fn an_empty_node_is_not_ready_while_a_cluster_counts_on_it_even_after_another_re
     start(&mut nodes, 2, "");
     fails_with(&nodes, 2, READY, "remove it from seed_nodes");
     fails_with(&nodes, 2, SERVING, "does not know yet");
+    assert_eq!(get(nodes.address(2).as_str(), "/readyz?exclude=healthy,sick").status, 503);
 
     start(&mut nodes, 1, "");
     until_passes(&nodes, 2, SERVING);
+    until("the other cluster is ready", || get(nodes.address(2).as_str(), "/readyz?exclude=x,sick").status == 200);
+    until("it can spare a node", || {
+        nodes.zraft(&["health", nodes.address(0).as_str(), "--may-stop", "--exclude=sick"]).status.success()
+    });
     for damages_hints in [false, true] {
         nodes.kill(2);
         if damages_hints {

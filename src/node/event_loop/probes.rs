@@ -45,7 +45,7 @@ impl EventLoop {
             format!("the leader of cluster {cluster}, on {leader}, counts on a peer that this node does not have")
         });
         let of_census = discovery.census.as_ref().map(|census| census.reason());
-        result.failure = self.stopping().or(of_census).or(result.failure).or(unnamed);
+        result.failure = self.stopping().or(of_census).or(unnamed).or(result.failure);
         result
     }
 

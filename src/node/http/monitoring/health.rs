@@ -7,7 +7,7 @@
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::get;
 use serde_json::{Map, json};
@@ -32,8 +32,8 @@ async fn live(State(http): State<HttpState>) -> Result<Response, Problem> {
     Ok(problem::json(&json!({ "alive": true })))
 }
 
-async fn ready(State(http): State<HttpState>) -> Result<Response, Problem> {
-    respond("ready", &http.metrics().await.map_err(failed("ready"))?.ready)
+async fn ready(State(http): State<HttpState>, uri: Uri) -> Result<Response, Problem> {
+    respond("ready", &http.metrics().await.map_err(failed("ready"))?.ready.excluding(&excluded(&uri)))
 }
 
 async fn cluster_ready(State(http): State<HttpState>, Path(name): Path<String>) -> Result<Response, Problem> {
@@ -51,8 +51,14 @@ async fn serving(State(http): State<HttpState>) -> Result<Response, Problem> {
     respond("serving", &http.metrics().await.map_err(failed("serving"))?.serving)
 }
 
-async fn may_stop(State(http): State<HttpState>) -> Result<Response, Problem> {
-    respond("may_stop", &*http.may_stop().await.map_err(failed("may_stop"))?)
+async fn may_stop(State(http): State<HttpState>, uri: Uri) -> Result<Response, Problem> {
+    respond("may_stop", &http.may_stop().await.map_err(failed("may_stop"))?.excluding(&excluded(&uri)))
+}
+
+/// The names in `?exclude=a,b`. Names have no characters that need escaping.
+fn excluded(uri: &Uri) -> Vec<&str> {
+    let lists = uri.query().unwrap_or_default().split('&').filter_map(|parameter| parameter.strip_prefix("exclude="));
+    lists.flat_map(|list| list.split(',')).flat_map(|list| list.split("%2C")).collect()
 }
 
 /// Builds the response of a probe, in which `key` says whether it has passed.
