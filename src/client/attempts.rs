@@ -30,6 +30,10 @@ pub(super) fn pause_after(rounds: u32, shortest: Duration, longest: Duration) ->
 pub(super) struct Reasons(Vec<(PeerId, String)>);
 
 impl Reasons {
+    pub(super) fn has(&self, peer: &PeerId) -> bool {
+        self.0.iter().any(|(known, _)| known == peer)
+    }
+
     /// Records that another peer was asked, because this one was slow to connect.
     pub(super) fn note_detour(&mut self, peer: &PeerId) {
         self.note(peer, format!("{} did not answer a request to connect", peer.node()), true);

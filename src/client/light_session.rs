@@ -486,9 +486,9 @@ impl LightSession {
         // A silent node did not get the full timeout.
         let is_silence = matches!(&error, CallError::Timeout { after, .. } if *after < self.options.attempt_timeout);
         attempts.timeouts += usize::from(error.is_timeout() && !is_silence);
-        let says_nothing = attempts.is_cut_short && error.is_timeout();
-        attempts.reasons.note(peer, error.to_string(), says_nothing);
-        if !says_nothing || attempts.failed.iter().all(|(failed, _)| failed != peer) {
+        let says_nothing = attempts.is_cut_short && error.is_timeout() && attempts.reasons.has(peer);
+        if !says_nothing {
+            attempts.reasons.note(peer, error.to_string(), false);
             attempts.failed.retain(|(failed, _)| failed != peer);
             attempts.failed.push((peer.clone(), error));
         }

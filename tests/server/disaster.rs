@@ -90,7 +90,8 @@ fn lost_nodes_that_come_back_serve_nobody_and_keep_what_only_they_have() {
     for peer in &peers[1..] {
         until("the former member knows that it is out", || stopped(&nodes, peer).contains("its cluster was recovered"));
     }
-    let at_former_members = ["kv", "put", &listed(&peers[1..]), "a", "3", "--timeout-ms", "2000"];
+    // A client that names them might find the recovered cluster, which lacks the key.
+    let at_former_members = ["kv", "get", &listed(&peers[1..]), "late", "--timeout-ms", "2000"];
     assert!(!nodes.zraft(&at_former_members).status.success());
     assert_eq!(nodes.run_ok(&["kv", "get", &first, "a"]), "2");
     // Its files are deleted only on the operator's request, never just to make room for a new peer.

@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use zraft::client::{
-    Kv, KvCommand, KvExpected, KvReply, KvSession, LightSession, MembershipError, Session, SessionError, SessionOptions,
+    Kv, KvCommand, KvExpected, KvReply, KvSession, LightSession, MembershipError, Session, SessionOptions,
 };
 use zraft::codec;
-use zraft::protocol::{ChangeRefusal, MAX_DATA_BYTES, RequestError};
+use zraft::protocol::{ChangeRefusal, MAX_DATA_BYTES};
 use zraft::types::PeerId;
 
 use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, runtime, until, until_some};
@@ -185,12 +185,10 @@ fn a_removed_leader_transfers_leadership_and_is_deleted() {
         // A client that still has the old list finds the other peers.
         let session = LightSession::new(nodes.client(), peers.clone());
         session.write(codec::encode(&KvCommand::Put { key: b"a".to_vec(), value: b"3".to_vec() })).await.unwrap();
-        // A client that knows only the removed peer gets an error.
+        // A client that knows only the removed peer is redirected.
         let session = LightSession::new(nodes.client(), vec![peers[leader].clone()]);
-        let error = session.query("anything").await.unwrap_err();
-        assert!(matches!(error, SessionError::Failed(RequestError::NoSuchPeer { .. })), "{error}");
-        let error = nodes.client().get_conf(&peers[leader], MAX_WAIT).await.unwrap_err();
-        assert!(matches!(error, MembershipError::Failed(RequestError::NoSuchPeer { .. })), "{error}");
+        assert_eq!(Kv::new(session).get("a").await.unwrap().unwrap().value, b"3");
+        assert_eq!(nodes.client().get_conf(&peers[leader], MAX_WAIT).await.unwrap().peers.len(), 2);
     });
 }
 
