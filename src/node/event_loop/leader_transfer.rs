@@ -6,19 +6,24 @@
 use tokio::sync::oneshot;
 
 use crate::node::event_loop::state::EventLoop;
+use crate::node::network::Network;
 use crate::node::peer::WaitingTransfer;
 use crate::protocol::RequestError;
 use crate::raft::TransferError;
 use crate::replica::Replica;
 use crate::types::{Incarnation, NodeAddr, PeerId};
 
-/// Returns the voters on other nodes, best first: those with a running machine, and among them the most up to date.
-pub(super) fn transfer_candidates(replica: &Replica, this_node: &NodeAddr) -> Vec<Incarnation> {
+/// Returns the voters on other nodes, best first: those that are connected and have a running machine, and among them
+/// the most up to date.
+pub(super) fn transfer_candidates(replica: &Replica, this_node: &NodeAddr, network: &Network) -> Vec<Incarnation> {
     let raft = replica.raft();
     let voters = &raft.configuration().voters;
     let mut followers = raft.status().followers;
     followers.retain(|follower| voters.get(&follower.id).is_some_and(|peer| peer.node() != this_node));
-    followers.sort_by_key(|follower| (replica.lacks_machine(follower.id), std::cmp::Reverse(follower.matched)));
+    let is_down = |voter| network.live_nodes().all(|node| node != voters[&voter].node());
+    followers.sort_by_key(|follower| {
+        (is_down(follower.id), replica.lacks_machine(follower.id), std::cmp::Reverse(follower.matched))
+    });
     followers.into_iter().map(|follower| follower.id).collect()
 }
 
@@ -54,14 +59,15 @@ impl EventLoop {
         to: Option<PeerId>,
     ) -> Result<(Incarnation, PeerId), Result<PeerId, RequestError>> {
         let node = self.parts.node.clone();
-        let (leader, peer) = self.leader_named(name).map_err(Err)?;
+        let (leader, _) = self.leader_named(name).map_err(Err)?;
+        let peer = self.peers.get_mut(&leader).expect("the leader is hosted");
         let raft = peer.replica.raft();
         let invalid = |reason: &str| Err(RequestError::Invalid { reason: reason.to_owned() });
         let voters = &raft.configuration().voters;
         let candidate = match &to {
             Some(to) if *to == peer.record.peer => return Err(Ok(to.clone())),
             Some(to) => voters.iter().find(|(_, voter)| *voter == to).map(|(incarnation, _)| *incarnation),
-            None => transfer_candidates(&peer.replica, &node).first().copied(),
+            None => transfer_candidates(&peer.replica, &node, &self.parts.network).first().copied(),
         };
         let Some(candidate) = candidate else {
             return Err(invalid(match to {

@@ -48,7 +48,10 @@ impl EventLoop {
             }
             has_leaders = true;
             if raft.transferring_to().is_none()
-                && let Some(to) = shutdown.next_candidate(*incarnation, peer, &self.parts.node)
+                && let Some(to) = shutdown.next_candidate(
+                    *incarnation,
+                    transfer_candidates(&peer.replica, &self.parts.node, &self.parts.network),
+                )
             {
                 // If the transfer fails, another candidate is tried after it.
                 let _ = peer.replica.transfer(to);
@@ -73,10 +76,9 @@ impl EventLoop {
 }
 
 impl Shutdown {
-    /// Picks the next transfer target: the most up-to-date voter on another node that has not been tried yet. Starts
+    /// Picks the next transfer target: the best candidate that has not been tried yet. Starts
     /// over once all have been tried.
-    fn next_candidate(&mut self, this: Incarnation, peer: &HostedPeer, this_node: &NodeAddr) -> Option<Incarnation> {
-        let candidates = transfer_candidates(&peer.replica, this_node);
+    fn next_candidate(&mut self, this: Incarnation, candidates: Vec<Incarnation>) -> Option<Incarnation> {
         let tried = self.tried.entry(this).or_default();
         if candidates.iter().all(|candidate| tried.contains(candidate)) {
             tried.clear();
