@@ -6,6 +6,8 @@
 //! new peer is created on the same node, receives the state from the leader, and votes once the change is committed.
 //! The old peer then detects that it has left, and its files are deleted (`removal_check`).
 //!
+//! If a new peer loses its files before it votes, its change would wait for ever. The leader withdraws it.
+//!
 //! All of this requires a majority of the other voters. Without one, nothing changes.
 
 use std::collections::BTreeSet;
@@ -38,8 +40,9 @@ impl EventLoop {
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };
             let raft = peer.replica.raft();
-            let is_needed = raft.rolled_back_voters().next().is_some() && raft.configuration().is_settled();
-            if !is_needed || peer.membership_change.is_coordinated() {
+            let may_replace = raft.configuration().is_settled() && !peer.membership_change.is_coordinated();
+            let must_withdraw = has_lost_learner(raft);
+            if !(must_withdraw || may_replace && raft.rolled_back_voters().next().is_some()) {
                 continue;
             }
             let due_ms = *peer.membership_change.next_replacement_ms.get_or_insert(now_ms.saturating_add(to_ms(DELAY)));
@@ -52,11 +55,20 @@ impl EventLoop {
             let Ok(plan) = peer.plan_membership(*incarnation, &change) else { continue };
             peer.membership_change.next_replacement_ms = Some(now_ms.saturating_add(to_ms(INTERVAL)));
             let (coordinator, cluster) = (self.parts.coordinator.clone(), plan.genesis.cluster);
+            let members: BTreeSet<PeerId> = members.into_iter().collect();
+            if must_withdraw {
+                tracing::warn!(%cluster, "withdrawing a change of members, because a new peer has lost its files");
+                // If this fails, a later tick tries again.
+                tokio::spawn(
+                    async move { coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT).await },
+                );
+                continue;
+            }
+
             let lost = plan.rolled_back.iter().filter_map(|voter| plan.voters.get(voter));
             let lost: Vec<_> = lost.map(ToString::to_string).collect();
             tracing::warn!(%cluster, ?lost, "replacing peers whose files were put back to an older copy, or are gone");
             tokio::spawn(async move {
-                let members: BTreeSet<PeerId> = members.into_iter().collect();
                 match coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT).await {
                     Ok(()) => tracing::info!(%cluster, ?lost, "new peers have replaced the lost ones"),
                     Err(error) => tracing::warn!(%cluster, ?lost, %error, "lost peers are not replaced yet"),
@@ -104,4 +116,9 @@ impl EventLoop {
         };
         self.peers.values().flat_map(of_leader).collect()
     }
+}
+
+fn has_lost_learner(raft: &Raft) -> bool {
+    let learners = &raft.configuration().learners;
+    !learners.is_empty() && raft.status().followers.iter().any(|it| it.is_rolled_back && learners.contains_key(&it.id))
 }

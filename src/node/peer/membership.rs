@@ -66,7 +66,8 @@ impl HostedPeer {
         if self.membership_change.is_coordinated() && !is_withdrawal || is_in_progress || is_uncommitted {
             return Err(ChangeRefusal::InProgress);
         }
-        let rolled_back: BTreeSet<_> = raft.rolled_back_voters().collect();
+        // A withdrawal restores the voters as they were. Lost ones are replaced by the next change.
+        let rolled_back: BTreeSet<_> = raft.rolled_back_voters().filter(|_| !is_withdrawal).collect();
         let is_done = is_same(&change.new, &now) && !is_withdrawal && rolled_back.is_empty();
         if !is_done && !is_same(&change.old, &now) {
             return Err(ChangeRefusal::PeersChanged { now });
