@@ -23,8 +23,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(25);
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
 const SHARE_OF_SILENCE: u32 = 8;
 
-/// A newly opened connection leads to a live process. If probes are refused within this time, ICMP errors say nothing
-/// about the process.
+/// A newly opened connection leads to a live process. If its first probes are refused within this time, ICMP errors say
+/// nothing about the process.
 const TRIAL: Duration = Duration::from_millis(150);
 
 /// After an error, any datagrams that the process sent before it exited arrive within this time.
@@ -38,13 +38,21 @@ pub struct ProcessWatch {
     socket: Option<UdpSocket>,
     /// ICMP errors have proved unreliable for this connection.
     is_unreliable: bool,
+    /// A probe has had time to be refused, and was not.
+    has_passed_probe: bool,
 }
 
 impl ProcessWatch {
     /// Watches the process behind a connection that has just been opened.
     #[must_use]
     pub fn new(connection: &Connection) -> Self {
-        Self { connection: connection.clone(), opened_at: Instant::now(), socket: None, is_unreliable: false }
+        Self {
+            connection: connection.clone(),
+            opened_at: Instant::now(),
+            socket: None,
+            is_unreliable: false,
+            has_passed_probe: false,
+        }
     }
 
     /// Returns true once the process has exited, or false once `is_needed` returns false. Waits forever if the remote
@@ -61,12 +69,17 @@ impl ProcessWatch {
                 sleep(LAST_DATAGRAMS).await;
                 // The first error needs a round trip.
                 let trial = TRIAL + 2 * self.connection.rtt();
-                if self.opened_at.elapsed() > trial && self.connection.received_datagrams() == received {
+                let is_credible = self.has_passed_probe || self.opened_at.elapsed() > trial;
+                if is_credible && self.connection.received_datagrams() == received {
                     return true;
                 }
                 tracing::debug!(remote = %self.connection.remote(), "datagrams to a live process are refused");
                 self.is_unreliable = true;
-            } else if self.connection.received_datagrams() != received {
+                continue;
+            }
+
+            self.has_passed_probe |= interval > 2 * self.connection.rtt();
+            if self.connection.received_datagrams() != received {
                 heard_at = Instant::now();
                 received = self.connection.received_datagrams();
             }
