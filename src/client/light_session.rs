@@ -395,7 +395,9 @@ impl LightSession {
 
     /// Connects to a peer, or replaces it with one that is connected sooner.
     async fn connect_to(&self, peer: &mut PeerId, timeout: Duration, reasons: &mut Reasons) -> Result<(), CallError> {
-        let others = self.peers().alternatives(peer);
+        let mut others = self.peers().alternatives(peer);
+        // An idle connection might lead to a node that has died, so prefer the peers that this call has reached.
+        others.sort_by_key(|other| !reasons.has(other));
         if let Some(other) = self.client.connect_or_detour(peer, others, timeout).await? {
             self.peers().lost_leader();
             reasons.note_detour(&std::mem::replace(peer, other));

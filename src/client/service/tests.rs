@@ -67,6 +67,8 @@ async fn nodes_and_service_with(options: SessionOptions) -> ([Node; 2], Service)
     };
     let nodes = [node(), node()];
     let client = Client::new(credentials(&authority, &authority.issue_client("ann", 1).unwrap())).unwrap();
+    // These nodes cannot name members.
+    let client = client.without_directory();
     let peers = nodes.iter().map(|node| node.peer.clone()).collect();
     let service = within(Service::new(LightSession::with_options(client, peers, options))).await.unwrap();
     (nodes, service)

@@ -103,7 +103,8 @@ fn nodes_and_client_behind(mut advertise: impl FnMut(SocketAddr) -> String) -> (
         Node { peer: PeerId::new("kv", addr).unwrap(), streams: Mutex::new(streams) }
     };
     let client = Client::new(credentials(&authority, &authority.issue_client("ann", 1).unwrap())).unwrap();
-    ([node(), node()], client)
+    // These nodes cannot name members.
+    ([node(), node()], client.without_directory())
 }
 
 fn options() -> SessionOptions {
@@ -182,6 +183,8 @@ async fn open(nodes: &[Node; 2], client: Client, timeout: Duration) -> (Session,
 #[tokio::test]
 async fn a_session_is_opened_at_the_leader() {
     let (nodes, client) = nodes_and_client();
+    // During a slow handshake, the session would ask the first node again.
+    client.node_connection(nodes[1].peer.node(), MAX_WAIT).await.unwrap();
     let connect = Session::connect(client, vec![nodes[0].peer.clone()], LONG);
     let serve = async {
         let leader = Some(nodes[1].peer.clone());
