@@ -1,6 +1,6 @@
 //! Finds the peer that gets an administrative request.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -140,7 +140,7 @@ impl ClusterAdmin {
             timeout,
             reasons: Reasons::default(),
             failed: Vec::new(),
-            has_connected: false,
+            reached: BTreeSet::new(),
         };
         let leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(leader) = leader.filter(|leader| call.peers.members().borrow().contains(leader)) {
@@ -187,7 +187,8 @@ struct LeaderCall<'a> {
     reasons: Reasons,
     /// The peers that are not worth waiting for.
     failed: Vec<(PeerId, MembershipError)>,
-    has_connected: bool,
+    /// The peers that were reached, and might serve the request later.
+    reached: BTreeSet<PeerId>,
 }
 
 impl LeaderCall<'_> {
@@ -236,7 +237,7 @@ impl LeaderCall<'_> {
             self.reasons.note_detour(&std::mem::replace(peer, other));
         }
         let connection = self.client.node_connection(peer.node(), limit).await?;
-        self.has_connected = true;
+        self.reached.insert(peer.clone());
 
         let request = request(peer, node_timeout_ms(limit));
         let began = Instant::now();
@@ -263,6 +264,7 @@ impl LeaderCall<'_> {
             RequestError::NotChanged(refusal) => return Err(MembershipError::NotChanged(refusal)),
             RequestError::Stopping | RequestError::NoSuchPeer { .. } | RequestError::PeerStopped { .. } => {
                 self.peers.failed(&peer);
+                self.reached.remove(&peer);
                 self.failed.push((peer, MembershipError::Failed(error)));
             }
             error => return Err(MembershipError::Failed(error)),
@@ -274,7 +276,7 @@ impl LeaderCall<'_> {
         self.peers.attempt_failed((&peer, began), error.is_loss());
         self.reasons.note(&peer, error.to_string(), error.is_timeout() && is_too_late(self.deadline, self.timeout));
         // A node that was connected a moment ago might only have paused or restarted.
-        let may_recover = self.has_connected && (error.is_timeout() || matches!(error, CallError::Lost { .. }));
+        let may_recover = !self.reached.is_empty() && (error.is_timeout() || matches!(error, CallError::Lost { .. }));
         if !may_recover {
             self.failed.push((peer, MembershipError::Call(error)));
         }

@@ -226,7 +226,9 @@ impl Logs {
             _ => Contact::Silent,
         };
         if self.contacts.insert(feed.peer.clone(), contact) == Some(Contact::Answers) {
-            self.events.push_back(LogEvent::Unreachable { peer: feed.peer.clone(), reason: error.to_string() });
+            let is_redirect = matches!(error, MembershipError::Failed(RequestError::NotLeader { .. }));
+            let reason = if is_redirect { "it has left its cluster".to_owned() } else { error.to_string() };
+            self.events.push_back(LogEvent::Unreachable { peer: feed.peer.clone(), reason });
         }
         self.idle.push(Feed { pause: RETRY_PAUSE, ..feed });
         if self.contacts.values().all(|contact| *contact == Contact::Refuses) { Err(error) } else { Ok(()) }
