@@ -1,6 +1,7 @@
 //! `zraft list`: finds the clusters that nodes host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
@@ -10,17 +11,19 @@ use crate::cli::connect::Identity;
 use crate::cli::members::names;
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::runtime::block_on;
+use crate::client::survey::Reach;
 use crate::client::{CallError, Client};
 use crate::protocol::PeerStatus;
+use crate::protocol::location::Survey;
 use crate::types::{ClusterId, NodeAddr, PeerId};
 
-/// Maximum number of nodes that are asked besides the given ones.
-const MAX_DISCOVERED_NODES: usize = 1024;
+/// How long each node may take to name the others.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct List {
-    /// The nodes to ask: host:port. The other nodes of their clusters are asked too.
-    #[arg(required = true)]
+    /// The nodes to ask, separated by spaces or commas: host:port. The nodes that they know are asked too.
+    #[arg(required = true, value_delimiter = ',')]
     nodes: Vec<NodeAddr>,
     /// Ask only the given nodes.
     #[arg(long)]
@@ -46,30 +49,27 @@ impl List {
 
     /// Returns the peers of all nodes that answer, and the error of a given node that does not.
     async fn ask_nodes(&self, client: &Client) -> (Vec<PeerStatus>, Option<CallError>) {
-        let mut pending: BTreeSet<_> = self.nodes.iter().cloned().collect();
-        let max_nodes = pending.len() + if self.no_discovery { 0 } else { MAX_DISCOVERED_NODES };
-        let mut asked = BTreeSet::new();
-        let mut peers = Vec::new();
-        let mut unreachable = None;
-        while !pending.is_empty() {
-            let statuses = join_all(pending.iter().map(|node| client.status(node))).await;
-            for (node, status) in pending.iter().zip(statuses) {
-                match status {
-                    Ok(status) => peers.extend(status.peers),
-                    Err(error) => {
-                        complain(format_args!("warning: clusters of node {node} may be missing: {error}"));
-                        if self.nodes.contains(node) {
-                            unreachable = Some(error);
-                        }
-                    }
-                }
-            }
-
-            asked.append(&mut pending);
-            let members = peers.iter().flat_map(|peer| peer.members.iter().chain(&peer.joining));
-            let known: BTreeSet<_> = members.map(|member| member.node().clone()).collect();
-            pending.extend(known.difference(&asked).take(max_nodes - asked.len()).cloned());
+        let mut nodes: BTreeSet<_> = self.nodes.iter().cloned().collect();
+        let mut failed = BTreeMap::new();
+        if !self.no_discovery {
+            let findings =
+                client.survey(Survey::default(), None, nodes.clone(), Reach::AllNodes, DISCOVERY_TIMEOUT).await;
+            failed = findings.failed;
+            nodes.extend(findings.answered);
+            nodes.retain(|node| !failed.contains_key(node));
         }
+
+        let mut peers = Vec::new();
+        for (node, status) in nodes.iter().zip(join_all(nodes.iter().map(|node| client.status(node))).await) {
+            match status {
+                Ok(status) => peers.extend(status.peers),
+                Err(error) => drop(failed.insert(node.clone(), error)),
+            }
+        }
+        for (node, error) in &failed {
+            complain(format_args!("warning: clusters of node {node} may be missing: {error}"));
+        }
+        let unreachable = self.nodes.iter().find_map(|node| failed.remove(node));
         (peers, unreachable)
     }
 }
