@@ -27,10 +27,12 @@ fn a_node_redirects_to_its_former_cluster_until_that_is_deleted() {
     nodes.move_peers("t", &[1], &[2]);
     until("it has followed the second move", || answer(&nodes, 0) == redirect(&nodes, 2));
 
+    assert!(nodes.run_ok(&["list", nodes.address(0).as_str()]).contains(&nodes.list("t", &[2])));
     nodes.terminate(0);
-    nodes.start_node_with(0, &format!("http_addr = '{}'", nodes.address(0)));
+    nodes.start_node_with(0, &format!("http_addr = '{}'\nready_grace_ms = 0", nodes.address(0)));
     assert_eq!(nodes.run_ok(&["kv", "get", &former, "key"]), "value");
     assert_eq!(get(nodes.address(0).as_str(), "/v1/t/openapi.json").status, 503, "a 404 would be final");
+    until("it wants no requests", || get(nodes.address(0).as_str(), "/servingz").body.contains("have moved"));
     for force in [&[][..], &["--force"]] {
         let refusal = nodes.run_err(5, &[&["delete", &former, "--yes"], force].concat());
         assert!(refusal.contains(&nodes.list("t", &[2])), "{refusal}");

@@ -23,8 +23,8 @@ enum Obstacle {
     Asking,
     #[error("it waits {} ms for their leaders to reach it (ready_grace_ms)", .0.as_millis())]
     Grace(Duration),
-    #[error("{error}; if {node} is gone for good, remove it from seed_nodes")]
-    SilentSeed { node: NodeAddr, error: String },
+    #[error("{error}; if any of {nodes} is gone for good, remove it from seed_nodes and restart this node")]
+    SilentSeed { nodes: String, error: String },
     #[error("{error}; if {node} is gone for good, move its peers with `zraft replace`")]
     SilentMember { node: NodeAddr, error: String },
     #[error("{0} is only another name of a node; seed_nodes needs advertised addresses")]
@@ -45,7 +45,7 @@ impl Census {
 
     /// Why the node is not ready.
     pub(in crate::node) fn reason(&self) -> String {
-        format!("the node started without peers, and does not know yet which clusters count on it: {}", self.obstacle)
+        format!("the node has been without peers, and does not know yet which clusters count on it: {}", self.obstacle)
     }
 
     /// The same, if an operator might have to act.
@@ -54,9 +54,11 @@ impl Census {
     }
 
     fn obstacle_in(&self, findings: &Findings, uptime: Duration) -> Option<Obstacle> {
-        if let Some(node) = self.seeds.difference(&findings.answered).next().cloned() {
+        let unanswered = self.seeds.difference(&findings.answered);
+        if let Some(node) = unanswered.clone().next().cloned() {
+            let nodes = unanswered.map(NodeAddr::as_str).collect::<Vec<_>>().join(", ");
             return Some(match findings.failed.get(&node) {
-                Some(error) => Obstacle::SilentSeed { node, error: error.to_string() },
+                Some(error) => Obstacle::SilentSeed { nodes, error: error.to_string() },
                 None => Obstacle::Alias(node),
             });
         }

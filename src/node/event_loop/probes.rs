@@ -49,11 +49,13 @@ impl EventLoop {
         result
     }
 
-    /// Whether the node is of use to a load balancer: it is ready, or at least one of its clusters is.
+    /// Whether the node is of use to a load balancer: one of its clusters is ready, or it awaits its first.
     pub(super) fn serving(&self, readiness: &ProbeResult) -> ProbeResult {
         let mut result = readiness.clone();
         if result.clusters.values().any(Option::is_none) {
             result.failure = self.stopping();
+        } else if self.parts.discovery.departures.moved().next().is_some() {
+            result.failure.get_or_insert_with(|| "all its clusters have moved to other nodes".to_owned());
         }
         result
     }
