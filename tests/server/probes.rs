@@ -102,12 +102,15 @@ fn a_node_that_receives_a_snapshot_is_not_ready_and_no_other_may_stop() {
     fails_with(&nodes, 1, MAY_STOP, &needs_third);
     until_passes(&nodes, 2, MAY_STOP);
 
-    // The node loses its disk twice, the second time before its new peer votes. All nodes restart, without the limit.
-    wipe(&mut nodes, 2);
-    start(&mut nodes, 2, "");
-    fails_with(&nodes, 2, READY, "receiving a snapshot");
-    wipe(&mut nodes, 2);
-    (0..2).for_each(|number| nodes.kill(number));
+    // The node loses its disk twice, the second time before its new peer votes.
+    for _ in 0..2 {
+        wipe(&mut nodes, 2);
+        start(&mut nodes, 2, "");
+        fails_with(&nodes, 2, READY, "receiving a snapshot");
+    }
+
+    // All nodes restart, now without the limit.
+    (0..3).for_each(|number| nodes.kill(number));
     (0..3).for_each(|number| start(&mut nodes, number, ""));
     (0..3).for_each(|number| until_passes(&nodes, number, READY));
     until_passes(&nodes, 1, MAY_STOP);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -58,7 +58,7 @@ impl Coordinator {
         if !identity.is_admin() {
             self.check_names_are_own(&plan, &new).await?;
         }
-        self.carry_out_plan(&plan, &new, deadline).await?;
+        self.carry_out_plan(&plan, &new, deadline, None).await?;
 
         let mut removals = JoinSet::new();
         for (incarnation, peer) in plan.voters.iter().filter(|(_, peer)| !new.contains(peer)) {
@@ -106,15 +106,18 @@ impl Coordinator {
         }
     }
 
-    /// Changes the peers of a cluster to `new`.
+    /// Changes the peers of a cluster to `new`. `slot` is released once the new peers exist.
     pub(in crate::node) async fn carry_out_plan(
         &self,
         plan: &MembershipPlan,
         new: &BTreeSet<PeerId>,
         deadline: Instant,
+        slot: Option<OwnedSemaphorePermit>,
     ) -> Result<(), RequestError> {
         self.prepare_growth(plan, new).await?;
         let joining = self.create_joining_peers(plan, new, deadline).await?;
+        drop(slot);
+
         let staying = plan.intact_voters().filter(|(_, peer)| new.contains(peer));
         let staying = staying.map(|(incarnation, peer)| (*incarnation, peer.clone()));
         let change = MembershipChange {

@@ -46,6 +46,10 @@ const MAX_RESTORATIONS: usize = 1;
 /// searches fetch it and the rest find it locally.
 const MAX_COMPONENT_SEARCHES: usize = 4;
 
+/// Maximum number of lost peers whose replacements this node creates at a time. Each needs connections and a copy of its
+/// component, and a node with an empty disk might need thousands.
+const MAX_REPLACEMENTS: usize = 4;
+
 /// The error of calls that arrive after the event loop has ended.
 const STOPPING: &str = "the node is stopping";
 
@@ -63,6 +67,7 @@ pub(in crate::node) struct Coordinator {
     search_slots: Arc<Semaphore>,
     canary_slots: Arc<Semaphore>,
     restore_slots: Arc<Semaphore>,
+    pub(in crate::node) replacement_slots: Arc<Semaphore>,
     snapshots: Snapshots,
     /// Disk space that restored snapshots and backups must leave free, in bytes.
     pub(in crate::node) min_free_bytes: u64,
@@ -91,6 +96,7 @@ impl Coordinator {
             search_slots: slots(MAX_COMPONENT_SEARCHES),
             canary_slots: slots(MAX_CANARIES),
             restore_slots: slots(MAX_RESTORATIONS),
+            replacement_slots: slots(MAX_REPLACEMENTS),
             snapshots,
             min_free_bytes,
             feature_level,

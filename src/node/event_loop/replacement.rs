@@ -11,6 +11,7 @@
 //! All of this requires a majority of the other voters. Without one, nothing changes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -49,6 +50,14 @@ impl EventLoop {
             if now_ms < due_ms {
                 continue;
             }
+
+            // Attempts at a node that is down again would keep the slots from the others.
+            let is_connected = |lost: &PeerId| self.parts.network.live_nodes().any(|node| node == lost.node());
+            if !must_withdraw && !raft.rolled_back_voters().filter_map(|voter| raft.address(voter)).all(is_connected) {
+                continue;
+            }
+            let Ok(slot) = Arc::clone(&self.parts.coordinator.replacement_slots).try_acquire_owned() else { continue };
+
             let members = peer.membership().peers;
             let change = ChangeMembers { old: members.clone(), new: members.clone() };
             // If another change is under way, or this leader is too new, the next tick tries again.
@@ -59,9 +68,9 @@ impl EventLoop {
             if must_withdraw {
                 tracing::warn!(%cluster, "withdrawing a change of members, because a new peer has lost its files");
                 // If this fails, a later tick tries again.
-                tokio::spawn(
-                    async move { coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT).await },
-                );
+                tokio::spawn(async move {
+                    coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT, Some(slot)).await
+                });
                 continue;
             }
 
@@ -69,7 +78,7 @@ impl EventLoop {
             let lost: Vec<_> = lost.map(ToString::to_string).collect();
             tracing::warn!(%cluster, ?lost, "replacing peers whose files were put back to an older copy, or are gone");
             tokio::spawn(async move {
-                match coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT).await {
+                match coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT, Some(slot)).await {
                     Ok(()) => tracing::info!(%cluster, ?lost, "new peers have replaced the lost ones"),
                     Err(error) => tracing::warn!(%cluster, ?lost, %error, "lost peers are not replaced yet"),
                 }
