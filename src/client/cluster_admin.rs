@@ -89,6 +89,7 @@ impl ClusterAdmin {
     pub(crate) async fn locate(&self) -> Result<(PeerId, Location), SessionError> {
         let mut candidates = VecDeque::from(self.members.borrow().clone());
         let mut asked = Vec::new();
+        let mut cluster = None;
         let mut unconfirmed = None;
         let mut unreachable = None;
         while let Some(peer) = candidates.pop_front().filter(|_| asked.len() < MAX_ASKED) {
@@ -97,12 +98,14 @@ impl ClusterAdmin {
             }
             asked.push(peer.clone());
             match self.client.locate(&peer).await {
+                Ok(Some(Location { presence: Presence::Deleted, .. }) | None) => {}
+                // An outdated view has led to a peer of another cluster.
+                Ok(Some(location)) if *cluster.get_or_insert(location.cluster) != location.cluster => {}
                 Ok(Some(location)) if location.is_current() => return Ok((peer, location)),
-                Ok(Some(location)) if location.presence != Presence::Deleted => {
+                Ok(Some(location)) => {
                     candidates.extend(location.members.iter().cloned());
                     unconfirmed = unconfirmed.or(location.incarnation().map(|_| (peer, location)));
                 }
-                Ok(_) => {}
                 Err(error) => unreachable = unreachable.or(Some(SessionError::Call(error))),
             }
         }

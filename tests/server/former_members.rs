@@ -53,10 +53,12 @@ fn a_removed_peer_that_returns_is_deleted_whoever_leads() {
     nodes.run_ok(&["transfer", &nodes.list("led", &[0]), "--to", &nodes.list("led", &[3])]);
     nodes.move_peers("moved", &[0, 1, 3], &[3]);
     nodes.run_ok(&["delete", &nodes.list("deleted", &[3]), "--yes"]);
+    nodes.create_kv_on("deleted", &[0, 1, 3], &[]);
 
     nodes.start_node(2);
     until("all its peers are gone", || names.iter().all(|name| !has_peer(&nodes, name, 2)));
     assert_eq!(nodes.run_ok(&["kv", "get", &nodes.list("moved", &[2]), "key"]), "value");
+    nodes.run_err(1, &["kv", "get", &nodes.list("deleted", &[2]), "key"]);
 }
 
 #[test]

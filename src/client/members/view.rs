@@ -15,6 +15,8 @@ pub(super) struct ClusterView {
     /// The given peers that were members once. The others might be aliases, such as tunnels, so they are never dropped.
     confirmed: BTreeSet<PeerId>,
     members: Vec<PeerId>,
+    /// The peers that outdated views have named. They get no requests: another cluster might have their names by now.
+    leads: Vec<PeerId>,
     cluster: Option<ClusterId>,
     /// The cluster that was followed before. Former members point to it until they notice that it is gone.
     previous: Option<ClusterId>,
@@ -22,12 +24,20 @@ pub(super) struct ClusterView {
 
 impl ClusterView {
     pub(super) fn new(given: Vec<PeerId>) -> Self {
-        Self { given, confirmed: BTreeSet::new(), members: Vec::new(), cluster: None, previous: None }
+        Self {
+            given,
+            confirmed: BTreeSet::new(),
+            members: Vec::new(),
+            leads: Vec::new(),
+            cluster: None,
+            previous: None,
+        }
     }
 
     /// The peers that get requests. The given ones come first.
     pub(super) fn peers(&self) -> Vec<PeerId> {
-        let mut peers = self.candidates();
+        let learned = self.members.iter().filter(|member| !self.given.contains(member));
+        let mut peers: Vec<_> = self.given.iter().chain(learned).cloned().collect();
         if !self.members.is_empty() {
             peers.retain(|peer| self.members.contains(peer) || !self.confirmed.contains(peer));
         }
@@ -36,8 +46,7 @@ impl ClusterView {
 
     /// The peers whose nodes might know where the cluster is.
     pub(super) fn candidates(&self) -> Vec<PeerId> {
-        let learned = self.members.iter().filter(|member| !self.given.contains(member));
-        self.given.iter().chain(learned).cloned().collect()
+        [&self.members[..], &self.leads, &self.given].concat()
     }
 
     /// Returns whether the location is that of the followed cluster. Otherwise it is ignored.
@@ -54,15 +63,22 @@ impl ClusterView {
             return true;
         }
 
-        // An outdated view can add peers, but it cannot tell which of the others have left.
-        self.members.retain(|member| !location.is_current() && !location.members.contains(member));
-        self.members.splice(..0, location.members.iter().cloned());
-        self.members.truncate(MAX_KNOWN_PEERS);
-        if location.presence == Presence::Left {
-            self.members.retain(|member| *member != location.peer);
+        if location.is_current() {
+            self.members = location.members.iter().cloned().collect();
+            self.leads.clear();
+        } else {
+            self.leads.retain(|lead| !location.members.contains(lead));
+            self.leads.splice(..0, location.members.iter().cloned());
+            if location.presence == Presence::Left {
+                self.members.retain(|member| *member != location.peer);
+            } else if !self.members.contains(&location.peer) {
+                self.members.insert(0, location.peer.clone());
+            }
         }
+        self.members.truncate(MAX_KNOWN_PEERS);
+        self.leads.truncate(MAX_KNOWN_PEERS);
 
-        let named = self.given.iter().filter(|peer| **peer == location.peer || location.members.contains(peer));
+        let named = self.given.iter().filter(|peer| **peer == location.peer || self.members.contains(peer));
         self.confirmed.extend(named.cloned());
         true
     }
@@ -70,7 +86,8 @@ impl ClusterView {
     /// Stops following a cluster of which no peer was found, if another one, such as its restored copy, has taken the
     /// place of a member. Silence alone is no reason: the client might be cut off.
     pub(super) fn give_way_to(&mut self, successor: &Location) {
-        if self.members.contains(&successor.peer) {
+        let places = if self.members.is_empty() { &self.given } else { &self.members };
+        if places.contains(&successor.peer) {
             self.start_over();
         }
     }
@@ -95,11 +112,12 @@ mod tests {
     }
 
     #[test]
-    fn an_outdated_view_drops_no_member() {
+    fn an_outdated_view_neither_drops_nor_adds_a_member() {
         let mut view = ClusterView::new(peers("d"));
         view.learn(&location(1, 'd', CURRENT, "cde"));
         view.learn(&location(1, 'c', UNCONFIRMED, "abc"));
-        assert_eq!(view.peers(), peers("dabce"));
+        assert_eq!(view.peers(), peers("dce"));
+        assert!(view.candidates().contains(&peers("a")[0]));
     }
 
     #[test]
@@ -108,6 +126,7 @@ mod tests {
         let moved = location(1, 'a', Presence::Left, "de");
         let other = location(2, 'a', CURRENT, "ab");
         view.learn(&moved);
+        view.learn(&location(1, 'd', CURRENT, "de"));
         assert!(!view.learn(&other));
         view.give_way_to(&other);
         view.learn(&location(1, 'a', Presence::Deleted, "abc"));

@@ -8,7 +8,7 @@ use crate::client::survey::Findings;
 use crate::protocol::location::{Location, Presence};
 use crate::types::ClusterId;
 
-/// Maximum number of former peers to remember. The oldest is forgotten first.
+/// Maximum number of former peers to remember. Those of deleted clusters are forgotten first, then the oldest.
 const MAX_DEPARTURES: usize = 4096;
 
 /// How long a former peer is remembered, in milliseconds.
@@ -17,9 +17,9 @@ const KEPT_MS: u64 = 30 * 86_400_000;
 /// After this time, in milliseconds, no answer from before a removal is on its way any more.
 const SETTLED_MS: u64 = 30_000;
 
-/// The former peers, by name.
+/// The former peers, by name and cluster. A peer of a deleted cluster can return after its name was reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::node) struct Departures(BTreeMap<String, Departure>);
+pub(in crate::node) struct Departures(BTreeMap<(String, ClusterId), Departure>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Departure {
@@ -29,8 +29,13 @@ struct Departure {
 }
 
 impl Departures {
+    /// The latest peer that had this name.
     pub(in crate::node) fn get(&self, name: &str) -> Option<&Location> {
-        self.0.get(name).map(|departure| &departure.location)
+        let named = self.0.range((name.to_owned(), ClusterId(0))..=(name.to_owned(), ClusterId(u128::MAX)));
+        named
+            .map(|(_, departure)| departure)
+            .max_by_key(|departure| departure.at_ms)
+            .map(|departure| &departure.location)
     }
 
     pub(in crate::node) fn all(&self) -> impl Iterator<Item = &Location> {
@@ -44,16 +49,17 @@ impl Departures {
 
     pub(in crate::node) fn add(&mut self, location: Location, wall_ms: u64) {
         assert!(matches!(location.presence, Presence::Left | Presence::Deleted), "the peer is gone");
-        self.0.insert(location.peer.name().to_owned(), Departure { location, at_ms: wall_ms });
+        self.0.insert((location.peer.name().to_owned(), location.cluster), Departure { location, at_ms: wall_ms });
         if self.0.len() > MAX_DEPARTURES
-            && let Some((oldest, _)) = self.0.iter().min_by_key(|(_, departure)| departure.at_ms)
+            && let Some((oldest, _)) =
+                self.0.iter().min_by_key(|(_, it)| (it.location.presence == Presence::Left, it.at_ms))
         {
             self.0.remove(&oldest.clone());
         }
     }
 
-    pub(in crate::node) fn remove(&mut self, name: &str) {
-        self.0.remove(name);
+    pub(in crate::node) fn remove(&mut self, name: &str, cluster: ClusterId) {
+        self.0.remove(&(name.to_owned(), cluster));
     }
 
     /// Follows the clusters that a survey has `asked` for, since they might move again or be deleted.

@@ -22,8 +22,9 @@ pub(in crate::node) struct Hints {
 
 /// Reads the hints, and starts a task that writes each value of the returned sender.
 pub(in crate::node) fn open(file: HintFile, has_peers: bool) -> watch::Sender<Hints> {
-    let mut hints = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|error| {
-        tracing::warn!(%error, "discarding what this node knew about its former clusters");
+    let mut hints = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
+        // The error itself would advise to restore the directory.
+        tracing::warn!("the file `hints` cannot be read, and is replaced: clients of former peers are not redirected");
         Hints { may_lack_peers: true, ..Hints::default() }
     });
     hints.may_lack_peers |= !has_peers;

@@ -35,7 +35,7 @@ pub(super) struct Discovery {
     pub(super) unchecked_names: BTreeSet<String>,
     /// For each name of a local peer that another cluster uses too, a peer of that cluster.
     pub(super) namesakes: BTreeMap<String, PeerId>,
-    /// When the last survey ended, in milliseconds; `None` while one is running.
+    /// When the last survey ended, in milliseconds; zero before the first, and `None` while one is running.
     pub(super) surveyed_ms: Option<u64>,
     saved: watch::Sender<Hints>,
 }

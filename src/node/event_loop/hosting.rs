@@ -57,7 +57,7 @@ impl EventLoop {
         self.parts.workers.add(incarnation, host);
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
         let name = record.peer.name().to_owned();
-        self.parts.discovery.departures.remove(&name);
+        self.parts.discovery.departures.remove(&name, record.genesis.cluster);
         self.parts.discovery.unchecked_names.insert(name.clone());
         self.have_absent_peers_changed = true;
         if replica.is_rolled_back() {

@@ -63,7 +63,8 @@ impl EventLoop {
         discovery.save();
         let missing = discovery.missing.locations(|_| true);
         let has_its_name = |it: &&Location| it.members.iter().any(|member| member.name() == it.peer.name());
-        let elsewhere = discovery.departures.moved().filter(has_its_name).chain(&missing);
+        let is_latest = |it: &&Location| discovery.departures.get(it.peer.name()) == Some(*it);
+        let elsewhere = discovery.departures.moved().filter(has_its_name).filter(is_latest).chain(&missing);
         self.admissions.set_elsewhere(elsewhere.map(|location| location.peer.name().to_owned()).collect());
     }
 

@@ -54,8 +54,9 @@ impl EventLoop {
             return;
         }
 
-        discovery.surveyed_ms = None;
-        let survey = Survey { clusters, names, member_on: discovery.census.as_ref().map(|_| self.parts.node.clone()) };
+        let is_first = discovery.surveyed_ms.take() == Some(0);
+        let member_on = (is_first || discovery.census.is_some()).then(|| self.parts.node.clone());
+        let survey = Survey { clusters, names, member_on };
         let leaders = discovery.missing.unnamed().map(|(_, leader)| leader);
         let seeds = discovery.seeds.iter().filter(|_| discovery.census.is_some());
         let nodes = leaders.chain(seeds).chain(discovery.namesakes.values().map(|peer| peer.node())).cloned().collect();
@@ -133,11 +134,12 @@ impl EventLoop {
                 && !last.members.contains(&peer.record.peer)
                 && !peer.replica.raft().has_forked()
             {
-                removed.push(*incarnation);
+                removed.push((*incarnation, Location { peer: peer.record.peer.clone(), ..last.clone() }));
             }
         }
-        for incarnation in removed {
+        for (incarnation, deletion) in removed {
             self.remove_former_member(incarnation);
+            self.record_departure(deletion);
         }
     }
 }

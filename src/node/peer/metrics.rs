@@ -86,7 +86,7 @@ impl HostedPeer {
         if is_starting {
             return Some("its state is being restored".to_owned());
         }
-        if full_disks.is_empty() {
+        if full_disks.is_empty() || !self.has_caught_up {
             return None;
         }
         let full = full_disks.blocking_writes(self.replica.raft().configuration())?;
