@@ -172,7 +172,9 @@ mod tests {
     }
 
     fn in_file(text: &str) -> Vec<Issuer> {
-        let settings: Settings = toml::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let mut table: toml::Table = toml::from_str(text).unwrap();
+        table.remove("seed_nodes");
+        let settings: Settings = table.try_into().unwrap_or_else(|error| panic!("{text}: {error}"));
         let keys = settings.http_issuers.unwrap_or_default().into_keys(None).unwrap();
         keys.iter().flat_map(TokenKeys::issuers).map(|issuer| (**issuer).clone()).collect()
     }

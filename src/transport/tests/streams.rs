@@ -455,8 +455,10 @@ async fn a_killed_and_restarted_node_is_found_long_before_the_idle_timeout() {
 
 #[tokio::test]
 async fn a_connection_to_a_process_that_is_gone_ends_when_its_node_dials_again() {
-    let (link, gone, ..) = link_to_separate_node().await;
+    let (link, gone, addr, _) = link_to_separate_node().await;
     gone.kill();
+    // A closed port would reveal the end of the process sooner.
+    let _silent = std::net::UdpSocket::bind(addr.as_str()).unwrap();
     link.came();
     let mut reason = String::new();
     eventually("the link is down", || match link.status().state {
