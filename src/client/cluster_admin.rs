@@ -138,6 +138,7 @@ impl ClusterAdmin {
         let members = if kind == Kind::Deletion { watch::channel(self.given.clone()).1 } else { self.members.clone() };
         let mut call = LeaderCall {
             client: &self.client,
+            given: &self.given,
             peers: PeerSelector::new(members, 0, options),
             deadline: Instant::now() + timeout,
             timeout,
@@ -184,6 +185,7 @@ pub(super) enum Kind {
 /// The attempts to reach the leader with one request.
 struct LeaderCall<'a> {
     client: &'a Client,
+    given: &'a [PeerId],
     peers: PeerSelector,
     deadline: Instant,
     timeout: Duration,
@@ -280,12 +282,42 @@ impl LeaderCall<'_> {
         self.reasons.note(&peer, error.to_string(), error.is_timeout() && is_too_late(self.deadline, self.timeout));
         // A node that was connected a moment ago might only have paused or restarted.
         let may_recover = !self.reached.is_empty() && (error.is_timeout() || matches!(error, CallError::Lost { .. }));
-        if !may_recover {
+        // A given address might be wrong. A peer that the cluster has named is more likely to be busy.
+        let may_be_busy = error.is_timeout() && !self.given.contains(&peer);
+        if !may_recover && !may_be_busy {
             self.failed.push((peer, MembershipError::Call(error)));
         }
     }
 
     fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+#[cfg(all(test, feature = "server"))]
+mod tests {
+    use std::net::UdpSocket;
+
+    use super::*;
+    use crate::transport::Credentials;
+    use crate::transport::issue::CertificateAuthority;
+
+    #[tokio::test]
+    async fn a_silent_peer_is_waited_for_only_if_the_cluster_has_named_it() {
+        let ca = CertificateAuthority::create("test CA", 1).unwrap();
+        let issued = ca.issue_client("ann", 1).unwrap();
+        let pem = [&ca.pem().cert_pem, &issued.cert_pem, &issued.key_pem].map(|pem| pem.as_bytes());
+        let client = Client::new(Credentials::from_pem(pem[0], pem[1], pem[2]).unwrap()).unwrap();
+        let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let peer = |name: &str| format!("{name}@{}", silent.local_addr().unwrap()).parse().unwrap();
+        let timeout = Duration::from_millis(100);
+
+        let mut admin = client.without_directory().admin(vec![peer("given")]);
+        let error = admin.get_conf(timeout).await.unwrap_err();
+        assert!(matches!(error, MembershipError::Call(_)), "{error:?}");
+
+        admin.members = watch::channel(vec![peer("learned")]).1;
+        let error = admin.get_conf(timeout).await.unwrap_err();
+        assert!(matches!(error, MembershipError::Timeout { .. }), "{error:?}");
     }
 }
