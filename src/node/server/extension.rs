@@ -64,7 +64,7 @@ impl Listener {
     async fn locate(
         &self,
         peer: &str,
-        known: Option<Box<Location>>,
+        mut known: Option<Box<Location>>,
         wait: Duration,
     ) -> Result<Option<Location>, RequestError> {
         let deadline = tokio::time::Instant::now() + wait;
@@ -72,6 +72,9 @@ impl Listener {
             let (location, changes) = self.ask(|reply| Event::Locate { peer: peer.to_owned(), reply }).await?;
             let is_known = location.as_ref().zip(known.as_ref()).is_some_and(|(now, known)| now.is_equivalent(known));
             let Some(mut changes) = changes.filter(|_| is_known) else { return Ok(location) };
+
+            // The client's copy can be padded far beyond what the wait is charged.
+            known = location.clone().map(Box::new);
             // The receiver also wakes when the peer is removed.
             if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
                 return Ok(location);
