@@ -183,13 +183,12 @@ impl Acceptor {
         slot: &Slot,
         handshake_permit: &mut Option<OwnedSemaphorePermit>,
     ) -> Result<ConnectionPermit, LimitReached> {
-        let limit = match self.limiter.admit(slot) {
-            Ok(permit) => return Ok(permit),
-            Err(limit) => limit,
-        };
+        if let Ok(permit) = self.limiter.admit(slot) {
+            return Ok(permit);
+        }
         // The limiter bounds the waiting connections, which must not delay the handshakes of others.
         drop(handshake_permit.take());
-        self.limiter.swept(limit).await;
+        self.limiter.swept(&slot.role).await;
         self.limiter.admit(slot)
     }
 }

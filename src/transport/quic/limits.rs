@@ -1,7 +1,8 @@
 //! Limits on the number of accepted connections, in total and per identity.
 //!
 //! A killed process leaves its connections open until their idle timeout. So a connection that meets a limit starts a
-//! sweep, which probes all connections under that limit. Each new connection may then displace one that is still silent.
+//! sweep, which probes all connections of its identity. Each new connection may then displace one that is still silent.
+//! Those of other identities are safe: a sweep cannot tell a process that has gone from one that pauses.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,7 +14,7 @@ use super::probe::{self, Probe};
 use crate::transport::pki::identity::Role;
 use crate::transport::{CloseCode, Protocol};
 
-/// How long the result of a sweep stands before the same limit can start another.
+/// How long the result of a sweep stands before the same identity can start another.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// Maximum number of new connections that wait for one sweep. Further ones are refused.
@@ -55,7 +56,7 @@ struct State {
     /// The probes that have timed out, by slot.
     silent: BTreeMap<u64, Probe>,
     /// The running and recent sweeps, and whether each has ended.
-    sweeps: BTreeMap<LimitReached, watch::Sender<bool>>,
+    sweeps: BTreeMap<Role, watch::Sender<bool>>,
 }
 
 /// A connection that counts against the limits.
@@ -67,21 +68,12 @@ pub(super) struct Slot {
 }
 
 /// The limit that forbids another connection.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum LimitReached {
     #[error("{0} has {1} connections, the most that one identity may have here")]
     Identity(Role, usize),
     #[error("this node has {0} client connections, the most it serves")]
     Clients(usize),
-}
-
-impl LimitReached {
-    fn covers(&self, slot: &Slot) -> bool {
-        match self {
-            Self::Identity(role, _) => slot.role == *role,
-            Self::Clients(_) => !slot.role.is_node(),
-        }
-    }
 }
 
 /// One connection's slot in the [`ConnectionLimiter`]. Dropping it frees the slot.
@@ -100,7 +92,7 @@ impl ConnectionLimiter {
     pub(super) fn admit(self: &Arc<Self>, slot: &Slot) -> Result<ConnectionPermit, LimitReached> {
         let mut state = self.state();
         while let Some(limit) = state.limit_reached(&self.limits, &slot.role) {
-            let displaced = state.remove_silent(&limit).ok_or(limit)?;
+            let displaced = state.remove_silent(&slot.role).ok_or(limit)?;
             if let Some(quic) = displaced.quic.upgrade() {
                 quic.close(CloseCode::LIMIT.var_int(), b"this connection was silent, and another needed its place");
             }
@@ -108,31 +100,31 @@ impl ConnectionLimiter {
         Ok(ConnectionPermit { limiter: Arc::clone(self), id: state.insert(slot.clone()) })
     }
 
-    /// Waits until the connections under a limit have been probed, unless too many others wait for that.
-    pub(super) async fn swept(self: &Arc<Self>, limit: LimitReached) {
-        let start = |limit: &LimitReached| {
+    /// Waits until the connections of an identity have been probed, unless too many others wait for that.
+    pub(super) async fn swept(self: &Arc<Self>, role: &Role) {
+        let start = |role: &Role| {
             let ended = watch::Sender::new(false);
-            tokio::spawn(Arc::clone(self).sweep(limit.clone(), ended.clone()));
+            tokio::spawn(Arc::clone(self).sweep(role.clone(), ended.clone()));
             ended
         };
-        // No more can be admitted than the limit holds, so the limits also bound the waiters of all sweeps together.
-        let (LimitReached::Identity(_, held) | LimitReached::Clients(held)) = limit;
-        let ended = self.state().sweeps.entry(limit).or_insert_with_key(start).clone();
+        // No more can be admitted than the identity holds, so the limits also bound the waiters of all sweeps together.
+        let Some(held) = self.state().by_identity.get(role).copied() else { return };
+        let ended = self.state().sweeps.entry(role.clone()).or_insert_with_key(start).clone();
         if ended.receiver_count() < held.min(MAX_WAITING) {
             // This cannot fail while the sender is held here.
             let _ = ended.subscribe().wait_for(|has_ended| *has_ended).await;
         }
     }
 
-    async fn sweep(self: Arc<Self>, limit: LimitReached, ended: watch::Sender<bool>) {
+    async fn sweep(self: Arc<Self>, role: Role, ended: watch::Sender<bool>) {
         let send = |(id, slot): (&u64, &Slot)| Some((*id, Probe::send(&slot.quic, slot.protocol)?));
-        let probes = self.state().slots.iter().filter(|(_, slot)| limit.covers(slot)).filter_map(send).collect();
+        let probes = self.state().slots.iter().filter(|(_, slot)| slot.role == role).filter_map(send).collect();
         let silent = probe::unanswered(probes).await;
         self.state().mark_silent(silent);
         ended.send_replace(true);
 
         tokio::time::sleep(SWEEP_PAUSE).await;
-        self.state().sweeps.remove(&limit);
+        self.state().sweeps.remove(&role);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -175,10 +167,10 @@ impl State {
         self.silent.extend(probes.into_iter().filter(|(id, _)| self.slots.contains_key(id)));
     }
 
-    /// Removes the oldest connection under a limit that is still silent. Forgets the probes that were answered late.
-    fn remove_silent(&mut self, limit: &LimitReached) -> Option<Slot> {
-        let is_covered = |id: &u64, _: &mut Probe| limit.covers(&self.slots[id]);
-        let (id, _) = self.silent.extract_if(.., is_covered).find(|(_, probe)| probe.is_unanswered())?;
+    /// Removes the oldest connection of an identity that is still silent. Forgets the probes that were answered late.
+    fn remove_silent(&mut self, role: &Role) -> Option<Slot> {
+        let is_own = |id: &u64, _: &mut Probe| self.slots[id].role == *role;
+        let (id, _) = self.silent.extract_if(.., is_own).find(|(_, probe)| probe.is_unanswered())?;
         self.remove(id)
     }
 }

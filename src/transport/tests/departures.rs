@@ -35,19 +35,19 @@ async fn departed(
 #[tokio::test]
 async fn at_each_limit_only_silent_connections_are_displaced_and_only_as_many_as_needed() {
     let ca = authority();
-    let [ann, bob] = ["ann", "bob"].map(|name| credentials(&ca, &ca.issue_client(name, 1).unwrap()));
+    let ann = client(&ca).credentials();
     let other_node = node(&ca).0.credentials();
-    for (limits, killed, successor) in [
-        (Limits { per_client: 4, ..Limits::default() }, &ann, &ann),
-        (Limits { clients: 4, ..Limits::default() }, &ann, &bob),
-        (Limits { per_node: 4, ..Limits::default() }, &other_node, &other_node),
+    for (limits, identity) in [
+        (Limits { per_client: 4, ..Limits::default() }, &ann),
+        (Limits { clients: 4, ..Limits::default() }, &ann),
+        (Limits { per_node: 4, ..Limits::default() }, &other_node),
     ] {
         let (server, addr) = node_with(&ca, limits);
-        let endpoint = Endpoint::client(successor.clone()).unwrap();
+        let endpoint = Endpoint::client(identity.clone()).unwrap();
         let connect = || within(endpoint.connect(&addr, Protocol::Client));
         let live = connect().await.unwrap();
         let _accepted = within(server.accept()).await.unwrap();
-        let dead = departed(&server, killed.clone(), 3, async {}).await;
+        let dead = departed(&server, identity.clone(), 3, async {}).await;
 
         let admitted = join_all([connect(), connect()]).await;
         assert!(admitted.iter().all(Result::is_ok), "{admitted:?}");
@@ -59,6 +59,20 @@ async fn at_each_limit_only_silent_connections_are_displaced_and_only_as_many_as
         assert!(matches!(connect().await, Err(ConnectError::NotAdmitted { code: CloseCode::LIMIT, .. })));
         assert!(live.told_to_go_away().now_or_never().is_none(), "neither closed nor told to go away");
     }
+}
+
+#[tokio::test]
+async fn a_client_displaces_no_connection_of_another_identity() {
+    let ca = authority();
+    let [ann, bob] = ["ann", "bob"].map(|name| credentials(&ca, &ca.issue_client(name, 1).unwrap()));
+    let (server, addr) = node_with(&ca, Limits { clients: 2, ..Limits::default() });
+    let endpoint = Endpoint::client(bob).unwrap();
+    let _live = within(endpoint.connect(&addr, Protocol::Client)).await.unwrap();
+    let _accepted = within(server.accept()).await.unwrap();
+    let _silent = departed(&server, ann, 1, async {}).await;
+
+    let refused = within(endpoint.connect(&addr, Protocol::Client)).await;
+    assert!(matches!(refused, Err(ConnectError::NotAdmitted { code: CloseCode::LIMIT, .. })), "{refused:?}");
 }
 
 #[tokio::test]

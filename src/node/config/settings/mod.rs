@@ -32,6 +32,9 @@ use crate::wasm::Compiler;
 /// Minimum similarity, from 0 to 1, at which an unknown key counts as a misspelled setting.
 const MIN_SIMILARITY: f64 = 0.6;
 
+/// The lowest default of `max_connections_per_client`. Up to version 0.2.0, it was the only one.
+const MIN_SHARE_OF_CONNECTIONS: usize = 256;
+
 /// The settings of a node, all optional at this stage. `docs/reference/settings.md` explains them, with units and
 /// defaults. A field's name is its key in the file, and also determines its flag and its `ZRAFT_` environment variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, clap::Args)]
@@ -184,7 +187,8 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_MAX_CONNECTIONS", value_name = "N", value_parser = written::number::<usize>)]
     #[serde(deserialize_with = "in_file::number")]
     pub max_connections: Option<usize>,
-    /// Maximum number of connections per client, identified by the name in its certificate [default: 2048].
+    /// Maximum number of connections per client, identified by the name in its certificate [default: half of
+    /// all connections, and at least 256].
     #[arg(long, env = "ZRAFT_MAX_CONNECTIONS_PER_CLIENT", value_name = "N", value_parser = written::number::<usize>)]
     #[serde(deserialize_with = "in_file::number")]
     pub max_connections_per_client: Option<usize>,
@@ -360,6 +364,8 @@ impl Settings {
             crl: self.crl,
         };
         let default = Tuning::default();
+        let max_connections = self.max_connections.unwrap_or(default.max_connections);
+        let share_of_connections = (max_connections / 2).max(MIN_SHARE_OF_CONNECTIONS);
         let tuning = Tuning {
             election_timeout_ms: self.election_timeout_ms.unwrap_or(default.election_timeout_ms),
             quiesce: self.quiesce.unwrap_or(default.quiesce),
@@ -375,8 +381,8 @@ impl Settings {
             snapshot_bytes_per_second: self.snapshot_bytes_per_second.unwrap_or(default.snapshot_bytes_per_second),
             snapshot_backup: self.snapshot_backup.unwrap_or(default.snapshot_backup),
             snapshot_backup_count: self.snapshot_backup_count.unwrap_or(default.snapshot_backup_count),
-            max_connections: self.max_connections.unwrap_or(default.max_connections),
-            max_connections_per_client: self.max_connections_per_client.unwrap_or(default.max_connections_per_client),
+            max_connections,
+            max_connections_per_client: self.max_connections_per_client.unwrap_or(share_of_connections),
             http_max_connections: self.http_max_connections.unwrap_or(default.http_max_connections),
             compile_memory_bytes: self.compile_memory_bytes.unwrap_or(default.compile_memory_bytes),
             compile_deadline_ms: self.compile_deadline_ms.unwrap_or(default.compile_deadline_ms),
