@@ -172,6 +172,20 @@ fn certificates_that_do_not_fit_together_leave_the_present_ones_in_use() {
 }
 
 #[test]
+fn a_certificate_that_others_would_refuse_leaves_the_present_one_in_use() {
+    let nodes = Nodes::start(1);
+    let node = nodes.address(0).as_str();
+    let foreign = nodes.folder().join("foreign");
+    nodes.run_ok(&["cert", "ca", "--certs", foreign.to_str().unwrap()]);
+    nodes.run_ok(&["cert", "node", node, "--certs", foreign.to_str().unwrap()]);
+    for suffix in ["-key.pem", ".pem"] {
+        let name = format!("{}{suffix}", stem(&nodes, 0));
+        replace(&nodes.certs().join(&name), &fs::read_to_string(foreign.join(&name)).unwrap());
+    }
+    until("the status warns", || nodes.run_ok(&["status", node]).contains("others would refuse the new certificate"));
+}
+
+#[test]
 fn a_renewal_keeps_names_and_warns_of_what_it_loses() {
     let nodes = Nodes::prepare(1);
     let renew = ["cert", "node", "--replace", nodes.address(0).as_str()];

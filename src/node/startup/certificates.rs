@@ -33,6 +33,7 @@ pub(in crate::node) async fn watch(
         let Ok(reloaded) = tokio::task::spawn_blocking(move || current.reload()).await else { return };
         let renewed = match reloaded {
             Ok(None) => Ok(()),
+            Ok(Some(new)) if let Some(objection) = objection_to_renewal(&credentials, &new) => Err(objection),
             Ok(Some(new)) => renew(&endpoints, http.as_ref(), &new).map_err(|error| error.to_string()).map(|closed| {
                 tracing::info!(closed, "the certificates were replaced, and the new ones are in use");
                 credentials = new;
@@ -55,6 +56,14 @@ pub(in crate::node) async fn watch(
         }
         last_failure = failure;
     }
+}
+
+/// Keeps a node from trading a certificate that works for one that does not. New CAs and revocations always apply, even
+/// if they turn against the node itself.
+fn objection_to_renewal(current: &Credentials, new: &Credentials) -> Option<String> {
+    let now = SystemTime::now();
+    let objection = new.objection(now).filter(|_| new.objection_to(current, now).is_none())?;
+    Some(format!("others would refuse the new certificate: {objection}"))
 }
 
 /// Logs the certificate's warnings, at most once per `WARNING_INTERVAL`. Takes and returns the time at which it last

@@ -243,7 +243,12 @@ impl Credentials {
     /// accept it.
     #[must_use]
     pub fn objection(&self, now: SystemTime) -> Option<String> {
-        let own = self.own.as_ref()?;
+        self.objection_to(self, now)
+    }
+
+    /// Why these credentials' CAs would refuse the certificate of `other`.
+    pub(crate) fn objection_to(&self, other: &Self, now: SystemTime) -> Option<String> {
+        let own = other.own.as_ref()?;
         let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         self.trust.objection(&own.chain, &own.identity, UnixTime::since_unix_epoch(now))
     }
