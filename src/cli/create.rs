@@ -28,8 +28,8 @@ use crate::types::{Digest, PeerId};
 
 #[derive(Debug, Args)]
 pub(super) struct Create {
-    /// The cluster's peers: name@host:port. The node of the first one coordinates the creation.
-    #[arg(required = true)]
+    /// The cluster's peers, separated by spaces or commas: name@host:port. The node of the first one coordinates the creation.
+    #[arg(required = true, value_delimiter = ',')]
     peers: Vec<PeerId>,
     /// The component: a file, or a bundled one. The bundled backends are `kv` (key-value store), `lock`, `queue` and
     /// `counter`; the bundled service is `seats`.

@@ -262,7 +262,7 @@ impl Nodes {
     #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn create_kv_on(&self, name: &str, numbers: &[usize], options: &[&str]) {
         let peers = self.list(name, numbers);
-        self.run_ok(&[&["create", "--backend", "kv"], options, &peers.split(',').collect::<Vec<_>>()].concat());
+        self.run_ok(&[&["create", "--backend", "kv"], options, &[&peers]].concat());
         self.run_ok(&["kv", "put", &peers, "key", "value"]);
     }
 
