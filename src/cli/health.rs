@@ -93,8 +93,11 @@ impl Health {
             (Target::Node(node), Some(probe)) => probe.check(client, node, None, &self.exclude).await?,
             (Target::Peers(peers), None) => return check_cluster(client, peers, timeout, output).await,
             (Target::Peers(peers), Some(Probe::Ready)) => {
+                let deadline = tokio::time::Instant::now() + timeout;
                 for peer in &peers.0 {
-                    Probe::Ready.check(client, peer.node(), Some(peer.name()), &self.exclude).await?;
+                    let check = Probe::Ready.check(client, peer.node(), Some(peer.name()), &self.exclude);
+                    let late = |_| Failure::unreachable(format!("{peer} did not answer in time"));
+                    tokio::time::timeout_at(deadline, check).await.map_err(late)??;
                 }
             }
             (Target::Peers(_), Some(_)) => {
