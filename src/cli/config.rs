@@ -43,7 +43,8 @@ impl ConfigCommand {
                     tokens.check_files().map_err(Failure::usage)?;
                 }
                 let is_running = Node::check(&config).map_err(|error| Failure::usage(error.to_string()))?;
-                let warnings = config.credentials.warnings(SystemTime::now());
+                let mut warnings = config.credentials.warnings(SystemTime::now());
+                warnings.extend(options.warning(&config.node).map(str::to_owned));
                 warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
                 let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");

@@ -120,7 +120,7 @@ fn obstacle(own: &PeerStatus, others: &Others, target: Index) -> Option<String> 
     let cause = if absent.is_empty() {
         "it needs more peers on other nodes".to_owned()
     } else {
-        format!("down or behind: {}", absent.join(", "))
+        format!("down, behind or out of disk space: {}", absent.join(", "))
     };
     Some(format!("only {left} of its {} voters would be left ({cause})", voters.len()))
 }

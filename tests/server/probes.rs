@@ -53,6 +53,7 @@ fn an_empty_node_is_not_ready_while_a_cluster_counts_on_it_even_after_another_re
     fails_with(&nodes, 2, READY, "remove it from seed_nodes");
     fails_with(&nodes, 2, SERVING, "does not know yet");
     assert_eq!(get(nodes.address(2).as_str(), "/readyz?exclude=healthy,sick").status, 503);
+    assert_eq!(get(nodes.address(2).as_str(), "/v1/unknown/openapi.json").status, 503, "a final answer is a guess");
 
     start(&mut nodes, 1, "");
     until_passes(&nodes, 2, SERVING);
@@ -80,12 +81,27 @@ fn without_seed_nodes_an_empty_node_waits_for_leaders() {
 }
 
 #[test]
+fn a_node_whose_directory_vanishes_stops() {
+    let mut nodes = Nodes::start(1);
+    std::fs::rename(nodes.data(0), nodes.folder().join("elsewhere")).unwrap();
+    assert!(!nodes.wait_for_end(0).success());
+    assert!(nodes.log(0).contains("its disk failed"), "{}", nodes.log(0));
+}
+
+#[test]
+fn a_node_that_is_its_own_only_seed_warns() {
+    let mut nodes = Nodes::prepare(1);
+    nodes.start_node_with(0, &format!("seed_nodes = '{}'", nodes.address(0)));
+    assert!(nodes.log(0).contains("seed_nodes names only this node"), "{}", nodes.log(0));
+}
+
+#[test]
 fn a_node_that_receives_a_snapshot_is_not_ready_and_no_other_may_stop() {
     let mut nodes = installation("snapshot_bytes_per_second = '64KiB'");
     nodes.create_kv_on("t", &[0, 1, 2], &["--max-log-count", "10", "--kept-log-count", "1", "--min-log-percent", "1"]);
     until_passes(&nodes, 1, MAY_STOP);
     nodes.terminate(2);
-    let needs_third = format!("down or behind: {}", nodes.list("t", &[2]));
+    let needs_third = format!("down, behind or out of disk space: {}", nodes.list("t", &[2]));
     fails_with(&nodes, 1, MAY_STOP, &needs_third);
 
     runtime().block_on(async {

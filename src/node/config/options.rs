@@ -44,4 +44,11 @@ impl NodeOptions {
     pub fn ready_grace(self, ready_grace: Duration) -> Self {
         Self { ready_grace, ..self }
     }
+
+    /// What is probably a mistake, for the node with this address.
+    pub(crate) fn warning(&self, node: &NodeAddr) -> Option<&'static str> {
+        (self.seed_nodes.len() == 1 && self.seed_nodes.contains(node)).then_some(
+            "seed_nodes names only this node, so with an empty disk it could report ready too early; add another node",
+        )
+    }
 }

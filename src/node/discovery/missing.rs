@@ -100,12 +100,19 @@ impl MissingPeers {
 
     /// Whether no node that has failed to answer could know better.
     fn is_conclusive(&self, cluster: ClusterId, findings: &Findings) -> bool {
-        if findings.latest(cluster).is_some_and(|view| view.is_current() || view.presence == Presence::Deleted) {
+        let latest = findings.latest(cluster);
+        if latest.is_some_and(Location::is_current) {
             return true;
         }
+
+        // A former member that was deleted by force records a deletion too, but with outdated members.
+        let deletion = latest.filter(|view| view.presence == Presence::Deleted);
         self.clusters.get(&cluster).is_none_or(|claim| match claim {
             Claim::Message(leader) => findings.answered.contains(leader),
-            Claim::View(view) => view.nodes().all(|node| findings.answered.contains(node)),
+            Claim::View(view) => {
+                deletion.is_some_and(|deletion| deletion.index >= view.index)
+                    || view.nodes().all(|node| findings.answered.contains(node))
+            }
         })
     }
 }
@@ -115,6 +122,7 @@ mod tests {
     use super::*;
     use crate::client::survey::testing::findings;
     use crate::protocol::location::testing::{CURRENT, UNCONFIRMED, location, peer};
+    use crate::types::Index;
 
     /// Whether a peer that node `a` was missing is still missing after these findings.
     fn stays_missing(later: &Findings, has_peer: Option<bool>) -> bool {
@@ -135,6 +143,9 @@ mod tests {
     fn silence_and_outdated_views_prove_nothing() {
         assert!(stays_missing(&findings([], "b"), None));
         assert!(stays_missing(&findings([location(1, 'd', UNCONFIRMED, "def")], "bc"), None));
+
+        let outdated_deletion = Location { index: Index(1), ..location(1, 'd', Presence::Deleted, "bcd") };
+        assert!(stays_missing(&findings([outdated_deletion], "bc"), None));
     }
 
     #[test]

@@ -43,6 +43,10 @@ pub(super) struct Discovery {
 impl Discovery {
     pub(super) fn new(node: &NodeAddr, options: &NodeOptions, saved: watch::Sender<Hints>) -> Self {
         let seeds: BTreeSet<_> = options.seed_nodes.iter().filter(|seed| *seed != node).cloned().collect();
+        if let Some(warning) = options.warning(node) {
+            tracing::warn!("{warning}");
+        }
+
         let hints = saved.borrow().clone();
         Self {
             census: hints.may_lack_peers.then(|| Census::new(seeds.clone(), options.ready_grace)),
@@ -54,6 +58,11 @@ impl Discovery {
             surveyed_ms: Some(0),
             saved,
         }
+    }
+
+    /// Whether there is reason to expect lost peers whose names are not known yet.
+    pub(super) fn may_lack_names(&self) -> bool {
+        self.census.is_some() && !self.seeds.is_empty() || self.missing.unnamed().next().is_some()
     }
 
     /// Has the hints written to disk if they have changed.

@@ -65,7 +65,8 @@ impl EventLoop {
         let has_its_name = |it: &&Location| it.members.iter().any(|member| member.name() == it.peer.name());
         let is_latest = |it: &&Location| discovery.departures.get(it.peer.name()) == Some(*it);
         let elsewhere = discovery.departures.moved().filter(has_its_name).filter(is_latest).chain(&missing);
-        self.admissions.set_elsewhere(elsewhere.map(|location| location.peer.name().to_owned()).collect());
+        let names = elsewhere.map(|location| location.peer.name().to_owned()).collect();
+        self.admissions.set_elsewhere(names, discovery.may_lack_names());
     }
 
     fn absent_location(&self, name: &str) -> Option<Location> {

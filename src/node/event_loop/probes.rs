@@ -33,13 +33,12 @@ impl EventLoop {
 
     /// Why a peer is not ready, if it is not.
     pub(super) fn not_ready(&self, incarnation: Incarnation, peer: &HostedPeer) -> Option<String> {
-        let not_serving = peer.not_ready(self.startup_progress.is_waiting(incarnation), &self.full_disks);
-        not_serving.or_else(|| peer.lag(self.parts.snapshot_transfers.received_by(incarnation)))
+        self.not_serving(incarnation, peer).or_else(|| peer.write_blockage(&self.full_disks))
     }
 
     /// Whether every peer that the node should have exists, votes and has caught up.
     pub(super) fn readiness(&self) -> ProbeResult {
-        let mut result = ProbeResult::of_all(self.cluster_readiness());
+        let mut result = ProbeResult::of_all(self.probe_clusters(Self::not_ready));
         let discovery = &self.parts.discovery;
         let unnamed = discovery.missing.unnamed().next().map(|(cluster, leader)| {
             format!("the leader of cluster {cluster}, on {leader}, counts on a peer that this node does not have")
@@ -49,9 +48,10 @@ impl EventLoop {
         result
     }
 
-    /// Whether the node is of use to a load balancer: one of its clusters is ready, or it awaits its first.
+    /// Whether the node is of use to a load balancer: one of its clusters serves at least reads, or it awaits its first.
     pub(super) fn serving(&self, readiness: &ProbeResult) -> ProbeResult {
-        let mut result = readiness.clone();
+        let mut result =
+            ProbeResult { failure: readiness.failure.clone(), clusters: self.probe_clusters(Self::not_serving) };
         if result.clusters.values().any(Option::is_none) {
             result.failure = self.stopping();
         } else if self.parts.discovery.departures.moved().next().is_some() {
@@ -64,20 +64,32 @@ impl EventLoop {
         self.shutdown.as_ref().map(|_| "the node is stopping".to_owned())
     }
 
-    fn cluster_readiness(&self) -> BTreeMap<String, Option<String>> {
+    /// Why a peer cannot even serve reads, if it cannot.
+    fn not_serving(&self, incarnation: Incarnation, peer: &HostedPeer) -> Option<String> {
+        let outage = peer.outage(self.startup_progress.is_waiting(incarnation));
+        outage.or_else(|| peer.lag(self.parts.snapshot_transfers.received_by(incarnation)))
+    }
+
+    /// Returns why each cluster fails a probe. `obstacle` decides that for the peers that exist.
+    fn probe_clusters(
+        &self,
+        obstacle: fn(&Self, Incarnation, &HostedPeer) -> Option<String>,
+    ) -> BTreeMap<String, Option<String>> {
         let mut clusters = BTreeMap::new();
         for (name, incarnation) in &self.by_name {
             let being_created = || Some("its peer here is being created".to_owned());
             let peer = self.peers.get(incarnation);
-            clusters.insert(name.clone(), peer.map_or_else(being_created, |peer| self.not_ready(*incarnation, peer)));
+            clusters.insert(name.clone(), peer.map_or_else(being_created, |peer| obstacle(self, *incarnation, peer)));
         }
         for location in self.missing_locations() {
             let next = if self.hosted(location.peer.name()).is_some() {
-                "another cluster has taken its name"
+                "another cluster has taken its name".to_owned()
             } else if location.leader.is_some() {
-                "its leader has not replaced it yet"
+                "its leader has not replaced it yet".to_owned()
             } else {
-                "there is no leader to replace it"
+                let others = location.members.iter().filter(|member| **member != location.peer);
+                let others: Vec<_> = others.map(ToString::to_string).collect();
+                format!("there is no leader among {} to replace it", others.join(", "))
             };
             let reason = format!("the files of its peer here are gone, and {next}");
             clusters.insert(location.peer.name().to_owned(), Some(reason));

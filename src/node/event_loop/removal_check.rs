@@ -18,6 +18,7 @@ impl EventLoop {
             peer.directory.leaderless_ticks =
                 if is_leaderless { peer.directory.leaderless_ticks.saturating_add(1) } else { 0 };
             peer.directory.found_cluster.take_if(|_| !is_leaderless);
+            peer.directory.found_deletion &= is_leaderless;
             peer.announce_location();
             if !is_leaderless || !peer.directory.leaderless_ticks.is_multiple_of(LEADERLESS_TICKS) {
                 continue;

@@ -127,10 +127,11 @@ impl EventLoop {
         for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_long_leaderless()) {
             let latest = findings.latest(peer.cluster()).filter(|view| peer.shares_history_with(view.term));
             peer.directory.found_cluster = latest.filter(|view| view.is_current()).cloned().map(Box::new);
+            let deletion = latest.filter(|view| view.presence == Presence::Deleted);
+            peer.directory.found_deletion = deletion.is_some_and(|last| last.index >= peer.location().index);
 
             // No leader is left to tell a peer that was removed before its cluster was deleted.
-            if let Some(last) = latest.filter(|view| view.presence == Presence::Deleted)
-                && last.index > peer.location().index
+            if let Some(last) = deletion.filter(|_| peer.directory.found_deletion)
                 && !last.members.contains(&peer.record.peer)
                 && !peer.replica.raft().has_forked()
             {

@@ -5,6 +5,7 @@
 //! without credentials cost the event loop nothing unless a cluster admits them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::sync::{OnceCell, watch};
@@ -17,6 +18,8 @@ pub(in crate::node) struct Admissions {
     by_peer: Arc<RwLock<BTreeMap<String, watch::Sender<Arc<Admission>>>>>,
     /// The names of former and lost peers whose clusters run on other nodes.
     elsewhere: Arc<RwLock<BTreeSet<String>>>,
+    /// Set while the node might have lost peers whose names it does not know yet.
+    may_lack_names: Arc<AtomicBool>,
 }
 
 /// How a cluster admits callers, as of the last entry that this node's peer has applied. While it replays its log after
@@ -44,8 +47,14 @@ impl Admissions {
         drop(removed);
     }
 
-    pub(in crate::node) fn set_elsewhere(&self, names: BTreeSet<String>) {
+    pub(in crate::node) fn set_elsewhere(&self, names: BTreeSet<String>, may_lack_names: bool) {
         *self.elsewhere.write().unwrap_or_else(PoisonError::into_inner) = names;
+        self.may_lack_names.store(may_lack_names, Ordering::Release);
+    }
+
+    /// Check this before [`is_elsewhere`](Self::is_elsewhere), since names arrive before it is cleared.
+    pub(in crate::node) fn may_lack_names(&self) -> bool {
+        self.may_lack_names.load(Ordering::Acquire)
     }
 
     pub(in crate::node) fn add_elsewhere(&self, name: &str) {

@@ -31,6 +31,8 @@ pub(in crate::node) struct PeerDirectory {
     pub(in crate::node) last_member_at: Index,
     /// While the peer has no leader, the view of another peer that has one.
     pub(in crate::node) found_cluster: Option<Box<Location>>,
+    /// Whether the latest search has found that the cluster was deleted without this peer.
+    pub(in crate::node) found_deletion: bool,
     /// Ticks without a leader.
     pub(in crate::node) leaderless_ticks: u32,
 }

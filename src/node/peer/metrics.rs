@@ -68,9 +68,9 @@ impl HostedPeer {
         Some(format!("its peer here {state}"))
     }
 
-    /// Returns why this peer cannot serve clients or accept writes, apart from its lag. `is_starting` says
-    /// whether its machine is still being built after the node's startup.
-    pub(in crate::node) fn not_ready(&self, is_starting: bool, full_disks: &FullDisks) -> Option<String> {
+    /// Returns why this peer cannot serve clients, apart from its lag. `is_starting` says whether its machine is still
+    /// being built after the node's startup.
+    pub(in crate::node) fn outage(&self, is_starting: bool) -> Option<String> {
         if let Some(reason) = &self.stopped {
             return Some(format!("its peer here has stopped: {reason}"));
         }
@@ -81,12 +81,15 @@ impl HostedPeer {
             return Some(format!("its peer here is in quarantine since entry {at}, until it has the leader's state"));
         }
         if self.replica.raft().leader().is_none() {
-            return Some("it has no leader that this node can reach; are most of its peers running?".to_owned());
+            let no_leader = || "it has no leader that this node can reach; are most of its peers running?".to_owned();
+            return Some(self.missed_deletion().unwrap_or_else(no_leader));
         }
-        if is_starting {
-            return Some("its state is being restored".to_owned());
-        }
-        if full_disks.is_empty() || !self.has_caught_up {
+        is_starting.then(|| "its state is being restored".to_owned())
+    }
+
+    /// Describes the full disks that keep the cluster from taking writes. It still serves reads.
+    pub(in crate::node) fn write_blockage(&self, full_disks: &FullDisks) -> Option<String> {
+        if full_disks.is_empty() {
             return None;
         }
         let full = full_disks.blocking_writes(self.replica.raft().configuration())?;

@@ -124,8 +124,18 @@ impl HostedPeer {
         let timers = has_timers_off.then(|| {
             format!("the timers of {peer} are off, and its expired rows stay: `zraft settings {peer} --timers on`")
         });
-        let of_peer = [snapshot, stalled, quarantine, level, timers, self.archive_warning(now_ms)];
+        let deletion = self.missed_deletion().map(|advice| format!("{peer}: {advice}"));
+        let of_peer = [snapshot, stalled, quarantine, level, timers, deletion, self.archive_warning(now_ms)];
         of_peer.into_iter().flatten().chain(of_service).collect()
+    }
+
+    /// What to do about a member that a forced deletion did not reach. It might hold the last copy of the data, so only
+    /// an operator deletes it.
+    pub(super) fn missed_deletion(&self) -> Option<String> {
+        let peer = &self.record.peer;
+        self.directory.found_deletion.then(|| {
+            format!("its cluster was deleted while this node was away; run `zraft delete {peer} --force --yes`")
+        })
     }
 
     /// Returns the other members as this leader sees them, with their lag in entries. Empty unless the peer leads. A

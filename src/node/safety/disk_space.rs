@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use crate::node::archiving::Archiving;
 use crate::node::messages::event::Event;
 use crate::raft::{Configuration, Raft};
-use crate::store::{DiskSpace, Store};
+use crate::store::{DiskSpace, Store, StoreError};
 use crate::types::{Incarnation, NodeAddr, PeerId};
 
 /// How often the free space is measured.
@@ -50,6 +50,11 @@ pub(in crate::node) async fn watch(
                 }
                 is_full(space, min_free_bytes, was_full)
             }
+            // Writes to open files would still succeed, and be gone after the next restart.
+            Ok(Err(error)) if is_missing(&error) => {
+                let _ = events.send(Event::StoreFailed(error)).await;
+                return;
+            }
             Ok(Err(error)) => {
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(%error, "cannot tell how much space is left on the disk");
@@ -63,6 +68,10 @@ pub(in crate::node) async fn watch(
         }
         was_full = is_full;
     }
+}
+
+fn is_missing(error: &StoreError) -> bool {
+    matches!(error, StoreError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound)
 }
 
 fn is_full(space: DiskSpace, min_free_bytes: u64, was_full: bool) -> bool {

@@ -154,7 +154,14 @@ impl Gateway {
 
     fn no_such_peer(&self, name: &str) -> ApiError {
         // Clients and proxies take 404 as final, and try another node after 503.
-        if self.0.admissions.get().is_some_and(|admissions| admissions.is_elsewhere(name)) {
+        let admissions = self.0.admissions.get();
+        if admissions.is_some_and(Admissions::may_lack_names) {
+            let detail = format!(
+                "this node has no peer '{name}', and does not know yet which peers it has lost: try another node"
+            );
+            return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail);
+        }
+        if admissions.is_some_and(|admissions| admissions.is_elsewhere(name)) {
             let detail =
                 format!("the cluster '{name}' runs on other nodes, and has no peer on this one: try another node");
             return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail);
