@@ -137,8 +137,8 @@ impl Client {
         self.inner.pool.endpoint().renew(credentials).map(drop)
     }
 
-    /// Returns the latest refusal by a node that had reached a limit on connections. Calls retry such a node until they
-    /// time out, so they might be slow without failing. The first refusal is also logged as a warning.
+    /// Returns the latest refusal by a node that had reached a limit on connections. Reads and writes retry such a node
+    /// until they time out, so they might be slow without failing. The first refusal is also logged as a warning.
     #[must_use]
     pub fn refused_connection(&self) -> Option<ConnectError> {
         self.inner.pool.refusal()
@@ -193,6 +193,9 @@ impl Client {
 
     /// Connects to the preferred peer's node. Returns one of the others instead if that takes long: the preferred peer
     /// might be a dead leader, and the others will know its successor.
+    ///
+    /// If the previous attempt has failed too, returns that error in place of another peer. The caller would otherwise
+    /// never learn that the node is out of reach, and follow each hint that names it.
     pub(super) async fn connect_or_detour(
         &self,
         preferred: &PeerId,
@@ -202,6 +205,7 @@ impl Client {
         if self.is_connected(preferred.node()) {
             return Ok(None);
         }
+        let failure = self.inner.pool.recent_failure(preferred.node());
         let connected = || others.iter().position(|other| self.is_connected(other.node()));
         let detour = async {
             for delay in [DETOUR_DELAY, PARALLEL_DIAL_DELAY - DETOUR_DELAY] {
@@ -215,7 +219,7 @@ impl Client {
         tokio::select! {
             biased;
             connection = self.node_connection(preferred.node(), timeout) => connection.map(|_| None),
-            position = detour => Ok(Some(others[position].clone())),
+            position = detour => failure.map_or_else(|| Ok(Some(others[position].clone())), |error| Err(error.into())),
         }
     }
 

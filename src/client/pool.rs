@@ -11,7 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::drain::DrainState;
 use crate::client::node_connection::NodeConnection;
@@ -24,6 +24,9 @@ pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// After a connection has been suspended for this long, a new one is tried as well: the node might have a new address.
 const REDIAL_AFTER: Duration = Duration::from_secs(2);
+
+/// How long a failure to connect is remembered: until the next attempt, after a caller's longest pause, has ended too.
+const FAILURE_MEMORY: Duration = Duration::from_secs(2);
 
 /// The latest connection to each node.
 pub(super) struct Pool {
@@ -49,11 +52,14 @@ struct Dialer {
     losses: Arc<AtomicU64>,
     /// The latest refusal by a node that had reached a limit on connections.
     refusal: Arc<Mutex<Option<ConnectError>>>,
+    /// The nodes whose latest attempt has failed, and when.
+    failures: Arc<Mutex<BTreeMap<NodeAddr, (Instant, ConnectError)>>>,
 }
 
 impl Pool {
     pub(super) fn new(endpoint: Endpoint) -> Self {
-        Self { dialer: Dialer { endpoint, losses: Arc::default(), refusal: Arc::default() }, slots: Mutex::default() }
+        let dialer = Dialer { endpoint, losses: Arc::default(), refusal: Arc::default(), failures: Arc::default() };
+        Self { dialer, slots: Mutex::default() }
     }
 
     pub(super) fn endpoint(&self) -> &Endpoint {
@@ -66,6 +72,12 @@ impl Pool {
 
     pub(super) fn refusal(&self) -> Option<ConnectError> {
         self.dialer.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns why the latest attempt to connect to a node has failed, if it has just done so.
+    pub(super) fn recent_failure(&self, node: &NodeAddr) -> Option<ConnectError> {
+        let failures = self.dialer.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        failures.get(node).filter(|(at, _)| at.elapsed() < FAILURE_MEMORY).map(|(_, error)| error.clone())
     }
 
     /// Returns the connection to a node, if it takes requests now.
@@ -182,18 +194,27 @@ impl Dialer {
 
     async fn dial(&self, node: &NodeAddr) -> Result<Arc<NodeConnection>, ConnectError> {
         let connected = self.endpoint.connect_unless_silent(node, Protocol::Client, SILENCE_TIMEOUT).await;
-        if let Err(error @ ConnectError::NotAdmitted { code: CloseCode::LIMIT, .. }) = &connected {
+        self.record(node, connected.as_ref().err());
+
+        let opened = NodeConnection::open(node.clone(), connected?, DrainState::new(Arc::clone(&self.losses))).await;
+        let unreachable =
+            |error: FrameError| ConnectError::Unreachable { node: node.clone(), reason: error.to_string() };
+        opened.map(Arc::new).map_err(unreachable)
+    }
+
+    /// Records the outcome of an attempt to connect.
+    fn record(&self, node: &NodeAddr, error: Option<&ConnectError>) {
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        failures.retain(|failed, (at, _)| failed != node && at.elapsed() < FAILURE_MEMORY);
+        failures.extend(error.map(|error| (node.clone(), (Instant::now(), error.clone()))));
+
+        if let Some(error @ ConnectError::NotAdmitted { code: CloseCode::LIMIT, .. }) = error {
             // Calls retry, and might succeed in the end. Their caller would see nothing but the delay.
             let earlier = self.refusal.lock().unwrap_or_else(PoisonError::into_inner).replace(error.clone());
             if earlier.is_none() {
                 tracing::warn!(%error, "a node has too many connections; calls wait until it has room");
             }
         }
-
-        let opened = NodeConnection::open(node.clone(), connected?, DrainState::new(Arc::clone(&self.losses))).await;
-        let unreachable =
-            |error: FrameError| ConnectError::Unreachable { node: node.clone(), reason: error.to_string() };
-        opened.map(Arc::new).map_err(unreachable)
     }
 }
 

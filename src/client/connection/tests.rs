@@ -136,6 +136,20 @@ fn query(text: &str) -> Request {
 }
 
 #[tokio::test]
+async fn a_detour_does_not_hide_that_a_node_is_out_of_reach() {
+    let (client, node, ..) = client_and_node(None);
+    client.node_connection(&node, TIMEOUT).await.unwrap();
+    let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let leader: PeerId = format!("kv@{}", silent.local_addr().unwrap()).parse().unwrap();
+    let follower = PeerId::new("kv", node).unwrap();
+    let connect = || client.connect_or_detour(&leader, vec![follower.clone()], TIMEOUT);
+
+    assert_eq!(connect().await.unwrap(), Some(follower.clone()));
+    assert!(client.node_connection(leader.node(), TIMEOUT).await.is_err());
+    assert!(connect().await.is_err());
+}
+
+#[tokio::test]
 async fn a_silent_node_is_skipped_and_a_slow_one_is_not() {
     let front = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let advertised = front.local_addr().unwrap().to_string().parse().unwrap();
