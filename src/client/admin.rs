@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::access::{AccessControl, AccessList};
 use crate::client::cluster_admin::{Kind, no_such_peer};
 use crate::client::{CallError, Client, ClusterAdmin, MembershipError, SessionError};
+use crate::protocol::location::Location;
 use crate::protocol::{
     CanaryReport, NodeReport, NodeStatus, PeerFailure, Reply, Request, RequestError, RunCanary, UpgradeCluster,
 };
@@ -124,7 +125,16 @@ impl ClusterAdmin {
         }
     }
 
-    /// Runs a [canary](Client::canary) on the first given peer that runs and does not lead. Returns that peer too.
+    /// Returns the peers of the cluster, as the first running peer knows them. This needs no leader.
+    ///
+    /// # Errors
+    /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if there is no such cluster.
+    pub async fn members(&self) -> Result<Vec<PeerId>, SessionError> {
+        self.client.members(&self.locate().await?.0).await
+    }
+
+    /// Runs a [canary](Client::canary) on a running peer, and returns that peer too. From a list of several, this is the
+    /// first that does not lead.
     ///
     /// # Errors
     /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if the canary cannot start.
@@ -135,11 +145,11 @@ impl ClusterAdmin {
         max_commands: u64,
         max_time: Duration,
     ) -> Result<(PeerId, CanaryReport), SessionError> {
-        let (mut peer, location) = self.locate().await?;
-        let others: Vec<_> = self.given.iter().filter(|other| **other != peer).cloned().collect();
-        if location.leader.as_ref() == Some(&location.peer) && !others.is_empty() {
-            peer = self.client.admin(others).locate().await?.0;
-        }
+        let is_suitable = |view: &Location| {
+            let is_only_choice = self.given == [view.peer.clone()];
+            view.is_current() && (is_only_choice || view.leader.as_ref() != Some(&view.peer))
+        };
+        let (peer, _) = self.locate_preferring(is_suitable).await?;
         let report = self.client.canary(&peer, component, migration, max_commands, max_time).await?;
         Ok((peer, report))
     }
@@ -151,6 +161,7 @@ impl ClusterAdmin {
     /// # Errors
     /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
     pub async fn delete(&self, timeout: Duration) -> Result<(), MembershipError> {
+        self.check_one_cluster().await?;
         let request = |peer: &PeerId, _| Request::Delete { peer: peer.name().to_owned(), is_forced: false };
         match self.ask_leader_with(request, &Bytes::new(), timeout, Kind::Deletion).await? {
             (_, Reply::Deleted) => Ok(()),
@@ -165,6 +176,8 @@ impl ClusterAdmin {
     /// # Errors
     /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
     pub async fn delete_by_force(&self, timeout: Duration) -> Result<(), MembershipError> {
+        self.check_one_cluster().await?;
+
         let mut has_deleted = false;
         let mut unreachable = Vec::new();
         for peer in &self.given {
@@ -188,6 +201,21 @@ impl ClusterAdmin {
         } else {
             Err(MembershipError::Failed(RequestError::PartlyDeleted { failures }))
         }
+    }
+
+    /// Refuses a list with peers of several clusters, such as a leftover and the cluster that has since taken its name.
+    async fn check_one_cluster(&self) -> Result<(), MembershipError> {
+        if self.given.len() < 2 {
+            return Ok(());
+        }
+        let located = self.client.locate_all(self.given.clone()).await;
+        let mut existing = located.iter().filter(|(_, location)| location.incarnation().is_some());
+        let Some((first, location)) = existing.next() else { return Ok(()) };
+        let Some((other, _)) = existing.find(|(_, other)| other.cluster != location.cluster) else { return Ok(()) };
+        let reason = format!(
+            "{first} and {other} belong to different clusters, so nothing was deleted; name only the peers of one"
+        );
+        Err(MembershipError::Failed(RequestError::Invalid { reason }))
     }
 
     async fn delete_through(&self, peer: &PeerId, timeout: Duration) -> Result<(), MembershipError> {

@@ -18,7 +18,11 @@ const NO_BACKUPS: &str = "has no backups";
 pub struct BackupDownload(Exchange);
 
 /// A backup from which a node creates a cluster.
-pub struct BackupUpload(Exchange);
+pub struct BackupUpload {
+    exchange: Exchange,
+    client: Client,
+    peers: Vec<PeerId>,
+}
 
 impl ClusterAdmin {
     /// Starts a backup of a whole cluster: its state, sessions, access list, settings and component. The backup
@@ -52,9 +56,11 @@ impl Client {
     /// [`CreateError`].
     pub async fn restore(&self, peers: Vec<PeerId>) -> Result<BackupUpload, CreateError> {
         let node = peers.first().ok_or(CreateError::NoPeers)?.node().clone();
-        let begun = Exchange::begin(self, &node, &Request::Restore { peers }, Self::SILENCE_TIMEOUT).await;
+        let request = Request::Restore { peers: peers.clone() };
+        let begun = Exchange::begin(self, &node, &request, Self::SILENCE_TIMEOUT).await;
         // Without a backup the node creates nothing.
-        begun.map(BackupUpload).map_err(CreateError::Unreachable)
+        let exchange = begun.map_err(CreateError::Unreachable)?;
+        Ok(BackupUpload { exchange, client: self.clone(), peers })
     }
 }
 
@@ -84,7 +90,7 @@ impl BackupUpload {
     /// # Errors
     /// [`CreateError::Unreachable`] if the connection is lost. No cluster was created.
     pub async fn send(&mut self, mut bytes: Bytes) -> Result<bool, CreateError> {
-        let Self(exchange) = self;
+        let exchange = &mut self.exchange;
         while !bytes.is_empty() {
             let chunk = bytes.split_to(bytes.len().min(BODY_CHUNK_BYTES));
             match exchange.writer.write_parts([Bytes::new(), chunk]).await {
@@ -103,12 +109,12 @@ impl BackupUpload {
     /// # Errors
     /// [`CreateError`]. Only after [`CreateError::Unknown`] may the cluster exist.
     pub async fn finish(self) -> Result<ClusterId, CreateError> {
-        let Self(mut exchange) = self;
+        let Self { mut exchange, client, peers } = self;
         exchange.writer.finish();
         let reply = exchange.reply().await.map(|reply| match reply {
             Reply::Failed(error) => Reply::Failed(explained(error, &exchange.node, NO_BACKUPS)),
             reply => reply,
         });
-        CreateError::or_created(&exchange.node, reply)
+        CreateError::or_created(&exchange.node, reply).inspect(|_| client.forget_lists_with(&peers))
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the peer that gets an administrative request.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -87,32 +87,47 @@ impl Client {
 impl ClusterAdmin {
     /// Returns a running peer, and its view. Prefers those that are in contact with a leader, in the given order.
     pub(crate) async fn locate(&self) -> Result<(PeerId, Location), SessionError> {
-        let mut candidates = VecDeque::from(self.members.borrow().clone());
+        self.locate_preferring(Location::is_current).await
+    }
+
+    /// Returns the first running peer whose view is preferred, or else any running peer.
+    pub(super) async fn locate_preferring(
+        &self,
+        is_preferred: impl Fn(&Location) -> bool,
+    ) -> Result<(PeerId, Location), SessionError> {
+        let mut candidates = self.members.borrow().clone();
         let mut asked = Vec::new();
         let mut cluster = None;
-        let mut unconfirmed = None;
+        let mut fallback = None;
         let mut unreachable = None;
-        while let Some(peer) = candidates.pop_front().filter(|_| asked.len() < MAX_ASKED) {
-            if asked.contains(&peer) {
-                continue;
-            }
-            asked.push(peer.clone());
-            match self.client.locate(&peer).await {
+        while let Some((first, others)) = candidates.split_first().filter(|_| asked.len() < MAX_ASKED) {
+            let mut peer = first.clone();
+            match self.ask_location(&mut peer, others.to_vec()).await {
                 Ok(Some(Location { presence: Presence::Deleted, .. }) | None) => {}
                 // An outdated view has led to a peer of another cluster.
                 Ok(Some(location)) if *cluster.get_or_insert(location.cluster) != location.cluster => {}
-                Ok(Some(location)) if location.is_current() => return Ok((peer, location)),
+                Ok(Some(location)) if is_preferred(&location) => return Ok((peer, location)),
                 Ok(Some(location)) => {
                     candidates.extend(location.members.iter().cloned());
-                    unconfirmed = unconfirmed.or(location.incarnation().map(|_| (peer, location)));
+                    fallback = fallback.or(location.incarnation().map(|_| (peer.clone(), location)));
                 }
                 Err(error) => unreachable = unreachable.or(Some(SessionError::Call(error))),
             }
+            asked.push(peer);
+            candidates.retain(|candidate| !asked.contains(candidate));
         }
 
         let absent =
             || self.given.first().map_or(SessionError::NoPeers, |peer| SessionError::Failed(no_such_peer(peer)));
-        unconfirmed.ok_or_else(|| unreachable.unwrap_or_else(absent))
+        fallback.ok_or_else(|| unreachable.unwrap_or_else(absent))
+    }
+
+    /// Asks a peer where its cluster is. If it is slow to connect, one of the others takes its place.
+    async fn ask_location(&self, peer: &mut PeerId, others: Vec<PeerId>) -> Result<Option<Location>, CallError> {
+        if let Some(other) = self.client.connect_or_detour(peer, others, Client::SILENCE_TIMEOUT).await? {
+            *peer = other;
+        }
+        self.client.locate(peer).await
     }
 
     /// Sends a request to one peer after another, until a leader answers or the time is up.
@@ -245,14 +260,7 @@ impl LeaderCall<'_> {
         self.reached.insert(peer.clone());
 
         let request = request(peer, node_timeout_ms(limit));
-        let began = Instant::now();
-        tokio::select! {
-            biased;
-            answer = self.client.call(peer.node(), &request, limit) => answer,
-            () = connection.unavailable(MIN_SILENCE_TIMEOUT) => {
-                Err(CallError::Timeout { node: peer.node().clone(), after: began.elapsed() })
-            }
-        }
+        connection.while_available(MIN_SILENCE_TIMEOUT, self.client.call(peer.node(), &request, limit)).await
     }
 
     /// Fails if other attempts would be refused too.

@@ -103,7 +103,7 @@ impl Client {
     pub async fn create(&self, new: NewCluster) -> Result<Created, CreateError> {
         let first = new.peers.first().ok_or(CreateError::NoPeers)?.clone();
         let request = Request::Create(CreateCluster {
-            peers: new.peers,
+            peers: new.peers.clone(),
             component: Digest::of(&new.component),
             component_size_bytes: new.component.len() as u64,
             config: new.config,
@@ -113,6 +113,7 @@ impl Client {
         let node = first.node();
         let reply = self.call_with_body(node, &request, &new.component, Self::CREATE_TIMEOUT).await;
         let cluster = CreateError::or_created(node, reply)?;
+        self.forget_lists_with(&new.peers);
         let membership = self.get_conf(&first, new.leader_timeout).await;
         Ok(Created { cluster, leader: membership.ok().map(|membership| membership.leader) })
     }

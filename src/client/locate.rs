@@ -1,9 +1,12 @@
 //! Asks a node where clusters are.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tokio::task::JoinSet;
+
 use crate::client::exchange::Exchange;
+use crate::client::polled_status::STATUS_INTERVAL;
 use crate::client::{CallError, Client};
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, Wire, WireReply, WireRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
@@ -14,16 +17,31 @@ use crate::types::{NodeAddr, PeerId};
 /// How long a node may take to answer, once it is connected.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How often a node of an earlier version is asked for its status instead.
-const STATUS_INTERVAL: Duration = Duration::from_secs(5);
-
 impl Client {
     /// Returns what a peer's node knows about its cluster.
     pub(crate) async fn locate(&self, peer: &PeerId) -> Result<Option<Location>, CallError> {
         self.locate_after(peer, None, Duration::ZERO).await
     }
 
-    /// Like [`locate`](Self::locate), but the node may wait for up to `wait` while `known` is still true.
+    /// Asks the nodes of all these peers at once. Returns the locations that they know, in the same order.
+    pub(super) async fn locate_all(&self, peers: Vec<PeerId>) -> Vec<(PeerId, Location)> {
+        let mut calls = JoinSet::new();
+        for (position, peer) in peers.into_iter().enumerate() {
+            let client = self.without_directory();
+            calls.spawn(async move { Some((position, client.locate(&peer).await.ok()??, peer)) });
+        }
+
+        let mut located = BTreeMap::new();
+        while let Some(answer) = calls.join_next().await {
+            if let Ok(Some((position, location, peer))) = answer {
+                located.insert(position, (peer, location));
+            }
+        }
+        located.into_values().collect()
+    }
+
+    /// Like [`locate`](Self::locate), but the node may wait for up to `wait` while `known` is still true. A caller that
+    /// passes no `wait` must have paused for [`STATUS_INTERVAL`], or the answer can be older than `known`.
     pub(super) async fn locate_after(
         &self,
         peer: &PeerId,
@@ -32,13 +50,18 @@ impl Client {
     ) -> Result<Option<Location>, CallError> {
         let name = peer.name().to_owned();
         let wait_ms = wait.as_millis().try_into().unwrap_or(u64::MAX);
+        let is_poll = known.is_some();
         let request = ExtensionRequest::Locate { peer: name.clone(), known: known.map(Box::new), wait_ms };
         match self.call_extension(peer.node(), request, wait + TIMEOUT).await? {
             Some(ExtensionReply::Location(location)) => Ok(location),
             Some(_) => Err(CallError::Mismatched { node: peer.node().clone() }),
-            None => {
-                // The status of a node with many clusters is expensive, so it must not be polled often.
+            None if is_poll => {
                 tokio::time::sleep(wait.min(STATUS_INTERVAL)).await;
+                let shared = self.node_connection(peer.node(), TIMEOUT).await?.polled_status.current();
+                let status = shared.get_or_try_init(|| self.status(peer.node())).await?;
+                Ok(status.peers.iter().rfind(|status| status.peer.name() == name).cloned().map(Location::from))
+            }
+            None => {
                 let survey = Survey { names: [name].into(), ..Survey::default() };
                 Ok(self.survey_by_status(peer.node(), &survey).await?.locations.pop())
             }
@@ -48,7 +71,13 @@ impl Client {
     /// Returns what a node knows about the selected clusters.
     #[cfg(feature = "server")]
     pub(super) async fn survey_node(&self, node: &NodeAddr, survey: &Survey) -> Result<SurveyAnswer, CallError> {
-        match self.call_extension(node, ExtensionRequest::Survey(survey.clone()), TIMEOUT).await? {
+        let ask = || self.call_extension(node, ExtensionRequest::Survey(survey.clone()), TIMEOUT);
+        let answer = match ask().await {
+            // An idle connection shows only now that the node has restarted.
+            Err(CallError::Lost { .. }) => ask().await,
+            answer => answer,
+        };
+        match answer? {
             Some(ExtensionReply::Survey(answer)) => Ok(answer),
             Some(_) => Err(CallError::Mismatched { node: node.clone() }),
             None => self.survey_by_status(node, survey).await,
@@ -80,6 +109,11 @@ impl Client {
             }
             return Err(CallError::Timeout { node: node.clone(), after: timeout });
         };
+
+        // The next call must not get this connection before its tasks have noticed.
+        if connection.connection.is_closed() {
+            connection.drain.start();
+        }
 
         match WireReply::decode(&frame?).map_err(|source| CallError::Malformed { node: node.clone(), source })? {
             Wire::Extension(reply) => Ok(Some(reply)),

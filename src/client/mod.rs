@@ -155,6 +155,7 @@ mod membership;
 mod multiplexed;
 mod node_connection;
 mod peers;
+mod polled_status;
 mod pool;
 mod principal;
 mod refusal;

@@ -6,9 +6,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::client::CallError;
 use crate::client::client_streams::{ClientStreams, Opening};
 use crate::client::drain::{DrainState, Silence};
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
+use crate::client::polled_status::PolledStatus;
 use crate::client::principal::Principal;
 use crate::transport::{Connection, FrameError};
 use crate::types::NodeAddr;
@@ -25,6 +27,7 @@ pub(super) struct NodeConnection {
     pub(super) connection: Connection,
     pub(super) multiplexed: MultiplexedStream,
     pub(super) drain: DrainState,
+    pub(super) polled_status: PolledStatus,
     client_streams: ClientStreams,
     /// Waits for the node to announce its shutdown.
     _shutdown_listener: JoinSet<()>,
@@ -46,8 +49,31 @@ impl NodeConnection {
             let _ = shutting_down.told_to_go_away().await;
             draining.start();
         });
-        let client_streams = ClientStreams::default();
-        Ok(Self { node, connection, multiplexed, drain, client_streams, _shutdown_listener: shutdown_listener })
+        Ok(Self {
+            node,
+            connection,
+            multiplexed,
+            drain,
+            polled_status: PolledStatus::default(),
+            client_streams: ClientStreams::default(),
+            _shutdown_listener: shutdown_listener,
+        })
+    }
+
+    /// Runs a call, unless the connection becomes [unavailable](Self::unavailable) first.
+    pub(super) async fn while_available<T>(
+        &self,
+        probe_interval: Duration,
+        call: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        let began = Instant::now();
+        tokio::select! {
+            biased;
+            answer = call => answer,
+            () = self.unavailable(probe_interval) => {
+                Err(CallError::Timeout { node: self.node.clone(), after: began.elapsed() })
+            }
+        }
     }
 
     /// Waits until a silent node is heard again, and resumes the connection. Waits forever if the connection has ended.

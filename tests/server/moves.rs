@@ -24,6 +24,8 @@ const MOVES: usize = 3;
 const LINGER: Duration = Duration::from_secs(10);
 /// So long that keepalives alone would not find the new members in time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(120);
+/// More lists of peers than a client has changes pushed for, so that it polls some.
+const LISTS: usize = 20;
 /// The pause between the writes of busy clients while peers are replaced.
 const PACE: Duration = Duration::from_millis(20);
 
@@ -70,7 +72,8 @@ struct Cluster {
     busy: LockHolder,
     idle: [LockHolder; 2],
     busy_light: LightSession,
-    idle_light: LightSession,
+    /// These share a `Client`, but each has its own list.
+    idle_light: Vec<LightSession>,
     live: Option<Live>,
     /// The number of writes of each busy client.
     written: Cell<u64>,
@@ -99,8 +102,11 @@ impl Cluster {
             LockHolder::connect(nodes, &first[..1], &counters, "given one peer").await,
         ];
         let busy_light = light();
-        let idle_light = light();
-        counters.read(&idle_light, "light").await;
+        let client = nodes.client();
+        let with_list =
+            |repeats| LightSession::with_options(client.clone(), vec![first[0].clone(); repeats], options());
+        let idle_light: Vec<_> = (1..=LISTS).map(with_list).collect();
+        counters.read(&idle_light[0], "light").await;
         Self { name, order, peers, admin, counters, busy, idle, busy_light, idle_light, live, written: Cell::new(0) }
     }
 
@@ -166,9 +172,11 @@ impl Cluster {
     }
 
     async fn check_all_clients(self) {
-        assert_eq!(self.counters.read(&self.idle_light, "light").await, self.written.get(), "{}", self.name);
+        for session in &self.idle_light {
+            assert_eq!(self.counters.read(session, "light").await, self.written.get(), "{}", self.name);
+        }
         for holder in self.idle.into_iter().chain([self.busy]) {
-            holder.check_and_close(&self.counters, &self.idle_light).await;
+            holder.check_and_close(&self.counters, &self.idle_light[0]).await;
         }
     }
 }

@@ -2,17 +2,21 @@
 //!
 //! For each list of peers that a client is given, one task (`watcher`) learns the current members. All sessions and
 //! calls with that list share it. It outlives them, so that a program can open its next session with the same list.
+//!
+//! A list is forgotten once its cluster is gone, or another one has taken its place. The next session then starts
+//! afresh, as it would in a new process. Running sessions stay with their cluster.
 
 mod view;
 mod watcher;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
+use crate::client::Client;
 use crate::types::PeerId;
 
 /// Maximum number of clusters that a client follows while nothing uses them.
@@ -49,7 +53,7 @@ impl Directory {
 
     /// Returns the members for a list of peers. If they need a new watcher, also returns the sender for it.
     fn entry(&self, given: &[PeerId]) -> (Members, Option<watch::Sender<Vec<PeerId>>>) {
-        let mut clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clusters = self.clusters();
         // A cluster that has given up a name has no claim to it: another one might have taken its place.
         let has_given_name = |member: &PeerId| given.iter().any(|peer| peer.name() == member.name());
         if let Some(followed) = clusters.get_mut(given)
@@ -70,5 +74,23 @@ impl Directory {
         let followed = Followed { members: members.clone(), sender: sender.clone(), used_at: Instant::now() };
         clusters.insert(given.to_vec(), followed);
         (members, Some(sender))
+    }
+
+    /// Forgets the list whose watcher has this sender.
+    fn forget(&self, sender: &watch::Sender<Vec<PeerId>>) {
+        self.clusters().retain(|_, followed| !followed.sender.same_channel(sender));
+    }
+
+    fn clusters(&self) -> MutexGuard<'_, BTreeMap<Vec<PeerId>, Followed>> {
+        self.clusters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Client {
+    /// Forgets the lists that name one of these peers, which belong to a cluster that was just created.
+    pub(super) fn forget_lists_with(&self, peers: &[PeerId]) {
+        if let Some(directory) = &self.directory {
+            directory.clusters().retain(|given, _| !given.iter().any(|peer| peers.contains(peer)));
+        }
     }
 }

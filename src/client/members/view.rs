@@ -12,7 +12,8 @@ pub(super) const MAX_KNOWN_PEERS: usize = 4 * MAX_PEERS;
 /// A list of peers stands for the first cluster that is found there, until that cluster is gone.
 pub(super) struct ClusterView {
     given: Vec<PeerId>,
-    /// The given peers that were members once. The others might be aliases, such as tunnels, so they are never dropped.
+    /// The given peers that were members once, or belong to another cluster. They are dropped unless they are members.
+    /// The others might be aliases, such as tunnels.
     confirmed: BTreeSet<PeerId>,
     members: Vec<PeerId>,
     /// The peers that outdated views have named. They get no requests: another cluster might have their names by now.
@@ -47,6 +48,16 @@ impl ClusterView {
     /// The peers whose nodes might know where the cluster is.
     pub(super) fn candidates(&self) -> Vec<PeerId> {
         [&self.members[..], &self.leads, &self.given].concat()
+    }
+
+    /// The given peers that might be aliases of members.
+    pub(super) fn unconfirmed(&self) -> Vec<PeerId> {
+        self.given.iter().filter(|peer| !self.confirmed.contains(peer)).cloned().collect()
+    }
+
+    /// Drops one of those if its node has answered with another cluster, and returns whether it has.
+    pub(super) fn drop_if_foreign(&mut self, given: &PeerId, answer: &Location) -> bool {
+        self.cluster != Some(answer.cluster) && self.confirmed.insert(given.clone())
     }
 
     /// Returns whether the location is that of the followed cluster. Otherwise it is ignored.
@@ -84,12 +95,18 @@ impl ClusterView {
     }
 
     /// Stops following a cluster of which no peer was found, if another one, such as its restored copy, has taken the
-    /// place of a member. Silence alone is no reason: the client might be cut off.
-    pub(super) fn give_way_to(&mut self, successor: &Location) {
+    /// place of a member. Silence alone is no reason: the client might be cut off. Returns whether it follows that one now.
+    pub(super) fn give_way_to(&mut self, successor: &Location) -> bool {
         let places = if self.members.is_empty() { &self.given } else { &self.members };
-        if places.contains(&successor.peer) {
-            self.start_over();
+        if !places.contains(&successor.peer) {
+            return false;
         }
+        self.start_over();
+        self.learn(successor)
+    }
+
+    pub(super) fn is_given(&self, peer: &PeerId) -> bool {
+        self.given.contains(peer)
     }
 
     fn start_over(&mut self) {
@@ -100,7 +117,7 @@ impl ClusterView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::location::testing::{CURRENT, UNCONFIRMED, location, peers};
+    use crate::protocol::location::testing::{CURRENT, UNCONFIRMED, location, peer, peers};
 
     #[test]
     fn members_replace_the_given_peers_except_aliases() {
@@ -109,6 +126,16 @@ mod tests {
         assert_eq!(view.peers(), peers("azbc"));
         view.learn(&location(1, 'd', CURRENT, "def"));
         assert_eq!(view.peers(), peers("zdef"));
+    }
+
+    #[test]
+    fn a_given_peer_of_another_cluster_is_no_alias() {
+        let mut view = ClusterView::new(peers("abz"));
+        view.learn(&location(1, 'b', CURRENT, "bcd"));
+        assert_eq!(view.unconfirmed(), peers("az"));
+        assert!(view.drop_if_foreign(&peer('a'), &location(2, 'a', CURRENT, "a")));
+        assert!(!view.drop_if_foreign(&peer('z'), &location(1, 'c', CURRENT, "bcd")));
+        assert_eq!(view.peers(), peers("bzcd"));
     }
 
     #[test]
@@ -121,6 +148,15 @@ mod tests {
     }
 
     #[test]
+    fn a_copy_that_is_restored_where_the_cluster_had_moved_is_followed() {
+        let mut view = ClusterView::new(peers("a"));
+        view.learn(&location(1, 'a', CURRENT, "ab"));
+        view.learn(&location(1, 'd', CURRENT, "de"));
+        assert!(view.give_way_to(&location(2, 'd', CURRENT, "df")));
+        assert_eq!(view.peers(), peers("adf"));
+    }
+
+    #[test]
     fn another_cluster_is_followed_only_after_the_first_is_deleted() {
         let mut view = ClusterView::new(peers("a"));
         let moved = location(1, 'a', Presence::Left, "de");
@@ -128,7 +164,7 @@ mod tests {
         view.learn(&moved);
         view.learn(&location(1, 'd', CURRENT, "de"));
         assert!(!view.learn(&other));
-        view.give_way_to(&other);
+        assert!(!view.give_way_to(&other));
         view.learn(&location(1, 'a', Presence::Deleted, "abc"));
         assert_eq!(view.peers(), peers("de"));
 

@@ -4,16 +4,17 @@
 //! next request until the members change. So an idle client learns of new peers as soon as they begin to join.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
-use crate::client::Client;
 use crate::client::attempts::pause_after;
-use crate::client::members::Members;
 use crate::client::members::view::{ClusterView, MAX_KNOWN_PEERS};
+use crate::client::members::{Directory, Members};
+use crate::client::polled_status::STATUS_INTERVAL;
+use crate::client::{CallError, Client};
 use crate::protocol::location::Location;
 use crate::types::PeerId;
 
@@ -21,7 +22,7 @@ use crate::types::PeerId;
 const WAIT: Duration = Duration::from_secs(30);
 
 /// How often a cluster is polled if its changes are not pushed, and the longest pause between two searches.
-const POLL_INTERVAL: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = STATUS_INTERVAL;
 
 /// The shortest pause between two searches.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
@@ -31,6 +32,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(2500);
 
 struct Watcher {
     client: Client,
+    directory: Weak<Directory>,
     view: ClusterView,
     members: watch::Sender<Vec<PeerId>>,
     push_slots: Arc<Semaphore>,
@@ -48,6 +50,7 @@ impl Client {
         if let Some(sender) = sender {
             let watcher = Watcher {
                 client: self.without_directory(),
+                directory: Arc::downgrade(directory),
                 first: given[first % given.len()].clone(),
                 view: ClusterView::new(given),
                 members: sender.clone(),
@@ -68,9 +71,13 @@ impl Client {
 impl Watcher {
     async fn run(mut self) {
         let mut failures = 0_u32;
+        let mut has_checked_given = false;
         loop {
             if let Some((peer, location)) = self.search().await {
                 failures = 0;
+                if !std::mem::replace(&mut has_checked_given, true) {
+                    self.drop_foreign_peers().await;
+                }
                 self.watch(&peer, location).await;
             } else {
                 failures = failures.saturating_add(1);
@@ -83,7 +90,8 @@ impl Watcher {
     async fn search(&mut self) -> Option<(PeerId, Location)> {
         let mut asked = BTreeSet::new();
         let mut is_found = false;
-        let mut other_cluster = None;
+        let mut has_all_answers = true;
+        let mut other_clusters = Vec::new();
         while asked.len() < MAX_KNOWN_PEERS {
             let mut candidates = self.view.candidates();
             candidates.retain(|peer| !asked.contains(peer));
@@ -92,14 +100,17 @@ impl Watcher {
             let connected = self.client.connect_or_detour(preferred, others.to_vec(), Client::SILENCE_TIMEOUT).await;
             let Ok(detour) = connected else {
                 asked.insert(preferred.clone());
+                has_all_answers = false;
                 continue;
             };
 
             let peer = detour.unwrap_or_else(|| preferred.clone());
             asked.insert(peer.clone());
-            let Some(location) = self.ask(&peer, None, Duration::ZERO).await else { continue };
+            let answer = self.ask(&peer, None, Duration::ZERO).await;
+            has_all_answers &= answer.is_ok();
+            let Ok(Some(location)) = answer else { continue };
             if !self.learn(&location) {
-                other_cluster = other_cluster.or(location.is_current().then_some(location));
+                other_clusters.extend(location.is_current().then_some((peer, location)));
             } else if location.is_current() {
                 return Some((peer, location));
             } else {
@@ -107,10 +118,31 @@ impl Watcher {
             }
         }
 
-        if let Some(successor) = other_cluster.filter(|_| !is_found) {
-            self.view.give_way_to(&successor);
+        if !is_found {
+            self.handle_loss(&other_clusters, has_all_answers);
         }
         None
+    }
+
+    /// Handles a search that has found no peer of the followed cluster, but these of others.
+    fn handle_loss(&mut self, other_clusters: &[(PeerId, Location)], has_all_answers: bool) {
+        if other_clusters.iter().any(|(_, location)| self.view.give_way_to(location)) {
+            return self.publish();
+        }
+        let is_superseded = other_clusters.iter().any(|(peer, _)| self.view.is_given(peer));
+        if let Some(directory) = self.directory.upgrade().filter(|_| has_all_answers || is_superseded) {
+            directory.forget(&self.members);
+        }
+    }
+
+    /// Asks the given peers that are not members. Those of another cluster must not get this one's requests.
+    async fn drop_foreign_peers(&mut self) {
+        for (peer, location) in self.client.locate_all(self.view.unconfirmed()).await {
+            if self.view.drop_if_foreign(&peer, &location) {
+                tracing::warn!(%peer, "ignoring a peer that belongs to another cluster than the rest of its list");
+                self.publish();
+            }
+        }
     }
 
     /// Learns each change from one peer, for as long as that peer is current.
@@ -121,7 +153,7 @@ impl Watcher {
                 sleep(POLL_INTERVAL).await;
             }
             let wait = if slot.is_ok() { WAIT } else { Duration::ZERO };
-            let Some(location) = self.ask(peer, Some(known.clone()), wait).await else { return };
+            let Ok(Some(location)) = self.ask(peer, Some(known.clone()), wait).await else { return };
             if !self.learn(&location) || !location.is_current() {
                 return;
             }
@@ -134,24 +166,24 @@ impl Watcher {
         }
     }
 
-    /// Returns `None` if the node knows nothing of the peer, or becomes unavailable.
-    async fn ask(&self, peer: &PeerId, known: Option<Location>, wait: Duration) -> Option<Location> {
-        let connection = self.client.node_connection(peer.node(), Client::SILENCE_TIMEOUT).await.ok()?;
+    /// Returns `None` if the node knows nothing of the peer.
+    async fn ask(&self, peer: &PeerId, known: Option<Location>, wait: Duration) -> Result<Option<Location>, CallError> {
+        let connection = self.client.node_connection(peer.node(), Client::SILENCE_TIMEOUT).await?;
         connection.multiplexed.probe();
-        tokio::select! {
-            biased;
-            location = self.client.locate_after(peer, known, wait) => location.ok()?,
-            () = connection.unavailable(PROBE_INTERVAL) => None,
-        }
+        connection.while_available(PROBE_INTERVAL, self.client.locate_after(peer, known, wait)).await
     }
 
     /// Returns whether the location is that of the followed cluster.
     fn learn(&mut self, location: &Location) -> bool {
         let is_followed = self.view.learn(location);
+        self.publish();
+        is_followed
+    }
+
+    fn publish(&self) {
         let peers = self.view.peers();
         if *self.members.borrow() != peers {
             self.members.send_replace(peers);
         }
-        is_followed
     }
 }
