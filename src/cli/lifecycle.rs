@@ -8,7 +8,8 @@ use serde_json::json;
 use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
-use crate::client::Client;
+use crate::client::{Client, MembershipError};
+use crate::protocol::RequestError;
 use crate::types::PeerId;
 
 #[derive(Debug, Args)]
@@ -80,6 +81,16 @@ impl Delete {
                     format_args!("deleted only {peers}, a leftover; its cluster continues as {members}"),
                     &json!({ "deleted": true, "continues": members.0 }),
                 ),
+                (Err(MembershipError::Failed(RequestError::PartlyDeleted { failures })), None) => {
+                    // The same command would delete a cluster that takes the name meanwhile.
+                    let rest = Peers(failures.iter().map(|failure| failure.peer.clone()).collect());
+                    let advice = format!(
+                        "once their nodes are back, check with `zraft members {rest}`, and to delete the whole cluster \
+                         run `zraft delete {rest} --force --yes`"
+                    );
+                    let error = MembershipError::Failed(RequestError::PartlyDeleted { failures });
+                    return Err(Failure::from(error).with_advice(&advice));
+                }
                 (Err(error), None) => return Err(error.into()),
                 (Err(error), Some(members)) => {
                     let advice = format!("{peers} is no member; to delete the whole cluster, name one of {members}");

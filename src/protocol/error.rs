@@ -108,9 +108,9 @@ pub enum RequestError {
         /// Every peer whose node did not answer, with the reason.
         failures: Vec<PeerFailure>,
     },
-    /// The cluster was deleted, except for some peers. Delete those by force once their nodes are back.
+    /// Some peers could not be deleted. If they are a majority, the cluster still runs.
     #[error(
-        "the cluster was deleted, except these peers (delete them by force once their nodes are back): {}",
+        "these peers were not deleted, and if they are a majority, the cluster still runs: {}",
         format_failures(failures)
     )]
     PartlyDeleted {
