@@ -15,7 +15,7 @@ use crate::cli::runtime::block_on;
 use crate::client::survey::Reach;
 use crate::client::{Client, MembershipError};
 use crate::protocol::location::{Location, Presence, Survey};
-use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, NodeReport, PeerStatus, RequestError};
+use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, PeerStatus, RequestError};
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
 
 /// Number of clusters that are changed concurrently. Each might have to send its whole state to a new peer.
@@ -150,7 +150,9 @@ async fn find_peers(client: &Client, node: &NodeAddr, via: &[NodeAddr]) -> Resul
     // A node that is ready has named all of its peers itself.
     let is_ready = |report: NodeReport| report.ready.is_some_and(|ready| ready.failure.is_none());
     let is_complete = findings.answered.contains(node) && client.report(node).await.is_ok_and(is_ready);
-    let silent = first.member_nodes.difference(&findings.answered).filter(|silent| *silent != node && !is_complete);
+    let mut expected = first.member_nodes;
+    expected.extend(via.iter().filter(|via| first.failed.contains_key(via)).cloned());
+    let silent = expected.difference(&findings.answered).filter(|silent| *silent != node && !is_complete);
     Ok((lost, silent.cloned().collect()))
 }
 
@@ -190,6 +192,9 @@ async fn set_members(client: &Client, lost: &Lost, new: &PeerId, left: Duration)
     let admin = client.admin(lost.members.clone());
     let membership = admin.get_conf(timeout).await?;
     if !membership.is_stable() {
+        if is_stuck_replacement(client, &membership, lost, new).await {
+            admin.set_new_conf(&membership.peers, &membership.peers, timeout).await?;
+        }
         return Err(MembershipError::NotChanged(ChangeRefusal::InProgress));
     }
     let old = membership.peers;
@@ -200,6 +205,22 @@ async fn set_members(client: &Client, lost: &Lost, new: &PeerId, left: Duration)
     let renamed = old.iter().map(|peer| if *peer == lost.peer { new } else { peer }).cloned().collect::<BTreeSet<_>>();
     let wanted: Vec<_> = renamed.into_iter().collect();
     admin.set_new_conf(&wanted, &old, timeout).await
+}
+
+/// Whether the change in progress is an earlier attempt to replace the same peer, on nodes that no longer answer. It can be
+/// withdrawn as long as its new peers do not vote.
+async fn is_stuck_replacement(client: &Client, membership: &Membership, lost: &Lost, new: &PeerId) -> bool {
+    let Membership { peers, joining, leaving, .. } = membership;
+    let is_earlier_attempt = leaving.contains(&lost.peer) && !joining.is_empty() && !joining.contains(new);
+    if !is_earlier_attempt || joining.iter().any(|peer| peers.contains(peer)) {
+        return false;
+    }
+    for peer in joining {
+        if client.locate(peer).await.is_ok() {
+            return false;
+        }
+    }
+    true
 }
 
 /// The ID of the new peer, once it takes part in its cluster.

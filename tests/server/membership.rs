@@ -305,31 +305,53 @@ fn one_of_two_changes_at_the_same_time_is_refused() {
     });
 }
 
+/// Changes the members of a cluster of one peer, and returns while the new peers are catching up.
+async fn begin_slow_change(nodes: &Nodes, only: &PeerId, new: Vec<PeerId>) -> JoinHandle<Result<(), MembershipError>> {
+    let kv = nodes.kv("kv");
+    // Write enough data that the new peer takes a while to catch up.
+    for number in 0..64 {
+        kv.put(format!("large {number}"), vec![b'x'; MAX_DATA_BYTES - 100]).await.unwrap();
+    }
+
+    let admin = nodes.client().admin(vec![only.clone()]);
+    let (changing, old) = (admin.clone(), [only.clone()]);
+    let change = tokio::spawn(async move { changing.set_new_conf(&new, &old, MAX_WORK).await });
+    let joining = async {
+        while admin.get_conf(MAX_WAIT).await.unwrap().joining.is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(MAX_WORK, joining).await.expect("the new peer learns");
+    change
+}
+
+#[test]
+fn replace_withdraws_an_earlier_attempt_whose_new_node_has_died() {
+    let mut nodes = Nodes::start(3);
+    let peers = create_on(&nodes, 1);
+    runtime().block_on(async {
+        begin_slow_change(&nodes, &peers[0], peers[1..2].to_vec()).await;
+        nodes.kill(1);
+    });
+
+    let [old, new] = [0, 2].map(|number| nodes.address(number).as_str());
+    let replaced = nodes.zraft(&["replace", old, "--via", old, "--with", new, "--timeout-ms", "180000"]);
+    assert_eq!(members(&nodes, &peers[2])["peers"], json!([peers[2].to_string()]), "{replaced:?}");
+}
+
 #[test]
 fn a_change_whose_new_peer_does_not_catch_up_can_be_withdrawn() {
     let mut nodes = Nodes::start(2);
     let peers = create_on(&nodes, 1);
     runtime().block_on(async {
         let admin = nodes.client();
-        let kv = nodes.kv("kv");
-        // Write enough data that the new peer takes a while to catch up.
-        for number in 0..64 {
-            kv.put(format!("large {number}"), vec![b'x'; MAX_DATA_BYTES - 100]).await.unwrap();
-        }
-        let (changing, all, old) = (nodes.client(), peers.clone(), peers[..1].to_vec());
-        let change = tokio::spawn(async move { changing.set_new_conf(&old[0], &all, &old, MAX_WORK).await });
-        let joining = async {
-            while admin.get_conf(&peers[0], MAX_WAIT).await.unwrap().joining.is_empty() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::time::timeout(MAX_WORK, joining).await.expect("the new peer learns");
+        let change = begin_slow_change(&nodes, &peers[0], peers.clone()).await;
         nodes.kill(1);
         let now = admin.get_conf(&peers[0], MAX_WAIT).await.unwrap();
         assert_eq!((&now.peers[..], &now.joining[..]), (&peers[..1], &peers[1..]));
         let other = admin.set_new_conf(&peers[0], &peers[1..], &peers[..1], MAX_WORK).await.unwrap_err();
         assert!(matches!(other, MembershipError::NotChanged(ChangeRefusal::InProgress)), "{other}");
-        kv.put("meanwhile", "all goes on").await.unwrap();
+        nodes.kv("kv").put("meanwhile", "all goes on").await.unwrap();
         admin.set_new_conf(&peers[0], &peers[..1], &peers[..1], MAX_WORK).await.unwrap();
         let overtaken = change.await.unwrap().unwrap_err();
         assert!(matches!(overtaken, MembershipError::NotChanged(ChangeRefusal::Overtaken { .. })), "{overtaken}");
