@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::survey::Findings;
 use crate::protocol::location::{Location, Presence};
-use crate::types::ClusterId;
+use crate::types::{ClusterId, NodeAddr, PeerId};
 
 /// Maximum number of former peers to remember. Those of deleted clusters are forgotten first, then the oldest.
 const MAX_DEPARTURES: usize = 4096;
@@ -60,6 +60,16 @@ impl Departures {
 
     pub(in crate::node) fn remove(&mut self, name: &str, cluster: ClusterId) {
         self.0.remove(&(name.to_owned(), cluster));
+    }
+
+    /// Replaces addresses according to a map from old to new.
+    pub(super) fn readdress(&mut self, addresses: &BTreeMap<NodeAddr, NodeAddr>) {
+        let moved = |peer: &PeerId| peer.on(addresses.get(peer.node()).unwrap_or(peer.node()).clone());
+        for Departure { location, .. } in self.0.values_mut() {
+            location.peer = moved(&location.peer);
+            location.members = location.members.iter().map(moved).collect();
+            location.leader = location.leader.as_ref().map(moved);
+        }
     }
 
     /// Follows the clusters that a survey has `asked` for, since they might move again or be deleted.

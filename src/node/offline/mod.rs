@@ -12,12 +12,13 @@ pub use recover::{LostPeers, Recovery};
 
 use crate::node::messages::wire::PeerRecord;
 use crate::node::offline::inspect::read_record;
-use crate::store::{OfflineStore, StoreError, StoredPeer};
+use crate::store::{HintFile, OfflineStore, StoreError, StoredPeer};
 use crate::types::NodeAddr;
 
 /// The files of a stopped node, locked so that it cannot start.
 pub struct StoppedNode {
     store: OfflineStore,
+    hints: HintFile,
     peers: Vec<(StoredPeer, PeerRecord)>,
 }
 
@@ -30,7 +31,7 @@ impl StoppedNode {
         let store = OfflineStore::open(log_dir, snapshot_dir)?;
         let with_record = |peer: &StoredPeer| Ok((peer.clone(), read_record(log_dir, peer)?));
         let peers = store.peers().iter().map(with_record).collect::<Result<_, StoreError>>()?;
-        Ok(Self { store, peers })
+        Ok(Self { store, hints: HintFile::in_dir(log_dir), peers })
     }
 
     /// The node's address.

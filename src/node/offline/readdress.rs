@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::node::discovery::hints;
 use crate::node::offline::StoppedNode;
 use crate::raft::{Configuration, PersistentState};
 use crate::store::StoreError;
@@ -54,6 +55,7 @@ impl StoppedNode {
         let members = self.members();
         let nodes = members.iter().map(|(_, node)| node).chain([self.node()]).cloned().collect();
         let Readdressed { node, changed, unknown } = plan(self.node(), &nodes, addresses)?;
+        hints::readdress(&self.hints, addresses)?;
         if !changed.is_empty() {
             let moved = members.into_iter().filter_map(|(member, node)| Some((member, changed.get(&node)?.clone())));
             let moved = moved.collect();
