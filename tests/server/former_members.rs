@@ -1,8 +1,11 @@
 //! What becomes of removed peers, and of the clients and commands that still name them.
 
+use std::time::Duration;
+
+use zraft::client::NewCluster;
 use zraft::protocol::{Reply, Request, RequestError};
 
-use crate::harness::{MAX_WAIT, Nodes, runtime, until};
+use crate::harness::{KV, MAX_WAIT, Nodes, runtime, until};
 use crate::http::get;
 
 fn has_peer(nodes: &Nodes, name: &str, number: usize) -> bool {
@@ -94,6 +97,36 @@ fn replace_finds_the_clusters_that_only_the_node_knows_and_admits_what_it_could_
     nodes.kill(3);
     let doubt = nodes.run_err(3, &["replace", &addresses[0], "--via", &addresses[1], "--with", &addresses[2]]);
     assert!(doubt.contains(&addresses[3]), "{doubt}");
+
+    // No cluster leads to this node any more, but the operator has named it.
+    nodes.run_err(3, &["delete", &nodes.list("other", &[1]), "--yes", "--force"]);
+    let via = format!("{},{}", addresses[1], addresses[3]);
+    let doubt = nodes.run_err(3, &["replace", &addresses[0], "--via", &via, "--with", &addresses[2]]);
+    assert!(doubt.contains(&addresses[3]), "{doubt}");
+}
+
+#[test]
+fn a_member_that_has_missed_a_forced_deletion_is_deleted_without_harm_to_its_successor() {
+    let mut nodes = Nodes::start(3);
+    nodes.create_kv_on("t", &[0, 1, 2], &[]);
+    nodes.kill(2);
+    let all = nodes.list("t", &[0, 1, 2]);
+    let leftover = nodes.list("t", &[2]);
+    let advice = format!("`zraft delete {leftover} --force --yes`");
+    assert!(nodes.run_err(3, &["delete", &all, "--yes", "--force"]).contains(&advice));
+    nodes.create_kv_on("t", &[0, 1], &[]);
+
+    nodes.start_node(2);
+    for force in [&[][..], &["--force"]] {
+        let refusal = nodes.run_err(1, &[&["delete", &all, "--yes"], force].concat());
+        assert!(refusal.contains("belong to different clusters"), "{refusal}");
+    }
+    let node = nodes.address(2).as_str();
+    until("the node warns", || nodes.run_ok(&["status", node]).contains(&advice));
+    assert!(nodes.run_err(1, &["health", &leftover, "--ready"]).contains(&advice));
+    nodes.run_ok(&["delete", &leftover, "--force", "--yes"]);
+    until("the node is ready", || nodes.zraft(&["health", node, "--ready"]).status.success());
+    assert_eq!(nodes.run_ok(&["kv", "get", &nodes.list("t", &[0]), "key"]), "value");
 }
 
 #[test]
@@ -123,4 +156,67 @@ fn administrative_calls_outlive_the_only_peer_that_they_were_given() {
         assert_eq!(client.get_conf(&peers[0], MAX_WAIT).await.unwrap().peers.len(), 2);
         client.backup(&peers[0], MAX_WAIT).await.unwrap();
     });
+}
+
+#[test]
+fn a_client_finds_the_cluster_that_is_created_where_its_lost_one_began() {
+    let mut nodes = Nodes::start(2);
+    nodes.create_kv_on("t", &[0], &[]);
+    let peers = nodes.peers("t");
+    runtime().block_on(async {
+        let [creator, bystander] = [nodes.client(), nodes.client()];
+        bystander.get_conf(&peers[0], MAX_WAIT).await.unwrap();
+        creator.set_new_conf(&peers[0], &peers[1..], &peers[..1], MAX_WAIT).await.unwrap();
+        nodes.kill(0);
+        for client in [&creator, &bystander] {
+            assert_eq!(client.get_conf(&peers[0], MAX_WAIT).await.unwrap().leader, peers[1]);
+        }
+
+        nodes.kill(1);
+        std::fs::remove_dir_all(nodes.data(0)).unwrap();
+        nodes.start_node(0);
+        nodes.provide_compiled(KV);
+        let created = creator.create(NewCluster::new(peers[..1].to_vec(), KV.into())).await.unwrap();
+        assert_eq!(created.leader.as_ref(), Some(&peers[0]));
+
+        let finding = async { while bystander.get_conf(&peers[0], Duration::from_secs(1)).await.is_err() {} };
+        tokio::time::timeout(MAX_WAIT, finding).await.expect("the client keeps to the lost cluster");
+    });
+}
+
+#[test]
+fn a_canary_avoids_the_leader_after_a_move() {
+    let nodes = Nodes::start(3);
+    nodes.create_kv_on("t", &[0], &[]);
+    nodes.move_peers("t", &[0], &[1, 2]);
+    let peers = nodes.peers("t");
+    for leader in &peers[1..] {
+        runtime().block_on(async {
+            let admin = nodes.client().admin(peers[..1].to_vec());
+            admin.transfer(Some(leader), MAX_WAIT).await.unwrap();
+            until("the peers agree", || {
+                let names_leader = |status: serde_json::Value| status["leader"] == leader.to_string();
+                peers[1..].iter().all(|peer| nodes.status(peer).is_some_and(names_leader))
+            });
+            let (chosen, _) = admin.canary(KV.into(), None, 1, Duration::from_millis(1)).await.unwrap();
+            assert_ne!(chosen, *leader);
+        });
+    }
+}
+
+#[test]
+fn a_node_redirects_to_the_new_addresses_after_all_have_changed() {
+    let mut nodes = Nodes::start(2);
+    nodes.create_kv_on("t", &[0], &[]);
+    nodes.move_peers("t", &[0], &[1]);
+    until("the former peer is gone", || !has_peer(&nodes, "t", 0));
+    let hints = || String::from_utf8_lossy(&std::fs::read(nodes.data(0).join("hints")).unwrap()).into_owned();
+    until("that is on disk", || hints().contains(nodes.address(1).as_str()));
+    (0..2).for_each(|number| assert!(nodes.terminate(number)));
+
+    let changes = [nodes.move_node(0), nodes.move_node(1)];
+    nodes.run_ok(&["store", "readdress", nodes.data(0).to_str().unwrap(), &changes[0], &changes[1]]);
+    nodes.start_node(0);
+    let leader = nodes.list("t", &[1]).parse().ok();
+    assert_eq!(answer(&nodes, 0), Reply::Failed(RequestError::NotLeader { leader }));
 }
