@@ -62,7 +62,11 @@ def list_crate(directory: Path, crate: str, released: set[Fact], *flags: str) ->
     # The flag for rustdoc also keeps cargo from taking the HTML of an earlier `cargo doc` for the result.
     command = ["cargo", "rustdoc", "--quiet", "--locked", "--lib", *flags, "--", "--cap-lints=allow"]
     subprocess.check_call(command, cwd=directory, env={**os.environ, "RUSTDOC": str(HERE / "rustdoc-json")})
-    return rust_api.list_api(file, released)
+    facts = rust_api.list_api(file, released)
+
+    (package,) = (each for each in metadata["packages"] if Path(each["manifest_path"]).parent == directory)
+    requirements = {each["name"]: each["req"] for each in package["dependencies"] if each["kind"] is None}
+    return facts | rust_api.list_exposed_dependencies(facts, requirements)
 
 
 def list_typescript(directory: Path) -> set[Fact]:

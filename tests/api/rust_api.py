@@ -25,6 +25,14 @@ def list_api(file: Path, released: set[Fact]) -> set[Fact]:
     return set(_Crate(document, released).facts())
 
 
+def list_exposed_dependencies(facts: set[Fact], requirements: dict[str, str]) -> set[Fact]:
+    """Lists the versions of the crates whose types are part of an API. An incompatible one has other types."""
+    mentioned = {name for fact in facts for name in re.findall(r"(\w+)::", fact.text)}
+    versions = {name: re.findall(r"(?:0\.)*\d+", requirement)[0] for name, requirement in requirements.items()}
+    exposed = (name for name in requirements if name.replace("-", "_") in mentioned)
+    return {Fact(f"dependency {name}", f"version {versions[name]}") for name in exposed}
+
+
 def _is_hidden(item: Json) -> bool:
     return {"other": "#[doc(hidden)]"} in item["attrs"]
 

@@ -67,6 +67,8 @@ TYPESCRIPT = {
     "export interface X { a«¦?»: 1 }": CHANGED,
     "export class X { «¦constructor(a: 1) {}» }": REQUIRES_MORE,
     "interface X { «¦a: 1» } export function X_f(a: X) {}": REQUIRES_MORE,
+    "interface X { «¦a(): 1» } export function X_f(a: X) {}": REQUIRES_MORE,
+    "export interface X { «¦readonly» a: 1 }": CHANGED,
     "interface X { «¦a: 1» } export function X_f(a: Partial<X>, b: (x: X) => void) {}": None,
     "interface X { «¦a?: 1» } export function X_f(a: X) {}": None,
     "export function X(«a: 1¦b: 1 | 2, c?: 1») { return { a: 1, «¦b: 2» }; }": None,
@@ -88,6 +90,16 @@ class Verdicts(unittest.TestCase):
             return rust_api.list_api(self.root / "doc/a.json", released)
 
         self._check(RUST, "a.rs", list_api)
+
+    def test_exposed_dependencies(self) -> None:
+        def breaks(**requirements: str) -> list[str]:
+            facts = {Fact("f", "fn(a::A, b::B)")}
+            released = rust_api.list_exposed_dependencies(facts, {"a": "^1.2", "b": "^0.11.3", "private": "^1"})
+            current = rust_api.list_exposed_dependencies(facts, requirements)
+            return [found.item for found in find_breaks(released, current)]
+
+        self.assertEqual(breaks(a="^1.9", b="^0.11.7", private="^2"), [])
+        self.assertEqual(breaks(a="^2.2", b="^0.12"), ["dependency a", "dependency b"])
 
     def test_unknown_format(self) -> None:
         (self.root / "a.json").write_text('{"format_version": 1}')

@@ -121,7 +121,9 @@ function listMembers(name, node, isInput) {
     const key = ts.getNameOfDeclaration(declaration)?.getText();
     const isOptional = member.flags & ts.SymbolFlags.Optional;
     if (!isOptional && !isInput) fact(`${name}.${key}`, "always present");
-    if (!isOptional && isInput && member.flags & ts.SymbolFlags.Property) fact(name, `requires ${key}`);
+    if (!isOptional && isInput) fact(name, `requires ${key}`);
+    const isReadonly = ts.getCombinedModifierFlags(declaration) & ts.ModifierFlags.Readonly;
+    if (!isReadonly && !isInput && member.flags & ts.SymbolFlags.Property) fact(`${name}.${key}`, "writable");
     listSymbol(`${name}.${key}`, member, isInput);
   }
 

@@ -55,6 +55,7 @@ mod request_trace;
 mod rolled_back;
 mod rollouts;
 mod security;
+mod send_futures;
 mod service_commands;
 mod service_data;
 mod service_state;
