@@ -24,8 +24,10 @@ pub const MAX_WAIT: Duration = Duration::from_secs(30);
 /// Timeout for whatever needs seconds of CPU time: compilations and snapshots, which yield to the other tests, and
 /// polling, which spawns processes. On a slow and busy machine, one compilation takes 20 s.
 pub const MAX_WORK: Duration = Duration::from_secs(180);
-/// The polling interval. Most checks spawn a process, which costs CPU time.
-const POLL: Duration = Duration::from_millis(50);
+/// The bounds of the polling interval, which grows with the wait. Most checks spawn a process, which costs 25 ms of CPU
+/// time, and so delays what the test is waiting for.
+const MIN_POLL: Duration = Duration::from_millis(50);
+const MAX_POLL: Duration = Duration::from_millis(500);
 
 /// The bundled key-value backend.
 #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
@@ -381,13 +383,13 @@ pub fn until(what: &str, holds: impl Fn() -> bool) {
 
 /// Polls `find` until it returns a value.
 pub fn until_some<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + MAX_WORK;
+    let begin = Instant::now();
     loop {
         if let Some(found) = find() {
             return found;
         }
-        assert!(Instant::now() < deadline, "gave up waiting until {what}");
-        std::thread::sleep(POLL);
+        assert!(begin.elapsed() < MAX_WORK, "gave up waiting until {what}");
+        std::thread::sleep((begin.elapsed() / 4).clamp(MIN_POLL, MAX_POLL));
     }
 }
 
