@@ -5,7 +5,8 @@
 //! test cannot run it, and `ci` if `.ci/run` runs it.
 //!
 //! Some pages build components, which needs a toolchain for wasm. So this runs only by name: `cargo test --test docs`.
-//! `ZRAFT_PAGES=tutorial,recipes/lock` runs the commands of only those pages whose paths contain one of these parts.
+//! `ZRAFT_PAGES=tutorial,recipes/lock` runs the commands of only those pages whose paths contain one of these parts, and
+//! `ZRAFT_SKIP_PAGES` leaves such pages out.
 
 mod links;
 mod programs;
@@ -106,7 +107,12 @@ fn run(page: &Path, script: &str) {
 fn commands_do_what_the_pages_say() {
     let mut count = 0;
     let wanted = std::env::var("ZRAFT_PAGES").unwrap_or_default();
-    for page in pages().into_iter().filter(|page| wanted.split(',').any(|part| page.to_string_lossy().contains(part))) {
+    let skipped = std::env::var("ZRAFT_SKIP_PAGES").unwrap_or_default();
+    let is_chosen = |page: &PathBuf| {
+        let is_in_path = |part| page.strip_prefix(root()).unwrap().to_string_lossy().contains(part);
+        wanted.split(',').any(is_in_path) && !skipped.split_terminator(',').any(is_in_path)
+    };
+    for page in pages().into_iter().filter(is_chosen) {
         let blocks = examples::expand(blocks(&page));
         let shell = blocks.iter().filter(|block| block.has("bash") && !block.has("no-test") && !block.has("ci"));
         let lines: Vec<_> = shell.flat_map(|block| &block.lines).map(|line| checked(line)).collect();

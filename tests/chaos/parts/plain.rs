@@ -114,7 +114,6 @@ const KILL_ALL: Disturbance = ("all killed", kill_all);
 const KILL_LEADER: Disturbance = ("leader killed", kill_leader);
 const STOP_LEADER: Disturbance = ("leader stopped", stop_leader);
 
-#[cfg(not(feature = "planted"))]
 mod sound {
     use super::*;
 
