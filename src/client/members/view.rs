@@ -9,12 +9,14 @@ use crate::types::{ClusterId, PeerId};
 /// Maximum number of learned peers: enough for all members during a change, and as many from outdated views.
 pub(super) const MAX_KNOWN_PEERS: usize = 4 * MAX_PEERS;
 
-/// A list of peers stands for the first cluster that is found there, until that cluster is gone.
+/// A list of peers stands for the cluster that is found there at first, until that cluster is gone.
 pub(super) struct ClusterView {
     given: Vec<PeerId>,
     /// The given peers that were members once, or belong to another cluster. They are dropped unless they are members.
     /// The others might be aliases, such as tunnels.
     confirmed: BTreeSet<PeerId>,
+    /// The other clusters that given peers have belonged to while this one was running.
+    namesakes: BTreeSet<ClusterId>,
     members: Vec<PeerId>,
     /// The peers that outdated views have named. They get no requests: another cluster might have their names by now.
     leads: Vec<PeerId>,
@@ -28,6 +30,7 @@ impl ClusterView {
         Self {
             given,
             confirmed: BTreeSet::new(),
+            namesakes: BTreeSet::new(),
             members: Vec::new(),
             leads: Vec::new(),
             cluster: None,
@@ -57,7 +60,23 @@ impl ClusterView {
 
     /// Drops one of those if its node has answered with another cluster, and returns whether it has.
     pub(super) fn drop_if_foreign(&mut self, given: &PeerId, answer: &Location) -> bool {
-        self.cluster != Some(answer.cluster) && self.confirmed.insert(given.clone())
+        let is_dropped = self.cluster != Some(answer.cluster) && self.confirmed.insert(given.clone());
+        self.namesakes.extend(is_dropped.then_some(answer.cluster));
+        is_dropped
+    }
+
+    /// Follows the cluster that most of the given peers have answered with, or else the earliest. All processes with this
+    /// list then agree, whichever peer they have asked first. Returns whether that is another cluster than before.
+    pub(super) fn follow_majority(&mut self, answers: &[(PeerId, Location)]) -> bool {
+        let running = answers.iter().map(|(_, location)| location).filter(|it| it.presence != Presence::Deleted);
+        let votes = |location: &&Location| running.clone().filter(|other| other.cluster == location.cluster).count();
+        // Of equal ones, `max_by_key` returns the last.
+        let Some(chosen) = running.clone().rev().max_by_key(votes) else { return false };
+        if self.cluster == Some(chosen.cluster) {
+            return false;
+        }
+        self.start_over();
+        self.learn(chosen)
     }
 
     /// Returns whether the location is that of the followed cluster. Otherwise it is ignored.
@@ -105,8 +124,13 @@ impl ClusterView {
         self.learn(successor)
     }
 
-    pub(super) fn is_given(&self, peer: &PeerId) -> bool {
-        self.given.contains(peer)
+    /// Whether a given peer has answered with a cluster that might have been created in place of the followed one.
+    pub(super) fn may_be_superseded_by(&self, peer: &PeerId, answer: &Location) -> bool {
+        self.given.contains(peer) && !self.namesakes.contains(&answer.cluster)
+    }
+
+    pub(super) fn given(&self) -> &[PeerId] {
+        &self.given
     }
 
     fn start_over(&mut self) {
@@ -136,6 +160,23 @@ mod tests {
         assert!(view.drop_if_foreign(&peer('a'), &location(2, 'a', CURRENT, "a")));
         assert!(!view.drop_if_foreign(&peer('z'), &location(1, 'c', CURRENT, "bcd")));
         assert_eq!(view.peers(), peers("bzcd"));
+        assert!(!view.may_be_superseded_by(&peer('a'), &location(2, 'a', CURRENT, "a")));
+        assert!(view.may_be_superseded_by(&peer('a'), &location(3, 'a', CURRENT, "a")));
+    }
+
+    #[test]
+    fn a_list_of_two_clusters_leads_to_the_same_one_whichever_peer_is_asked_first() {
+        let answers =
+            [location(2, 'a', CURRENT, "a"), location(1, 'b', CURRENT, "bc"), location(1, 'c', CURRENT, "bc")];
+        let answers = answers.map(|location| (location.peer.clone(), location));
+        for (count, expected) in [(3, ClusterId(1)), (2, ClusterId(2))] {
+            for (_, first) in &answers[..count] {
+                let mut view = ClusterView::new(peers("abc"));
+                view.learn(first);
+                assert_eq!(view.follow_majority(&answers[..count]), first.cluster != expected);
+                assert_eq!(view.cluster, Some(expected));
+            }
+        }
     }
 
     #[test]

@@ -71,13 +71,14 @@ impl Client {
 impl Watcher {
     async fn run(mut self) {
         let mut failures = 0_u32;
-        let mut has_checked_given = false;
+        let mut is_settled = false;
         loop {
             if let Some((peer, location)) = self.search().await {
                 failures = 0;
-                if !std::mem::replace(&mut has_checked_given, true) {
-                    self.drop_foreign_peers().await;
+                if !std::mem::replace(&mut is_settled, true) && self.has_switched_cluster().await {
+                    continue;
                 }
+                self.drop_foreign_peers().await;
                 self.watch(&peer, location).await;
             } else {
                 failures = failures.saturating_add(1);
@@ -129,10 +130,19 @@ impl Watcher {
         if other_clusters.iter().any(|(_, location)| self.view.give_way_to(location)) {
             return self.publish();
         }
-        let is_superseded = other_clusters.iter().any(|(peer, _)| self.view.is_given(peer));
+        let is_superseded = other_clusters.iter().any(|(peer, answer)| self.view.may_be_superseded_by(peer, answer));
         if let Some(directory) = self.directory.upgrade().filter(|_| has_all_answers || is_superseded) {
             directory.forget(&self.members);
         }
+    }
+
+    /// Checks the first cluster that was found against the other given peers, unless they are all its members.
+    async fn has_switched_cluster(&mut self) -> bool {
+        if self.view.unconfirmed().is_empty() {
+            return false;
+        }
+        let answers = self.client.locate_all(self.view.given().to_vec()).await;
+        self.view.follow_majority(&answers)
     }
 
     /// Asks the given peers that are not members. Those of another cluster must not get this one's requests.

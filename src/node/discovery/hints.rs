@@ -1,14 +1,12 @@
 //! Keeps on disk what a node has learned about clusters elsewhere.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::node::discovery::departures::Departures;
-use crate::store::{HintFile, StoreError};
-use crate::types::NodeAddr;
+use crate::store::HintFile;
 
 /// The pause after a failed write, for example on a full disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -39,13 +37,6 @@ pub(in crate::node) fn open(file: HintFile, has_peers: bool) -> watch::Sender<Hi
     }
     tokio::spawn(write_changes(file, receiver));
     sender
-}
-
-/// Replaces addresses in the hints of a stopped node. It replaces an unreadable file itself when it starts.
-pub(in crate::node) fn readdress(file: &HintFile, addresses: &BTreeMap<NodeAddr, NodeAddr>) -> Result<(), StoreError> {
-    let Ok(Some(mut hints)) = file.recover::<Hints>() else { return Ok(()) };
-    hints.departures.readdress(addresses);
-    file.write(&hints)
 }
 
 async fn write_changes(file: HintFile, mut hints: watch::Receiver<Hints>) {
