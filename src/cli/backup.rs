@@ -34,7 +34,7 @@ const MIN_RATE: u64 = 1 << 20;
 pub(super) struct Backup {
     #[command(subcommand)]
     command: Option<BackupCommand>,
-    /// One or more peers, separated by commas: name@host:port. The first running one takes the backup; prefer a follower.
+    /// One or more peers, separated by commas: name@host:port. The first to answer takes the backup; prefer followers.
     #[arg(required = true)]
     peers: Option<Peers>,
     /// The output file, or `-` for standard output. It replaces an existing file only once it is complete.

@@ -29,7 +29,7 @@ impl ClusterAdmin {
     /// includes every write that was acknowledged before this call. Needs an admin certificate, or admin access to the
     /// cluster. The node must start within `timeout`.
     ///
-    /// The first running peer takes it, so name a follower first: it is usually less busy than the leader.
+    /// The first peer that answers promptly takes it. Name only followers to spare the leader, which is usually busier.
     ///
     /// # Errors
     /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if it refuses to take a

@@ -123,7 +123,11 @@ impl ClusterAdmin {
     }
 
     /// Asks a peer where its cluster is. If it is slow to connect, one of the others takes its place.
-    async fn ask_location(&self, peer: &mut PeerId, others: Vec<PeerId>) -> Result<Option<Location>, CallError> {
+    async fn ask_location(&self, peer: &mut PeerId, mut others: Vec<PeerId>) -> Result<Option<Location>, CallError> {
+        // A caller who names only followers wants to spare the leader.
+        if self.given.contains(peer) {
+            others.retain(|other| self.given.contains(other));
+        }
         if let Some(other) = self.client.connect_or_detour(peer, others, Client::SILENCE_TIMEOUT).await? {
             *peer = other;
         }
