@@ -94,6 +94,12 @@ impl Findings {
         })
     }
 
+    /// The record of a cluster's deletion, unless the cluster runs, or has had other members since.
+    pub(crate) fn deletion(&self, cluster: ClusterId) -> Option<&Location> {
+        let latest = self.latest(cluster).filter(|view| !view.is_current())?;
+        self.of(cluster).find(|view| view.presence == Presence::Deleted && view.is_as_recent_as(latest))
+    }
+
     /// The peers that exist, of all clusters.
     pub(crate) fn peers(&self) -> impl Iterator<Item = &Location> {
         self.clusters.values().flatten().filter(|view| view.incarnation().is_some())

@@ -82,6 +82,13 @@ impl Location {
         }
     }
 
+    /// Whether this view has the members of `other`, or later ones. Equal members can have different indexes, since a peer
+    /// that has compacted its log reports the index of its snapshot.
+    #[cfg(feature = "server")]
+    pub(crate) fn is_as_recent_as(&self, other: &Self) -> bool {
+        self.index >= other.index || self.members == other.members && self.incarnations == other.incarnations
+    }
+
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeAddr> {
         self.members.iter().map(PeerId::node)
     }

@@ -81,7 +81,8 @@ impl MissingPeers {
             let latest = findings.latest(cluster);
             // Former members remember members too, but they count on nobody.
             let is_live = |view: &&Location| view.incarnation().is_some();
-            let here = latest.iter().copied().filter(is_live).flat_map(|view| &view.members);
+            let counting = latest.filter(is_live).filter(|_| findings.deletion(cluster).is_none());
+            let here = counting.into_iter().flat_map(|view| &view.members);
             let here = here.filter(|peer| *peer.node() == self.node);
             let peers: Vec<_> = here.map(|peer| has_peer(cluster, peer.name())).collect();
 
@@ -100,17 +101,16 @@ impl MissingPeers {
 
     /// Whether no node that has failed to answer could know better.
     fn is_conclusive(&self, cluster: ClusterId, findings: &Findings) -> bool {
-        let latest = findings.latest(cluster);
-        if latest.is_some_and(Location::is_current) {
+        if findings.latest(cluster).is_some_and(Location::is_current) {
             return true;
         }
 
         // A former member that was deleted by force records a deletion too, but with outdated members.
-        let deletion = latest.filter(|view| view.presence == Presence::Deleted);
+        let deletion = findings.deletion(cluster);
         self.clusters.get(&cluster).is_none_or(|claim| match claim {
             Claim::Message(leader) => findings.answered.contains(leader),
             Claim::View(view) => {
-                deletion.is_some_and(|deletion| deletion.index >= view.index)
+                deletion.is_some_and(|deletion| deletion.is_as_recent_as(view))
                     || view.nodes().all(|node| findings.answered.contains(node))
             }
         })
@@ -154,5 +154,9 @@ mod tests {
         assert!(!stays_missing(&findings([outdated.clone(), location(1, 'd', CURRENT, "def")], "c"), None));
         assert!(!stays_missing(&findings([outdated, location(1, 'c', Presence::Deleted, "abc")], ""), None));
         assert!(!stays_missing(&findings([], ""), None));
+
+        let with_earlier_snapshot = Location { index: Index(1), ..location(1, 'c', Presence::Deleted, "abc") };
+        assert!(!stays_missing(&findings([with_earlier_snapshot.clone()], "b"), None));
+        assert!(!stays_missing(&findings([with_earlier_snapshot, location(1, 'b', UNCONFIRMED, "abc")], ""), None));
     }
 }

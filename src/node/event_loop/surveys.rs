@@ -11,7 +11,7 @@ use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::{Event, Surveyed};
 use crate::node::peer::HostedPeer;
 use crate::node::timing::LEADERLESS_TICKS;
-use crate::protocol::location::{Location, Presence, Survey};
+use crate::protocol::location::{Location, Survey};
 
 /// The pause between two surveys while the node's readiness depends on them, in milliseconds.
 const URGENT_PAUSE_MS: u64 = 500;
@@ -127,8 +127,8 @@ impl EventLoop {
         for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_long_leaderless()) {
             let latest = findings.latest(peer.cluster()).filter(|view| peer.shares_history_with(view.term));
             peer.directory.found_cluster = latest.filter(|view| view.is_current()).cloned().map(Box::new);
-            let deletion = latest.filter(|view| view.presence == Presence::Deleted);
-            peer.directory.found_deletion = deletion.is_some_and(|last| last.index >= peer.location().index);
+            let deletion = findings.deletion(peer.cluster()).filter(|view| peer.shares_history_with(view.term));
+            peer.directory.found_deletion = deletion.is_some_and(|last| last.is_as_recent_as(&peer.location()));
 
             // No leader is left to tell a peer that was removed before its cluster was deleted.
             if let Some(last) = deletion.filter(|_| peer.directory.found_deletion)
