@@ -14,7 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the same problem with the certificate is logged.
 const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 
-const REJECTED: &str = "the certificates on disk cannot be used; the node keeps the old ones";
+const REJECTED: &str =
+    "the certificates on disk cannot be used; the node keeps the old ones, with their CAs and revocations";
 
 /// Renews the credentials of the endpoints and the HTTP listener, if any, whenever their files change. Runs until the
 /// node stops.
@@ -58,8 +59,8 @@ pub(in crate::node) async fn watch(
     }
 }
 
-/// Keeps a node from trading a certificate that works for one that does not. New CAs and revocations always apply, even
-/// if they turn against the node itself.
+/// Keeps a node from trading a certificate that works for one that does not. New CAs and revocations that turn against
+/// the current certificate are no objection.
 fn objection_to_renewal(current: &Credentials, new: &Credentials) -> Option<String> {
     let now = SystemTime::now();
     let objection = new.objection(now).filter(|_| new.objection_to(current, now).is_none())?;
