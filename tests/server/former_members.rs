@@ -205,7 +205,7 @@ fn a_canary_avoids_the_leader_after_a_move() {
 }
 
 #[test]
-fn a_node_redirects_to_the_new_addresses_after_all_have_changed() {
+fn a_node_redirects_to_an_address_that_has_changed() {
     let mut nodes = Nodes::start(2);
     nodes.create_kv_on("t", &[0], &[]);
     nodes.move_peers("t", &[0], &[1]);
@@ -214,8 +214,8 @@ fn a_node_redirects_to_the_new_addresses_after_all_have_changed() {
     until("that is on disk", || hints().contains(nodes.address(1).as_str()));
     (0..2).for_each(|number| assert!(nodes.terminate(number)));
 
-    let changes = [nodes.move_node(0), nodes.move_node(1)];
-    nodes.run_ok(&["store", "readdress", nodes.data(0).to_str().unwrap(), &changes[0], &changes[1]]);
+    let change = nodes.move_node(1);
+    nodes.run_ok(&["store", "readdress", nodes.data(0).to_str().unwrap(), &change]);
     nodes.start_node(0);
     let leader = nodes.list("t", &[1]).parse().ok();
     assert_eq!(answer(&nodes, 0), Reply::Failed(RequestError::NotLeader { leader }));

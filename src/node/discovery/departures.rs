@@ -63,7 +63,7 @@ impl Departures {
     }
 
     /// Replaces addresses according to a map from old to new.
-    pub(super) fn readdress(&mut self, addresses: &BTreeMap<NodeAddr, NodeAddr>) {
+    pub(in crate::node) fn readdress(&mut self, addresses: &BTreeMap<NodeAddr, NodeAddr>) {
         let moved = |peer: &PeerId| peer.on(addresses.get(peer.node()).unwrap_or(peer.node()).clone());
         for Departure { location, .. } in self.0.values_mut() {
             location.peer = moved(&location.peer);

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::node::discovery::hints;
+use crate::node::discovery::hints::Hints;
 use crate::node::offline::StoppedNode;
+use crate::protocol::location::Location;
 use crate::raft::{Configuration, PersistentState};
 use crate::store::StoreError;
 use crate::types::{Incarnation, NodeAddr, PeerId};
@@ -53,9 +54,17 @@ impl StoppedNode {
     /// [`WrongAddresses`]. The files then keep the old addresses.
     pub fn readdress(self, addresses: &BTreeMap<NodeAddr, NodeAddr>) -> Result<Readdressed, WrongAddresses> {
         let members = self.members();
-        let nodes = members.iter().map(|(_, node)| node).chain([self.node()]).cloned().collect();
+        let mut nodes: BTreeSet<_> = members.iter().map(|(_, node)| node).chain([self.node()]).cloned().collect();
+        // A node replaces unreadable hints when it starts.
+        let hints: Option<Hints> = self.hints.recover().ok().flatten();
+        let hinted = hints.iter().flat_map(|hints| hints.departures.all()).flat_map(Location::nodes);
+        nodes.extend(hinted.filter(|node| addresses.contains_key(node)).cloned());
+
         let Readdressed { node, changed, unknown } = plan(self.node(), &nodes, addresses)?;
-        hints::readdress(&self.hints, addresses)?;
+        if let Some(mut hints) = hints {
+            hints.departures.readdress(addresses);
+            self.hints.write(&hints)?;
+        }
         if !changed.is_empty() {
             let moved = members.into_iter().filter_map(|(member, node)| Some((member, changed.get(&node)?.clone())));
             let moved = moved.collect();
