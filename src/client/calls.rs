@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::client::Client;
 use crate::client::drain::silence_timeout;
 use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
-use crate::client::node_connection::StreamHandle;
+use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::codec::{self, DecodeError};
 use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{ConnectError, Connection, FrameError, FrameReader, FrameWriter};
@@ -95,6 +95,24 @@ pub(super) struct CallFuture {
     stream: StreamHandle,
     reply: ReplyFuture,
     timeout: Duration,
+}
+
+impl NodeConnection {
+    /// Runs a call, unless the connection becomes [unavailable](Self::unavailable) first.
+    pub(super) async fn while_available<T>(
+        &self,
+        probe_interval: Duration,
+        call: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        let began = Instant::now();
+        tokio::select! {
+            biased;
+            answer = call => answer,
+            () = self.unavailable(probe_interval) => {
+                Err(CallError::Timeout { node: self.node.clone(), after: began.elapsed() })
+            }
+        }
+    }
 }
 
 impl Client {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::CallError;
 use crate::client::client_streams::{ClientStreams, Opening};
 use crate::client::drain::{DrainState, Silence};
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
@@ -58,22 +57,6 @@ impl NodeConnection {
             client_streams: ClientStreams::default(),
             _shutdown_listener: shutdown_listener,
         })
-    }
-
-    /// Runs a call, unless the connection becomes [unavailable](Self::unavailable) first.
-    pub(super) async fn while_available<T>(
-        &self,
-        probe_interval: Duration,
-        call: impl Future<Output = Result<T, CallError>>,
-    ) -> Result<T, CallError> {
-        let began = Instant::now();
-        tokio::select! {
-            biased;
-            answer = call => answer,
-            () = self.unavailable(probe_interval) => {
-                Err(CallError::Timeout { node: self.node.clone(), after: began.elapsed() })
-            }
-        }
     }
 
     /// Waits until a silent node is heard again, and resumes the connection. Waits forever if the connection has ended.

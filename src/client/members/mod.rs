@@ -16,7 +16,6 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use crate::client::Client;
 use crate::types::PeerId;
 
 /// Maximum number of clusters that a client follows while nothing uses them.
@@ -83,14 +82,5 @@ impl Directory {
 
     fn clusters(&self) -> MutexGuard<'_, BTreeMap<Vec<PeerId>, Followed>> {
         self.clusters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Client {
-    /// Forgets the lists that name one of these peers, which belong to a cluster that was just created.
-    pub(super) fn forget_lists_with(&self, peers: &[PeerId]) {
-        if let Some(directory) = &self.directory {
-            directory.clusters().retain(|given, _| !given.iter().any(|peer| peers.contains(peer)));
-        }
     }
 }

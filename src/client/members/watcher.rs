@@ -66,6 +66,13 @@ impl Client {
         }
         members
     }
+
+    /// Forgets the lists that name one of these peers, which belong to a cluster that was just created.
+    pub(in crate::client) fn forget_lists_with(&self, peers: &[PeerId]) {
+        if let Some(directory) = &self.directory {
+            directory.clusters().retain(|given, _| !given.iter().any(|peer| peers.contains(peer)));
+        }
+    }
 }
 
 impl Watcher {
