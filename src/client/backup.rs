@@ -1,5 +1,6 @@
 //! Backups: streams of bytes that a node sends or receives.
 
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +21,8 @@ pub struct BackupDownload(Exchange);
 /// A backup from which a node creates a cluster.
 pub struct BackupUpload {
     exchange: Exchange,
-    client: Client,
+    /// This type was released as unwind-safe. Only `finish` uses the client, and it consumes the upload.
+    client: AssertUnwindSafe<Client>,
     peers: Vec<PeerId>,
 }
 
@@ -60,7 +62,7 @@ impl Client {
         let begun = Exchange::begin(self, &node, &request, Self::SILENCE_TIMEOUT).await;
         // Without a backup the node creates nothing.
         let exchange = begun.map_err(CreateError::Unreachable)?;
-        Ok(BackupUpload { exchange, client: self.clone(), peers })
+        Ok(BackupUpload { exchange, client: AssertUnwindSafe(self.clone()), peers })
     }
 }
 
