@@ -55,8 +55,10 @@ impl FeatureLevel {
     pub const DESCRIPTIONS: Self = Self(6);
     /// A cluster can keep an archive, and its timers can be off.
     pub const ARCHIVES: Self = Self(6);
+    /// Random numbers come from a secret seed.
+    pub const SECRET_SEED: Self = Self(7);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self::SETTINGS;
+    pub const NEWEST: Self = Self(7);
 
     /// Whether this version supports the level.
     #[must_use]
