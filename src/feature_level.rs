@@ -57,6 +57,10 @@ impl FeatureLevel {
     pub const ARCHIVES: Self = Self(6);
     /// Random numbers come from a secret seed.
     pub const SECRET_SEED: Self = Self(7);
+    /// A service's migrations can have names, and run before data is dropped. One that makes no progress is stopped.
+    pub const NAMED_MIGRATIONS: Self = Self(7);
+    /// The quota refuses neither an upgrade nor a timer that frees as much as it writes.
+    pub const NET_GROWTH: Self = Self(7);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(7);
 

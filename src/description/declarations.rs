@@ -20,6 +20,10 @@ pub struct Description {
     pub claims: Vec<String>,
     /// Whether it may write keys and set timers that it does not declare.
     pub raw: bool,
+    /// The names of its migrations, in the order in which they run. A cluster runs each of them once.
+    // Version 0.2.0 refuses keys that it does not know.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub migrations: Vec<String>,
 }
 
 /// A table of a service.

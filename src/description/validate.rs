@@ -18,6 +18,9 @@ const MAX_TABLES: usize = 256;
 /// Maximum number of indexes of a table.
 const MAX_INDEXES: usize = 32;
 
+/// Maximum number of named migrations.
+const MAX_MIGRATIONS: usize = 1_000;
+
 /// Maximum size of a name, in bytes.
 const MAX_NAME_BYTES: usize = 100;
 
@@ -67,6 +70,10 @@ impl Description {
         if self.tables.len() > MAX_TABLES {
             return Err(format!("it has more than {MAX_TABLES} tables"));
         }
+        if self.migrations.len() > MAX_MIGRATIONS {
+            return Err(format!("it has more than {MAX_MIGRATIONS} migrations"));
+        }
+        check_names("migrations", self.migrations.iter())?;
         let indexes = self.tables.iter().flat_map(|table| &table.indexes).map(|index| &index.name);
         let computed = self.computed_indexes().map(|index| &index.name);
         check_names("tables or indexes", self.tables.iter().map(|table| &table.name).chain(indexes).chain(computed))?;
